@@ -9,6 +9,9 @@ use ringlane_harness::{Client, Server, binary, free_port, reference, resp};
 use crate::lifecycle::scratch;
 use crate::snapshots::{converse, fill, generation, redis, run, start, stop, text, value};
 
+mod contents;
+mod moving;
+
 /// What a command prints that succeeds.
 #[track_caller]
 fn succeed(arguments: &[&str]) -> String {
@@ -105,19 +108,12 @@ fn items_of_redis_and_valkey_move_in_from_their_file_and_from_the_running_server
         assert_eq!(redis(&mut client, "SAVE"), "+OK");
         let file = directory.join("dump.rdb");
         for source in [["--rdb", text(&file)], ["--peer", &address]] {
-            let tally = "13 stored, 1 left out (the type stream is not transferred)\n";
+            let tally = "14 stored\n";
             assert!(import(&directory, &source).contains(tally), "{program} {source:?}");
             assert_every_type(&start(&directory, &["--snapshot-strict"]));
             let server = plain_node();
             assert!(warm(&server, &source).contains(tally), "{program} {source:?}");
             assert_every_type(&server);
-        }
-        // Only newer releases have this.
-        if redis(&mut client, "HSET volatile a b") == ":1"
-            && redis(&mut client, "HEXPIRE volatile 900 FIELDS 1 a") == "*1"
-        {
-            let said = warm(&plain_node(), &["--peer", &address]);
-            assert!(said.contains("13 stored, 1 left out (hash field expiry"), "{said}");
         }
         let (sound, snapshots) =
             (fs::read(&file).expect("it was saved"), directory.join("snapshots"));

@@ -16,6 +16,7 @@ use super::client::NodeClient;
 use super::node_commands::NodeArguments;
 use super::transfer::{SourceArguments, importing};
 
+mod exporting;
 mod merging;
 
 /// What can be done with snapshots.
@@ -38,7 +39,19 @@ pub(super) enum SnapshotCommand {
         #[command(flatten)]
         source: Box<SourceArguments>,
     },
-    /// Decode an RDB file, on behalf of an import.
+    /// Write the items and functions of snapshots as an RDB file for Redis or Valkey.
+    Export {
+        /// Snapshots, or snapshot directories, whose newest snapshot is used; one for each node.
+        #[arg(required = true)]
+        sources: Vec<PathBuf>,
+        /// The file to write
+        #[arg(long, value_name = "FILE")]
+        rdb: PathBuf,
+        /// The server that is to load the file
+        #[arg(long, value_name = "SERVER", default_value = "redis-7.0")]
+        format: exporting::RdbFormat,
+    },
+    /// Read an RDB file in full; exit code 1 if it cannot be imported.
     #[command(hide = true)]
     TryRdb {
         /// The file.
@@ -69,14 +82,14 @@ pub(super) fn run(command: &SnapshotCommand) -> Result<String, CliError> {
             Ok(if node.wants_json() { "{\"saved\":true}\n" } else { "saved\n" }.into())
         }
         SnapshotCommand::Merge { directory, sources } => {
-            let newest =
-                sources.iter().map(|path| find(path).map(|mut all| all.remove(all.len() - 1)));
-            newest.collect::<Result<_, _>>().and_then(|sources| merging::merge(directory, sources))
+            newest(sources).and_then(|sources| merging::merge(directory, sources))
+        }
+        SnapshotCommand::Export { sources, rdb, format } => {
+            newest(sources).and_then(|sources| exporting::export(rdb, *format, sources))
         }
         SnapshotCommand::Import { directory, source } => importing::import(directory, source),
         SnapshotCommand::TryRdb { file } => {
-            super::transfer::rdb::try_rdb(file);
-            Ok(String::new())
+            super::transfer::rdb::check(file).map(|()| String::new())
         }
         SnapshotCommand::Ls { directory } => {
             find(directory).map(|all| all.iter().map(list).collect())
@@ -102,6 +115,11 @@ fn find(path: &Path) -> Result<Vec<Generation>, String> {
         ));
     }
     Ok(found)
+}
+
+/// The newest snapshot in or at each path.
+fn newest(paths: &[PathBuf]) -> Result<Vec<Generation>, String> {
+    paths.iter().map(|path| find(path).map(|mut all| all.remove(all.len() - 1))).collect()
 }
 
 fn list(generation: &Generation) -> String {

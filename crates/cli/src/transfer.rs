@@ -4,12 +4,12 @@
 //! Every source works with either [`Destination`]. The sources are `peer` (Ringlane, Redis,
 //! Valkey), `memcached`, `rdb` and `loader` (a list of keys, with a URL or command that supplies
 //! their values). A [`Transfer`] connects source and destination: it limits the rate, counts the
-//! outcome of each item and reports progress.
+//! outcome of each item and reports progress. `following` continues a transfer with the writes of a
+//! live Redis.
 //!
 //! Rejected alternative: importing inside the server, which would then have to start processes and
 //! reach arbitrary hosts.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::time::{self, Duration, SystemTime};
@@ -19,24 +19,27 @@ use clap::Args;
 use super::client::Port;
 use super::dialling::Dialling;
 use ringlane_config::values::{PositiveNumber, UnitDuration, printable};
-use ringlane_types::ValueType;
+use ringlane_rdb::Value;
 use ringlane_types::key::{Database, KEY_BYTES_MAX, KeyBuf};
 use ringlane_types::time::{Deadline, Instant};
+use tally::{Fate, Tally};
 
+mod following;
 pub(super) mod importing;
+pub(super) mod libraries;
 mod loader;
 mod memcached;
+pub(super) mod new_file;
+mod node;
 mod peer;
 pub(super) mod rdb;
+pub(super) mod tally;
 pub(super) mod warming;
 
 /// Most keys that are asked for, or stored, in one round trip.
 const BATCH_MAX: usize = 100;
 /// Time between two lines about the progress.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
-
-/// Why some hashes are left out: without their TTLs the fields would be served for too long.
-const EXPIRING_FIELDS: &str = "hash field expiry is not supported";
 
 /// Where items come from.
 #[derive(Args, Debug)]
@@ -70,7 +73,7 @@ pub(super) struct SourceArguments {
     /// TTL for items that have none [default: no expiry]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<UnitDuration>,
-    /// Maximum keys per second [default: 10000 for warm, no limit for import]
+    /// Maximum keys per second [default: 10000 for warm, no limit for import and --follow]
     #[arg(long, value_name = "COUNT")]
     rate: Option<PositiveNumber>,
     /// File with a line USER:PASSWORD for --peer or --memcached
@@ -85,36 +88,18 @@ pub(super) struct SourceArguments {
 #[derive(Debug, PartialEq, Eq)]
 struct Item {
     key: KeyBuf,
-    value_type: ValueType,
-    /// One for a string; for a collection those that a record of a snapshot has.
-    strings: Vec<Vec<u8>>,
+    value: Value,
     flags: u32,
     deadline: Deadline,
-}
-
-impl Item {
-    /// Strings that make one element.
-    fn width(&self) -> usize {
-        1 + usize::from(matches!(self.value_type, ValueType::Hash | ValueType::SortedSet))
-    }
-}
-
-/// What has become of a key.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Fate {
-    Stored,
-    /// The destination has it, and keeps what it has.
-    Present,
-    /// It has expired, or the source has no value for it.
-    Gone,
-    /// For this reason.
-    LeftOut(String),
 }
 
 /// Where items go. Errors are sentences, and end the transfer.
 trait Destination {
     /// Stores the items and returns the outcome of each.
     fn store(&mut self, items: &[Item]) -> Result<Vec<Fate>, String>;
+
+    /// Stores the code of a library of functions.
+    fn store_library(&mut self, code: &[u8]) -> Result<Fate, String>;
 
     /// Whether it has a key already, so that its value need not be computed.
     fn has(&mut self, _key: &KeyBuf) -> Result<bool, String> {
@@ -133,25 +118,43 @@ struct Transfer<'d> {
     reported: time::Instant,
     /// How many keys there are, as far as the source knows.
     expected: u64,
-    fates: BTreeMap<Fate, u64>,
+    tally: Tally,
     /// When the items were as they are.
     as_of: Instant,
 }
 
 impl SourceArguments {
-    /// Moves all items to `destination`, at `usual_rate` unless another was given. Returns a line on what has become
-    /// of them, and their time.
+    fn peer_dialling(&self) -> Dialling {
+        Dialling::of(self.peer_tls_ca.clone(), self.peer_login_file.clone())
+    }
+
+    /// Begins a transfer to `destination`, at `usual_rate` unless another was given.
+    fn begin<'d>(
+        &self,
+        destination: &'d mut dyn Destination,
+        usual_rate: Option<u32>,
+    ) -> Transfer<'d> {
+        let (ttl, rate) = (self.ttl.map(|ttl| ttl.0), self.rate.map(|rate| rate.0).or(usual_rate));
+        let (due, reported, as_of) = (time::Instant::now(), time::Instant::now(), wall_time());
+        Transfer {
+            destination,
+            ttl,
+            rate,
+            due,
+            reported,
+            expected: 0,
+            tally: Tally::default(),
+            as_of,
+        }
+    }
+
+    /// Moves all items to `destination`. Returns what has become of them, and their time.
     fn transfer(
         &self,
         destination: &mut dyn Destination,
         usual_rate: Option<u32>,
-    ) -> Result<(String, Instant), String> {
-        let (ttl, rate) = (self.ttl.map(|ttl| ttl.0), self.rate.map(|rate| rate.0).or(usual_rate));
-        let (due, reported, as_of) = (time::Instant::now(), time::Instant::now(), wall_time());
-        let fates = BTreeMap::new();
-        let mut transfer =
-            Transfer { destination, ttl, rate, due, reported, expected: 0, fates, as_of };
-        let dialling = Dialling::of(self.peer_tls_ca.clone(), self.peer_login_file.clone());
+    ) -> Result<(Tally, Instant), String> {
+        let (mut transfer, dialling) = (self.begin(destination, usual_rate), self.peer_dialling());
         for address in &self.peer {
             peer::read(Port::Client(address, &dialling), &mut transfer)?;
         }
@@ -160,7 +163,7 @@ impl SourceArguments {
         }
         self.rdb.iter().try_for_each(|path| rdb::read(path, &mut transfer))?;
         self.keys.iter().try_for_each(|path| loader::read(path, self, &mut transfer))?;
-        Ok((transfer.tally(), transfer.as_of))
+        Ok((transfer.tally, transfer.as_of))
     }
 }
 
@@ -186,12 +189,13 @@ impl Transfer<'_> {
         let (now, mut items) = (wall_time(), Vec::new());
         for item in read {
             match item {
-                Err(fate) => self.count(fate),
-                Ok(item) if item.deadline.is_past(now) || item.strings.is_empty() => {
-                    self.count(Fate::Gone)
+                Err(fate) => self.tally.count(fate),
+                Ok(item) if item.deadline.is_past(now) || item.value.is_void() => {
+                    self.tally.count(Fate::Gone);
                 }
-                Ok(item) if item.key.bytes.len() > KEY_BYTES_MAX => {
-                    self.count(Fate::LeftOut("the key is empty or too long".into()));
+                Ok(Item { key, .. }) if key.bytes.len() > KEY_BYTES_MAX => {
+                    let why = format!("a key has at most {KEY_BYTES_MAX} bytes");
+                    self.leave_out(key.database.number().into(), &key.bytes, why);
                 }
                 Ok(mut item) => {
                     if let Some(ttl) = self.ttl.filter(|_| item.deadline.is_never()) {
@@ -201,44 +205,55 @@ impl Transfer<'_> {
                 }
             }
         }
-        self.destination.store(&items)?.into_iter().for_each(|fate| self.count(fate));
+        for (Item { key, .. }, fate) in items.iter().zip(self.destination.store(&items)?) {
+            self.tally.count_key(key.database.number().into(), &key.bytes, fate);
+        }
         if self.reported.elapsed() >= REPORT_EVERY {
-            let done: u64 = self.fates.values().sum();
+            let done = self.tally.total();
             let all = self.expected.max(done).max(1);
-            eprintln!("{} % of {all} keys: {}", done * 100 / all, self.tally());
+            eprintln!("{} % of {all} keys: {}", done * 100 / all, self.tally);
             self.reported = time::Instant::now();
         }
         Ok(())
     }
 
-    fn count(&mut self, mut fate: Fate) {
-        // Reasons come from others, and may all differ.
-        if self.fates.len() >= 8
-            && matches!(fate, Fate::LeftOut(_))
-            && !self.fates.contains_key(&fate)
-        {
-            fate = Fate::LeftOut("other reasons".into());
+    /// Like `deliver`, with the name of each key of one database.
+    fn deliver_named<'k>(
+        &mut self,
+        database: u64,
+        read: impl IntoIterator<Item = (&'k [u8], Result<Item, Fate>)>,
+    ) -> Result<(), String> {
+        let mut items = Vec::new();
+        for (key, item) in read {
+            match item {
+                Ok(item) => items.push(Ok(item)),
+                Err(fate) => self.tally.count_key(database, key, fate),
+            }
         }
-        *self.fates.entry(fate).or_default() += 1;
+        self.deliver(items)
     }
 
-    fn tally(&self) -> String {
-        let others = self.fates.iter().map(|(fate, count)| match fate {
-            Fate::Stored => String::new(),
-            Fate::Present => format!(", {count} already there"),
-            Fate::Gone => format!(", {count} expired or missing"),
-            Fate::LeftOut(why) => format!(", {count} left out ({})", printable(why)),
-        });
-        let stored = self.fates.get(&Fate::Stored).unwrap_or(&0);
-        format!("{stored} stored{}", others.collect::<String>())
+    fn deliver_library(&mut self, code: &[u8]) -> Result<(), String> {
+        let fate = self.destination.store_library(code)?;
+        self.tally.count_library(&libraries::name(code), fate);
+        Ok(())
+    }
+
+    fn leave_out(&mut self, database: u64, key: &[u8], why: String) {
+        self.tally.count_key(database, key, Fate::LeftOut(why));
     }
 }
 
-/// The database with this number.
-fn database(number: u64) -> Result<Database, Fate> {
+/// The database with this number, or why there is none.
+fn database(number: u64) -> Result<Database, String> {
     let database = u8::try_from(number).ok().and_then(Database::new);
-    database
-        .ok_or_else(|| Fate::LeftOut(format!("there are only {} databases", Database::COUNT_MAX)))
+    database.ok_or_else(|| format!("there are only {} databases", Database::COUNT_MAX))
+}
+
+/// The size to which a value in RDB data of this length may expand. Its compression gains less than
+/// a factor of 100.
+fn expansion_max(stored_bytes: u64) -> usize {
+    stored_bytes.saturating_mul(512).clamp(64 << 20, 64 << 30).try_into().unwrap_or(usize::MAX)
 }
 
 /// The sentence about a server that cannot be read.

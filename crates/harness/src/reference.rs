@@ -28,6 +28,13 @@ pub fn valkey(flags: &[&str]) -> Option<Server> {
     Some(redis_compatible(command, flags))
 }
 
+/// Like [`redis`], for the Valkey 9 that `.ci/run tools` installs.
+pub fn valkey_9(flags: &[&str]) -> Option<Server> {
+    let installed = repository().join("target/ci/valkey/bin/valkey-server");
+    require!(installed.exists(), "valkey-server 9");
+    Some(redis_compatible(Command::new(installed), flags))
+}
+
 fn redis_compatible(mut command: Command, flags: &[&str]) -> Server {
     let port = free_port();
     command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);

@@ -16,7 +16,7 @@ pub(crate) fn open(port: Port<'_>, database: u8) -> io::Result<Wire> {
 }
 
 /// Like `open`, with `patience` as the reply timeout.
-pub(super) fn open_with(port: Port<'_>, database: u8, patience: Duration) -> io::Result<Wire> {
+pub(crate) fn open_with(port: Port<'_>, database: u8, patience: Duration) -> io::Result<Wire> {
     let mut wire = port.connect(patience)?;
     if let Some([user, password]) = port.login()? {
         // A node without users refuses this too. One that wants a login says so at the next command.
@@ -55,18 +55,40 @@ impl Pipelined {
         self.count += 1;
     }
 
+    /// Sends the commands added since the last call, and reads no reply.
+    pub(crate) fn send(&mut self, wire: &mut Wire) -> io::Result<()> {
+        send(wire, &std::mem::take(self).bytes)
+    }
+
     /// Sends the commands added since the last call, and returns one reply for each.
     pub(crate) fn ask(&mut self, wire: &mut Wire) -> io::Result<Vec<RedisReply>> {
-        let Self { bytes, count } = std::mem::take(self);
-        // A node may refuse a long value and close before all of it is sent; its reason says more than that.
-        let mut unsent = send(wire, &bytes).err();
-        let next = |_| match read(wire).map_err(|error| unsent.take().unwrap_or(error))? {
-            RedisReply::Error(why) if why.starts_with("NOAUTH") => {
-                Err(ErrorKind::PermissionDenied.into())
+        self.replies(wire).collect()
+    }
+
+    /// Like `ask`, but the replies end early with an error after which the node has closed.
+    pub(crate) fn ask_until_refused(&mut self, wire: &mut Wire) -> io::Result<Vec<RedisReply>> {
+        let mut replies = Vec::new();
+        for reply in self.replies(wire) {
+            match reply {
+                Err(_) if matches!(replies.last(), Some(RedisReply::Error(_))) => break,
+                reply => replies.push(reply?),
             }
-            reply => Ok(reply),
-        };
-        (0..count).map(next).collect()
+        }
+        Ok(replies)
+    }
+
+    fn replies(&mut self, wire: &mut Wire) -> impl Iterator<Item = io::Result<RedisReply>> {
+        let count = self.count;
+        // A node may refuse a long value and close before all of it is sent; its reason says more than that.
+        let mut unsent = self.send(wire).err();
+        (0..count).map(move |_| {
+            match read(wire).map_err(|error| unsent.take().unwrap_or(error))? {
+                RedisReply::Error(why) if why.starts_with("NOAUTH") => {
+                    Err(ErrorKind::PermissionDenied.into())
+                }
+                reply => Ok(reply),
+            }
+        })
     }
 }
 
@@ -74,7 +96,11 @@ impl Pipelined {
 fn read(wire: &mut impl BufRead) -> io::Result<RedisReply> {
     let mut input = Vec::new();
     while input.len() <= REPLY_BYTES_MAX {
-        let (known, arrived) = (input.len(), wire.fill_buf()?);
+        let (known, arrived) = match wire.fill_buf() {
+            // A signal ends a read that has a timeout.
+            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+            arrived => (input.len(), arrived?),
+        };
         if arrived.is_empty() {
             return Err(ErrorKind::UnexpectedEof.into());
         }

@@ -11,24 +11,47 @@ use ringlane_sys::snapshot_directory::Generation;
 use ringlane_types::key::Database;
 use ringlane_types::time::Instant;
 
+/// Snapshots with their manifests, oldest first.
+pub(super) struct Sources(Vec<(Generation, SnapshotManifest)>);
+
 /// Writes the items of `sources` as the newest snapshot in `directory`.
 pub(super) fn merge(directory: &Path, sources: Vec<Generation>) -> Result<String, String> {
-    let with_manifest = |it: Generation| it.manifest().map(|manifest| (it, manifest));
-    let mut sources = sources.into_iter().map(with_manifest).collect::<Result<Vec<_>, _>>()?;
-    sources.sort_by_key(|(_, manifest)| manifest.ended);
+    let sources = Sources::open(sources)?;
     let (mut builder, now) = (SnapshotBuilder::new(directory)?, wall_time());
-    let mut choice = MergeChoice::new(sources.iter().all(|(_, it)| !it.origin.node.is_empty()));
-    read_all(&sources, now, |place, record| {
-        choice.record(place, record);
-        Ok(())
-    })?;
-    read_all(&sources, now, |place, record| match choice.keeps(place, record, now) {
-        true => builder.put(record),
-        false => Ok(()),
-    })?;
-    let begun = sources.iter().map(|(_, manifest)| manifest.begun).min().unwrap_or(now);
-    let (path, items) = builder.finish(begun, now)?;
-    Ok(format!("merged {items} items of {} snapshots into {}\n", sources.len(), path.display()))
+    sources.visit_newest(now, |record| builder.put(record))?;
+    let (path, items) = builder.finish(sources.begun(now), now)?;
+    Ok(format!("merged {items} items of {} snapshots into {}\n", sources.0.len(), path.display()))
+}
+
+impl Sources {
+    pub(super) fn open(generations: Vec<Generation>) -> Result<Self, String> {
+        let with_manifest = |it: Generation| it.manifest().map(|manifest| (it, manifest));
+        let mut all = generations.into_iter().map(with_manifest).collect::<Result<Vec<_>, _>>()?;
+        all.sort_by_key(|(_, manifest)| manifest.ended);
+        Ok(Self(all))
+    }
+
+    /// When the first of them was begun.
+    pub(super) fn begun(&self, now: Instant) -> Instant {
+        self.0.iter().map(|(_, manifest)| manifest.begun).min().unwrap_or(now)
+    }
+
+    /// Visits the records of the newest version of each key that has not expired.
+    pub(super) fn visit_newest(
+        &self,
+        now: Instant,
+        mut visit: impl FnMut(&SavedRecord<'_>) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let mut choice = MergeChoice::new(self.0.iter().all(|(_, it)| !it.origin.node.is_empty()));
+        read_all(&self.0, now, |place, record| {
+            choice.record(place, record);
+            Ok(())
+        })?;
+        read_all(&self.0, now, |place, record| match choice.keeps(place, record, now) {
+            true => visit(record),
+            false => Ok(()),
+        })
+    }
 }
 
 /// Shows the records that a node would load, in the databases where clients would find them.

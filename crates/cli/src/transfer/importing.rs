@@ -1,17 +1,22 @@
 //! `ringlane snapshot import`: atomically writes the imported items as the newest snapshot of a
 //! directory.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher;
+use std::io::{self, Write};
 use std::path::Path;
 
-use super::{Destination, Fate, Item, SourceArguments, wall_time};
+use super::new_file::NewFile;
+use super::{Destination, Fate, Item, SourceArguments, libraries, wall_time};
+use ringlane_rdb::Value;
 use ringlane_snapshot::{SavedItem, SavedRecord, put_element};
 use ringlane_sys::snapshot_builder::SnapshotBuilder;
 use ringlane_types::ValueType;
 
 /// Length from which on the rest of a value goes into another record.
 const PART_BYTES: usize = 64 << 10;
+/// A longer string or element may exceed the limit of the node that loads it.
+const USUAL_BYTES_MAX: usize = 1 << 20;
 
 struct Import {
     builder: SnapshotBuilder,
@@ -19,15 +24,51 @@ struct Import {
     version: u64,
     /// Hashes of the keys so far: the nodes of a cluster have many in common. A collision costs a miss.
     keys: HashSet<u64>,
+    /// The code of each library, by its name.
+    libraries: BTreeMap<String, Vec<u8>>,
+    /// The length of the longest string or element.
+    longest: usize,
 }
 
 /// Runs the command and returns its output.
 pub(crate) fn import(directory: &Path, source: &SourceArguments) -> Result<String, String> {
     let builder = SnapshotBuilder::new(directory)?;
-    let mut import = Import { builder, version: 0, keys: HashSet::new() };
+    let (keys, libraries) = Default::default();
+    let mut import = Import { builder, version: 0, keys, libraries, longest: 0 };
     let (tally, as_of) = source.transfer(&mut import, None)?;
+    let functions = write_libraries(directory, import.libraries)?;
     let (path, _) = import.builder.finish(as_of, wall_time())?;
-    Ok(format!("{}: {tally}\n", path.display()))
+    functions.map(NewFile::commit).transpose().map_err(|error| unwritable(directory, &error))?;
+    let mut text = format!("{}: {tally}\n", path.display());
+    if import.longest > USUAL_BYTES_MAX {
+        let mebibytes = import.longest.div_ceil(1 << 20);
+        text += &format!(
+            "the longest string or element has {} bytes: a node needs a --max-item-size of at least \
+             {mebibytes}MiB, which by default is half of a core's memory, up to 512MiB\n",
+            import.longest
+        );
+    }
+    Ok(text)
+}
+
+/// Writes the imported libraries, if there are any, with the directory's others.
+fn write_libraries(
+    directory: &Path,
+    imported: BTreeMap<String, Vec<u8>>,
+) -> Result<Option<NewFile>, String> {
+    if imported.is_empty() {
+        return Ok(None);
+    }
+    let all: BTreeMap<_, _> = libraries::read(directory)?.into_iter().chain(imported).collect();
+    let written = NewFile::create(&libraries::file(directory)).and_then(|mut new| {
+        new.file.write_all(&libraries::dump(all.values()))?;
+        Ok(Some(new))
+    });
+    written.map_err(|error| unwritable(directory, &error))
+}
+
+fn unwritable(directory: &Path, error: &io::Error) -> String {
+    format!("cannot write {}: {error}", libraries::file(directory).display())
 }
 
 impl Destination for Import {
@@ -40,8 +81,12 @@ impl Destination for Import {
                 continue;
             }
             self.version += 1;
-            let Item { value_type, flags, deadline, .. } = *item;
-            let parts = parts(item);
+            let Item { value: Value { value_type, .. }, flags, deadline, .. } = *item;
+            self.longest = self.longest.max(match value_type {
+                ValueType::String => item.value.content.len(),
+                _ => item.value.strings().map(<[u8]>::len).max().unwrap_or(0),
+            });
+            let parts = parts(&item.value);
             for (number, content) in parts.iter().enumerate() {
                 let saved = SavedItem {
                     is_first: number == 0,
@@ -62,22 +107,35 @@ impl Destination for Import {
         }
         Ok(fates)
     }
+
+    fn store_library(&mut self, code: &[u8]) -> Result<Fate, String> {
+        let earlier = self.libraries.insert(libraries::name(code), code.into());
+        Ok(if earlier.is_some() { Fate::Present } else { Fate::Stored })
+    }
 }
 
-/// The contents of its records: at least one.
-fn parts(item: &Item) -> Vec<Vec<u8>> {
-    if item.value_type == ValueType::String {
-        let (value, starts) = (&item.strings[0], 0..item.strings[0].len().max(1));
-        let part = |at: usize| value[at..value.len().min(at + PART_BYTES)].to_vec();
-        return starts.step_by(PART_BYTES).map(part).collect();
-    }
+/// The contents of a value's records: at least one.
+fn parts(value: &Value) -> Vec<Vec<u8>> {
     let mut parts: Vec<Vec<u8>> = Vec::new();
-    for element in item.strings.chunks(item.width()) {
+    // The strings of one element stay in one record.
+    let mut add = |strings: &[&[u8]]| {
         if parts.last().is_none_or(|part| part.len() >= PART_BYTES) {
             parts.push(Vec::new());
         }
         let part = parts.last_mut().expect("there is one now");
-        element.iter().for_each(|string| put_element(string, part));
+        strings.iter().for_each(|string| put_element(string, part));
+    };
+    match value.value_type {
+        ValueType::String if value.content.is_empty() => return vec![Vec::new()],
+        ValueType::String => return value.content.chunks(PART_BYTES).map(Vec::from).collect(),
+        ValueType::SortedSet => {
+            value.members().for_each(|(score, member)| add(&[&score.to_le_bytes(), member]));
+        }
+        ValueType::Hash => value.fields().for_each(|field| match field.deadline {
+            Some(time) => add(&[field.name, field.value, field.name, &time.to_le_bytes()[..6]]),
+            None => add(&[field.name, field.value]),
+        }),
+        _ => value.strings().for_each(|element| add(&[element])),
     }
     parts
 }

@@ -16,7 +16,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encod
 
 use super::{BATCH_MAX, Fate, Item, SourceArguments, Transfer, database};
 use ringlane_config::values::printable;
-use ringlane_types::ValueType;
+use ringlane_rdb::Value;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Deadline;
 
@@ -58,10 +58,11 @@ pub(super) fn read(
         for line in lines {
             let key = KeyBuf { database, bytes: percent_decode(line).collect() };
             match transfer.destination.has(&key)? {
-                true => transfer.count(Fate::Present),
+                true => transfer.tally.count(Fate::Present),
                 false => keys.push(key),
             }
         }
+        let names: Vec<_> = keys.iter().map(|key| key.bytes.clone()).collect();
         let items: Vec<_> = std::thread::scope(|scope| {
             let threads: Vec<_> =
                 keys.into_iter().map(|key| scope.spawn(|| loader.item(key))).collect();
@@ -73,7 +74,8 @@ pub(super) fn read(
                 _ => (failures, has_worked) = (0, true),
             }
         }
-        transfer.deliver(items)?;
+        transfer
+            .deliver_named(database.number().into(), names.iter().map(Vec::as_slice).zip(items))?;
         if failures >= FAILURES_MAX {
             break;
         }
@@ -105,14 +107,8 @@ impl<'a> Loader<'a> {
             Self::Url(url, agent) => fetch(url, agent, &key.bytes),
             Self::Command(command) => run(command, &key.bytes),
         };
-        let strings = vec![value.map_err(Fate::LeftOut)?.ok_or(Fate::Gone)?];
-        Ok(Item {
-            key,
-            value_type: ValueType::String,
-            strings,
-            flags: 0,
-            deadline: Deadline::NEVER,
-        })
+        let value = Value::string(value.map_err(Fate::LeftOut)?.ok_or(Fate::Gone)?);
+        Ok(Item { key, value, flags: 0, deadline: Deadline::NEVER })
     }
 }
 

@@ -12,7 +12,7 @@ use percent_encoding::percent_decode_str;
 
 use super::{Fate, Item, Transfer, unreadable, wall_time};
 use crate::client::{Port, Wire, read_bytes, read_line, send, text};
-use ringlane_types::ValueType;
+use ringlane_rdb::Value;
 use ringlane_types::key::{Database, KeyBuf};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -29,7 +29,8 @@ pub(super) fn read(port: Port<'_>, transfer: &mut Transfer<'_>) -> Result<(), St
     let mut wire = text::open(port, PATIENCE).map_err(failed)?;
     for keys in keys.chunks(transfer.batch()) {
         transfer.pace(keys.len());
-        transfer.deliver(items(&mut wire, keys).map_err(failed)?)?;
+        let items = items(&mut wire, keys).map_err(failed)?;
+        transfer.deliver_named(0, keys.iter().map(Vec::as_slice).zip(items))?;
     }
     Ok(())
 }
@@ -99,8 +100,7 @@ fn item(wire: &mut Wire, key: &[u8], now: Instant) -> io::Result<Result<Item, Fa
     }
     Ok(Ok(Item {
         key: KeyBuf { database: Database::FIRST, bytes: key.into() },
-        value_type: ValueType::String,
-        strings: vec![value],
+        value: Value::string(value),
         flags,
         deadline: match u64::try_from(ttl) {
             // Its clock counts whole seconds, of which one has begun.

@@ -1,0 +1,138 @@
+//! `ringlane snapshot export`: writes the items and functions of snapshots as an RDB file.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io::{BufWriter, Write};
+use std::path::Path;
+
+use clap::ValueEnum;
+
+use super::merging::Sources;
+use crate::transfer::new_file::NewFile;
+use crate::transfer::tally::{Fate, Tally};
+use crate::transfer::{libraries, wall_time};
+use ringlane_rdb::{FileWriter, RdbFault, RdbVersion, Value, needs_exact_version};
+use ringlane_snapshot::{SavedRecord, saved_elements};
+use ringlane_sys::log_directory::has_log;
+use ringlane_sys::snapshot_directory::Generation;
+use ringlane_types::ValueType;
+use ringlane_types::key::KeyBuf;
+
+/// The servers that are to load the file.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum RdbFormat {
+    /// Redis from 7.0, and every Valkey; leaves out hashes with field TTLs
+    #[value(name = "redis-7.0")]
+    Redis70,
+    /// Redis from 7.4
+    #[value(name = "redis-7.4")]
+    Redis74,
+    /// Redis from 8.8
+    #[value(name = "redis-8.8")]
+    Redis88,
+    /// Valkey from 9.0
+    #[value(name = "valkey-9")]
+    Valkey9,
+}
+
+struct Export<W> {
+    writer: FileWriter<W>,
+    version: RdbVersion,
+    /// The values whose last record is still to come.
+    begun: HashMap<KeyBuf, Value>,
+    tally: Tally,
+    /// Strings with client flags, for which RDB has no place.
+    flagged: u64,
+    /// Streams that not every later server reads correctly.
+    disputed: u64,
+}
+
+/// Runs the command and returns its output.
+pub(super) fn export(
+    path: &Path,
+    format: RdbFormat,
+    generations: Vec<Generation>,
+) -> Result<String, String> {
+    let unwritable =
+        |why: &dyn std::fmt::Display| format!("cannot write {}: {why}", path.display());
+    let (mut functions, mut notes) = (BTreeMap::new(), String::new());
+    for directory in generations.iter().filter_map(|it| it.path.parent()) {
+        functions.extend(libraries::read(directory)?);
+        if has_log(directory) {
+            let directory = directory.display();
+            notes += &format!("writes that are only in the log of {directory} are not exported\n");
+        }
+    }
+    let version = match format {
+        RdbFormat::Redis70 => RdbVersion::Redis70,
+        RdbFormat::Redis74 => RdbVersion::Redis74,
+        RdbFormat::Redis88 => RdbVersion::Redis88,
+        RdbFormat::Valkey9 => RdbVersion::Valkey9,
+    };
+    let (sources, now) = (Sources::open(generations)?, wall_time());
+    let new = NewFile::create(path).map_err(|error| unwritable(&error))?;
+    let file = new.file.try_clone().map_err(|error| unwritable(&error))?;
+    let writer = FileWriter::new(BufWriter::new(file), version, sources.begun(now));
+    let (writer, begun) = (writer.map_err(|error| unwritable(&error))?, HashMap::new());
+    let mut export =
+        Export { writer, version, begun, tally: Tally::default(), flagged: 0, disputed: 0 };
+    for (name, code) in &functions {
+        export.writer.library(code).map_err(|error| unwritable(&error))?;
+        export.tally.count_library(name, Fate::Stored);
+    }
+    sources.visit_newest(now, |record| export.add(record).map_err(|fault| unwritable(&fault)))?;
+    let Export { writer, tally, flagged, disputed, .. } = export;
+    writer.finish().map(drop).map_err(|error| unwritable(&error))?;
+    new.commit().map_err(|error| unwritable(&error))?;
+    if flagged > 0 {
+        notes += &format!("{flagged} strings have lost their memcached client flags\n");
+    }
+    if disputed > 0 {
+        notes += &format!(
+            "{disputed} streams have a string that Redis 8.8 and Valkey 9.1 encode differently from \
+             earlier releases: --format must match the server, which should load the file with \
+             sanitize-dump-payload yes\n"
+        );
+    }
+    Ok(format!("{}: {tally}\n{notes}", path.display()))
+}
+
+impl<W: Write> Export<W> {
+    fn add(&mut self, record: &SavedRecord<'_>) -> Result<(), RdbFault> {
+        let (Some(item), key) = (record.item, KeyBuf::from(record.key)) else { return Ok(()) };
+        let earlier = self.begun.remove(&key).filter(|it| it.value_type == item.value_type);
+        let value = if item.is_first { Some(Value::new(item.value_type)) } else { earlier };
+        let Some(mut value) = value else { return Ok(()) };
+        append(&mut value, record.content);
+        if !item.is_last {
+            self.begun.insert(key, value);
+            return Ok(());
+        }
+        let fate = match self.writer.key(record.key, item.deadline, &value) {
+            Ok(()) => Fate::Stored,
+            Err(RdbFault::Unsupported(_)) if !self.version.holds(&value) => {
+                Fate::LeftOut("field TTLs need --format redis-7.4 or --format valkey-9".into())
+            }
+            Err(RdbFault::Unsupported(why)) => Fate::LeftOut(why),
+            Err(fault) => return Err(fault),
+        };
+        self.disputed += u64::from(needs_exact_version(&value));
+        self.flagged += u64::from(item.value_type == ValueType::String && item.flags != 0);
+        self.tally.count_key(key.database.number().into(), &key.bytes, fate);
+        Ok(())
+    }
+}
+
+/// Adds the content of a record to its value.
+fn append(value: &mut Value, content: &[u8]) {
+    if value.value_type == ValueType::String {
+        return value.content.extend_from_slice(content);
+    }
+    for (number, string) in saved_elements(content).enumerate() {
+        match string.try_into() {
+            Ok(score) if value.value_type == ValueType::SortedSet && number % 2 == 0 => {
+                value.push_score(f64::from_le_bytes(score));
+            }
+            _ => value.push(string),
+        }
+    }
+}

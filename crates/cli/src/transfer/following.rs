@@ -1,0 +1,225 @@
+//! `ringlane warm --follow`: acts as a replica of a Redis or Valkey, and keeps a node equal to it.
+//!
+//! The primary's data is loaded, and its later writes are sent on as an ordinary client's. Only what
+//! the node has is acknowledged, so WAIT on the primary covers the node. A signal ends the command
+//! once the node has every write that the primary had accepted until then.
+//!
+//! A lost connection is resumed from the primary's backlog. If that no longer reaches back far
+//! enough, the command fails rather than flush a node that clients may already use.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag;
+
+use super::node::Node;
+use super::peer::keyspace_line;
+use super::tally::Tally;
+use super::{REPORT_EVERY, SourceArguments, Transfer, expansion_max, rdb, unreadable};
+use crate::client::{Port, read_bytes, resp};
+use applying::Applier;
+use feed::{Feed, Framing};
+use primary::Primary;
+use ringlane_types::key::Database;
+
+mod applying;
+mod feed;
+mod primary;
+
+/// Most commands between two looks at the clock and at signals.
+const TURN_COMMANDS: usize = 1000;
+/// The time between two acknowledgements that the primary has not asked for.
+const ACKNOWLEDGE_EVERY: Duration = Duration::from_millis(500);
+/// How long, and how often, a lost primary is called.
+const RESUME_PATIENCE: Duration = Duration::from_secs(60);
+const RESUME_EVERY: Duration = Duration::from_millis(250);
+
+struct Follower<'a> {
+    feed: Feed,
+    applier: Applier<'a>,
+    /// The last offset at which the node was equal to the primary.
+    exact: u64,
+    /// The primary has asked for an acknowledgement of this offset.
+    awaited: Option<u64>,
+    acknowledged: Instant,
+    reported: Instant,
+    is_signalled: Arc<AtomicBool>,
+    /// The primary's offset after the signal.
+    goal: Option<u64>,
+}
+
+/// Runs the command and returns its output.
+pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<String, String> {
+    let [address] = &source.peer[..] else {
+        return Err("--follow takes one --peer: run it once for each primary of a cluster".into());
+    };
+    let dialling = source.peer_dialling();
+    let port = Port::Client(address, &dialling);
+    let (failed, mut primary) = (|error| unreadable(port, &error), Primary::new(port));
+    let info = primary.info().map_err(failed)?;
+    if info.contains("\nringlane_version:") {
+        return Err(format!("{port} is Ringlane, which has no PSYNC: leave out --follow"));
+    }
+    let is_shard = info.contains("\ncluster_enabled:1");
+    if !is_shard {
+        require_empty(&mut node)?;
+    }
+    let mut feed = Feed::begin(port).map_err(failed)?;
+    let loaded = load(&mut feed, port, source.begin(&mut node, None))?;
+    eprintln!("{loaded}; following from offset {}", feed.position.offset);
+    let is_signalled = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM] {
+        // A second signal ends the process at once.
+        flag::register_conditional_shutdown(signal, 1, Arc::clone(&is_signalled))
+            .and_then(|_| flag::register(signal, Arc::clone(&is_signalled)))
+            .map_err(|error| format!("cannot handle signals: {error}"))?;
+    }
+    let (exact, now) = (feed.position.offset, Instant::now());
+    let mut follower = Follower {
+        feed,
+        applier: Applier::new(node, primary, is_shard),
+        exact,
+        awaited: Some(exact),
+        acknowledged: now,
+        reported: now,
+        is_signalled,
+        goal: None,
+    };
+    while follower.goal.is_none_or(|goal| follower.exact < goal) {
+        follower.turn()?;
+    }
+    let Applier { applied, tally, .. } = &follower.applier;
+    let summary = format!(
+        "{loaded}\nfollowed to offset {}: {applied} writes applied; keys copied again: {tally}",
+        follower.exact
+    );
+    match loaded.has_differences() || tally.has_differences() {
+        true => Err(format!("the node differs from {port}: {summary}")),
+        false => Ok(summary + "\n"),
+    }
+}
+
+/// Fails if the node has keys, to which the primary's writes could be added.
+fn require_empty(node: &mut Node<'_>) -> Result<(), String> {
+    let mut ask = |words: &[&[u8]]| node.with(Database::FIRST, |wire| resp::ask(wire, words));
+    // DBSIZE covers a whole cluster, and INFO all databases.
+    let is_used = ask(&[b"DBSIZE"])?.number() > Some(0)
+        || ask(&[b"INFO", b"keyspace"])?
+            .text()
+            .lines()
+            .filter_map(keyspace_line)
+            .any(|it| it.1 > 0);
+    match is_used {
+        true => Err(format!("{} has keys: --follow needs an empty node", node.port)),
+        false => Ok(()),
+    }
+}
+
+/// Stores the primary's data.
+fn load(feed: &mut Feed, port: Port<'_>, mut transfer: Transfer<'_>) -> Result<Tally, String> {
+    let failed = |error| unreadable(port, &error);
+    let faulty = |fault| format!("cannot use the data of {port}: {fault}");
+    let is_whole = match feed.await_data().map_err(failed)? {
+        Framing::Length(length) => {
+            let mut data = feed.take(length);
+            rdb::deliver(&mut data, expansion_max(length), &mut transfer, faulty)?;
+            data.limit() == 0
+        }
+        Framing::Mark(mark) => {
+            rdb::deliver(&mut *feed, expansion_max(u64::MAX), &mut transfer, faulty)?;
+            read_bytes(feed, mark.len() as u64).map_err(failed)? == mark.as_bytes()
+        }
+    };
+    if is_whole { Ok(transfer.tally) } else { Err(faulty(ringlane_rdb::RdbFault::Malformed)) }
+}
+
+impl Follower<'_> {
+    /// Applies one batch of commands, or waits a moment for one.
+    fn turn(&mut self) -> Result<(), String> {
+        let (mut outcome, mut left) = (self.acknowledge(), TURN_COMMANDS);
+        while outcome.is_ok() && left > 0 {
+            left -= 1;
+            let before = self.feed.position.offset;
+            match self.feed.command() {
+                Ok(None) => break,
+                Ok(Some(words)) if words[0].eq_ignore_ascii_case(b"REPLCONF") => {
+                    self.awaited = Some(before);
+                    break;
+                }
+                Ok(Some(words)) => self.applier.add(words)?,
+                Err(error) => outcome = Err(error),
+            }
+            if !self.feed.has_input() || self.applier.is_due(self.feed.position.offset) {
+                break;
+            }
+        }
+        self.applier.advance(self.feed.position.offset)?;
+        if self.applier.is_exact() {
+            self.exact = self.feed.position.offset;
+        }
+        if let Err(error) = outcome {
+            self.resume(&error)?;
+        }
+        if self.goal.is_none() && self.is_signalled.load(Ordering::Relaxed) {
+            self.goal = self.applier.primary.offset().ok();
+        }
+        if self.reported.elapsed() >= REPORT_EVERY {
+            self.report();
+        }
+        Ok(())
+    }
+
+    fn acknowledge(&mut self) -> io::Result<()> {
+        let is_awaited = self.awaited.take_if(|offset| *offset <= self.exact).is_some();
+        if is_awaited || self.acknowledged.elapsed() >= ACKNOWLEDGE_EVERY {
+            self.acknowledged = Instant::now();
+            self.feed.acknowledge(self.exact)?;
+        }
+        Ok(())
+    }
+
+    fn report(&mut self) {
+        let (offset, applier) = (self.feed.position.offset, &mut self.applier);
+        let lag = match applier.primary.offset() {
+            Ok(end) => format!("{} bytes", end.saturating_sub(offset)),
+            Err(_) => "unknown".into(),
+        };
+        let (applied, doubtful) = (applier.applied, applier.doubtful.len());
+        let rest = if applier.tally.has_differences() { "; some were left out" } else { "" };
+        eprintln!("lag {lag}, {doubtful} keys to copy again, {applied} writes applied{rest}");
+        self.reported = Instant::now();
+    }
+
+    /// Connects again after the feed has failed with `error`.
+    fn resume(&mut self, error: &io::Error) -> Result<(), String> {
+        let (port, begun, exact) = (self.applier.primary.port, Instant::now(), self.exact);
+        eprintln!("{}; connecting again", unreadable(port, error));
+        loop {
+            std::thread::sleep(RESUME_EVERY);
+            match Feed::resume(port, self.feed.position.clone()) {
+                Ok(Some(feed)) => {
+                    self.feed = feed;
+                    return Ok(());
+                }
+                Ok(None) => {
+                    return Err(format!(
+                        "{port} no longer has the writes after offset {exact}: raise its \
+                         repl-backlog-size and client-output-buffer-limit, empty the node and start \
+                         again"
+                    ));
+                }
+                Err(error)
+                    if begun.elapsed() >= RESUME_PATIENCE
+                        || self.is_signalled.load(Ordering::Relaxed) =>
+                {
+                    let why = unreadable(port, &error);
+                    return Err(format!("{why}; the node has its writes up to offset {exact}"));
+                }
+                Err(_) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! The replica's end of Redis' replication protocol: PSYNC, the RDB data, and then commands.
+
+use std::io::{self, BufRead, ErrorKind, Read};
+use std::time::{Duration, Instant};
+
+use crate::client::resp::{self, Pipelined};
+use crate::client::{Port, Wire, read_bytes, read_line};
+
+/// The longest wait for the next command, after which the caller gets a turn.
+const POLL: Duration = Duration::from_secs(1);
+/// A primary that is silent for this long is lost. It sends PING every ten seconds by default.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The Valkey whose data is understood. A replica that names none is not sent field TTLs.
+const VALKEY_RELEASE: &[u8] = b"9.1.0";
+/// The length of the random mark around RDB data of unknown length.
+const MARK_BYTES: usize = 40;
+
+/// A place in a primary's stream of commands.
+#[derive(Clone, Debug)]
+pub(super) struct Position {
+    /// The id of the stream.
+    history: String,
+    /// The bytes before this place.
+    pub(super) offset: u64,
+}
+
+/// A connection on which a primary sends its writes.
+pub(super) struct Feed {
+    wire: Wire,
+    /// The end of the last whole command that was read.
+    pub(super) position: Position,
+    /// When bytes last arrived, or this end began to wait for them.
+    heard: Instant,
+}
+
+/// How the RDB data ends.
+pub(super) enum Framing {
+    Length(u64),
+    Mark(String),
+}
+
+fn is_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted)
+}
+
+impl Feed {
+    /// Asks for all data and the writes after it.
+    pub(super) fn begin(port: Port<'_>) -> io::Result<Self> {
+        let (mut feed, reply) = Self::request(port, Position { history: "?".into(), offset: 0 })?;
+        let ["+FULLRESYNC", history, offset] = reply.split(' ').collect::<Vec<_>>()[..] else {
+            return Err(ErrorKind::InvalidData.into());
+        };
+        let offset = offset.parse().map_err(|_| ErrorKind::InvalidData)?;
+        feed.position = Position { history: history.into(), offset };
+        Ok(feed)
+    }
+
+    /// Asks for the writes after `position`; `None` if the primary no longer has them.
+    pub(super) fn resume(port: Port<'_>, position: Position) -> io::Result<Option<Self>> {
+        let (mut feed, reply) = Self::request(port, position)?;
+        let Some(rest) = reply.strip_prefix("+CONTINUE") else { return Ok(None) };
+        if let Some(history) = rest.strip_prefix(' ') {
+            feed.position.history = history.into();
+        }
+        Ok(Some(feed))
+    }
+
+    fn request(port: Port<'_>, position: Position) -> io::Result<(Self, String)> {
+        let next = match position.history.as_str() {
+            "?" => "-1".into(),
+            _ => (position.offset + 1).to_string(),
+        };
+        let (wire, mut commands) = (resp::open_with(port, 0, POLL)?, Pipelined::default());
+        let mut feed = Self { wire, position, heard: Instant::now() };
+        // A server that does not know these refuses them, and uses the older form.
+        commands.push(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]);
+        commands.push(&[b"REPLCONF", b"version", VALKEY_RELEASE]);
+        commands.send(&mut feed.wire)?;
+        feed.line()?;
+        feed.line()?;
+        commands.push(&[b"PSYNC", feed.position.history.as_bytes(), next.as_bytes()]);
+        commands.send(&mut feed.wire)?;
+        let reply = feed.line()?;
+        match reply.strip_prefix('-') {
+            Some(why) if why.starts_with("NOAUTH") => Err(ErrorKind::PermissionDenied.into()),
+            Some(why) => Err(io::Error::other(format!("it refuses PSYNC: {why}"))),
+            None => Ok((feed, reply)),
+        }
+    }
+
+    /// The next line, after the empty ones that a primary sends while it prepares its data.
+    fn line(&mut self) -> io::Result<String> {
+        loop {
+            let line = read_line(self)?;
+            if !line.is_empty() {
+                return Ok(line);
+            }
+        }
+    }
+
+    /// Waits until the RDB data begins.
+    pub(super) fn await_data(&mut self) -> io::Result<Framing> {
+        let line = self.line()?;
+        match line.strip_prefix("$EOF:") {
+            Some(mark) if mark.len() == MARK_BYTES => Ok(Framing::Mark(mark.into())),
+            _ => number(&line, '$').map(Framing::Length),
+        }
+    }
+
+    /// Whether more has arrived than was read.
+    pub(super) fn has_input(&self) -> bool {
+        !self.wire.buffer().is_empty()
+    }
+
+    /// The words of the next command; `None` if none begins within [`POLL`].
+    pub(super) fn command(&mut self) -> io::Result<Option<Vec<Vec<u8>>>> {
+        match self.wire.fill_buf() {
+            Err(error) if is_timeout(&error) && self.heard.elapsed() < SILENCE_MAX => {
+                return Ok(None);
+            }
+            outcome => _ = outcome?,
+        }
+        let head = read_line(self)?;
+        if head.is_empty() {
+            return Ok(None);
+        }
+        let (mut words, mut bytes) = (Vec::new(), head.len() + 2);
+        for _ in 0..number(&head, '*')? {
+            let line = read_line(self)?;
+            let word = read_bytes(self, number(&line, '$')?)?;
+            self.read_exact(&mut [0; 2])?;
+            bytes += line.len() + word.len() + 4;
+            words.push(word);
+        }
+        self.position.offset += bytes as u64;
+        self.heard = Instant::now();
+        Ok(Some(words).filter(|words| !words.is_empty()))
+    }
+
+    /// Reports that the node has every write before `offset`.
+    pub(super) fn acknowledge(&mut self, offset: u64) -> io::Result<()> {
+        let mut commands = Pipelined::default();
+        commands.push(&[b"REPLCONF", b"ACK", offset.to_string().as_bytes()]);
+        commands.send(&mut self.wire)
+    }
+}
+
+fn number(line: &str, kind: char) -> io::Result<u64> {
+    line.strip_prefix(kind).and_then(|it| it.parse().ok()).ok_or(ErrorKind::InvalidData.into())
+}
+
+/// Reads wait for up to [`SILENCE_MAX`].
+impl BufRead for Feed {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        if !self.has_input() {
+            self.heard = Instant::now();
+            while let Err(error) = self.wire.fill_buf() {
+                if !is_timeout(&error) || self.heard.elapsed() >= SILENCE_MAX {
+                    return Err(error);
+                }
+            }
+        }
+        Ok(self.wire.buffer())
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.wire.consume(count);
+    }
+}
+
+impl Read for Feed {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.fill_buf()?.read(buffer)?;
+        self.consume(count);
+        Ok(count)
+    }
+}

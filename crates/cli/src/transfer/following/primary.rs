@@ -1,0 +1,106 @@
+//! Questions to the primary, on an ordinary connection beside the feed.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use crate::client::resp::{self, Pipelined};
+use crate::client::{Port, RedisReply, Wire};
+use crate::transfer::peer::{self, demand};
+use crate::transfer::{Fate, Item, wall_time};
+use ringlane_types::key::KeyBuf;
+
+/// The reply timeout, which allows for the largest values.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+pub(super) struct Primary<'a> {
+    pub(super) port: Port<'a>,
+    wire: Option<Wire>,
+}
+
+/// Some keys as they were at one offset of the feed.
+pub(super) struct Copies {
+    pub(super) offset: u64,
+    pub(super) items: Vec<(KeyBuf, Result<Item, Fate>)>,
+}
+
+/// The offset in the text of INFO.
+fn offset_in(info: &RedisReply) -> io::Result<u64> {
+    let info = info.text();
+    let offset =
+        info.lines().find_map(|line| line.strip_prefix("master_repl_offset:")?.parse().ok());
+    offset.ok_or(ErrorKind::InvalidData.into())
+}
+
+impl<'a> Primary<'a> {
+    pub(super) fn new(port: Port<'a>) -> Self {
+        Self { port, wire: None }
+    }
+
+    /// Asks over the kept connection, or if that fails over a new one.
+    fn with<T>(&mut self, ask: impl Fn(&mut Wire) -> io::Result<T>) -> io::Result<T> {
+        let over = |mut wire| ask(&mut wire).map(|reply| (wire, reply));
+        let (wire, reply) = match self.wire.take().map(over) {
+            Some(Ok(outcome)) => outcome,
+            _ => over(resp::open_with(self.port, 0, PATIENCE)?)?,
+        };
+        self.wire = Some(wire);
+        Ok(reply)
+    }
+
+    pub(super) fn info(&mut self) -> io::Result<String> {
+        Ok(self.with(|wire| demand(wire, &[b"INFO"]))?.text())
+    }
+
+    /// The end of the writes so far.
+    pub(super) fn offset(&mut self) -> io::Result<u64> {
+        offset_in(&self.with(|wire| demand(wire, &[b"INFO", b"replication"]))?)
+    }
+
+    /// The keys of a command.
+    pub(super) fn keys_of(&mut self, words: &[Vec<u8>]) -> io::Result<Vec<Vec<u8>>> {
+        let head = [&b"COMMAND"[..], b"GETKEYS"];
+        let words: Vec<_> = head.into_iter().chain(words.iter().map(Vec::as_slice)).collect();
+        let keys = self.with(|wire| resp::ask(wire, &words))?;
+        Ok(keys.list().iter().map(|key| key.bytes().to_vec()).collect())
+    }
+
+    /// Reads keys of one database, `at_once` of them and the offset in each transaction.
+    pub(super) fn copy(&mut self, keys: &[KeyBuf], at_once: usize) -> io::Result<Vec<Copies>> {
+        let now = wall_time();
+        let replies = self.with(|wire| {
+            let mut commands = Pipelined::default();
+            commands.push(&[b"SELECT", keys[0].database.number().to_string().as_bytes()]);
+            for keys in keys.chunks(at_once) {
+                commands.push(&[b"MULTI"]);
+                commands.push(&[b"INFO", b"replication"]);
+                for key in keys {
+                    commands.push(&[b"DUMP", &key.bytes]);
+                    commands.push(&[b"PTTL", &key.bytes]);
+                }
+                commands.push(&[b"EXEC"]);
+            }
+            commands.ask(wire)
+        })?;
+        if let Some(RedisReply::Error(why)) =
+            replies.iter().find(|reply| matches!(reply, RedisReply::Error(_)))
+        {
+            return Err(io::Error::other(why.clone()));
+        }
+        let item = |key: &KeyBuf, pair: &[RedisReply]| match &pair[0] {
+            RedisReply::Bytes(payload) => {
+                let value = peer::undumped(payload).map_err(|it| Fate::LeftOut(it.to_string()))?;
+                peer::item(key.clone(), value, (&pair[1], now))
+            }
+            RedisReply::Error(why) => Err(Fate::LeftOut(why.clone())),
+            _ => Err(Fate::Gone),
+        };
+        let copies = |(keys, (info, pairs)): (&[KeyBuf], (&RedisReply, &[RedisReply]))| {
+            let items = keys.iter().zip(pairs.chunks_exact(2));
+            let items = items.map(|(key, pair)| (key.clone(), item(key, pair))).collect();
+            Ok(Copies { offset: offset_in(info)?, items })
+        };
+        // Only EXEC replies with an array.
+        let executed = replies.iter().filter_map(|reply| reply.list().split_first());
+        keys.chunks(at_once).zip(executed).map(copies).collect()
+    }
+}

@@ -1,0 +1,274 @@
+//! Moves data between real Redis or Valkey servers and Ringlane, in each way that there is.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ringlane_harness::cluster::Cluster;
+use ringlane_harness::{Process, Server, reference, resp, ringlane, wait_for};
+
+use super::contents::{
+    assert_contents, assert_function, call, contents, run_all, store_everything,
+};
+use super::{assert_refused, import, plain_node, succeed, warm};
+use crate::lifecycle::scratch;
+use crate::snapshots::{converse, start, stop, text};
+
+type Starter = fn(&[&str]) -> Option<Server>;
+const PEERS: [(&str, Starter); 2] = [("redis", reference::redis), ("valkey", reference::valkey_9)];
+
+#[test]
+fn every_key_and_function_moves_in_from_a_file_and_from_a_peer() {
+    for (name, starter) in PEERS {
+        let directory = scratch(&format!("in-{name}"));
+        let Some(peer) = starter(&["--dir", text(&directory)]) else { continue };
+        store_everything(&peer);
+        converse(&peer, &[("SAVE", "+OK")]);
+        let (expected, address) = (contents(&peer), peer.address().to_string());
+        let tally = format!("{} stored; function libraries: 1 stored\n", expected.len());
+        for source in [["--rdb", text(&directory.join("dump.rdb"))], ["--peer", &address]] {
+            let (directory, warmed) = (scratch(&format!("in-{name}{}", source[0])), plain_node());
+            for said in [import(&directory, &source), warm(&warmed, &source)] {
+                assert!(said.contains(&tally), "{name} {source:?}: {said}");
+            }
+            for server in [start(&directory, &["--snapshot-strict"]), warmed] {
+                assert_contents(&server, &expected);
+                assert_function(&server);
+            }
+        }
+    }
+}
+
+#[test]
+fn every_key_and_function_moves_between_two_nodes() {
+    let (peer, server) = (plain_node(), plain_node());
+    assert!(store_everything(&peer));
+    warm(&server, &["--peer", &peer.address().to_string()]);
+    assert_contents(&server, &contents(&peer));
+    assert_function(&server);
+}
+
+#[test]
+fn a_peer_without_dump_is_read_in_pages() {
+    let Some(peer) = reference::valkey_9(&["--rename-command", "DUMP", ""]) else { return };
+    store_everything(&peer);
+    let (server, mut expected) = (plain_node(), contents(&peer));
+    let said = warm(&server, &["--peer", &peer.address().to_string()]);
+    assert!(said.contains("left out key log of database 0: a stream needs DUMP"), "{said}");
+    expected.retain(|_, lines| !lines.contains(&"+stream".into()));
+    assert_contents(&server, &expected);
+}
+
+#[test]
+fn what_is_left_out_is_named_with_the_flag_that_admits_it() {
+    let (peer, long) = (plain_node(), "x".repeat(2_000_000));
+    let commands =
+        ["SET long", "RPUSH long-list", "XADD long-log * a"].map(|it| format!("{it} {long}"));
+    let client = &mut peer.connect();
+    run_all(client, &commands.each_ref().map(String::as_str));
+    run_all(client, &["SET short 1", "SELECT 9", "SET far 1"]);
+    assert_eq!(call(client, &["FUNCTION", "LOAD", super::contents::LIBRARY]), ["lib"]);
+    let limits = ["-m", "64", "-t", "1", "-I", "1m", "--databases", "2", "--scripts", "off"];
+    let (server, source) = (Server::start(&limits), ["--peer", &peer.address().to_string()]);
+    let said = warm(&server, &source);
+    for (name, flag) in [
+        ("key long of database 0", "--max-item-size"),
+        ("key long-list of database 0", "--max-item-size"),
+        ("key long-log of database 0", "--max-item-size"),
+        ("key far of database 9", "--databases"),
+        ("library lib", "--scripts on"),
+    ] {
+        assert!(said.lines().any(|line| line.contains(name) && line.contains(flag)), "{said}");
+    }
+    converse(&server, &[("DBSIZE", ":1")]);
+    let said = import(&scratch("long-values"), &source);
+    assert!(said.contains("--max-item-size of at least 2MiB"), "{said}");
+}
+
+#[test]
+fn migrate_moves_every_key_to_a_node_and_to_a_cluster() {
+    let cluster = Cluster::form(2, &[]);
+    for (name, starter) in PEERS {
+        let (Some(peer), server) = (starter(&[]), plain_node()) else { continue };
+        store_everything(&peer);
+        let (expected, client) = (contents(&peer), &mut peer.connect());
+        let entry = cluster.addresses()[0];
+        for (database, key) in expected.keys() {
+            let database = database.to_string();
+            run_all(client, &[&format!("SELECT {database}")]);
+            for port in [server.address().port(), entry.port()].map(|port| port.to_string()) {
+                let host = if port == entry.port().to_string() { entry } else { server.address() };
+                let host = host.ip().to_string();
+                let words = ["MIGRATE", &host, &port, key, &database, "20000", "COPY", "REPLACE"];
+                assert_eq!(call(client, &words), ["+OK"], "{name}: {key} to {port}");
+            }
+        }
+        assert_contents(&server, &expected);
+        let member = &mut cluster.up().last().expect("it has two").client();
+        assert_eq!(call(member, &["LLEN", "long-list"]), [":3000"]);
+        assert_eq!(call(member, &["XLEN", "log"]), [":338"]);
+        assert_eq!(call(member, &["STRLEN", "repeated"]), [":100000"]);
+    }
+}
+
+#[test]
+fn restore_refuses_a_payload_of_redis_without_removing_the_key() {
+    let Some(peer) = reference::redis(&[]) else { return };
+    let server = Server::start(&["-m", "64", "-t", "1", "-I", "1m"]);
+    converse(
+        &peer,
+        &[("SETRANGE huge 3000000 x", ":3000001"), ("SETRANGE long 500000 x", ":500001")],
+    );
+    let [huge, long] = ["huge", "long"].map(|key| {
+        let mut client = peer.connect();
+        client.send(&resp::command(&["DUMP", key]));
+        let bytes = client.line()[1..].parse().expect("a length");
+        client.take(bytes)
+    });
+    let mut client = server.connect();
+    let mut restore = |payload: &[u8], option: &[u8]| {
+        client.send(&resp::command(&[b"RESTORE", &b"key"[..], b"0", payload, option]));
+        client.line()
+    };
+    assert_eq!(restore(&long, b"ABSTTL"), "+OK");
+    assert!(restore(&long, b"ABSTTL").starts_with("-BUSYKEY"));
+    assert!(restore(&huge, b"REPLACE").contains("exceeds maximum allowed size"));
+    assert!(restore(&long[2..], b"REPLACE").contains("checksum are wrong"));
+    converse(&server, &[("STRLEN key", ":500001")]);
+    run_all(&mut client, &["MULTI"]);
+    client.send(&resp::command(&[b"RESTORE", &b"other"[..], b"90000", &long]));
+    assert_eq!(client.line(), "+QUEUED");
+    assert_eq!(call(&mut client, &["EXEC"]), ["+OK"]);
+    converse(&server, &[("STRLEN other", ":500001"), ("PERSIST other", ":1")]);
+}
+
+#[test]
+fn an_export_is_loaded_by_redis_and_valkey() {
+    let directory = scratch("export");
+    let server = start(&directory, &["-t", crate::snapshots::several_cores()]);
+    store_everything(&server);
+    let everything = contents(&server);
+    converse(&server, &[("SAVE", "+OK")]);
+    let (snapshots, file) = (directory.join("snapshots"), directory.join("dump.rdb"));
+    let flags = ["--dir", text(&directory), "--sanitize-dump-payload", "yes"];
+    let export = |format| {
+        succeed(&["snapshot", "export", text(&snapshots), "--rdb", text(&file), "--format", format])
+    };
+    let verify = |starter: Starter, expected: &_| {
+        let Some(peer) = starter(&flags) else { return };
+        peer.wait_for("the data", |it| call(&mut it.connect(), &["PING"]) == ["+PONG"]);
+        assert_contents(&peer, expected);
+        assert_function(&peer);
+    };
+    let release = reference::redis(&[]).map(|it| call(&mut it.connect(), &["INFO", "server"]));
+    let is_redis =
+        |number| release.iter().any(|it| it[0].contains(&format!("redis_version:{number}.")));
+    assert!(export("valkey-9").contains("1 streams have a string"));
+    verify(reference::valkey_9, &everything);
+    for format in ["redis-7.4", "redis-8.8"] {
+        export(format);
+        if is_redis(&format["redis-".len()..]) {
+            verify(reference::redis, &everything);
+        }
+        let again = plain_node();
+        warm(&again, &["--rdb", text(&file)]);
+        assert_contents(&again, &everything);
+    }
+    let (said, mut plain) = (export("redis-7.0"), everything);
+    assert!(said.contains("key long-hash of database 0: field TTLs need --format"), "{said}");
+    plain.retain(|(_, key), _| !key.ends_with("hash"));
+    if is_redis("7.0") {
+        verify(reference::redis, &plain);
+    }
+    converse(&server, &[("DEL disputed", ":1")]);
+    stop(server);
+    assert!(!export("redis-7.0").contains("streams have"));
+    plain.retain(|(_, key), _| key != "disputed");
+    PEERS.into_iter().for_each(|(_, starter)| verify(starter, &plain));
+}
+
+fn follow(server: &Server, peer: &Server) -> Process {
+    let [address, peer] = [server, peer].map(|it| it.address().to_string());
+    Process::spawn(ringlane().args(["warm", "--follow", "--address", &address, "--peer", &peer]))
+}
+
+/// Writes that must be applied exactly once, in order.
+fn write_until(peer: &Server, is_done: &AtomicBool) {
+    let client = &mut peer.connect();
+    run_all(client, &["XGROUP CREATE jobs group $ MKSTREAM"]);
+    for number in (0..).take_while(|it| *it < 50 || !is_done.load(Ordering::Relaxed)) {
+        let commands = format!(
+            "INCR counter,RPUSH queue {number} x,LMOVE queue done LEFT RIGHT,SADD pool {number} a{number},\
+             SPOP pool,INCRBYFLOAT sum 0.25,MULTI,HINCRBY visit{0} n 1,PEXPIREAT visit{0} 3000000000000,\
+             SELECT 3,APPEND text {number},SELECT 0,EXEC,XADD jobs MAXLEN ~ 50 * n {number},\
+             XREADGROUP GROUP group c{0} COUNT 1 STREAMS jobs >,ZINCRBY scores 1.5 m{0}",
+            number % 20
+        );
+        run_all(client, &commands.split(',').collect::<Vec<_>>());
+        std::thread::sleep(std::time::Duration::from_millis(5));
+    }
+}
+
+#[test]
+fn a_follower_loses_no_write_of_a_busy_primary() {
+    for ((name, starter), diskless) in PEERS.into_iter().zip(["no", "yes"]) {
+        let directory = scratch(&format!("follow-{name}"));
+        let sync = ["--repl-diskless-sync", diskless, "--repl-diskless-sync-delay", "0"];
+        let Some(peer) = starter(&[&["--dir", text(&directory)], &sync[..]].concat()) else {
+            continue;
+        };
+        store_everything(&peer);
+        let (server, is_done, client) = (plain_node(), AtomicBool::new(false), &mut peer.connect());
+        let mut follower = std::thread::scope(|scope| {
+            scope.spawn(|| write_until(&peer, &is_done));
+            let outcome = scope.spawn(|| {
+                let mut follower = follow(&server, &peer);
+                follower.wait_for_log("lag ");
+                assert_eq!(call(client, &["CLIENT", "KILL", "TYPE", "replica"]), [":1"]);
+                follower.wait_for_log("connecting again");
+                follower
+            });
+            let outcome = outcome.join();
+            is_done.store(true, Ordering::Relaxed);
+            outcome.expect("the follower runs")
+        });
+        assert_eq!(
+            call(client, &["EVAL", "return redis.call('incr', 'counter') * 0", "0"]),
+            [":0"]
+        );
+        run_all(client, &["SWAPDB 3 4", "MOVE counter 4", "RENAME done finished", "DEL list"]);
+        assert_eq!(call(client, &["WAIT", "1", "15000"]), [":1"], "{}", follower.log());
+        assert_contents(&server, &contents(&peer));
+        run_all(client, &["SET last write"]);
+        follower.signal("INT");
+        assert!(follower.wait().success(), "{}", follower.log());
+        converse(&server, &[("GET last", "write")]);
+        assert_function(&server);
+        let [address, peer] = [&server, &peer].map(|it| it.address().to_string());
+        assert_refused(&["warm", "--follow", "--address", &address, "--peer", &peer], "empty node");
+    }
+}
+
+#[test]
+fn a_follower_restores_a_key_that_expired_while_it_lagged_and_reports_a_gap() {
+    let directory = scratch("follow-late");
+    let flags =
+        ["--dir", text(&directory), "--repl-diskless-sync", "no", "--repl-backlog-size", "16384"];
+    let Some(peer) = reference::redis(&flags) else { return };
+    let (server, client) = (plain_node(), &mut peer.connect());
+    let mut follower = follow(&server, &peer);
+    follower.wait_for_log("following");
+    run_all(client, &["HSET session user 7", "PEXPIREAT session 3000000000000"]);
+    assert_eq!(call(client, &["WAIT", "1", "15000"]), [":1"]);
+    follower.signal("STOP");
+    run_all(client, &["HSET session seen 1", "PEXPIREAT session 3100000000000"]);
+    converse(&server, &[("PEXPIREAT session 1", ":1")]);
+    follower.signal("CONT");
+    assert_eq!(call(client, &["WAIT", "1", "15000"]), [":1"]);
+    assert_contents(&server, &contents(&peer));
+
+    follower.signal("STOP");
+    run_all(client, &["CLIENT KILL TYPE replica"]);
+    (0..100).for_each(|_| run_all(client, &[&format!("SET filler {}", "x".repeat(10_000))]));
+    follower.signal("CONT");
+    wait_for("the follower to give up", || follower.exit_status().is_some());
+    assert!(!follower.wait().success() && follower.log().contains("repl-backlog-size"));
+}
