@@ -62,7 +62,10 @@ impl PubSub {
             let name = (ChannelKind::Channel, key);
             match self.tracked.add((id.slot(), tracked), name, &limits) {
                 Ok(()) => return,
-                Err(Refused::TableFull) if let Some(other) = self.tracked.any_channel() => {
+                Err(Refused::TableFull) => {
+                    let Some(other) = self.tracked.any_channel() else {
+                        return self.decline_to_track(id, key);
+                    };
                     let other = self.tracked.name(other).clone();
                     self.invalidate_key(&other, 0);
                 }
