@@ -53,10 +53,11 @@ fn ring_bytes(cores: usize, page_bytes: u64) -> u64 {
     MEMLOCK_BYTES_MIN.max(cores as u64 * (CORE_BYTES + CORE_PAGES * page_bytes))
 }
 
-/// The memory that the back end may lock.
+/// The memory that the process may lock besides its items.
 pub(super) fn locked_bytes(config: &Config) -> u64 {
     match config.io {
-        IoBackEnd::Epoll => 0,
+        // Locked items begin and end within pages.
+        IoBackEnd::Epoll => MEMLOCK_BYTES_MIN,
         _ => ring_bytes(config.core_count(), host::page_bytes() as u64),
     }
 }

@@ -204,7 +204,7 @@ fn memory_beyond_the_address_space_is_refused_in_one_sentence() {
 #[test]
 fn memory_that_may_not_be_locked_is_refused_in_one_sentence() {
     let port = free_port();
-    let limited = format!("ulimit -l 8192 && exec {} check -k -m 64 -p {port}", binary());
+    let limited = format!("ulimit -l 8192 && exec {} check -k -t 1 -m 64 -p {port}", binary());
     // The superuser is bound by the limit only without these two privileges.
     let privileges = "-ipc_lock,-sys_resource";
     let without = ["setpriv", "--bounding-set", privileges, "--inh-caps", privileges];

@@ -308,11 +308,14 @@ mod tests {
         let words = std::iter::once("ringlane").chain(line.split_whitespace());
         let words: Vec<OsString> = words.map(OsString::from).collect();
         match Cli::try_parse_from(&words) {
-            Ok(cli) => merged(match cli.command {
-                Some(CliCommand::Serve(flags) | CliCommand::Check(flags)) => flags,
-                None => cli.flags,
-                Some(_) => panic!("a query has no settings"),
-            }, &|_| None)
+            Ok(cli) => merged(
+                match cli.command {
+                    Some(CliCommand::Serve(flags) | CliCommand::Check(flags)) => flags,
+                    None => cli.flags,
+                    Some(_) => panic!("a query has no settings"),
+                },
+                &|_| None,
+            )
             .map(|(settings, ..)| settings),
             Err(error) => Err(refusal(&error, &words).expect_err("a refusal")),
         }

@@ -1,4 +1,4 @@
-//! Leaves room beside `--memory` under the memory limit of a control group, where the kernel
+//! Leaves free memory beside `--memory` under the memory limit of a control group, where the kernel
 //! kills a process that exceeds it.
 
 use ringlane_config::Config;

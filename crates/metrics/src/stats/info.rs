@@ -86,7 +86,7 @@ fn server(snapshot: &Snapshot<'_>, text: &mut String) {
         redis_mode = mode_name(snapshot.redis_cluster),
         os = std::env::consts::OS,
         arch_bits = usize::BITS,
-        multiplexing_api = if snapshot.config.io == IoBackEnd::Epoll { "epoll" } else { "io_uring" },
+        multiplexing_api = if snapshot.config.io == IoBackEnd::Epoll { "epoll" } else { "uring" },
         process_id = snapshot.process.pid,
         run_id = super::slot_map::redis_id(&format!("run {}", snapshot.boot.0)),
         tcp_port = snapshot.config.port,

@@ -95,7 +95,7 @@ pub(super) static ROWS: &[Setting] = &[
         )
         .line("consolidation"),
     setting("io", Cores, field!(io, IO_BACK_END))
-        .help("The kernel interface for sockets. `auto` takes io_uring if permitted, or else epoll")
+        .help("The kernel interface for sockets. `auto` takes `uring` if it is permitted")
         .default("auto")
         .line("I/O"),
 ];
