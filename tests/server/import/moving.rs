@@ -272,3 +272,15 @@ fn a_follower_restores_a_key_that_expired_while_it_lagged_and_reports_a_gap() {
     wait_for("the follower to give up", || follower.exit_status().is_some());
     assert!(!follower.wait().success() && follower.log().contains("repl-backlog-size"));
 }
+
+#[test]
+fn a_follower_fails_when_its_node_evicts() {
+    let directory = scratch("follow-evicting");
+    let flags = ["--dir", text(&directory), "--repl-diskless-sync", "no"];
+    let Some(peer) = reference::redis(&flags) else { return };
+    let (server, client) = (Server::start(&["-t", "1", "-m", "8"]), &mut peer.connect());
+    let mut follower = follow(&server, &peer);
+    follower.wait_for_log("following");
+    (0..400).for_each(|key| run_all(client, &[&format!("SETRANGE {key} 40000 x")]));
+    assert!(!follower.wait().success() && follower.log().contains("has evicted"));
+}

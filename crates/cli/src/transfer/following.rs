@@ -49,6 +49,8 @@ struct Follower<'a> {
     is_signalled: Arc<AtomicBool>,
     /// The primary's offset after the signal.
     goal: Option<u64>,
+    /// The keys that the node had evicted before the load.
+    evicted_before: u64,
 }
 
 /// Runs the command and returns its output.
@@ -67,6 +69,7 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
     if !is_shard {
         require_empty(&mut node)?;
     }
+    let evicted_before = node.evicted_keys()?;
     let mut feed = Feed::begin(port).map_err(failed)?;
     let loaded = load(&mut feed, port, source.begin(&mut node, None))?;
     eprintln!("{loaded}; following from offset {}", feed.position.offset);
@@ -87,10 +90,12 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
         reported: now,
         is_signalled,
         goal: None,
+        evicted_before,
     };
     while follower.goal.is_none_or(|goal| follower.exact < goal) {
         follower.turn()?;
     }
+    follower.require_no_eviction()?;
     let Applier { applied, tally, .. } = &follower.applier;
     let summary = format!(
         "{loaded}\nfollowed to offset {}: {applied} writes applied; keys copied again: {tally}",
@@ -167,9 +172,22 @@ impl Follower<'_> {
             self.goal = self.applier.primary.offset().ok();
         }
         if self.reported.elapsed() >= REPORT_EVERY {
+            self.require_no_eviction()?;
             self.report();
         }
         Ok(())
+    }
+
+    /// Fails if the node has evicted keys, which no later write of the primary need restore.
+    fn require_no_eviction(&mut self) -> Result<(), String> {
+        let node = &mut self.applier.node;
+        match node.evicted_keys()?.saturating_sub(self.evicted_before) {
+            0 => Ok(()),
+            count => Err(format!(
+                "{} has evicted {count} keys: raise its --memory, empty it and start again",
+                node.port
+            )),
+        }
     }
 
     fn acknowledge(&mut self) -> io::Result<()> {
@@ -188,7 +206,8 @@ impl Follower<'_> {
             Err(_) => "unknown".into(),
         };
         let (applied, doubtful) = (applier.applied, applier.doubtful.len());
-        let rest = if applier.tally.has_differences() { "; some were left out" } else { "" };
+        let tally = Some(&applier.tally).filter(|it| it.has_differences());
+        let rest = tally.map(|tally| format!("; copies: {tally}")).unwrap_or_default();
         eprintln!("lag {lag}, {doubtful} keys to copy again, {applied} writes applied{rest}");
         self.reported = Instant::now();
     }

@@ -46,6 +46,13 @@ impl<'a> Node<'a> {
         crate::client::exchange(port, kept, open, ask).map_err(|error| error.0)
     }
 
+    /// The number of keys that the node has evicted; 0 if this user may not ask.
+    pub(super) fn evicted_keys(&mut self) -> Result<u64, String> {
+        let info = self.with(Database::FIRST, |wire| resp::ask(wire, &[b"INFO", b"stats"]))?;
+        let count = |line: &str| line.strip_prefix("evicted_keys:")?.parse().ok();
+        Ok(info.text().lines().find_map(count).unwrap_or(0))
+    }
+
     /// Sends commands that must not be repeated.
     pub(super) fn execute_once(
         &mut self,

@@ -26,7 +26,7 @@ const DOUBTFUL_MAX: usize = 1 << 22;
 type Words = Vec<Vec<u8>>;
 
 pub(super) struct Applier<'a> {
-    node: Node<'a>,
+    pub(super) node: Node<'a>,
     pub(super) primary: Primary<'a>,
     /// The primary is one of a cluster, so the node may have the keys of others too.
     is_shard: bool,
