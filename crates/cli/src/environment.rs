@@ -25,14 +25,14 @@ pub(crate) fn config_file(variables: Variables<'_>) -> Option<PathBuf> {
     variables(&variable_of("config")).filter(|it| !it.is_empty()).map(PathBuf::from)
 }
 
-/// The settings that the environment gives. An empty variable counts as unset. A password can
-/// also come from the file that its variable names with `_FILE` appended.
+/// The settings that the environment gives. An empty variable counts as unset, unless it is a
+/// password. That can also come from the file that its variable names with `_FILE` appended.
 pub(crate) fn read(variables: Variables<'_>) -> Result<Settings, CliError> {
     let mut settings = Settings::default();
     for setting in Setting::all() {
         let name = variable_of(setting.name);
         let is_secret = setting.form() == ValueForm::Password;
-        let given = |name: &str| variables(name).filter(|it| !it.is_empty());
+        let given = |name: &str| variables(name).filter(|it| is_secret || !it.is_empty());
         let text = match (given(&name), is_secret.then(|| given(&format!("{name}_FILE"))).flatten())
         {
             (None, None) => continue,
@@ -45,12 +45,32 @@ pub(crate) fn read(variables: Variables<'_>) -> Result<Settings, CliError> {
         if setting.name == "port" && text.starts_with("tcp://") {
             continue;
         }
-        settings.set(setting, &text).map_err(|reason| {
+        let value = match (setting.form(), &text[..]) {
+            (ValueForm::Switch, "1" | "yes" | "on") => "true",
+            (ValueForm::Switch, "0" | "no" | "off") => "false",
+            (_, text) => text,
+        };
+        settings.set(setting, value).map_err(|reason| {
             let shown = if is_secret { "...".into() } else { printable(&text) };
             CliError(format!("{name}={shown} {reason}"))
         })?;
     }
     Ok(settings)
+}
+
+/// Warns of each variable that differs from a setting's by one letter or by underscores. Other
+/// names with the prefix may belong to Kubernetes or to a script.
+pub(crate) fn misspellings(names: impl Iterator<Item = OsString>) -> Vec<String> {
+    let known: Vec<_> = Setting::all().map(|setting| variable_of(setting.name)).collect();
+    let letters = |name: &str| name.replace('_', "");
+    let unknown = names.filter_map(|name| name.into_string().ok());
+    let unknown = unknown.filter(|name| name.starts_with("RINGLANE_") && !known.contains(name));
+    let warning = |name: String| {
+        let is_near = |it: &&String| strsim::osa_distance(&letters(it), &letters(&name)) <= 1;
+        let meant = known.iter().find(is_near)?;
+        Some(format!("{} has no effect: did you mean {meant}?", printable(&name)))
+    };
+    unknown.filter_map(warning).collect()
 }
 
 fn password_in(path: &Path) -> Result<String, String> {
@@ -77,7 +97,7 @@ mod tests {
         let variables = [
             ("RINGLANE_MAX_CONNECTIONS", "9"),
             ("RINGLANE_LISTEN", "127.0.0.1,::1"),
-            ("RINGLANE_DISABLE_CAS", "true"),
+            ("RINGLANE_DISABLE_CAS", "1"),
             ("RINGLANE_SNAPSHOT_DIR", "/data"),
             ("RINGLANE_VERBOSE", "2"),
             ("RINGLANE_MEMORY", ""),
@@ -92,6 +112,19 @@ mod tests {
     fn a_wrong_value_is_named_with_its_variable() {
         let complaint = of(&[("RINGLANE_MEMORY", "lots")]).unwrap_err();
         assert!(complaint.starts_with("RINGLANE_MEMORY=lots "), "{complaint}");
+    }
+
+    #[test]
+    fn a_misspelt_variable_gets_a_warning() {
+        let names = ["REQUIRE_PASS", "MEMROY", "MEMORY", "FLAGS", "SERVICE_HOST", "REQUIRE"];
+        let warnings = misspellings(names.into_iter().map(|it| format!("RINGLANE_{it}").into()));
+        assert_eq!(warnings.len(), 2, "{warnings:?}");
+        assert!(warnings[1].ends_with("did you mean RINGLANE_MEMORY?"));
+    }
+
+    #[test]
+    fn an_empty_password_is_not_taken_for_none() {
+        assert!(of(&[("RINGLANE_REQUIREPASS", "")]).expect("parsed").has("requirepass"));
     }
 
     #[test]

@@ -104,7 +104,7 @@ enum CliCommand {
     /// Inspect or administer the cluster of a running node.
     #[command(subcommand)]
     Cluster(cluster_commands::Inquiry),
-    /// Take, list, verify, inspect, merge or import snapshots.
+    /// Take, list, verify, inspect, merge, import or export snapshots.
     #[command(subcommand)]
     Snapshot(snapshots::SnapshotCommand),
     /// Load a running node from a peer, an RDB file or a list of keys; existing keys are kept.
@@ -173,6 +173,7 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
     let (settings, note, file) = merged(flags, &|name| std::env::var_os(name))?;
     let mut resolution = resolve::resolve(settings, &host)?;
     resolution.notes.extend(note);
+    resolution.notes.extend(environment::misspellings(std::env::vars_os().map(|it| it.0)));
     Ok(if checking { Command::Check(resolution, host) } else { Command::Serve(resolution, file) })
 }
 
