@@ -214,6 +214,8 @@ impl Engine {
 
     /// While writes are paused, returns whether the next command has to wait. The commands of other
     /// protocols than Redis' all wait.
+    #[cold]
+    #[inline(never)]
     pub(crate) fn is_paused_write(&self, session: &Session, input: &[u8]) -> Option<bool> {
         self.admission.writes_paused_until?;
         Some(match session.redis_decoder() {

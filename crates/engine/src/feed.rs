@@ -29,32 +29,6 @@ const INPUTS_AHEAD_MAX: usize = 128;
 const CACHED_BYTES_MAX: usize = 4 << 20;
 
 impl Engine {
-    /// The number of requests that the next batch may have, if the connection's queues have
-    /// `capacity` for that many. An atomic command that has begun is not interrupted.
-    ///
-    /// # Errors
-    /// Why the connection has to wait.
-    #[inline(never)]
-    fn next_batch_capacity(
-        &self,
-        session: &Session,
-        input: &[u8],
-        capacity: usize,
-    ) -> Result<usize, Stop<'static>> {
-        if capacity == 0 && !session.is_amid_split() {
-            return Err(if session.quantum.left() == 0 {
-                Stop::QuantumUsed
-            } else {
-                Stop::HeldBack
-            });
-        }
-        match self.is_paused_write(session, input) {
-            Some(true) => Err(Stop::HeldBack),
-            Some(false) => Ok(1),
-            None => Ok(capacity.max(1)),
-        }
-    }
-
     /// Processes complete requests from `input` until the input ends or processing must stop, and
     /// writes the replies that are due to `out`.
     #[expect(clippy::too_many_lines, reason = "one arm per kind of step")]
@@ -81,11 +55,18 @@ impl Engine {
             }
             let quantum = session.quantum.left() as usize;
             let mut capacity = self.pipeline_capacity(&session.pipeline, outbox).min(quantum);
-            if capacity == 0 || out.is_full() || outbox.is_full() || self.has_adjustments {
-                let free = if out.is_full() || outbox.is_full() { 0 } else { capacity };
-                match self.next_batch_capacity(session, &input[at..], free) {
-                    Ok(requests) => capacity = requests,
-                    Err(stop) => return Progress { consumed: at, stop },
+            if capacity == 0 || out.is_full() || outbox.is_full() {
+                if !session.is_amid_split() {
+                    let stop = if quantum == 0 { Stop::QuantumUsed } else { Stop::HeldBack };
+                    return Progress { consumed: at, stop };
+                }
+                capacity = 1;
+            }
+            if self.has_adjustments {
+                match self.is_paused_write(session, &input[at..]) {
+                    Some(true) => return Progress { consumed: at, stop: Stop::HeldBack },
+                    Some(false) => capacity = 1,
+                    None => {}
                 }
             }
             let begun = at;
