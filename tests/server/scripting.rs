@@ -283,3 +283,22 @@ fn functions_and_what_they_have_written_outlive_the_process() {
     }
     std::fs::remove_dir_all(directory).expect("it is ours");
 }
+
+#[test]
+fn commands_and_scripts_take_more_keys_than_one_step_of_planning() {
+    let server = start(&[]);
+    let client = &mut server.connect();
+    let keys: Vec<String> = (0..1000).map(|number| format!("key:{number}")).collect();
+    let mut with_keys = |before: &[&str], each: &[&str], after: &[&str]| {
+        let words = keys.iter().flat_map(|key| [&[&key[..]], each].concat());
+        let words = before.iter().copied().chain(words).chain(after.iter().copied());
+        ask(client, &Vec::from_iter(words))
+    };
+    assert_eq!(with_keys(&["MSETEX", "1000"], &["v"], &["NX", "EX", "100"]), ":1");
+    assert_eq!(with_keys(&["EXISTS"], &[], &[]), ":1000");
+    assert_eq!(with_keys(&["BITOP", "AND", "target"], &[], &[]), ":1");
+    let fill =
+        "for _, key in ipairs(KEYS) do redis.call('del', key) redis.call('sadd', key, key) end";
+    assert_eq!(with_keys(&["EVAL", fill, "1000"], &[], &[]), "$-1");
+    assert_eq!(with_keys(&["ZUNIONSTORE", "key:999", "1000"], &[], &["AGGREGATE", "MIN"]), ":1000");
+}

@@ -28,7 +28,7 @@ use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::{Database, Key};
+use ringlane_types::key::{Database, Key, KeyBuf};
 use ringlane_types::program::{LockScope, Program, ProgramCall, ProgramContext, ProgramNeeds};
 use ringlane_types::request::{Get, Operation, Request, Response};
 use ringlane_types::time::Instant;
@@ -53,9 +53,22 @@ pub(super) struct Programs {
     may_fan_out: bool,
     /// The cores whose next responses belong to programs that a coordinator has run.
     coordinated: VecDeque<u32>,
-    /// The keys of the last program that are not claimed yet, each after its database and length,
-    /// and the offset of the first.
-    unclaimed: (Vec<u8>, usize),
+    /// The keys of the last program that are not claimed yet.
+    unclaimed: Option<Box<Unclaimed>>,
+}
+
+/// The keys of a command that planning has yet to claim.
+#[derive(Debug)]
+struct Unclaimed {
+    database: Database,
+    /// The command's arguments, and the offset of the next source.
+    arguments: Vec<u8>,
+    offset: usize,
+    /// The distance between two sources, and the maximum number that is left.
+    step: usize,
+    left: usize,
+    /// The target and the staging key, which are claimed after the sources.
+    written: Vec<KeyBuf>,
 }
 
 /// A program, and the context in which its requests execute.
@@ -81,7 +94,8 @@ struct Claim {
 impl Programs {
     pub(super) fn bytes(&self) -> usize {
         let claims = self.running.iter().map(|it| size_of::<Running>() + it.needs.own_bytes);
-        self.replies.bytes() + self.unclaimed.0.len() + claims.sum::<usize>()
+        let unclaimed = self.unclaimed.as_ref().map_or(0, |it| it.arguments.len());
+        self.replies.bytes() + unclaimed + claims.sum::<usize>()
     }
 
     /// Whether the program with this number may write.
@@ -210,7 +224,8 @@ impl Planner<'_> {
         self.plan_travelling(transaction, call, database);
     }
 
-    /// Adds a multi-key command that runs from this node, whatever the tags of its keys.
+    /// Adds a multi-key command that runs from this node, whatever the tags of its keys. More than
+    /// [`CLAIMS_AT_ONCE`] sources are left to [`Planner::claim_next_keys`].
     pub(super) fn plan_travelling(
         &self,
         transaction: &mut Transaction,
@@ -218,14 +233,23 @@ impl Planner<'_> {
         database: Database,
     ) {
         let staging = call.staging();
-        let keys =
-            call.keys_in(database).chain(staging.as_deref().map(|bytes| Key { database, bytes }));
+        let staging = staging.as_deref().map(|bytes| Key { database, bytes });
         let program = ringlane_programs::start(call, database);
         let mut needs = ringlane_programs::needs(call);
         if self.router.pinned().contains(database) {
             needs.reach = needs.reach.min(LockScope::Cores);
         }
+        let keys = call.keys_in(database).chain(staging);
+        let is_long = call.sources().nth(CLAIMS_AT_ONCE).is_some();
+        let keys = keys.take(if is_long { 0 } else { usize::MAX });
         self.plan_program(transaction, (program, needs), keys, database);
+        if is_long {
+            let (sources, step, left) = call.source_list();
+            let written = call.target_in(database).into_iter().chain(staging).map(KeyBuf::from);
+            let (arguments, written) = (sources.0.to_vec(), written.collect());
+            let unclaimed = Unclaimed { database, arguments, offset: 0, step, left, written };
+            transaction.programs().unclaimed = Some(Box::new(unclaimed));
+        }
         // A program without keys only returns an error.
         transaction.programs().may_fan_out = !needs.writes || call.keys().next().is_none();
     }
@@ -253,25 +277,17 @@ impl Planner<'_> {
         transaction.push(core, request);
     }
 
-    /// Adds a program that names `keys` and starts in `database`, after all other commands. Beyond
-    /// [`CLAIMS_AT_ONCE`], the keys are left to [`Planner::claim_next_keys`].
+    /// Adds a program that names `keys` and starts in `database`, after all other commands.
     pub(super) fn plan_program<'k>(
         &self,
         transaction: &mut Transaction,
         (program, needs): (Box<dyn Program>, ProgramNeeds),
-        mut keys: impl Iterator<Item = Key<'k>>,
+        keys: impl Iterator<Item = Key<'k>>,
         database: Database,
     ) {
         let databases = transaction.begin_stage().databases;
-        let first = keys.by_ref().take(CLAIMS_AT_ONCE);
-        let claims: Vec<_> = first.map(|key| self.claim(transaction, key, &databases)).collect();
-        let (unclaimed, _) = &mut transaction.programs().unclaimed;
-        assert!(unclaimed.is_empty(), "the previous program has all its claims");
-        for key in keys {
-            unclaimed.push(key.database.number());
-            unclaimed.extend((key.bytes.len() as u32).to_le_bytes());
-            unclaimed.extend_from_slice(key.bytes);
-        }
+        assert!(transaction.programs().unclaimed.is_none(), "the last program has all its claims");
+        let claims: Vec<_> = keys.map(|key| self.claim(transaction, key, &databases)).collect();
         if needs.reach == LockScope::Node {
             transaction.push_for_all(None, self.router.config().core_count);
         } else if claims.is_empty() {
@@ -287,25 +303,33 @@ impl Planner<'_> {
 
     /// Claims further keys of the last program. Returns their number, 0 if none was left.
     pub(super) fn claim_next_keys(&self, transaction: &mut Transaction) -> usize {
-        let Some(plan) = &mut transaction.plan else { return 0 };
-        let (bytes, offset) = std::mem::take(&mut plan.programs.unclaimed);
-        let Some(&Running { databases, .. }) = plan.programs.running.last() else { return 0 };
-        let (mut rest, mut count) = (&bytes[offset..], 0);
-        while count < CLAIMS_AT_ONCE
-            && let Some((&[database, ref length @ ..], behind)) = rest.split_first_chunk::<5>()
+        let Some(programs) = transaction.plan.as_mut().map(|plan| &mut plan.programs) else {
+            return 0;
+        };
+        let Some(mut unclaimed) = programs.unclaimed.take() else { return 0 };
+        let databases = programs.running.last().expect("the keys are a program's").databases;
+        let Unclaimed { database, arguments, offset, step, left, written } = &mut *unclaimed;
+        let (mut rest, mut claims) = (Arguments(&arguments[*offset..]), Vec::new());
+        while claims.len() < CLAIMS_AT_ONCE.min(*left)
+            && let Some(bytes) = rest.next()
         {
-            let bytes;
-            (bytes, rest) = behind.split_at(u32::from_le_bytes(*length) as usize);
-            let key = Key { database: Database::new(database).expect(OWN), bytes };
-            let claim = self.claim(transaction, key, &databases);
-            transaction.programs().running.last_mut().expect("it was there").claims.push(claim);
-            count += 1;
+            claims.push(self.claim(transaction, Key { database: *database, bytes }, &databases));
+            rest.by_ref().take(*step - 1).for_each(drop);
         }
-        if !rest.is_empty() {
-            let offset = bytes.len() - rest.len();
-            transaction.programs().unclaimed = (bytes, offset);
+        (*offset, *left) = (arguments.len() - rest.0.len(), *left - claims.len());
+        if *left == 0 || rest.0.is_empty() {
+            claims.extend(written.iter().map(|key| self.claim(transaction, key.get(), &databases)));
+        } else {
+            transaction.programs().unclaimed = Some(unclaimed);
         }
-        count
+        transaction
+            .programs()
+            .running
+            .last_mut()
+            .expect("it is still there")
+            .claims
+            .extend(&claims);
+        claims.len()
     }
 
     /// Adds the request that locks `key` for a program.

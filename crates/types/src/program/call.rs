@@ -204,6 +204,13 @@ impl<'b> ProgramCall<'b> {
 
     /// Returns the source keys. If the arguments are malformed, any of them may be returned.
     pub fn sources(self) -> impl Iterator<Item = &'b [u8]> + Clone {
+        let (arguments, step, count) = self.source_list();
+        arguments.step_by(step).take(count)
+    }
+
+    /// Returns the arguments from the first source on, the distance between two sources, and
+    /// their maximum number.
+    pub fn source_list(self) -> (Arguments<'b>, usize, usize) {
         let (mut rest, (sources, target)) = (self.arguments, self.kind.keys());
         if target == Target::First {
             rest.next();
@@ -224,8 +231,7 @@ impl<'b> ProgramCall<'b> {
                 reading.key_count
             }
         };
-        rest.step_by(if matches!(sources, Sources::Pairs | Sources::CountedPairs) { 2 } else { 1 })
-            .take(count)
+        (rest, if matches!(sources, Sources::Pairs | Sources::CountedPairs) { 2 } else { 1 }, count)
     }
 
     /// The key that gets the result.
