@@ -237,7 +237,9 @@ fn subscribed_names(engine: &Engine, kind: ChannelKind) -> SubscribedNames {
     let (mut hashes, mut next) = (Vec::new(), Some(0));
     let (count, hasher) =
         (engine.pubsub().name_count(kind), engine.config().hash_secret.table_hasher());
-    while let Some(from) = next.filter(|_| hashes.len() < count.min(HASHES_MAX)) {
+    // The hashes only reveal the names that several cores have.
+    let wanted = if engine.config().core_count > 1 { count.min(HASHES_MAX) } else { 0 };
+    while let Some(from) = next.filter(|_| hashes.len() < wanted) {
         next = engine.pubsub().some_names(kind, from, |name, _| hashes.push(hasher.hash_one(name)));
     }
     SubscribedNames { count, hashes }

@@ -6,7 +6,6 @@
 
 use ringlane_config::IoBackEnd;
 use ringlane_types::channel::ChannelKind;
-use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -242,7 +241,9 @@ fn statistics(snapshot: &Snapshot<'_>, text: &mut String) {
     let kilobytes = |bytes| format!("{:.2}", bytes as f64 / 1024.0);
     let subscribed = |kind: ChannelKind| {
         let all = snapshot.cores.iter().map(|core| &core.subscribed[kind as usize]);
-        let distinct: BTreeSet<_> = all.clone().flat_map(|names| &names.hashes).collect();
+        let mut distinct: Vec<u64> = all.clone().flat_map(|names| &names.hashes).copied().collect();
+        distinct.sort_unstable();
+        distinct.dedup();
         distinct.len() + all.map(|names| names.count - names.hashes.len()).sum::<usize>()
     };
     lines! { text:
