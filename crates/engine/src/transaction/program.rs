@@ -240,7 +240,8 @@ impl Planner<'_> {
             needs.reach = needs.reach.min(LockScope::Cores);
         }
         let keys = call.keys_in(database).chain(staging);
-        let is_long = call.sources().nth(CLAIMS_AT_ONCE).is_some();
+        let is_long =
+            call.arguments.0.len() > CLAIMS_AT_ONCE && call.sources().nth(CLAIMS_AT_ONCE).is_some();
         let keys = keys.take(if is_long { 0 } else { usize::MAX });
         self.plan_program(transaction, (program, needs), keys, database);
         if is_long {
