@@ -110,7 +110,7 @@ impl RecoveryMetadata {
         out.put_short(self.node.as_bytes());
         out.put_u16(self.members.len() as u16);
         self.members.iter().for_each(|id| out.put_short(id.as_bytes()));
-        // Version 17 has no such field.
+        // Only snapshot 3, log 2 and memory 3 have this field, and only after link version 17.
         if self.link_version > VERSION_MIN {
             out.put_u16(self.link_version);
         }
