@@ -33,7 +33,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         Rename | RenameNx | Move => "Needs memory for a copy. A cluster needs one tag.",
         Copy | BitOp | MSetNx => "A cluster needs one tag.",
         Dump => "Ringlane's own format.",
-        Restore => "Also Redis' format. `IDLETIME` and `FREQ` are ignored.",
+        Restore | RestoreAsking => "Also Redis' format. `IDLETIME` and `FREQ` are ignored.",
         ObjectFreq => "0 to 31 with `--eviction lfu`, 0 to 3 with `s3fifo`, otherwise an error.",
         MemoryStats | ConfigGet | Info => "A subset of Redis' fields.",
         MemoryUsage => "`SAMPLES` is ignored.",

@@ -120,6 +120,7 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         Dump => &[(FLOOD, "DUMP a"), (FEW, "DUMP million")],
         // An invalid payload is detected by its hash, which costs as much as for a valid payload.
         Restore => &[(FEW, "RESTORE {key} 0 {value}"), (FEW, "RESTORE new 0 {value}")],
+        RestoreAsking => &[(FEW, "RESTORE-ASKING new 0 {value}")],
         Lcs => &[(LONG, "LCS some more"), (FEW, "LCS million million LEN")],
         BitField => &[(FEW, "BITFIELD million {fields}"), (FLOOD, "BITFIELD a SET u63 7000000 7")],
         BitFieldRo => &[(FEW, "BITFIELD_RO million {reads}"), (FLOOD, "BITFIELD_RO long GET u1 9")],

@@ -110,6 +110,26 @@ fn migrate_moves_every_key_to_a_node_and_to_a_cluster() {
 }
 
 #[test]
+fn migrate_moves_keys_from_a_node_of_redis_cluster() {
+    let nodes = scratch("cluster-mode").join("nodes.conf").display().to_string();
+    let flags = ["--cluster-enabled", "yes", "--cluster-config-file", &nodes];
+    let bus = ringlane_harness::free_port().to_string();
+    let Some(peer) = reference::redis(&[&flags[..], &["--cluster-port", &bus]].concat()) else {
+        return;
+    };
+    let (server, client) = (plain_node(), &mut peer.connect());
+    run_all(client, &["CLUSTER ADDSLOTSRANGE 0 16383"]);
+    ringlane_harness::wait_for("the cluster is up", || call(client, &["SET", "a", "1"]) == ["+OK"]);
+    run_all(client, &["RPUSH list x y"]);
+    let (host, port) = (server.address().ip().to_string(), server.address().port().to_string());
+    for key in ["a", "list"] {
+        assert_eq!(call(client, &["MIGRATE", &host, &port, key, "0", "20000", "COPY"]), ["+OK"]);
+        assert!(call(client, &["MIGRATE", &host, &port, key, "0", "20000"])[0].contains("BUSYKEY"));
+    }
+    converse(&server, &[("STRLEN a", ":1"), ("LLEN list", ":2")]);
+}
+
+#[test]
 fn restore_refuses_a_payload_of_redis_without_removing_the_key() {
     let Some(peer) = reference::redis(&[]) else { return };
     let server = Server::start(&["-m", "64", "-t", "1", "-I", "1m"]);

@@ -296,6 +296,8 @@ commands! {
     Dump b"DUMP" 2 "KEY", Read, Keys::FIRST, Each, SCAN => Dump;
     /// Stores what DUMP has returned.
     Restore b"RESTORE" -4 "KEY MILLISECONDS PAYLOAD [REPLACE] [ABSTTL] [IDLETIME SECONDS] [FREQ NUMBER]", Write, Keys::FIRST, Each, RESTORE;
+    /// RESTORE, as a node of Redis Cluster sends it for MIGRATE.
+    RestoreAsking b"RESTORE-ASKING" -4 "KEY MILLISECONDS PAYLOAD [REPLACE] [ABSTTL] [IDLETIME SECONDS] [FREQ NUMBER]", Write, Keys::FIRST, Each, RESTORE;
     /// Returns the type of a value.
     Type b"TYPE" 2 "KEY", Read, Keys::FIRST, Each, READ_KEY;
     /// Describes values.

@@ -110,7 +110,7 @@ fn encode_any(form: RespForm, response: &Response<'_>, now: Instant, out: &mut i
             _ => out.bytes(b"+OK\r\n"),
         },
         Response::NotStored if form.command == SetNx => number(b":", 0, out),
-        Response::NotStored if form.command == Restore => {
+        Response::NotStored if matches!(form.command, Restore | RestoreAsking) => {
             error("BUSYKEY Target key name already exists.", out);
         }
         // Only the size limit can prevent an APPEND.

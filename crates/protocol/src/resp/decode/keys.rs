@@ -26,7 +26,7 @@ impl<'b> Invocation<'b, '_> {
             ObjectEncoding => Ok(self.describe(b"ENCODING")),
             ObjectFreq => Ok(self.describe(b"FREQ")),
             ObjectRefCount => Ok(self.describe(b"REFCOUNT")),
-            Restore => self.restore(),
+            Restore | RestoreAsking => self.restore(),
             Expire => self.expire(Unit::EX),
             PExpire => self.expire(Unit::PX),
             ExpireAt => self.expire(Unit::EXAT),

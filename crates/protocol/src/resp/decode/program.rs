@@ -29,7 +29,7 @@ impl RespCommand {
         if let Some((call, _)) = self.awaited_program(arguments) {
             return Some(call);
         }
-        if self == Self::Restore {
+        if matches!(self, Self::Restore | Self::RestoreAsking) {
             // For an invalid payload, Redis first reports whether the key exists.
             // A payload of Redis may contain anything, but has a zero before its checksum.
             let is_program = { arguments }.nth(2).is_some_and(|payload| {
