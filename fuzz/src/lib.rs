@@ -169,6 +169,10 @@ impl Connection {
                     self.said.push(format!("{command:?} {reply_context:?}"));
                     start += consumed;
                 }
+                // Once per connection, and without input.
+                Step::Admin { command: ringlane_protocol::AdminCommand::BeginTracking, .. } => {
+                    continue;
+                }
                 Step::Admin { consumed, command, reply_context } => {
                     self.said.push(format!("{command:?} {reply_context:?}"));
                     if let ReplyForm::Resp(form) = reply_context.form {

@@ -477,7 +477,7 @@ impl Core {
             2 => Response::NotStored,
             3 => Response::NotFound,
             4 => Response::Exists,
-            5 => Response::QuorumNotReached { needed: 1, reached: 0 },
+            5 => Response::QuorumNotReached { needed: 1, reached: 0, is_unapplied: false },
             6 => return out.extend_from_slice(value),
             _ => Response::Miss,
         };

@@ -459,7 +459,7 @@ impl Coordinator {
                     None => {
                         self.counters.quorum_failures += 1;
                         let needed = self.needed(asked.kind, asked.consistency);
-                        Response::QuorumNotReached { needed, reached: 0 }
+                        Response::QuorumNotReached { needed, reached: 0, is_unapplied: true }
                     }
                 },
             }

@@ -69,6 +69,13 @@ pub struct Live<'r> {
     pub value: Value<'r>,
 }
 
+impl Live<'_> {
+    /// Whether this is a lease's [placeholder](ringlane_types::placeholder).
+    pub(crate) fn is_placeholder(&self) -> bool {
+        ringlane_types::placeholder::is_placeholder(self.marks, self.flags, self.value.len())
+    }
+}
+
 impl<'r> Record<'r> {
     /// A value in one piece, without flags or marks.
     pub fn live(version: Version, value: &'r [u8], deadline: Deadline) -> Self {

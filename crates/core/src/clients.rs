@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use crate::connection::eof_probe::EofProbeQueue;
 use crate::connection::memory::{ConnectionMemory, Holding};
+use crate::connection::moving::Detached;
 use crate::connection::table::ConnectionTable;
 use crate::connection::transport::Transport;
 use crate::connection::{Connection, Life, Receive};
@@ -95,6 +96,32 @@ impl Clients {
         node.cores[self.core as usize].connections.fetch_sub(1, Ordering::Relaxed);
         node.dismiss(connection.listener);
         connection.close();
+    }
+
+    /// Removes a connection that is at rest, and counts it for core `to` instead.
+    pub(crate) fn detach(
+        &mut self,
+        index: u32,
+        engine: &mut Engine,
+        node: &SharedNode,
+        to: u32,
+    ) -> Detached {
+        let mut connection = self.table.remove(index);
+        engine.close(&mut connection.session);
+        self.memory.reconcile(index, &mut connection.charge, Holding::default());
+        node.cores[self.core as usize].connections.fetch_sub(1, Ordering::Relaxed);
+        node.cores[to as usize].connections.fetch_add(1, Ordering::Relaxed);
+        connection.detach()
+    }
+
+    /// Adds a connection that another core has detached.
+    pub(crate) fn attach(
+        &mut self,
+        detached: Detached,
+        node: &SharedNode,
+        now: Instant,
+    ) -> &mut Connection {
+        self.table.open(|token| detached.attach(node.host.clone(), token, self.memory.clone(), now))
     }
 
     /// Makes every connection whose input is held back try again.

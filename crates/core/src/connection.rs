@@ -22,6 +22,7 @@ use transport::Transport;
 pub(crate) mod eof_probe;
 mod layered;
 pub(crate) mod memory;
+pub(crate) mod moving;
 mod outgoing;
 mod pending;
 mod receiving;

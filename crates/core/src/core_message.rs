@@ -8,6 +8,7 @@
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
+pub use super::connection_moves::MovedConnection;
 use super::links::NewLink;
 use ringlane_cluster::coordinator::{AckCount, ClientRef};
 use ringlane_cluster::dialler::LinkId;
@@ -72,6 +73,8 @@ pub enum CoreMessage {
     Connection(OwnedFd, ListenerKind, Option<Box<super::quota::QuotaShare>>),
     /// A connection that the admin port has counted, with its user's name if the node has users.
     Errand(OwnedFd, ListenerKind, Option<Box<[u8]>>),
+    /// A connection whose client has asked for the receiver.
+    Moved(Box<MovedConnection>),
     /// A query. The receiver returns a [`CoreMessage::Reply`] with the same number.
     Query(u32, CoreQuery),
     /// The reply to a query of the receiver.
@@ -177,6 +180,8 @@ pub enum CoreQuery {
     PauseWrites(Instant),
     /// Apply the node's current settings.
     FollowSettings,
+    /// Record the changes of keys from now on, for a client that is about to track some.
+    TrackChanges,
     /// Move a page between slab classes.
     ReassignPage(i32, i32),
     /// List items from a position.

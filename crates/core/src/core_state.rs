@@ -4,7 +4,8 @@
 //! Each component owns its state and gets the others as arguments. The submodules connect the
 //! components: `events` takes received bytes, `input` feeds them to the engine, `commands`
 //! dispatches commands about the whole node, `resume` continues waiting connections, `uploads`
-//! finds memory for long values, and `phases` has the other steps of an event-loop iteration.
+//! finds memory for long values, `moves` passes connections between cores, and `phases` has the
+//! other steps of an event-loop iteration.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use bumpalo::Bump;
 use crate::blocking::BlockedPops;
 use crate::blocking::replica_waits::ReplicaWaits;
 use crate::clients::Clients;
+use crate::connection_moves::Departures;
 use crate::context::CoreContext;
 use crate::limits::layer_steps::LayerTurn;
 use crate::limits::rate_limiting::RateLimiters;
@@ -36,6 +38,7 @@ use ringlane_metrics::stats::ConnectionStats;
 mod commands;
 mod events;
 mod input;
+mod moves;
 mod phases;
 mod resume;
 mod uploads;
@@ -61,6 +64,7 @@ pub(crate) struct CoreState {
     replica_waits: ReplicaWaits,
     monitors: MonitorClients,
     maintenance: MaintenanceNotifications,
+    departures: Departures,
     statistics: Statistics,
     request_timer: RequestTimer,
     event_loop: LoopHandle,
@@ -88,6 +92,7 @@ impl CoreState {
             replica_waits: ReplicaWaits::default(),
             monitors: MonitorClients::default(),
             maintenance: MaintenanceNotifications::default(),
+            departures: Departures::default(),
             statistics: Statistics::new(listeners, view.now()),
             request_timer: RequestTimer::default(),
             event_loop: LoopHandle::new(),

@@ -18,6 +18,7 @@ mod clients;
 pub mod clock;
 mod cluster_io;
 mod connection;
+mod connection_moves;
 mod context;
 pub mod core_message;
 mod core_state;

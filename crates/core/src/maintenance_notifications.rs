@@ -2,7 +2,7 @@
 //! request.
 //!
 //! `MOVING` is pushed when this node leaves. On a Redis Cluster port, `SMIGRATED` is pushed when
-//! slots move to another node.
+//! slots move to another node. The compact protocol's TOPOLOGY is pushed when HELLO's reply changes.
 //!
 //! Notifications are rare and connections are many, so there is no list of listeners: a core scans
 //! its connections, some in each event-loop iteration. A connection that cannot take a push at that
@@ -17,9 +17,12 @@ use crate::clients::Clients;
 use crate::connection::{Life, List};
 use crate::context::CoreContext;
 use crate::node::SharedNode;
+use crate::topology;
 use ringlane_cluster::link::ClientEndpoint;
+use ringlane_metrics::stats::ClusterView;
 use ringlane_metrics::stats::announcements::{moving, successors};
 use ringlane_protocol::Decoder;
+use ringlane_protocol::compact::push::encode_topology_change;
 use ringlane_protocol::resp::MovingEndpoint;
 
 /// Maximum connections scanned, and bytes written, per turn.
@@ -33,7 +36,11 @@ pub(crate) struct MaintenanceNotifications {
     migrated: Option<(u64, Arc<[u8]>)>,
     /// Where clients can go, once this node leaves.
     successors: Option<Vec<ClientEndpoint>>,
-    /// The recipients of the current scan: Redis Cluster clients, and other clients.
+    /// The members as of the last check, and the epoch and digest of the topology then.
+    members: Option<Arc<ClusterView>>,
+    topology: (u64, u64),
+    /// The recipients of the current scan: compact clients, Redis Cluster clients, and other clients.
+    is_for_compact: bool,
     is_for_cluster_mode: bool,
     is_for_others: bool,
     /// The slot at which the scan continues.
@@ -50,6 +57,14 @@ impl MaintenanceNotifications {
         let epoch = |migrated: &Option<(u64, _)>| migrated.as_ref().map(|(epoch, _)| *epoch);
         if epoch(&migrated) > epoch(&self.migrated) {
             (self.migrated, self.is_for_cluster_mode, self.next) = (migrated, true, Some(0));
+        }
+        let members = node.members();
+        if members.as_ref().map(Arc::as_ptr) != self.members.as_ref().map(Arc::as_ptr) {
+            self.members = members;
+            let topology = topology::epoch_and_digest(node);
+            if std::mem::replace(&mut self.topology, topology) != topology {
+                (self.is_for_compact, self.next) = (true, Some(0));
+            }
         }
         if node.is_leaving()
             && let Some((view, cluster)) = node.members().zip(node.config.cluster.as_ref())
@@ -71,6 +86,18 @@ impl MaintenanceNotifications {
     pub(crate) fn record_listener(&mut self, clients: &mut Clients, node: &SharedNode, index: u32) {
         let listener = clients.at(index).listener;
         if self.successors.is_some() && !node.config.shows_redis_cluster(listener) {
+            self.late.insert(index);
+        }
+    }
+
+    /// The digest of the topology that the client in slot `index` knows of; `None` if a push is due.
+    pub(crate) fn topology_known_to(&mut self, index: u32) -> Option<u64> {
+        (!self.late.remove(&index) && !self.is_for_compact).then_some(self.topology.1)
+    }
+
+    /// Queues a push for a client that has come from another core, unless it knows the topology.
+    pub(crate) fn catch_up(&mut self, index: u32, known: Option<u64>) {
+        if known != Some(self.topology.1) {
             self.late.insert(index);
         }
     }
@@ -97,7 +124,8 @@ impl MaintenanceNotifications {
 
         self.next = (index < cx.clients.table().slots()).then_some(index);
         if self.next.is_none() {
-            (self.is_for_cluster_mode, self.is_for_others) = (false, false);
+            (self.is_for_compact, self.is_for_cluster_mode, self.is_for_others) =
+                Default::default();
         }
         self.next.is_some()
     }
@@ -105,6 +133,9 @@ impl MaintenanceNotifications {
     fn is_concerned(&self, clients: &Clients, node: &SharedNode, index: u32) -> bool {
         clients.table().get(index).is_some_and(|connection| {
             match node.config.shows_redis_cluster(connection.listener) {
+                _ if matches!(connection.session.decoder, Decoder::Compact(_)) => {
+                    self.is_for_compact
+                }
                 true => self.is_for_cluster_mode,
                 false => self.is_for_others,
             }
@@ -125,7 +156,15 @@ impl MaintenanceNotifications {
 
     fn news_for(&self, clients: &Clients, node: &SharedNode, index: u32) -> Option<Arc<[u8]>> {
         let connection = clients.table().get(index).filter(|it| it.life == Life::Open)?;
-        let Decoder::Resp(decoder) = &connection.session.decoder else { return None };
+        let decoder = match &connection.session.decoder {
+            Decoder::Resp(decoder) => decoder,
+            Decoder::Compact(decoder) if decoder.wants_topology() => {
+                let mut push = Vec::new();
+                encode_topology_change(self.topology.0, &mut push);
+                return Some(push.into());
+            }
+            _ => return None,
+        };
         let (wanted, config) = (decoder.moving_endpoint()?, &node.config);
         if config.shows_redis_cluster(connection.listener) {
             let migrated = self.migrated.as_ref();

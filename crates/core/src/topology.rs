@@ -1,11 +1,15 @@
 //! Describes the cluster's nodes and cores in the reply to HELLO in Ringlane's compact binary
 //! protocol, so that clients can route each key to its owner.
 
+use std::hash::{DefaultHasher, Hasher};
+
 use super::node::SharedNode;
 use ringlane_cluster::link::ClientEndpoint;
 use ringlane_cluster::membership::Health;
+use ringlane_config::node_address::NodeAddress;
 use ringlane_config::{ClusterConfig, Config};
 use ringlane_metrics::stats::{ClusterView, RingNodeView};
+use ringlane_protocol::compact::features;
 use ringlane_protocol::compact::topology::{
     self, HotRoute, NodeState, RingFacts, Topology, TopologyNode,
 };
@@ -15,6 +19,19 @@ const _: () =
 const _: () = assert!(topology::NODE_ID_BYTES_MAX >= ringlane_ring::NODE_ID_BYTES_MAX);
 
 const _: () = assert!(topology::ZONE_BYTES_MAX >= ringlane_ring::ZONE_BYTES_MAX);
+
+/// The first link version whose nodes distinguish a lease's placeholder from an empty value.
+const PLACEHOLDER_LINK_VERSION: u16 = 18;
+
+/// Returns the epoch, and a digest that changes whenever the reply to HELLO does.
+pub(super) fn epoch_and_digest(node: &SharedNode) -> (u64, u64) {
+    let (mut epoch, mut hasher) = (0, DefaultHasher::new());
+    report(node, 0, 0, |topology| {
+        epoch = topology.epoch;
+        hasher.write(&topology.to_bytes());
+    });
+    (epoch, hasher.finish())
+}
 
 /// Passes the topology as seen by core `core` to `report`.
 pub(super) fn report(
@@ -26,6 +43,10 @@ pub(super) fn report(
     let config = &node.config;
     let core_count = config.core_count() as u16;
     let members = node.members();
+    let link_version = members.as_ref().and_then(|view| view.link_version);
+    // The holder of a lease stores under its CAS token.
+    let has_leases =
+        config.permissions.cas && link_version.is_none_or(|it| it >= PLACEHOLDER_LINK_VERSION);
     let alone = Topology {
         server: concat!("ringlane ", env!("CARGO_PKG_VERSION")),
         hash_seed,
@@ -34,6 +55,7 @@ pub(super) fn report(
         port: config.client_endpoint().port,
         shard_ports: config.shard_ports,
         item_bytes_max: config.item_bytes_max,
+        features: if has_leases { features::ALL } else { features::ALL & !features::LEASES },
         ..Topology::default()
     };
     report(&match &config.cluster {
@@ -82,10 +104,23 @@ fn clustered<'a>(
         }),
         epoch: members.map_or(0, |view| view.epoch),
         this_node: &config.node_id,
+        host_names: (members.iter().flat_map(|view| &view.ring_nodes))
+            .filter_map(|node| Some((&*node.id, host_name(config, &node.id)?)))
+            .collect(),
         nodes: members
             .map_or(Vec::new(), |view| view.ring_nodes.iter().map(topology_node).collect()),
         ..alone
     }
+}
+
+/// The host name in a node's cluster address, as far as this node knows it: from its own settings,
+/// from its list of members, or from an id that is the advertised address, as by default.
+fn host_name<'a>(config: &'a ClusterConfig, id: &'a str) -> Option<&'a str> {
+    let own = config.advertise.name().filter(|_| id == config.node_id);
+    let listed = || config.members.iter().flatten().find(|it| it.id == id)?.address.name();
+    let by_id = || (id.parse::<NodeAddress>().ok()?.name() == Some(id)).then_some(id);
+    let (host, _port) = own.or_else(listed).or_else(by_id)?.rsplit_once(':')?;
+    Some(host.strip_suffix('.').unwrap_or(host))
 }
 
 fn topology_node(ring_node: &RingNodeView) -> TopologyNode<'_> {

@@ -337,6 +337,7 @@ impl Core {
     #[inline]
     fn send_all(&mut self) -> bool {
         self.end_journal_turn();
+        self.core.send_off_connections(&mut self.mesh);
         // Before the sends, which take a while: other cores can process it meanwhile.
         let mut more = self.publish();
         if self.node().has_users() {
@@ -403,6 +404,7 @@ impl Core {
                 let index = self.open(socket, kind, None);
                 self.core.begin_as(index, user.as_deref());
             }
+            CoreMessage::Moved(moved) => self.core.take_over(*moved),
             CoreMessage::Query(number, query) => {
                 self.core.begin_rare_part();
                 let reply = self.core.reply_to_query(query);

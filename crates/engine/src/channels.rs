@@ -10,6 +10,7 @@ use std::mem;
 
 use super::{BoundedOutput, Engine, Outbox, Session, Stop};
 use ringlane_cluster::coordinator::ClientRef;
+use ringlane_protocol::compact::push::encode_invalidation;
 use ringlane_protocol::pipeline::{Allowed, Order};
 use ringlane_protocol::resp::{
     ChannelCommand, RespForm, Tracking, TrackingMode, encode_confirmation, encode_push,
@@ -257,7 +258,7 @@ impl Engine {
         });
     }
 
-    /// Writes a push between two replies to a RESP3 client. Returns false if the output is full or
+    /// Writes a push between two replies to a RESP3 or compact client. Returns false if the output is full or
     /// no push may be inserted at this point.
     pub fn push(
         &self,
@@ -290,7 +291,11 @@ impl Engine {
     }
 
     fn takes_push(&self, session: &Session, out: &impl BoundedOutput) -> bool {
-        matches!(&session.decoder, Decoder::Resp(decoder) if !decoder.is_within_list())
+        let is_between_replies = match &session.decoder {
+            Decoder::Resp(decoder) => !decoder.is_within_list(),
+            other => matches!(other, Decoder::Compact(_)),
+        };
+        is_between_replies
             && !session.is_in_transaction()
             && !out.is_full()
             && session.pipeline.bytes_held() < self.router.config().pipeline_bytes_max
@@ -311,15 +316,17 @@ impl Engine {
         out: &mut impl BoundedOutput,
     ) {
         let Some(id) = session.subscriber else { return };
-        let Decoder::Resp(decoder) = &session.decoder else { return };
-        let version3 = decoder.is_version3();
+        let version3 = session.redis_decoder().is_some_and(|decoder| decoder.is_version3());
         session.has_messages = self.pubsub.has_messages(id);
         while session.has_messages
             && self.takes_push(session, out)
             && let Some(push) = self.pubsub.next_message(id)
         {
-            // RESP2 cannot carry invalidation pushes.
-            if version3 || !ringlane_pubsub::is_invalidation(&push) {
+            if matches!(session.decoder, Decoder::Compact(_)) {
+                let key = ringlane_pubsub::invalidated_key(&push);
+                session.reply(out, |out| encode_invalidation(key, out));
+            } else if version3 || !ringlane_pubsub::is_invalidation(&push) {
+                // RESP2 cannot carry invalidation pushes.
                 self.write_push(session, is_blocked, out, |out| encode_push(&push, version3, out));
             }
             session.has_messages = self.pubsub.has_messages(id);
@@ -363,6 +370,13 @@ impl Engine {
             decoder.record_tracking(tracking);
         }
         b"+OK\r\n"
+    }
+
+    /// Turns tracking on for the compact connection in slot `connection`.
+    pub fn begin_tracking(&mut self, session: &mut Session, connection: u32) {
+        let id = *session.subscriber.get_or_insert_with(|| self.pubsub.join(connection));
+        self.pubsub.start_tracking(id, 0);
+        self.record_adjustments();
     }
 
     /// Attributes the changes after the first `from` to a tracking connection, which may have asked

@@ -172,6 +172,13 @@ impl Engine {
                     if !session.pipeline.is_empty() {
                         return session.stop_before(at, Stop::HeldBack);
                     }
+                    if matches!(command, AdminCommand::BeginTracking) {
+                        // The client has sent no such command, so it is not counted.
+                        return Progress {
+                            consumed: at,
+                            stop: Stop::Admin { command, reply_context },
+                        };
+                    }
                     self.storage.hooks.monitor_admin(
                         &session.decoder,
                         &input[at..],

@@ -25,6 +25,16 @@ impl Session {
         self.user = Some(user);
     }
 
+    /// Takes the user that logged in last, for a connection that leaves its core.
+    pub fn take_user(&mut self) -> Option<Arc<User>> {
+        self.user.take()
+    }
+
+    /// The session of a connection that has come from another core, between two requests.
+    pub fn resumed(decoder: Decoder, user: Option<Arc<User>>) -> Self {
+        Self { decoder, user, ..Self::default() }
+    }
+
     /// Whether the client has ever logged in, even if it has logged out since.
     pub fn has_ever_logged_in(&self) -> bool {
         self.user.is_some()

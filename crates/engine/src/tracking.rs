@@ -1,13 +1,15 @@
-//! Client-side caching (CLIENT TRACKING): sends invalidations to clients when keys that they have
-//! read change.
+//! Client-side caching (CLIENT TRACKING, TRACKED_GET): sends invalidations to clients when keys
+//! that they have read change.
 //!
 //! A key is recorded before it is read, and invalidations are written after the pending replies. A
 //! client therefore never keeps a stale value, though it may have to drop a current one.
 
 use super::{ParsedRequest, Session};
-use ringlane_protocol::{ReplyContext, ReplyForm};
+use ringlane_protocol::ReplyForm;
+use ringlane_protocol::compact::Opcode;
 use ringlane_pubsub::PubSub;
 use ringlane_types::key::{Key, KeyBuf};
+use ringlane_types::users::KeyUse;
 
 /// Maximum bytes of keys that other nodes report per turn. Beyond that, all keys are invalidated.
 const INVALIDATED_BYTES_MAX: usize = 256 << 10;
@@ -48,7 +50,7 @@ impl Session {
 
     /// Records the keys that a batch is about to read, if the client caches them.
     pub(crate) fn record_reads(&self, pubsub: &mut PubSub, batch: &[ParsedRequest<'_>]) {
-        for asked in batch.iter().filter(|asked| is_tracked(&asked.reply_context)) {
+        for asked in batch.iter().filter(|asked| self.is_tracked(asked)) {
             self.record_read(pubsub, asked.request.key);
         }
     }
@@ -59,8 +61,19 @@ impl Session {
             pubsub.track(id, key);
         }
     }
-}
 
-fn is_tracked(reply_context: &ReplyContext<'_>) -> bool {
-    matches!(reply_context.form, ReplyForm::Resp(form) if form.is_tracked())
+    fn is_tracked(&self, ParsedRequest { request, reply_context, .. }: &ParsedRequest<'_>) -> bool {
+        match reply_context.form {
+            ReplyForm::Resp(form) => form.is_tracked(),
+            // Permissions are checked later, and a user must not learn when a forbidden key changes.
+            ReplyForm::Compact(form) if form.opcode == Opcode::TrackedGet => {
+                let spec = reply_context.form.command();
+                self.limited_rights().is_none_or(|rights| {
+                    rights.check_command(spec.name, spec.categories).is_ok()
+                        && rights.check_key(request.key, KeyUse::Read).is_ok()
+                })
+            }
+            _ => false,
+        }
+    }
 }

@@ -71,11 +71,14 @@ fn access(spec: &CommandSpec, bytes: &[u8]) -> Access {
                 | TransactionCommand::StoreAll(_)
                 | TransactionCommand::DeleteAll(_) => (consumed, Access::Write),
             },
+            Step::Admin { command: AdminCommand::BeginTracking, .. } => continue,
             Step::Admin { consumed, command, reply_context } => {
                 let needed = match command {
                     AdminCommand::FlushAll { .. } => FLUSH,
                     AdminCommand::Hello | AdminCommand::LogIn { .. } => Categories::default(),
-                    AdminCommand::SetConsistency(_) => Categories::default(),
+                    AdminCommand::SetConsistency(_) | AdminCommand::MoveToCore(_) => {
+                        Categories::default()
+                    }
                     AdminCommand::Resp(query) => needed_for(&query),
                     _ => ADMIN,
                 };
@@ -227,7 +230,7 @@ fn frame(spec: &OpcodeSpec, option: u8) -> Vec<u8> {
         ttl_millis: (fields & TTL != 0).then_some(8),
         version: (fields & VERSION != 0).then_some(8),
         key: if spec.key_bytes_min == 0 { b"" } else { b"k" },
-        value: if spec.value_bytes_min == 0 { b"" } else { &[1] },
+        value: &[1, 0][..spec.value_bytes_min as usize],
         ..Frame::new(spec.opcode, 0)
     };
     let mut bytes = Vec::new();

@@ -84,6 +84,11 @@ pub enum AdminCommand<'b> {
     Denied(Denial),
     /// The binary HELLO: reply with the topology.
     Hello,
+    /// The compact protocol's CORE: move the connection to the core of this number.
+    MoveToCore(u16),
+    /// Enable client tracking for a compact connection, ahead of its first TRACKED_GET. The step
+    /// consumes no input and has no reply.
+    BeginTracking,
     /// Authenticate the client: [`Decoder::admit`](crate::Decoder::admit) if a user has these
     /// credentials, [`AdminReply::LoginRefused`] otherwise. HELLO gets its usual reply.
     LogIn {
@@ -347,4 +352,6 @@ pub enum AdminReply {
     WatchNotAllowed,
     /// The node has reached its limit of watchers.
     TooManyWatchers,
+    /// The connection has state that cannot leave its core.
+    CannotMove,
 }

@@ -125,6 +125,7 @@ impl Decoder {
         match self {
             Decoder::Resp(decoder) => decoder.undo_step(),
             Decoder::Http(decoder) => decoder.undo_step(),
+            Decoder::Compact(decoder) => decoder.undo_step(),
             _ => {}
         }
     }

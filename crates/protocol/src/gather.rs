@@ -17,7 +17,7 @@ pub(crate) enum Failure {
     TooLarge,
     OutOfMemory,
     NotCreated,
-    QuorumNotReached { needed: u8, reached: u8 },
+    QuorumNotReached { needed: u8, reached: u8, is_unapplied: bool },
     Uncertain,
     Busy,
     Forbidden,
@@ -42,8 +42,8 @@ pub(crate) fn outcome(response: &Response<'_>) -> Outcome {
         Response::TooLarge => Failure::TooLarge,
         Response::OutOfMemory => Failure::OutOfMemory,
         Response::NotCreated => Failure::NotCreated,
-        Response::QuorumNotReached { needed, reached } => {
-            Failure::QuorumNotReached { needed, reached }
+        Response::QuorumNotReached { needed, reached, is_unapplied } => {
+            Failure::QuorumNotReached { needed, reached, is_unapplied }
         }
         Response::Uncertain => Failure::Uncertain,
         Response::Busy => Failure::Busy,
@@ -68,13 +68,25 @@ pub(crate) struct Gathered {
     pub count: u64,
     /// The first failure.
     pub failure: Option<Failure>,
+    /// Whether any part that has failed may have changed its key nevertheless.
+    pub may_have_applied: bool,
 }
 
 impl Gathered {
     pub(crate) fn add(&mut self, outcome: Outcome) {
         match outcome {
             Ok(count) => self.count += u64::from(count),
-            Err(failure) => self.failure = self.failure.or(Some(failure)),
+            Err(failure) => {
+                self.failure = self.failure.or(Some(failure));
+                // A store that is refused for its size or for memory removes the old value.
+                self.may_have_applied |= matches!(
+                    failure,
+                    Failure::Uncertain
+                        | Failure::QuorumNotReached { is_unapplied: false, .. }
+                        | Failure::TooLarge
+                        | Failure::OutOfMemory
+                );
+            }
         }
     }
 }

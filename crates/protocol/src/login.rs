@@ -26,6 +26,8 @@ pub struct LoginDecoder {
     protocol: LoginProtocol,
     /// The final reply has been issued.
     closing: bool,
+    /// The features that a compact client's HELLO has asked for.
+    features: u32,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,7 +58,7 @@ impl LoginDecoder {
             }
             LoginProtocol::Text => text::log_in(input),
             LoginProtocol::MemcachedBinary => memcached_binary::log_in(input, context),
-            LoginProtocol::Compact => compact::log_in(input, context),
+            LoginProtocol::Compact => compact::log_in(input, &mut self.features, context),
         };
         match step {
             LoginStep::Step(step) => step,
@@ -74,7 +76,9 @@ impl LoginDecoder {
             LoginProtocol::Undecided => Decoder::Undecided,
             LoginProtocol::Text => Decoder::Text(Default::default()),
             LoginProtocol::MemcachedBinary => Decoder::MemcachedBinary(Default::default()),
-            LoginProtocol::Compact => Decoder::Compact(Default::default()),
+            LoginProtocol::Compact => {
+                Decoder::Compact(compact::CompactDecoder::with_features(self.features))
+            }
         }
     }
 

@@ -85,6 +85,8 @@ pub(crate) fn asked(
                 seen.push(format!("{command:?} {reply_context:?}"));
                 start += consumed;
             }
+            // Once per connection, and without input.
+            Step::Admin { command: crate::AdminCommand::BeginTracking, .. } => continue,
             Step::Admin { consumed, command, reply_context } => {
                 seen.push(format!("{command:?} {reply_context:?}"));
                 start += consumed;

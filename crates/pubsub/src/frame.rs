@@ -33,6 +33,13 @@ pub fn is_invalidation(frame: &[u8]) -> bool {
     frame.starts_with(b">2")
 }
 
+/// The key of an invalidation; `None` if it is for all keys.
+pub fn invalidated_key(frame: &[u8]) -> Option<&[u8]> {
+    let rest = frame.strip_prefix(INVALIDATE)?.strip_prefix(b"*1\r\n")?;
+    let key_at = rest.iter().position(|byte| *byte == b'\n')? + 1;
+    rest[key_at..].strip_suffix(b"\r\n")
+}
+
 /// Encodes a push that another client has redirected: unchanged for RESP3, or else as a message on
 /// `__redis__:invalidate`.
 pub(crate) fn redirected(push: &[u8], version3: bool) -> Option<Rc<[u8]>> {

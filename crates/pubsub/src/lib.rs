@@ -32,7 +32,7 @@ mod tests;
 mod tracking;
 
 pub use changed_keys::{ChangedKey, ChangedKeys};
-pub use frame::is_invalidation;
+pub use frame::{invalidated_key, is_invalidation};
 pub use interest::{
     BEHIND_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT, slot_of,
 };

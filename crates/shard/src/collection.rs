@@ -324,7 +324,7 @@ impl Shard {
     fn find_collection(&mut self, request: &Request<'_>, now: Instant) -> Option<(Entry, Head)> {
         let (entry, head) = self.items.find_any(request.key, request.hash)?;
         let expires = head.has(HAS_TTL) && self.items.deadline_of(&head).is_past(now);
-        if self.items.flush().is_present(&head) && !expires {
+        if self.items.flush().is_present(&head) && !expires && head.is_typed() {
             return Some((entry, head));
         }
         self.find_settled(request, now).ok()

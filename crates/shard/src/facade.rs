@@ -28,7 +28,7 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key, KeyBuf};
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::EventOverride;
-use ringlane_types::request::{ItemRef, Request, Span, Staged};
+use ringlane_types::request::{Get, ItemRef, Operation, Request, Span, Staged};
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::{Budget, MemoryPressure, ValueType};
 
@@ -67,7 +67,10 @@ impl Shard {
         self.observers.resolve_changes(&self.items, &self.versions);
         // A write drops an item that is still being loaded, and a rollback must not expose it.
         self.conceals(request);
-        let head = self.find_settled(request, now).ok().map(|(_, head)| head);
+        // A read that takes leases also finds a placeholder, and leaves it in place.
+        let operation = Operation::Get(Get { lease: true, ..Get::default() });
+        let found = self.find_settled(&Request { operation, ..*request }, now);
+        let head = found.ok().map(|(_, head)| head);
         self.undo.save_key(log, request, head, &mut keyspace!(self));
     }
 

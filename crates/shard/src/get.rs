@@ -5,9 +5,9 @@ use crate::item::{self, FETCHED, Head, STALE, WON};
 use crate::items::linking::{Content, Put};
 use crate::keyspace::keyspace;
 use crate::{Absent, Shard};
-use ringlane_types::ValueType;
 use ringlane_types::request::{Get, Marks, Purpose, Request, Response, Value, Vivify};
 use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::{ValueType, placeholder};
 
 impl Shard {
     #[inline]
@@ -164,10 +164,7 @@ impl Shard {
         }
         let win_sent = head.has(WON);
         let judged = if get.refresh_first { deadline_before } else { deadline };
-        let refresh = get
-            .refresh_below_seconds
-            .zip(judged.seconds_left(now))
-            .is_some_and(|(below, left)| left < below as u64);
+        let refresh = get.wants_refresh(judged, now);
         let won = !win_sent && (get.lease && head.has(STALE) || refresh);
         if won {
             let marks = Head::read(self.items.memory(), at.item).marks;
@@ -244,7 +241,7 @@ impl Shard {
         Response::Miss
     }
 
-    /// Creates the missing item, empty, with its lease granted. `None` without memory.
+    /// Creates the placeholder of the missing item, with its lease granted. `None` without memory.
     fn vivify(
         &mut self,
         request: &Request<'_>,
@@ -262,7 +259,7 @@ impl Shard {
         let version = self.versions.first_cas(vivify.cas);
         let put = Put {
             database: request.database(),
-            flags: 0,
+            flags: placeholder::FLAGS,
             deadline: if gone { Deadline::NEVER } else { vivify.deadline },
             marks: WON
                 | if vivify.binary_key { item::BINARY_KEY } else { 0 }

@@ -38,6 +38,7 @@
 use ringlane_types::ValueType;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, Key, MEMCACHED_KEY_BYTES_MAX};
+use ringlane_types::placeholder::is_placeholder;
 use ringlane_types::request::{ItemRef, Marks};
 use ringlane_types::time::Instant;
 
@@ -285,6 +286,18 @@ impl Head {
     #[inline(always)]
     pub(super) const fn is_typed(&self) -> bool {
         self.marks & TYPED == TYPED
+    }
+
+    /// Whether the item may be a collection or a lease's placeholder. One comparison clears most.
+    #[inline(always)]
+    pub(super) const fn needs_second_look(&self) -> bool {
+        const _: () = assert!(EXTENSIONS | FETCHED < STALE && STALE < WON && WON < BINARY_KEY);
+        self.marks >= STALE && self.has(EXTENDED | STALE | WON)
+    }
+
+    /// Whether the item is a lease's [placeholder](ringlane_types::placeholder).
+    pub(super) fn is_placeholder(&self, memory: &[u8]) -> bool {
+        is_placeholder(self.marks, self.flags(memory), self.value_bytes(memory))
     }
 
     /// The type of its value.

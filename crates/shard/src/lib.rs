@@ -101,6 +101,7 @@ use index::Entry;
 use item::{HAS_TTL, Head};
 use items::Items;
 use items::linking::RemovalReason;
+use keyspace::keyspace;
 use loading_filter::LoadingFilter;
 use observers::Observers;
 use replaying::Overdue;
@@ -108,6 +109,7 @@ use ringlane_collections::Collection;
 use ringlane_functions::Scratch;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
+use ringlane_types::placeholder::Encounter;
 use ringlane_types::request::{Body, ItemRef, Operation, Request, Response, Span};
 use ringlane_types::time::Instant;
 use undo::Undo;
@@ -149,7 +151,8 @@ enum Absent {
     Missing,
     Expired,
     Flushed,
-    /// The item has a past epoch, a long key or maybe another type: [`Shard::resolve`] decides.
+    /// The item has a past epoch, a long key, a lease or maybe another type: [`Shard::resolve`]
+    /// decides.
     Unresolved,
 }
 
@@ -305,7 +308,7 @@ impl Shard {
             let is_long = key.len() > MEMCACHED_KEY_BYTES_MAX;
             return Err(if is_long { Absent::Unresolved } else { Absent::Missing });
         };
-        if !self.items.flush().is_present(&head) || head.is_typed() {
+        if !self.items.flush().is_present(&head) || head.needs_second_look() {
             return Err(Absent::Unresolved);
         }
         if head.has(HAS_TTL) && self.items.coded_deadline_of(&head).is_past(now) {
@@ -332,7 +335,7 @@ impl Shard {
     }
 
     /// The live item under the request's key, whatever its epoch and the length of its key. From now
-    /// on it is in the current epoch.
+    /// on it is in the current epoch. Every command's lookup of a placeholder ends here.
     #[cold]
     #[inline(never)]
     fn resolve(&mut self, request: &Request<'_>, now: Instant) -> Result<(Entry, Head), Absent> {
@@ -345,6 +348,17 @@ impl Shard {
         let head = Head::read(self.items.memory(), head.item);
         if head.has(HAS_TTL) && self.items.deadline_of(&head).is_past(now) {
             return Err(self.retire(request.hash, entry, &head, RemovalReason::Expired));
+        }
+        if head.is_placeholder(self.items.memory()) {
+            match request.operation.encounter(head.version) {
+                Encounter::Finds => return Ok((entry, head)),
+                Encounter::Misses => {}
+                Encounter::Revokes => self.changing(|shard| {
+                    keyspace!(shard).remove_or_bury(request, Some((entry, head)), now);
+                    shard.versions.count_changes(1);
+                }),
+            }
+            return Err(Absent::Missing);
         }
         Ok((entry, head))
     }

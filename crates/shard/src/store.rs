@@ -87,7 +87,24 @@ impl Shard {
         now: Instant,
     ) -> Response<'static> {
         let found = self.find_settled(request, now).ok();
-        self.store_over(request, store, content, found, now)
+        let mut store = *store;
+        if let Some((_, head)) = found
+            && matches!(store.mode, StoreMode::Append | StoreMode::Prepend)
+            && head.is_placeholder(self.items.memory())
+        {
+            // The bytes become the value, which must not inherit the placeholder's client flags.
+            let (deadline, compare) =
+                (self.items.deadline_of(&head), store.compare.filter(|&it| it != 0));
+            store = Store {
+                mode: StoreMode::Set,
+                flags: 0,
+                deadline,
+                compare,
+                accept_older: false,
+                ..store
+            };
+        }
+        self.store_over(request, &store, content, found, now)
     }
 
     /// Stores a value. The value must fit, the index must have capacity, and `found`, if present,

@@ -13,6 +13,7 @@ pub use run::{run, run_colliding};
 use ringlane_functions::{CallContext, Change, Item, Scratch, new_value};
 use ringlane_shard::counters::Counters;
 use ringlane_types::call::{Call, KeyCommand};
+use ringlane_types::placeholder::{self, Encounter};
 use ringlane_types::request::{
     Arithmetic, Body, Delete, Get, Marks, Operation, Purpose, Response, Store, StoreMode, Value,
 };
@@ -195,6 +196,12 @@ struct ModelItem {
     evictions: u64,
 }
 
+impl ModelItem {
+    fn is_placeholder(&self) -> bool {
+        self.value.is_empty() && self.flags == placeholder::FLAGS && (self.won || self.stale)
+    }
+}
+
 /// The naive shard.
 struct Model {
     items: HashMap<Vec<u8>, ModelItem>,
@@ -226,6 +233,7 @@ impl Model {
 
     fn execute(&mut self, key: &[u8], operation: &Operation<'_>, now: Instant) -> Reply {
         self.expire(now);
+        let hidden = self.hide_placeholder(key, operation);
         let reply = match operation {
             Operation::Get(get) => self.get(key, get, now),
             Operation::Store(store) => self.store(key, store, now),
@@ -233,8 +241,28 @@ impl Model {
             Operation::Arithmetic(arithmetic) => self.arithmetic(key, arithmetic, now),
             Operation::Call(call) => self.call(key, call, now),
         };
+        self.items.extend(hidden);
         self.items.retain(|_, item| !item.deadline.is_past(now));
         reply
+    }
+
+    /// Takes away a placeholder that `operation` must not find. Returns it if it is to stay.
+    fn hide_placeholder(
+        &mut self,
+        key: &[u8],
+        operation: &Operation<'_>,
+    ) -> Option<(Vec<u8>, ModelItem)> {
+        let item = self.items.get(key).filter(|item| item.is_placeholder())?;
+        if matches!(operation, Operation::Store(Store { value: Body::Bytes(value), .. }) if !self.fits(value.len()))
+        {
+            return None;
+        }
+        let version = if let Cas::Exactly(cas) = item.cas { cas } else { u64::MAX };
+        match operation.encounter(version) {
+            Encounter::Finds => None,
+            Encounter::Misses => self.items.remove_entry(key),
+            Encounter::Revokes => self.items.remove_entry(key).and(None),
+        }
     }
 
     fn get(&mut self, key: &[u8], get: &Get, now: Instant) -> Reply {
@@ -242,7 +270,7 @@ impl Model {
         if !self.items.contains_key(key)
             && let Some(vivify) = get.vivify
         {
-            let mut item = self.item(b"", 0, vivify.deadline, vivify.cas, now);
+            let mut item = self.item(b"", placeholder::FLAGS, vivify.deadline, vivify.cas, now);
             if vivify.cas == Some(0) {
                 item.cas = Cas::Exactly(0);
             }
@@ -352,7 +380,7 @@ impl Model {
         if !self.fits(joined.len()) {
             return Reply::NotStored;
         }
-        let kept = Store { flags: old.flags, ..*store };
+        let kept = Store { flags: if old.is_placeholder() { 0 } else { old.flags }, ..*store };
         self.place(key, &kept, &joined, old.deadline, now)
     }
 

@@ -26,6 +26,7 @@ pub mod log_limiter;
 mod marks;
 mod memory_pressure;
 mod packed_form;
+pub mod placeholder;
 pub mod program;
 mod reply_limit;
 pub mod request;

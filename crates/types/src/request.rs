@@ -175,7 +175,8 @@ pub struct Get {
     pub lease: bool,
     /// On a miss, create an empty item and let this reader win (meta N).
     pub vivify: Option<Vivify>,
-    /// Let this reader win when fewer than this many seconds of TTL are left (meta R).
+    /// Let this reader win when fewer than this many seconds of TTL are left (meta R). See also
+    /// [`Get::refresh_below_millis`].
     pub refresh_below_seconds: Option<u32>,
     /// The remaining seconds are those before `touch` (R precedes T).
     pub refresh_first: bool,
@@ -200,6 +201,31 @@ impl Get {
         omits_value: true,
         reply_limit: ReplyLimit::FULL,
     };
+
+    /// In `refresh_below_seconds`, where meta R has only 31 bits: the number counts milliseconds.
+    const IN_MILLIS: u32 = 1 << 31;
+
+    /// Returns the same read, which also wins when fewer than `millis` milliseconds are left.
+    #[must_use]
+    pub fn refresh_below_millis(self, millis: u64) -> Self {
+        let most = u64::from(Self::IN_MILLIS - 1);
+        let below = match millis <= most {
+            true => millis as u32 | Self::IN_MILLIS,
+            false => (millis / 1000).min(most) as u32,
+        };
+        Self { refresh_below_seconds: (millis > 0).then_some(below), ..self }
+    }
+
+    /// Whether this reader would refresh an item that expires at `deadline`.
+    pub fn wants_refresh(&self, deadline: Deadline, now: Instant) -> bool {
+        let Some((below, seconds)) = self.refresh_below_seconds.zip(deadline.seconds_left(now))
+        else {
+            return false;
+        };
+        let millis = deadline.as_millis().saturating_sub(now.as_millis());
+        let left = if below & Self::IN_MILLIS == 0 { seconds } else { millis };
+        left < u64::from(below & !Self::IN_MILLIS)
+    }
 
     /// Returns the same read without taking a lease.
     #[must_use]
@@ -431,6 +457,8 @@ pub enum Response<'s> {
         needed: u8,
         /// Number of replicas reached.
         reached: u8,
+        /// Whether it is certain that no replica has applied a change.
+        is_unapplied: bool,
     },
     /// Any operation on a key of another node: that node went away before responding, so the
     /// operation may or may not have been executed.

@@ -16,6 +16,7 @@ use ringlane_sys::log_directory::has_log;
 use ringlane_sys::snapshot_directory::Generation;
 use ringlane_types::ValueType;
 use ringlane_types::key::KeyBuf;
+use ringlane_types::placeholder::is_placeholder;
 
 /// The servers that are to load the file.
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -101,7 +102,9 @@ impl<W: Write> Export<W> {
         let (Some(item), key) = (record.item, KeyBuf::from(record.key)) else { return Ok(()) };
         let earlier = self.begun.remove(&key).filter(|it| it.value_type == item.value_type);
         let value = if item.is_first { Some(Value::new(item.value_type)) } else { earlier };
-        let Some(mut value) = value else { return Ok(()) };
+        let is_lease =
+            item.is_first && is_placeholder(item.marks, item.flags, record.content.len());
+        let Some(mut value) = value.filter(|_| !is_lease) else { return Ok(()) };
         append(&mut value, record.content);
         if !item.is_last {
             self.begun.insert(key, value);

@@ -192,13 +192,18 @@ impl Coordinator {
             (Response::Data(_) | Response::OutOfMemory | Response::Busy, _) => {
                 return self.dissolve(members);
             }
-            (Response::QuorumNotReached { needed, reached }, _) => {
+            (Response::QuorumNotReached { needed, reached, .. }, _) => {
                 Ending::Short { needed, reached }
             }
             _ => Ending::Uncertain,
         };
+        let is_unapplied =
+            matches!(response, Response::QuorumNotReached { is_unapplied: true, .. });
         for member in members {
-            self.with(member.id, turn, |_, _, _| Step::End(ending));
+            self.with(member.id, turn, |_, operation, _| {
+                operation.task.attempts += u32::from(!is_unapplied);
+                Step::End(ending)
+            });
         }
     }
 

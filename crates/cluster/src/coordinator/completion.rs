@@ -84,6 +84,8 @@ impl Coordinator {
             Ending::Short { .. } if read_stale(task, &self.tag_lock, &mut shared!(self), turn) => {
                 Ending::Executed
             }
+            // The coordinator that was given up on may have executed it.
+            Ending::Busy if matches!(task.versioning, Versioning::Repeated(_)) => Ending::Uncertain,
             ending => ending,
         };
         if let Phase::Writing(write) = phase {
@@ -102,7 +104,11 @@ impl Coordinator {
                 self.counters.quorum_failures += 1;
                 // The value may come from a peer, so it may be invalid.
                 let needed = needed.max(1);
-                let response = Response::QuorumNotReached { needed, reached };
+                let response = Response::QuorumNotReached {
+                    needed,
+                    reached,
+                    is_unapplied: task.is_unapplied(),
+                };
                 let outcome = ForwardOutcome::QuorumNotReached { needed, reached };
                 self.refuse(task, &response, outcome, turn);
             }
@@ -175,7 +181,10 @@ impl Coordinator {
                 self.clients.reply(requester, task.key.get(), response, turn)
             }
             Origin::Node(peer, asked) => {
-                reply_forward(peer, asked, outcome, task.version, b"", turn);
+                let is_unapplied =
+                    matches!(response, Response::QuorumNotReached { is_unapplied: true, .. });
+                let version = if is_unapplied { Version::NONE } else { task.version };
+                reply_forward(peer, asked, outcome, version, b"", turn);
             }
             // This node is restarting, and so are its links.
             Origin::Message(_) if outcome == ForwardOutcome::Unknown => {}

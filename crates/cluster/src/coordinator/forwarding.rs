@@ -293,6 +293,10 @@ impl Coordinator {
                 }
             }
             if outcome != ForwardOutcome::Replied {
+                // A node that has applied a write reports its version.
+                if version == Version::NONE && outcome != ForwardOutcome::Unknown {
+                    task.attempts = task.attempts.saturating_sub(1);
+                }
                 return this.forward_refused(from, operation, outcome, turn);
             }
             match codec::decode_response(bytes) {
@@ -426,6 +430,7 @@ impl Coordinator {
     ) -> Step {
         match recipient {
             Recipient::Sent(to) => {
+                operation.task.attempts += 1;
                 operation.phase = Phase::Forwarded(Forwarded::to(to, hot, now));
                 Step::Wait
             }
@@ -438,8 +443,10 @@ impl Coordinator {
 /// Whether `task` is an unconditional delete with the configured consistency.
 fn is_plain_delete(task: &Task) -> bool {
     let operation = codec::decode_request(&task.request).map(|request| request.operation);
+    // The deadline of a plain `md` has no effect.
+    let is_plain = |delete| Delete { deadline: None, ..delete } == Delete::default();
     task.asked.consistency.is_configured()
-        && matches!(operation, Ok(Command::Delete(delete)) if delete == Delete::default())
+        && matches!(operation, Ok(Command::Delete(delete)) if is_plain(delete))
 }
 
 /// Encodes a response with a part of a long reply, and records `holder` in it as the source.

@@ -151,6 +151,8 @@ pub(super) struct Task {
     /// The newest version issued for the operation. Replicas may hold a write under it.
     pub version: Version,
     pub versioning: Versioning,
+    /// The attempts, here or on other nodes, that may have applied the write.
+    pub attempts: u32,
     /// The node in whose load the operation is counted.
     pub counted: Option<NodeKey>,
     /// The key has been fetched for all range transfers up to this epoch.
@@ -182,6 +184,7 @@ impl Task {
             is_batchable: false,
             version: Version::NONE,
             versioning: Versioning::Open,
+            attempts: 0,
             counted: None,
             fetched_epoch: 0,
             key,
@@ -255,6 +258,12 @@ impl Task {
     /// count, because it has promised or applied another version.
     pub(super) fn begin_round(&mut self) {
         self.round = self.round.wrapping_add(1);
+    }
+
+    /// Whether it is certain that no replica has applied a change for the task.
+    pub(super) fn is_unapplied(&self) -> bool {
+        let is_untried = self.attempts == 0 && !matches!(self.versioning, Versioning::Repeated(_));
+        is_untried || !self.asked.kind.may_change()
     }
 
     /// Whether a round of requests to replicas has begun.

@@ -64,7 +64,7 @@ impl Effects for Said {
         if let Response::ReplyTooLarge { value_bytes, request } = response {
             return self.put_off.push((*value_bytes, request.to_vec()));
         }
-        if let Response::QuorumNotReached { needed, reached } = response {
+        if let Response::QuorumNotReached { needed, reached, .. } = response {
             self.short.push((*needed, *reached));
         }
         let shown = match response {

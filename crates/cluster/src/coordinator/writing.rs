@@ -145,6 +145,7 @@ impl Coordinator {
         let task = &mut operation.task;
         let version = task.version;
         task.begin_round();
+        task.attempts += 1;
         let is_guarded = self.settings.is_guarded(task.asked.kind);
         assert!(version != Version::NONE && base.is_some() == is_guarded);
         let here = State::Replied(Ack::Applied);

@@ -6,6 +6,7 @@ use ringlane_functions::{CallContext, Change, Item, Scratch, new_value, run};
 use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
+use ringlane_types::placeholder::{self, Encounter};
 use ringlane_types::request::{
     Arithmetic, Body, Delete, Get, Hit, Marks, Number, Operation, Request, Response, Store,
     StoreMode, Value,
@@ -24,6 +25,11 @@ pub(super) fn execute(
     let live = there.and_then(|record| record.visible(now).copied());
     let former = live.and_then(|live| live.token);
     let cas = former.unwrap_or(there.map_or(0, |record| record.version.0));
+    let encounter = match live {
+        Some(live) if live.is_placeholder() => request.operation.encounter(cas),
+        _ => Encounter::Finds,
+    };
+    let live = live.filter(|_| encounter == Encounter::Finds);
     let token = match &request.operation {
         Operation::Get(_) if live.is_some() => former,
         Operation::Get(get) => get.vivify.and_then(|vivify| vivify.cas),
@@ -34,6 +40,11 @@ pub(super) fn execute(
     };
     let token = token.filter(|token| *token != 0);
     let mut act = Act { key: request.key, cas, live, version, token, now, response, changed: None };
+    let is_refused =
+        matches!(request.operation, Operation::Store(Store { value: Body::Refused(_), .. }));
+    if encounter == Encounter::Revokes && !is_refused {
+        act.remove();
+    }
     match &request.operation {
         Operation::Get(get) => act.get(get),
         Operation::Store(store) => act.store(store),
@@ -98,7 +109,7 @@ impl Act<'_> {
                 let live = Live {
                     form: Form::STRING,
                     deadline: vivify.deadline,
-                    flags: 0,
+                    flags: placeholder::FLAGS,
                     marks: bits,
                     token: None,
                     value: NOTHING,
@@ -110,9 +121,7 @@ impl Act<'_> {
             (Some(live), _) => {
                 let deadline = get.touch.unwrap_or(live.deadline);
                 let judged = if get.refresh_first { live.deadline } else { deadline };
-                let left = judged.seconds_left(self.now);
-                let below = get.refresh_below_seconds.zip(left);
-                let soon = below.is_some_and(|(below, left)| left < below as u64);
+                let soon = get.wants_refresh(judged, self.now);
                 let stale = live.marks & Marks::STALE_BIT != 0;
                 win_sent = live.marks & Marks::WON_BIT != 0;
                 won = !win_sent && (get.lease && stale || soon);
@@ -187,7 +196,8 @@ impl Act<'_> {
                     StoreMode::Append => [&value[..], body].concat(),
                     _ => [body, &value[..]].concat(),
                 };
-                (new.deadline, new.flags) = (old.deadline, old.flags);
+                (new.deadline, new.flags) =
+                    (old.deadline, if old.is_placeholder() { 0 } else { old.flags });
             } else if older {
                 new.deadline = old.deadline;
                 new.marks |= Marks::STALE_BIT | old.marks & Marks::WON_BIT;

@@ -52,7 +52,7 @@ pub enum ReadOutcome<'b> {
 pub enum ForwardOutcome {
     /// Done; the response follows.
     Replied,
-    /// Too few replicas took part.
+    /// Too few replicas took part. The reply has a version if a write may have been applied.
     QuorumNotReached {
         /// The number of replicas required.
         needed: u8,

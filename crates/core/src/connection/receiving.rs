@@ -86,7 +86,8 @@ impl Connection {
                 || is_new_unauthenticated)
             || self.lists.has_place_in_queue()
             || self.lists.contains(List::AwaitingStep)
-            || self.lists.contains(List::Throttled);
+            || self.lists.contains(List::Throttled)
+            || self.lists.contains(List::Moving);
         let fills = self.may_fill(FILLED_BYTES);
         if self.receive.uses_buffers() {
             let unfit = stalled || fills || (self.paced > 0 && self.receive == Receive::Armed);

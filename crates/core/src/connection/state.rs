@@ -174,6 +174,8 @@ pub(crate) enum List {
     Throttled = 4096,
     /// Its send waits for a sync of the write-ahead log.
     AwaitingSync = 8192,
+    /// Waits for its operations to end, and then moves to another core.
+    Moving = 16384,
     /// Monitors other clients, with `MONITOR` or `watch`.
     Watching = 32768,
 }

@@ -99,6 +99,10 @@ impl CoreState {
                 self.maintenance.record_listener(cx.clients, cx.node, index);
                 cx.reply_admin(to, AdminReply::Done);
             }
+            CommandPlan::Move(core) => {
+                cx.reply_admin(to, AdminReply::Done);
+                self.departures.begin(cx.clients, to.token, core);
+            }
             CommandPlan::Stop => {
                 connection.life.advance(Life::Draining);
                 cx.finish(to, &|_, _| {});
@@ -137,6 +141,10 @@ impl CoreState {
         let now = cx.now;
         match query {
             CoreQuery::FollowSettings => CoreReply::Done,
+            CoreQuery::TrackChanges => {
+                cx.engine.shard_mut().track_changes(true);
+                CoreReply::Done
+            }
             CoreQuery::Stats => CoreReply::Stats(Box::new(self.report_stats())),
             CoreQuery::Connections { from } => {
                 let (connections, next) =
@@ -154,13 +162,7 @@ impl CoreState {
                 cx.engine.response_hooks_mut().prefixes.get_or_insert_default().switch(on);
                 CoreReply::Done
             }
-            CoreQuery::ResetCounters => {
-                self.statistics.reset(cx);
-                self.request_timer.stopwatch().reset();
-                self.event_loop.home().turns.timer().report = Default::default();
-                self.event_loop.home().poll_policy.longest_turn = Duration::ZERO;
-                CoreReply::Done
-            }
+            CoreQuery::ResetCounters => self.reset_counters(),
             CoreQuery::NextVersion => CoreReply::Version(next_version(cx.engine, now)),
             CoreQuery::FlushAll(databases, at) => flush_up_to(cx, databases, at, Version::NONE),
             CoreQuery::FlushUpTo(databases, at, version) => flush_up_to(cx, databases, at, version),
@@ -196,6 +198,15 @@ impl CoreState {
             }
             CoreQuery::Items(query) => list_items(cx.engine, now, query),
         }
+    }
+
+    fn reset_counters(&mut self) -> CoreReply {
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        self.statistics.reset(cx);
+        self.request_timer.stopwatch().reset();
+        self.event_loop.home().turns.timer().report = Default::default();
+        self.event_loop.home().poll_policy.longest_turn = Duration::ZERO;
+        CoreReply::Done
     }
 
     fn report_stats(&mut self) -> CoreStats {

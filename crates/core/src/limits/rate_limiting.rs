@@ -44,14 +44,16 @@ pub(crate) struct RateLimiters {
     counted: u64,
 }
 
-#[derive(Default)]
-struct Meter {
+/// One connection's shares in quotas.
+#[derive(Debug, Default)]
+pub(crate) struct Meter {
     address: Option<QuotaShare>,
     user: Option<UserShare>,
     /// No request begins before this.
     due: Instant,
 }
 
+#[derive(Debug)]
 struct UserShare {
     name: Box<[u8]>,
     share: QuotaShare,
@@ -77,10 +79,15 @@ impl RateLimiters {
         self.meters.values_mut().for_each(|meter| meter.due = meter.due.before(step));
     }
 
-    /// Releases the quota shares of a closed connection.
-    pub(crate) fn remove(&mut self, index: u32) {
-        self.meters.remove(&index);
+    /// Takes the quota shares of a connection that closes or moves. Dropping them releases them.
+    pub(crate) fn remove(&mut self, index: u32) -> Option<Meter> {
         self.throttled.remove(index);
+        self.meters.remove(&index)
+    }
+
+    /// Keeps the quota shares of a connection that has come from another core.
+    pub(crate) fn take_over(&mut self, connection: &mut Connection, meter: Meter) {
+        *self.of(connection) = meter;
     }
 
     /// Cuts the quantum of a connection that is about to be fed to what its quotas allow.

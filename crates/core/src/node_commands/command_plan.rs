@@ -41,6 +41,8 @@ pub(crate) enum CommandPlan {
     Watch(Option<WatchFilter>),
     /// A subscription to maintenance notifications.
     Maintenance,
+    /// A reply, after which the connection moves to this core.
+    Move(u32),
     /// No reply: the connection closes and the node stops.
     Stop,
 }

@@ -292,7 +292,8 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Opt
         left -= limit;
         next = engine.shard().scan_records(position, limit, now, |key, record| {
             compared += key.bytes.len();
-            let is_live = record.item.is_some() && key.database == database;
+            let is_live =
+                record.item.is_some_and(|it| !it.is_placeholder()) && key.database == database;
             let is_hidden = is_intent(key.bytes) || is_staging(key.bytes) && engine.is_partial(key);
             if is_live
                 && !is_hidden

@@ -24,6 +24,7 @@ use super::{Gather, resp_queries};
 use crate::blocking::replica_waits::replica_query;
 use crate::clients::client_id;
 use crate::connection::Connection;
+use crate::connection_moves::plan_move;
 use crate::context::CoreContext;
 use crate::core_message::{CoreQuery, ItemsQuery};
 use crate::node::SharedNode;
@@ -54,6 +55,8 @@ pub(crate) fn plan_command(
     let permissions = cx.node.config.permissions;
     match command {
         AdminCommand::Hello => CommandPlan::Job(Job::Topology),
+        AdminCommand::MoveToCore(core) => plan_move(cx, index, core.into()),
+        AdminCommand::BeginTracking => plan_tracking(cx, index),
         AdminCommand::Resp(query) if !form.has_reply() && query.only_reads() => {
             CommandPlan::Data(Vec::new())
         }
@@ -117,6 +120,13 @@ pub(crate) fn plan_command(
         AdminCommand::Denied(_) => unreachable!("the engine replies to denied commands"),
         AdminCommand::SetKnob(knob) => CommandPlan::Reply(cx.node.knobs().apply(knob)),
     }
+}
+
+/// Enables tracking for a compact connection. Its first read waits until every core records changes,
+/// because a core in the middle of a turn would miss a write that follows the read.
+fn plan_tracking(cx: &mut CoreContext<'_>, index: u32) -> CommandPlan {
+    cx.engine.begin_tracking(&mut cx.clients.at(index).session, index);
+    CommandPlan::ask(Gather::Acknowledge(AdminReply::Done), CoreQuery::TrackChanges)
 }
 
 fn plan_flush(cx: &mut CoreContext<'_>, databases: Databases, at: Instant) -> CommandPlan {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::command_plan::CommandPlan;
 use super::plan::plan_welcome;
 use crate::clients::Clients;
-use crate::connection::{Life, List};
+use crate::connection::{Connection, Life, List};
 use crate::context::CoreContext;
 use crate::limits::rate_limiting::RateLimiters;
 use crate::node::SharedNode;
@@ -136,6 +136,13 @@ impl CoreLogins {
         }
         ended
     }
+}
+
+/// Whether a connection's user has been changed or removed since the login.
+pub(crate) fn is_revoked(connection: &Connection, node: &SharedNode) -> bool {
+    let is_current =
+        |user: &User| node.logins().users().named(&user.name).is_some_and(|it| **it == *user);
+    !connection.session.user().is_none_or(is_current)
 }
 
 fn end_login(

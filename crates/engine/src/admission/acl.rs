@@ -125,6 +125,7 @@ pub(crate) fn check_admin(
     let about_keys = match *command {
         AdminCommand::Denied(denial) => return Err(denial),
         AdminCommand::Resp(_) | AdminCommand::Hello | AdminCommand::LogIn { .. } => return Ok(()),
+        AdminCommand::MoveToCore(_) | AdminCommand::BeginTracking => return Ok(()),
         AdminCommand::FlushAll { databases, .. } => all_keys(databases, KeyUse::Write),
         AdminCommand::Watch { .. } => all_keys(Databases::ALL, KeyUse::Read),
         AdminCommand::Dump { .. } | AdminCommand::CacheDump { .. } => {

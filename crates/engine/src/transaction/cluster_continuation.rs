@@ -40,7 +40,7 @@ impl Transaction {
         let is_lost = self.in_cluster.later.is_some() && !matches!(response, Response::Data(_));
         let lost = match self.continuation_request().operation.may_change() {
             true => Response::Uncertain,
-            false => Response::QuorumNotReached { needed: 1, reached: 0 },
+            false => Response::QuorumNotReached { needed: 1, reached: 0, is_unapplied: true },
         };
         self.parts[0].replies = Messages::default();
         self.parts[0].replies.push_reply(if is_lost { &lost } else { response });

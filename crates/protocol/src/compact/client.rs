@@ -192,7 +192,8 @@ impl<'o> EntryWriter<'o> {
     }
 }
 
-/// One response, or the part of it before its value.
+/// One response, or the part of it before its value. A connection that can get pushes must first
+/// check [`Push::begins`](super::Push::begins).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResponseFrame<'a> {
     /// The opcode of the request.
@@ -205,6 +206,10 @@ pub struct ResponseFrame<'a> {
     pub more: bool,
     /// The item was read without a quorum.
     pub is_stale: bool,
+    /// LEASE_GET: this client holds the lease.
+    pub is_won: bool,
+    /// LEASE_GET: the item has been marked stale.
+    pub is_marked: bool,
     /// The MGET or MSET entry that this reply belongs to.
     pub index: Option<u32>,
     /// Client flags of the item.
@@ -226,6 +231,8 @@ pub enum ResponseError {
     Opcode(u8),
     /// A status unknown to this build.
     Status(u8),
+    /// A [`Push`](super::Push) that violates the layout of its opcode.
+    Push,
 }
 
 impl<'a> ResponseFrame<'a> {
@@ -259,6 +266,8 @@ impl<'a> ResponseFrame<'a> {
             opaque: u32::from_le_bytes([o0, o1, o2, o3]),
             more: flags & response_flags::MORE != 0,
             is_stale: flags & response_flags::STALE != 0,
+            is_won: flags & response_flags::WON != 0,
+            is_marked: flags & response_flags::MARKED != 0,
             index: None,
             client_flags: 0,
             ttl_millis: None,

@@ -24,8 +24,8 @@ struct Facts<'s> {
     key: &'s [u8],
     value: Option<Value<'s>>,
     item: Option<ItemRef>,
-    more: bool,
-    is_stale: bool,
+    /// Response flags that announce no field.
+    flags: u8,
 }
 
 /// Writes the reply to one request.
@@ -56,7 +56,7 @@ pub fn encode(
 /// Whether a hit of this command carries the value.
 #[inline]
 fn sends_value(opcode: Opcode) -> bool {
-    matches!(opcode, Opcode::Get | Opcode::Mget | Opcode::Gat)
+    matches!(opcode, Opcode::Get | Opcode::Mget | Opcode::Gat | Opcode::TrackedGet)
 }
 
 /// Writes a hit without details: header, client flags, position and value.
@@ -101,21 +101,12 @@ fn encode_any(form: CompactForm, response: &Response<'_>, now: Instant, out: &mu
     let number;
     let sentence;
     let (status, facts) = match response {
-        Response::Hit(hit) => {
-            let is_call = matches!(form.opcode.spec().kind, Kind::Call(_));
-            let with_value = is_call || sends_value(form.opcode);
-            let with_ttl = details || form.opcode == Opcode::Ttl;
-            let facts = Facts {
-                client_flags: if with_value { hit.flags } else { 0 },
-                ttl_millis: if with_ttl { millis_left(hit.deadline, now) } else { None },
-                version: details.then_some(hit.cas),
-                value: with_value.then_some(hit.value),
-                item: hit.item,
-                is_stale: hit.marks.has(Marks::UNCONFIRMED),
-                ..Facts::default()
-            };
-            (Status::Ok, facts)
+        Response::Hit(hit) if form.opcode == Opcode::LeaseGet => leased(hit, now),
+        // The placeholder could not be stored.
+        Response::Miss if form.opcode == Opcode::LeaseGet => {
+            (Status::OutOfMemory, Facts::default())
         }
+        Response::Hit(hit) => (Status::Ok, found(form, hit, now)),
         Response::Miss | Response::NotFound => (Status::NotFound, Facts::default()),
         Response::Stored { cas, .. } => {
             (Status::Ok, Facts { version: details.then_some(*cas), ..Facts::default() })
@@ -146,26 +137,77 @@ fn encode_any(form: CompactForm, response: &Response<'_>, now: Instant, out: &mu
         Response::WrongType => (Status::Invalid, explained(b"the value is of another type")),
         Response::TooLarge => (Status::TooLarge, Facts::default()),
         Response::OutOfMemory => (Status::OutOfMemory, Facts::default()),
-        Response::QuorumNotReached { needed, reached } => {
+        Response::QuorumNotReached { needed, reached, is_unapplied } => {
             sentence = format!("needed {needed}, reached {reached}");
-            let value = Some(Value::Whole(sentence.as_bytes()));
-            (Status::QuorumNotReached, Facts { value, ..Facts::default() })
+            (no_quorum(form, !is_unapplied), explained(sentence.as_bytes()))
         }
         Response::ReplyTooLarge { .. } => unreachable!("the pipeline asks again"),
         Response::Uncertain => {
-            (Status::Unavailable, explained(b"the node that keeps the key went away"))
+            (unavailable(form, true), explained(b"the node that keeps the key went away"))
         }
         Response::Forbidden => (Status::NotAllowed, explained(b"permission denied")),
-        Response::Loading => (Status::Unavailable, explained(b"loading")),
-        Response::Unlogged => (Status::Unavailable, explained(crate::UNLOGGED.as_bytes())),
+        Response::Loading => (unavailable(form, false), explained(b"loading")),
+        Response::Unlogged => (unavailable(form, false), explained(crate::UNLOGGED.as_bytes())),
         Response::Busy => {
-            (Status::Unavailable, explained(b"too much waits for other nodes, not performed"))
+            (unavailable(form, false), explained(b"too much waits for other nodes, not performed"))
         }
     };
     if !is_silent(form, status) {
         let replicas = form.agreement.replicas().filter(|_| details && status == Status::Ok);
-        let replicas = replicas.map(|quorum| if facts.is_stale { 1 } else { quorum });
+        let is_stale = facts.flags & response_flags::STALE != 0;
+        let replicas = replicas.map(|quorum| if is_stale { 1 } else { quorum });
         write(form, status, &Facts { key: replicas.as_slice(), ..facts }, out);
+    }
+}
+
+/// The reply to a command that has found its item.
+#[inline]
+fn found<'s>(form: CompactForm, hit: &Hit<'s>, now: Instant) -> Facts<'s> {
+    let details = form.flags & request_flags::DETAILS != 0;
+    let with_value = matches!(form.opcode.spec().kind, Kind::Call(_)) || sends_value(form.opcode);
+    let with_ttl = details || form.opcode == Opcode::Ttl;
+    Facts {
+        client_flags: if with_value { hit.flags } else { 0 },
+        ttl_millis: if with_ttl { millis_left(hit.deadline, now) } else { None },
+        version: details.then_some(hit.cas),
+        value: with_value.then_some(hit.value),
+        item: hit.item,
+        flags: if hit.marks.has(Marks::UNCONFIRMED) { response_flags::STALE } else { 0 },
+        key: b"",
+    }
+}
+
+/// The reply to a LEASE_GET, which always finds a value or a placeholder.
+fn leased<'s>(hit: &Hit<'s>, now: Instant) -> (Status, Facts<'s>) {
+    let flag = |mark, flag| if hit.marks.has(mark) { flag } else { 0 };
+    let lease = Facts {
+        ttl_millis: millis_left(hit.deadline, now),
+        version: Some(hit.cas),
+        flags: flag(Marks::WON, response_flags::WON),
+        ..Facts::default()
+    };
+    if hit.is_placeholder() {
+        return (Status::NotFound, lease);
+    }
+    let flags = lease.flags | flag(Marks::STALE, response_flags::MARKED);
+    let value = Some(hit.value);
+    (Status::Ok, Facts { client_flags: hit.flags, value, item: hit.item, flags, ..lease })
+}
+
+/// The status of a request that its key's node could not serve.
+fn unavailable(form: CompactForm, may_have_applied: bool) -> Status {
+    match (form.agreement.has_outcomes(), may_have_applied) {
+        (false, _) => Status::Unavailable,
+        (true, false) => Status::NotExecuted,
+        (true, true) => Status::OutcomeUnknown,
+    }
+}
+
+/// The status of a request in which too few replicas took part.
+fn no_quorum(form: CompactForm, may_have_applied: bool) -> Status {
+    match form.agreement.has_outcomes() && may_have_applied {
+        true => Status::OutcomeUnknown,
+        false => Status::QuorumNotReached,
     }
 }
 
@@ -178,6 +220,8 @@ fn explained(text: &[u8]) -> Facts<'_> {
 /// failure, if any.
 pub(crate) fn encode_gathered(form: CompactForm, gathered: &Gathered, out: &mut impl Output) {
     let form = CompactForm { entry: Entry::Only, ..form };
+    // The one status speaks for all entries.
+    let may_have_applied = gathered.may_have_applied || gathered.count > 0;
     let status = match gathered.failure {
         None => Status::Ok,
         Some(Failure::NotStored | Failure::NotCreated) => Status::NotStored,
@@ -185,10 +229,10 @@ pub(crate) fn encode_gathered(form: CompactForm, gathered: &Gathered, out: &mut 
         Some(Failure::NonNumeric) => Status::NonNumeric,
         Some(Failure::TooLarge) => Status::TooLarge,
         Some(Failure::OutOfMemory) => Status::OutOfMemory,
-        Some(Failure::QuorumNotReached { .. }) => Status::QuorumNotReached,
+        Some(Failure::QuorumNotReached { .. }) => no_quorum(form, may_have_applied),
         Some(Failure::Forbidden) => Status::NotAllowed,
         Some(Failure::Uncertain | Failure::Busy | Failure::Loading | Failure::Unlogged) => {
-            Status::Unavailable
+            unavailable(form, may_have_applied)
         }
     };
     let count = gathered.count.to_le_bytes();
@@ -207,9 +251,11 @@ pub fn encode_admin(form: CompactForm, reply: AdminReply, out: &mut impl Output)
             (Status::NotAllowed, "listing keys is switched off")
         }
         AdminReply::Forbidden(_) => (Status::NotAllowed, "permission denied"),
-        AdminReply::Loading => (Status::Unavailable, "loading"),
-        AdminReply::Unlogged => (Status::Unavailable, crate::UNLOGGED),
+        AdminReply::Loading => (unavailable(form, false), "loading"),
+        AdminReply::Unlogged => (unavailable(form, false), crate::UNLOGGED),
         AdminReply::LoginRefused => (Status::Unauthenticated, "wrong user or password"),
+        AdminReply::CannotMove => (Status::NotAllowed, "a connection that tracks keys cannot move"),
+        AdminReply::Unknown if form.opcode == Opcode::Core => (Status::Invalid, "no such core"),
         AdminReply::Unknown => (Status::Invalid, "no such statistics"),
         // Only text commands have other outcomes.
         _ => (Status::Invalid, "not possible"),
@@ -225,7 +271,12 @@ pub fn encode_stat(form: CompactForm, name: &[u8], value: &[u8], out: &mut impl 
     // Names are the server's own, but some end with text chosen by an operator.
     let key = &name[..name.len().min(MEMCACHED_KEY_BYTES_MAX)];
     let value = Some(Value::Whole(value));
-    write(form, Status::Ok, &Facts { key, value, more: true, ..Facts::default() }, out);
+    write(
+        form,
+        Status::Ok,
+        &Facts { key, value, flags: response_flags::MORE, ..Facts::default() },
+        out,
+    );
 }
 
 /// Writes the reply that follows the last statistic.
@@ -274,8 +325,7 @@ fn header(
 
 fn write(form: CompactForm, status: Status, facts: &Facts<'_>, out: &mut impl Output) {
     let mut head = [0; HEAD_BYTES_MAX];
-    let mut flags = if facts.more { response_flags::MORE } else { 0 };
-    flags |= if facts.is_stale { response_flags::STALE } else { 0 };
+    let mut flags = facts.flags;
     let mut at = HEADER_BYTES;
     let mut field = |flag: u8, bytes: &[u8]| {
         flags |= flag;

@@ -16,6 +16,8 @@ pub mod client_tag {
     pub const USER: u16 = 1;
     /// The user's password.
     pub const PASSWORD: u16 = 2;
+    /// The [`features`](crate::compact::features) that the client wants, u32.
+    pub const FEATURES: u16 = 3;
 }
 
 /// The value of a HELLO that logs in.
@@ -23,10 +25,22 @@ pub mod client_tag {
 /// # Panics
 /// If name or password is longer than 65,535 bytes. (The server's own limits are lower.)
 pub fn login_value(credentials: &Credentials<'_>) -> Vec<u8> {
+    hello_value(Some(credentials), None)
+}
+
+/// The value of a HELLO that may log in, and may ask for [`features`](super::features).
+///
+/// # Panics
+/// If name or password is longer than 65,535 bytes.
+pub fn hello_value(credentials: Option<&Credentials<'_>>, features: Option<u32>) -> Vec<u8> {
+    let features = features.map(u32::to_le_bytes);
+    let entries = [
+        credentials.map(|it| (client_tag::USER, it.user)),
+        credentials.map(|it| (client_tag::PASSWORD, it.password)),
+        features.as_ref().map(|it| (client_tag::FEATURES, &it[..])),
+    ];
     let mut list = Vec::new();
-    let facts =
-        [(client_tag::USER, credentials.user), (client_tag::PASSWORD, credentials.password)];
-    for (tag, content) in facts {
+    for (tag, content) in entries.into_iter().flatten() {
         let length = u16::try_from(content.len()).expect("below 64 KiB");
         list.extend_from_slice(&tag.to_le_bytes());
         list.extend_from_slice(&length.to_le_bytes());
@@ -35,23 +49,36 @@ pub fn login_value(credentials: &Credentials<'_>) -> Vec<u8> {
     list
 }
 
-/// Reads what [`login_value`] writes.
-fn credentials(mut list: &[u8]) -> Option<Credentials<'_>> {
-    let (mut user, mut password) = (None, None);
+/// The content of the last entry with this tag; `None` if there is none, or one is cut off.
+fn entry(mut list: &[u8], tag: u16) -> Option<&[u8]> {
+    let mut found = None;
     while let Some((&[t0, t1, l0, l1], rest)) = list.split_first_chunk() {
         let (content, rest) = rest.split_at_checked(u16::from_le_bytes([l0, l1]).into())?;
-        match u16::from_le_bytes([t0, t1]) {
-            client_tag::USER => user = Some(content),
-            client_tag::PASSWORD => password = Some(content),
-            _ => {}
+        if u16::from_le_bytes([t0, t1]) == tag {
+            found = Some(content);
         }
         list = rest;
     }
-    Some(Credentials { user: user?, password: password? })
+    found
 }
 
-/// Takes the next step of a connection that has yet to log in.
-pub(crate) fn log_in<'b>(input: &'b [u8], context: &Context<'b>) -> LoginStep<'b> {
+fn credentials(list: &[u8]) -> Option<Credentials<'_>> {
+    let user = entry(list, client_tag::USER)?;
+    Some(Credentials { user, password: entry(list, client_tag::PASSWORD)? })
+}
+
+/// The features that a HELLO with this value asks for, if it names any.
+pub(super) fn wanted_features(list: &[u8]) -> Option<u32> {
+    Some(u32::from_le_bytes(entry(list, client_tag::FEATURES)?.try_into().ok()?))
+}
+
+/// Takes the next step of a connection that has yet to log in, and records the `features` that it
+/// wants.
+pub(crate) fn log_in<'b>(
+    input: &'b [u8],
+    features: &mut u32,
+    context: &Context<'b>,
+) -> LoginStep<'b> {
     let Some((header, rest)) = input.split_first_chunk::<HEADER_BYTES>() else {
         return LoginStep::Step(Step::Incomplete);
     };
@@ -60,7 +87,10 @@ pub(crate) fn log_in<'b>(input: &'b [u8], context: &Context<'b>) -> LoginStep<'b
     let opaque = u32::from_le_bytes([o0, o1, o2, o3]);
     let is_hello = code == Opcode::Hello as u8 && [flags, k0, k1] == [0; 3];
     let value = match rest.get(..value_bytes as usize) {
-        Some(value) if is_hello => credentials(value),
+        Some(value) if is_hello => {
+            *features = wanted_features(value).unwrap_or(0);
+            credentials(value)
+        }
         None if is_hello && value_bytes <= HELLO_BYTES_MAX => {
             return LoginStep::Step(Step::Incomplete);
         }

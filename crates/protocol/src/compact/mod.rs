@@ -22,6 +22,7 @@ mod login;
 
 pub mod client;
 pub mod opcode;
+pub mod push;
 pub mod topology;
 
 #[cfg(test)]
@@ -31,10 +32,11 @@ pub use decode::{CompactDecoder, FrameError};
 pub(super) use encode::encode_gathered;
 pub use encode::{encode, encode_admin, encode_stat, encode_stats_end, encode_topology};
 pub(super) use login::log_in;
-pub use login::{client_tag, login_value};
+pub use login::{client_tag, hello_value, login_value};
 use ringlane_types::request::Consistency;
 
-pub use opcode::{Kind, OPCODES, Opcode, OpcodeSpec, STATUSES, Status};
+pub use opcode::{Kind, OPCODES, Opcode, OpcodeSpec, STATUSES, Status, features};
+pub use push::{InvalidatedKeys, Push};
 pub use topology::{HotRoute, NodeState, RingFacts, Topology, TopologyNode};
 
 use crate::Limits;
@@ -55,21 +57,34 @@ pub struct CompactForm {
     entry: Entry,
 }
 
-/// Low four bits: the consistency. High four: its quorum size, if the client asked for that.
+/// Low three bits: the consistency. Then [`Agreement::OUTCOMES`]. High four: the consistency's
+/// quorum size, if the client asked for that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Agreement(u8);
 
 impl Agreement {
-    /// Parses the consistency field of a request of this kind; `None` if it is invalid.
+    /// The connection has [`features::OUTCOMES`].
+    const OUTCOMES: u8 = 8;
+
+    /// The agreement of a connection's requests that have no consistency field.
+    fn usual(wanted: u32) -> Self {
+        Self(if wanted & features::OUTCOMES != 0 { Self::OUTCOMES } else { 0 })
+    }
+
+    fn has_outcomes(self) -> bool {
+        self.0 & Self::OUTCOMES != 0
+    }
+
+    /// Adds the consistency field of a request of this kind; `None` if it is invalid.
     #[inline]
-    fn read(field: u8, kind: Kind, limits: &Limits) -> Option<Self> {
+    fn with(self, field: u8, kind: Kind, limits: &Limits) -> Option<Self> {
         let code = Consistency::from_code(field & !opcode::COUNT_REPLICAS)? as u8;
         if field == code {
-            return Some(Self(code));
+            return Some(Self(self.0 | code));
         }
         let (reads, writes) = limits.quorums[usize::from(code)];
         let replicas = if matches!(kind, Kind::Read | Kind::ReadMany) { reads } else { writes };
-        Some(Self(code | replicas << 4))
+        Some(Self(self.0 | code | replicas << 4))
     }
 
     fn replicas(self) -> Option<u8> {
@@ -120,6 +135,6 @@ impl CompactForm {
 
     /// The requested consistency.
     pub fn consistency(self) -> Consistency {
-        Consistency::from_code(self.agreement.0 & 0xf).unwrap_or_default()
+        Consistency::from_code(self.agreement.0 & 7).unwrap_or_default()
     }
 }

@@ -64,6 +64,29 @@ pub mod response_flags {
     pub const MORE: u8 = 0x10;
     /// The item was read without a quorum, and may be outdated.
     pub const STALE: u8 = 0x20;
+    /// LEASE_GET: this client holds the lease.
+    pub const WON: u8 = 0x40;
+    /// LEASE_GET: the item has been marked stale.
+    pub const MARKED: u8 = 0x80;
+}
+
+/// Optional parts of the protocol. HELLO's request has those that the client wants, and its reply
+/// those that the server has.
+pub mod features {
+    /// LEASE_GET and MARK_STALE.
+    pub const LEASES: u32 = 1;
+    /// TRACKED_GET and the INVALIDATE push.
+    pub const TRACKING: u32 = 2;
+    /// The TOPOLOGY push, for clients that want it.
+    pub const TOPOLOGY_PUSH: u32 = 4;
+    /// CORE.
+    pub const CORE: u32 = 8;
+    /// NOT_PERFORMED and OUTCOME_UNKNOWN instead of UNAVAILABLE, for clients that want them.
+    pub const OUTCOMES: u32 = 16;
+    /// Host names in HELLO's reply.
+    pub const HOST_NAMES: u32 = 32;
+    /// All features of this build.
+    pub const ALL: u32 = 63;
 }
 
 /// In the consistency field of a request: the reply must report how many replicas agreed.
@@ -211,6 +234,9 @@ opcodes! {
     /// Selects the database of all later requests.
     Select "SELECT" = 0x84, Node, access None, in CONNECTION,
         key NO_KEY, value (1, 1), allowed 0, needed 0;
+    /// Moves the connection to a core.
+    Core "CORE" = 0x85, Node, access None, in CONNECTION,
+        key NO_KEY, value (2, 2), allowed 0, needed 0;
     /// Reads a value.
     Get "GET" = 0x88, Read, access Read, in READ,
         key KEY, value NO_VALUE, allowed KEYED, needed 0;
@@ -226,6 +252,12 @@ opcodes! {
     /// Returns the remaining TTL of an item; not a use of it.
     Ttl "TTL" = 0x8c, Read, access Read, in READ_KEY,
         key KEY, value NO_VALUE, allowed KEYED, needed 0;
+    /// Reads a value, and takes a lease if it is missing, stale or about to expire.
+    LeaseGet "LEASE_GET" = 0x8d, Read, access Write, in READ_WRITE,
+        key KEY, value (0, 8), allowed CONSISTENCY | ANY_ORDER, needed TTL;
+    /// Reads a value, and asks for an invalidation when it changes.
+    TrackedGet "TRACKED_GET" = 0x8e, Read, access Read, in READ,
+        key KEY, value NO_VALUE, allowed CONSISTENCY | DETAILS | ANY_ORDER, needed 0;
     /// Stores a value.
     Set "SET" = 0x90, Store, access Overwrite to Write, in WRITE,
         key KEY, value VALUE, allowed KEYED | CLIENT_FLAGS | TTL | VERSION, needed 0;
@@ -247,6 +279,9 @@ opcodes! {
     /// Stores a value if the item still has the given version.
     Cas "CAS" = 0x96, Store, access Write, in WRITE,
         key KEY, value VALUE, allowed KEYED | CLIENT_FLAGS | TTL, needed VERSION;
+    /// Marks an item stale, so that the next LEASE_GET wins its lease.
+    MarkStale "MARK_STALE" = 0x97, Write, access Write, in WRITE_KEY,
+        key KEY, value NO_VALUE, allowed CONSISTENCY | ANY_ORDER | QUIET | TTL | VERSION, needed 0;
     /// Removes an item.
     Delete "DELETE" = 0x98, Write, access Write, in WRITE_KEY,
         key KEY, value NO_VALUE, allowed KEYED | VERSION, needed 0;
@@ -359,6 +394,10 @@ statuses! {
     QuorumNotReached "QUORUM_NOT_REACHED" = 0x50;
     /// The owner of the key is unreachable or did not respond in time.
     Unavailable "UNAVAILABLE" = 0x51;
+    /// The request has certainly had no effect; only with [`features::OUTCOMES`].
+    NotExecuted "NOT_PERFORMED" = 0x52;
+    /// The request may or may not have taken effect; only with [`features::OUTCOMES`].
+    OutcomeUnknown "OUTCOME_UNKNOWN" = 0x53;
 }
 
 #[cfg(test)]

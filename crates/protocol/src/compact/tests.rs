@@ -428,6 +428,7 @@ fn quiet_reads_keep_silent_about_misses_and_quiet_writes_about_success() {
     };
     for spec in OPCODES {
         let form = match spec.kind {
+            _ if spec.flags_allowed & request_flags::QUIET == 0 => continue,
             Kind::Read | Kind::Write | Kind::Store => quiet(spec.opcode),
             _ => continue,
         };

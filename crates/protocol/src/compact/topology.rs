@@ -54,6 +54,10 @@ pub mod tag {
     /// A hot key: its ring point u32, and the number of nodes from that point on that may serve its
     /// reads, u8. One tag for each.
     pub const HOT_KEY: u16 = 15;
+    /// The [`features`](crate::compact::features) that the server has, u32.
+    pub const FEATURES: u16 = 16;
+    /// A node's host name: id length u8, id, name. One tag for each node that has one.
+    pub const HOST_NAME: u16 = 17;
 }
 
 /// Maximum nodes of one list.
@@ -91,6 +95,8 @@ pub const TAGS: &[(u16, &str, &str)] = &[
     (tag::THIS_NODE, "this node", "text"),
     (tag::NODE, "node", "see below"),
     (tag::HOT_KEY, "hot key", "u32, u8"),
+    (tag::FEATURES, "features", "u32"),
+    (tag::HOST_NAME, "host name", "u8, text, text"),
 ];
 
 /// How a ring is computed.
@@ -186,6 +192,11 @@ pub struct Topology<'a> {
     pub nodes: Vec<TopologyNode<'a>>,
     /// Keys that are read very often; at most [`HOT_KEYS_MAX`] are sent.
     pub hot_keys: Vec<HotRoute>,
+    /// The [`features`](super::features) that the server has.
+    pub features: u32,
+    /// Node ids, each with the host name that clients should verify. They are sent as far as
+    /// [`LIST_BYTES_MAX`] allows.
+    pub host_names: Vec<(&'a str, &'a str)>,
 }
 
 impl Default for Topology<'_> {
@@ -207,6 +218,8 @@ impl Default for Topology<'_> {
             this_node: "",
             nodes: Vec::new(),
             hot_keys: Vec::new(),
+            features: 0,
+            host_names: Vec::new(),
         }
     }
 }
@@ -216,6 +229,11 @@ impl<'a> Topology<'a> {
     pub fn core_of(&self, key: &[u8]) -> Option<u16> {
         let known = self.hash == HASH_NAME && self.core_count > 0;
         known.then(|| core_of(key, self.hash_seed, self.core_count.into()) as u16)
+    }
+
+    /// The host name of the node with this id, if it has one.
+    pub fn host_name_of(&self, id: &str) -> Option<&'a str> {
+        self.host_names.iter().find(|(node, _)| *node == id).map(|(_, name)| *name)
     }
 
     /// Encodes the list as HELLO's value.
@@ -239,6 +257,7 @@ impl<'a> Topology<'a> {
         }
         put(tag::ITEM_BYTES_MAX, &self.item_bytes_max.to_le_bytes());
         put(tag::KEY_BYTES_MAX, &self.key_bytes_max.to_le_bytes());
+        put(tag::FEATURES, &self.features.to_le_bytes());
         if let Some(ring) = &self.ring {
             let points = ring.points_per_weight.to_le_bytes();
             put(tag::RING, &[&points, &[ring.replicas][..], ring.hash.as_bytes()].concat());
@@ -257,6 +276,15 @@ impl<'a> Topology<'a> {
         }
         for HotRoute { point, readers } in self.hot_keys.iter().take(HOT_KEYS_MAX) {
             put(tag::HOT_KEY, &[&point.to_le_bytes()[..], &[*readers]].concat());
+        }
+        for (id, name) in self.host_names.iter().take(NODES_MAX) {
+            if let Ok(id_bytes) = u8::try_from(id.len())
+                && let Ok(bytes) = u16::try_from(1 + id.len() + name.len())
+                && list.len() + 4 + usize::from(bytes) <= LIST_BYTES_MAX
+            {
+                list.extend([tag::HOST_NAME.to_le_bytes(), bytes.to_le_bytes()].as_flattened());
+                list.extend([&[id_bytes], id.as_bytes(), name.as_bytes()].concat());
+            }
         }
         list
     }
@@ -299,6 +327,11 @@ impl<'a> Topology<'a> {
                 tag::HOT_KEY if topology.hot_keys.len() < HOT_KEYS_MAX => {
                     let [point @ .., readers] = exactly::<5>(content)?;
                     topology.hot_keys.push(HotRoute { point: u32::from_le_bytes(point), readers });
+                }
+                tag::FEATURES => topology.features = u32::from_le_bytes(exactly(content)?),
+                tag::HOST_NAME if topology.host_names.len() < NODES_MAX => {
+                    let (id, name) = short_text(content)?;
+                    topology.host_names.push((id, text(name)?));
                 }
                 _ => {}
             }
@@ -452,6 +485,7 @@ mod tests {
             epoch: 5,
             this_node: "a",
             hot_keys: vec![HotRoute { point: 77, readers: 5 }],
+            host_names: vec![("a", "a.cache.example")],
             nodes: vec![first, TopologyNode { state: NodeState::Suspect, ..second }, unmet],
             ..example()
         }
@@ -499,7 +533,8 @@ mod tests {
             ..TopologyNode::default()
         };
         let nodes = vec![node; NODES_MAX];
-        let full = Topology { this_node: &id, nodes, ..clustered() };
+        let host_names = vec![(&*id, &*id); NODES_MAX];
+        let full = Topology { this_node: &id, nodes, host_names, ..clustered() };
         assert!(full.to_bytes().len() <= LIST_BYTES_MAX);
         let read = Topology::from_bytes(&full.to_bytes()).map(|topology| topology.nodes.len());
         assert_eq!(read, Ok(NODES_MAX));

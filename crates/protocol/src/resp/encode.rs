@@ -122,7 +122,7 @@ fn encode_any(form: RespForm, response: &Response<'_>, now: Instant, out: &mut i
         Response::WrongType => wrong_type(form, out),
         Response::TooLarge => error(TOO_LARGE, out),
         Response::OutOfMemory => error(OUT_OF_MEMORY, out),
-        Response::QuorumNotReached { needed, reached } => no_quorum(needed, reached, out),
+        Response::QuorumNotReached { needed, reached, .. } => no_quorum(needed, reached, out),
         Response::Uncertain => error(UNCERTAIN, out),
         Response::Forbidden => error(FORBIDDEN, out),
         Response::Busy => error(BUSY, out),
@@ -292,7 +292,7 @@ pub(crate) fn encode_gathered(form: RespForm, gathered: &Gathered, out: &mut imp
     match gathered.failure {
         Some(Failure::OutOfMemory) => error(OUT_OF_MEMORY, out),
         Some(Failure::TooLarge) => error(TOO_LARGE, out),
-        Some(Failure::QuorumNotReached { needed, reached }) => no_quorum(needed, reached, out),
+        Some(Failure::QuorumNotReached { needed, reached, .. }) => no_quorum(needed, reached, out),
         Some(Failure::Uncertain) => error(UNCERTAIN, out),
         Some(Failure::Forbidden) => error(FORBIDDEN, out),
         Some(Failure::Busy) => error(BUSY, out),

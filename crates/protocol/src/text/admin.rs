@@ -306,6 +306,7 @@ const fn node_line(reply: AdminReply) -> &'static [u8] {
         AdminReply::DumpPipelined { keys_only: true } => {
             b"ERROR cannot pipeline other commands before mgdump\r\n"
         }
+        AdminReply::CannotMove => b"SERVER_ERROR the connection cannot move\r\n",
         AdminReply::TooManyWatchers => b"WATCHER_TOO_MANY log watcher limit reached\r\n",
         AdminReply::WatchNotAllowed => b"CLIENT_ERROR watch commands not allowed\r\n",
     }

@@ -59,7 +59,7 @@ fn one_line(form: TextForm, response: &Response<'_>, out: &mut impl Output) {
             line.push(b"\r\n");
             return out.bytes(line.as_bytes());
         }
-        Response::QuorumNotReached { needed, reached } => {
+        Response::QuorumNotReached { needed, reached, .. } => {
             return quorum_not_reached(*needed, *reached, out);
         }
         Response::Uncertain => UNCERTAIN,

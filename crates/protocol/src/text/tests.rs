@@ -498,7 +498,7 @@ fn a_missing_quorum_is_an_error_line_with_needed_and_reached() {
         encode_any(&reply_context(form), &response, NOW, &mut out);
         String::from_utf8(out).unwrap()
     };
-    let missing = Response::QuorumNotReached { needed: 2, reached: 1 };
+    let missing = Response::QuorumNotReached { needed: 2, reached: 1, is_unapplied: false };
     let line = "SERVER_ERROR quorum not reached: needed 2, reached 1\r\n";
     assert_eq!(encoded(TextForm::retrieval(MemcachedCommand::Get, true), missing), line);
     assert_eq!(encoded(TextForm::line(MemcachedCommand::Set, false), missing), line);

@@ -7,6 +7,7 @@ use crate::items::Items;
 use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
+use ringlane_types::placeholder::is_placeholder;
 use ringlane_types::request::Value;
 use ringlane_types::time::{Deadline, Instant};
 
@@ -40,6 +41,13 @@ pub struct LiveRecord<'s> {
     pub token: Option<u64>,
     /// The value.
     pub value: Value<'s>,
+}
+
+impl LiveRecord<'_> {
+    /// Whether this is a lease's [placeholder](ringlane_types::placeholder).
+    pub fn is_placeholder(&self) -> bool {
+        is_placeholder(self.marks, self.flags, self.value.len())
+    }
 }
 
 impl Versions {

@@ -30,3 +30,6 @@ pub(super) const DEADLINE: u8 = 0x20;
 /// The deadline before the request, if it differs from the one after it.
 pub(super) const DEADLINE_BEFORE: u8 = 0x40;
 pub(super) const IDLE: u8 = 0x80;
+/// Like [`QUORUM_NOT_REACHED`], before any replica has applied a change. Only the cores of one node
+/// exchange either.
+pub(super) const QUORUM_NOT_REACHED_UNAPPLIED: u8 = QUORUM_NOT_REACHED | 0x80;

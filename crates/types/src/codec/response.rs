@@ -80,8 +80,12 @@ pub fn encode_response(response: &Response<'_>, out: &mut [u8]) {
         Response::TooLarge => writer.put(&[reply::TOO_LARGE]),
         Response::OutOfMemory => writer.put(&[reply::OUT_OF_MEMORY]),
         Response::NotCreated => writer.put(&[reply::NOT_CREATED]),
-        Response::QuorumNotReached { needed, reached } => {
-            writer.put(&[reply::QUORUM_NOT_REACHED, *needed, *reached]);
+        Response::QuorumNotReached { needed, reached, is_unapplied } => {
+            let tag = match is_unapplied {
+                true => reply::QUORUM_NOT_REACHED_UNAPPLIED,
+                false => reply::QUORUM_NOT_REACHED,
+            };
+            writer.put(&[tag, *needed, *reached]);
         }
         Response::Uncertain => writer.put(&[reply::UNCERTAIN]),
         Response::ReplyTooLarge { value_bytes, request } => {
@@ -186,9 +190,10 @@ pub fn decode_response(message: &[u8]) -> Result<Response<'_>, CodecError> {
         reply::TOO_LARGE => Response::TooLarge,
         reply::OUT_OF_MEMORY => Response::OutOfMemory,
         reply::NOT_CREATED => Response::NotCreated,
-        reply::QUORUM_NOT_REACHED => {
+        reply::QUORUM_NOT_REACHED | reply::QUORUM_NOT_REACHED_UNAPPLIED => {
             let [needed, reached] = reader.array()?;
-            Response::QuorumNotReached { needed, reached }
+            let is_unapplied = tag == reply::QUORUM_NOT_REACHED_UNAPPLIED;
+            Response::QuorumNotReached { needed, reached, is_unapplied }
         }
         reply::UNCERTAIN => Response::Uncertain,
         reply::REPLY_TOO_LARGE => {

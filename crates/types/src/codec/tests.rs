@@ -299,7 +299,13 @@ fn answers_without_content_take_one_byte() {
         assert_eq!(response_bytes(&response).len(), 1);
         assert_response_survives(&response);
     }
-    assert_response_survives(&Response::QuorumNotReached { needed: 2, reached: 1 });
+    for is_unapplied in [false, true] {
+        assert_response_survives(&Response::QuorumNotReached {
+            needed: 2,
+            reached: 1,
+            is_unapplied,
+        });
+    }
     assert_response_survives(&Response::Busy);
     assert_response_survives(&Response::Stored { cas: u64::MAX, value_bytes: u32::MAX });
     assert_response_survives(&Response::ReplyTooLarge { value_bytes: 7, request: b"as it came" });

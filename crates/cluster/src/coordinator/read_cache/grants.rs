@@ -97,7 +97,10 @@ impl Grants {
 
 /// Whether a record is short enough to be leased.
 pub(super) fn fits_a_lease(key: Key<'_>, record: &Record<'_>) -> bool {
-    key.len() + record.value_bytes() <= LEASED_BYTES_MAX && !record.is_collection()
+    key.len() + record.value_bytes() <= LEASED_BYTES_MAX
+        && !record.is_collection()
+        // Only the store knows for which reads a placeholder is a miss.
+        && !matches!(record.content, crate::record::Content::Live(live) if live.is_placeholder())
 }
 
 impl ReadCache {

@@ -27,6 +27,8 @@ pub enum FrameError {
     Database,
     /// EXPIRE with a TTL of 0, which elsewhere means forever.
     ExpireNever,
+    /// LEASE_GET with a TTL of 0.
+    EndlessLease,
     /// An entry that violates the rules or does not end within its frame. The rest of the frame is
     /// dropped; entries before it have been executed.
     Entry,
@@ -59,6 +61,7 @@ impl FrameError {
             Self::Consistency => "no such consistency",
             Self::Database => "no such database",
             Self::ExpireNever => "a TTL of 0 does not expire: use PERSIST",
+            Self::EndlessLease => "a lease needs a TTL above 0",
             Self::Entry => "entry broken: it and the rest of the frame are dropped",
             Self::TooLong => "faulty frame too long to skip: closing",
             Self::Unauthenticated => "log in first, by a HELLO with user and password: closing",

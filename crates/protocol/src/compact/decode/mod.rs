@@ -4,8 +4,9 @@
 //! arrives, and the rest is dropped. MGET and MSET yield one request per entry; between two entries
 //! the decoder stores only the remaining length of the frame.
 
+use super::login::wanted_features;
 use super::opcode::{HEADER_BYTES, REQUEST_FIELD_BYTES, request_flags, response_flags};
-use super::{Agreement, CompactForm, Entry, Kind, Opcode, OpcodeSpec};
+use super::{Agreement, CompactForm, Entry, Kind, Opcode, OpcodeSpec, features};
 use crate::{AdminCommand, Context, ImmediateReply, Step};
 use ringlane_types::call::{Arguments, Call};
 use ringlane_types::key::{Database, Databases, KEY_BYTES_MAX};
@@ -31,6 +32,20 @@ pub struct CompactDecoder {
     state: State,
     /// The database chosen by SELECT.
     database: Database,
+    /// The agreement of requests without a consistency field.
+    usual: Agreement,
+    wants_topology: bool,
+    tracking: Tracking,
+}
+
+/// Whether the connection has asked for invalidations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Tracking {
+    #[default]
+    Off,
+    /// The last step was [`AdminCommand::BeginTracking`].
+    Beginning,
+    On,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,6 +69,43 @@ struct Head<'b> {
 }
 
 impl CompactDecoder {
+    /// The decoder of a client that has asked for these features in its login.
+    pub(crate) fn with_features(wanted: u32) -> Self {
+        let mut decoder = Self::default();
+        decoder.choose_features(wanted);
+        decoder
+    }
+
+    fn choose_features(&mut self, wanted: u32) {
+        self.usual = Agreement::usual(wanted);
+        self.wants_topology = wanted & features::TOPOLOGY_PUSH != 0;
+    }
+
+    /// Whether the client has asked for the TOPOLOGY push.
+    pub fn wants_topology(&self) -> bool {
+        self.wants_topology
+    }
+
+    /// Undoes the last step, so that it is decoded again.
+    pub(crate) fn undo_step(&mut self) {
+        if self.tracking == Tracking::Beginning {
+            self.tracking = Tracking::Off;
+        }
+    }
+
+    /// The step that precedes a TRACKED_GET, if that is the connection's first.
+    #[cold]
+    fn begin_tracking<'b>(&mut self, form: CompactForm) -> Option<Step<'b>> {
+        let is_first = self.tracking == Tracking::Off;
+        self.tracking = if is_first { Tracking::Beginning } else { Tracking::On };
+        let silent = CompactForm { opcode: Opcode::Noop, flags: request_flags::QUIET, ..form };
+        is_first.then(|| Step::Admin {
+            consumed: 0,
+            command: AdminCommand::BeginTracking,
+            reply_context: reply_context(silent),
+        })
+    }
+
     /// The database of the connection's requests.
     #[inline]
     pub(crate) fn database(&self) -> Database {
@@ -64,7 +116,7 @@ impl CompactDecoder {
     #[inline]
     pub fn next<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         if matches!(self.state, State::Frame)
-            && let Some(step) = plain_get(input, context)
+            && let Some(step) = plain_get(input, self.usual, context)
         {
             return step;
         }
@@ -102,7 +154,7 @@ impl CompactDecoder {
         let value_at = key_at + key_bytes as usize;
         let Some(key) = input.get(key_at..value_at) else { return Step::Incomplete };
         let fields = Fields::read(flags, &input[HEADER_BYTES..key_at]);
-        let Some(agreement) = Agreement::read(fields.consistency, spec.kind, context.limits) else {
+        let Some(agreement) = self.usual.with(fields.consistency, spec.kind, context.limits) else {
             return self.refuse(FrameError::Consistency, header, context);
         };
         let form = CompactForm {
@@ -116,20 +168,7 @@ impl CompactDecoder {
         let head = Head { value_at, value_bytes, key, fields };
         match spec.kind {
             Kind::Store => store_step(form, head, input, context),
-            Kind::Read | Kind::Write => {
-                let Some(value) = input.get(value_at..value_at + value_bytes as usize) else {
-                    return Step::Incomplete;
-                };
-                match operation(spec.opcode, &fields, value, context) {
-                    Ok(operation) => Step::Request {
-                        consumed: value_at + value.len(),
-                        request: request(key, operation, context),
-                        reply_context: reply_context(form),
-                        skip: 0,
-                    },
-                    Err(error) => self.refuse(error, header, context),
-                }
-            }
+            Kind::Read | Kind::Write => self.key_command(form, &head, input, context),
             Kind::Call(function) => Step::Request {
                 consumed: value_at,
                 request: request(
@@ -155,6 +194,30 @@ impl CompactDecoder {
         }
     }
 
+    /// Decodes a command on one key other than a store.
+    #[inline(always)]
+    fn key_command<'b>(
+        &mut self,
+        form: CompactForm,
+        head: &Head<'b>,
+        input: &'b [u8],
+        context: &Context<'b>,
+    ) -> Step<'b> {
+        let consumed = head.value_at + head.value_bytes as usize;
+        let Some(value) = input.get(head.value_at..consumed) else { return Step::Incomplete };
+        if form.opcode == Opcode::TrackedGet
+            && let Some(step) = self.begin_tracking(form)
+        {
+            return step;
+        }
+        match operation(form.opcode, &head.fields, value, context) {
+            Ok(operation) => {
+                Step::request(consumed, request(head.key, operation, context), reply_context(form))
+            }
+            Err(error) => self.refuse(error, input.first_chunk().expect("read before"), context),
+        }
+    }
+
     /// Decodes a command for the node.
     #[cold]
     fn node_command<'b>(
@@ -165,11 +228,14 @@ impl CompactDecoder {
         context: &Context<'b>,
     ) -> Step<'b> {
         let consumed = head.value_at + head.value_bytes as usize;
-        if input.len() < consumed {
-            return Step::Incomplete;
+        let Some(value) = input.get(head.value_at..consumed) else { return Step::Incomplete };
+        if form.opcode == Opcode::Hello
+            && let Some(wanted) = wanted_features(value)
+        {
+            self.choose_features(wanted);
         }
         if form.opcode == Opcode::Select {
-            match context.limits.database(input[head.value_at].into()) {
+            match context.limits.database(value[0].into()) {
                 Some(database) => self.database = database,
                 None => {
                     let header = input.first_chunk().expect("read before");
@@ -177,7 +243,7 @@ impl CompactDecoder {
                 }
             }
         }
-        admin_step(form, self.database, consumed, (head.key, &head.fields), context)
+        admin_step(form, self.database, consumed, (head.key, &head.fields, value), context)
     }
 
     /// Decodes the entry that starts at `at`. Only a whole entry advances the decoder, so an
@@ -271,7 +337,7 @@ impl CompactDecoder {
 /// Fast path for a complete GET without fields, by far the most common request. `None` falls back
 /// to the slow path: the frame may be incomplete, invalid or another command.
 #[inline]
-fn plain_get<'b>(input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
+fn plain_get<'b>(input: &'b [u8], agreement: Agreement, context: &Context<'b>) -> Option<Step<'b>> {
     const ALLOWED: u8 = request_flags::DETAILS | request_flags::ANY_ORDER | request_flags::QUIET;
     let &[code, flags, k0, k1, v0, v1, v2, v3, o0, o1, o2, o3] = input.first_chunk()?;
     let key_bytes = u16::from_le_bytes([k0, k1]) as usize;
@@ -288,7 +354,7 @@ fn plain_get<'b>(input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
         opaque: u32::from_le_bytes([o0, o1, o2, o3]),
         index: 0,
         flags,
-        agreement: Agreement::default(),
+        agreement,
         entry: Entry::Only,
     };
     Some(Step::Request {
@@ -366,11 +432,12 @@ fn admin_step<'b>(
     form: CompactForm,
     database: Database,
     consumed: usize,
-    (key, fields): (&'b [u8], &Fields),
+    (key, fields, value): (&'b [u8], &Fields, &[u8]),
     context: &Context<'b>,
 ) -> Step<'b> {
     let command = match form.opcode {
         Opcode::Hello => AdminCommand::Hello,
+        Opcode::Core => AdminCommand::MoveToCore(u16::from_le_bytes([value[0], value[1]])),
         Opcode::Flush => {
             let delay = std::time::Duration::from_millis(fields.ttl_millis.unwrap_or(0));
             let databases = Databases::only(database);

@@ -6,7 +6,7 @@ use super::FrameError;
 use crate::{Context, ReplyContext, ReplyForm};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{
-    Arithmetic, Body, Delete, Get, Operation, Purpose, Request, Store, StoreMode,
+    Arithmetic, Body, Delete, Get, Operation, Purpose, Request, Store, StoreMode, Vivify,
 };
 use ringlane_types::time::Deadline;
 
@@ -89,7 +89,14 @@ pub(super) fn operation<'b>(
 ) -> Result<Operation<'b>, FrameError> {
     let deadline = fields.deadline(context);
     let get = match opcode {
-        Opcode::Get => Get::default(),
+        Opcode::Get | Opcode::TrackedGet => Get::default(),
+        Opcode::LeaseGet => lease_get(deadline, value)?,
+        Opcode::MarkStale => {
+            // Token 0 lets the shard choose: see `ringlane_types::placeholder`.
+            let (compare, cas) = (fields.version, Some(0));
+            let mark = Delete { compare, invalidate: true, deadline, empty: None, cas };
+            return Ok(Operation::Delete(mark));
+        }
         Opcode::Gat => Get { purpose: Purpose::Touch, touch: deadline, ..Get::default() },
         Opcode::Touch => {
             Get { purpose: Purpose::Touch, touch: deadline, omits_value: true, ..Get::default() }
@@ -110,7 +117,7 @@ pub(super) fn operation<'b>(
             };
             let or_never = deadline.unwrap_or(Deadline::NEVER);
             return Ok(Operation::Arithmetic(Arithmetic {
-                compare: fields.version,
+                compare: fields.version.filter(|&version| version != 0),
                 create: initial.map(|initial| (initial, or_never)),
                 touch: if initial.is_none() { deadline } else { None },
                 ..Arithmetic::by(delta, opcode == Opcode::Decr)
@@ -119,6 +126,18 @@ pub(super) fn operation<'b>(
         _ => Get::INSPECT,
     };
     Ok(Operation::Get(get))
+}
+
+/// The read of a LEASE_GET whose lease ends at `deadline`.
+fn lease_get(deadline: Option<Deadline>, value: &[u8]) -> Result<Get, FrameError> {
+    let deadline = deadline.filter(|it| !it.is_never()).ok_or(FrameError::EndlessLease)?;
+    let vivify = Some(Vivify { deadline, cas: None, binary_key: false });
+    let get = Get { lease: true, vivify, ..Get::default() };
+    match value.len() {
+        0 => Ok(get),
+        8 => Ok(get.refresh_below_millis(number(value))),
+        _ => Err(FrameError::ValueLength),
+    }
 }
 
 /// The first eight bytes of `value` as a number.

@@ -146,12 +146,13 @@ fn delete<'b>(mut tokens: Tokens<'b>, context: &Context<'b>) -> Decoded<'b> {
     let mut flags = Flags::none(key);
     flags.read(tokens, 2, context)?;
     refuse_long_opaque(&flags)?;
+    // See `ringlane_types::placeholder` for the deadline and the token.
     let delete = Delete {
         compare: flags.compare,
         invalidate: flags.invalidate,
-        deadline: flags.deadline,
+        deadline: flags.deadline.or((!flags.invalidate).then_some(Deadline::NEVER)),
         empty: flags.empty.then_some(flags.client_flags),
-        cas: flags.cas,
+        cas: flags.cas.filter(|&cas| cas != 0),
     };
     let form = MetaForm::Delete { quiet: flags.quiet, binary_key: flags.binary_key };
     Ok((Operation::Delete(delete), reply_context(form, &flags, tokens, context)))
@@ -175,7 +176,8 @@ fn arithmetic<'b>(mut tokens: Tokens<'b>, context: &Context<'b>) -> Decoded<'b> 
     };
     refuse_long_opaque(&flags)?;
     let arithmetic = Arithmetic {
-        compare: flags.compare.filter(|&cas| cas != 0),
+        // 0 is no condition: see `ringlane_types::placeholder`.
+        compare: flags.compare.or(Some(0)),
         create: flags.vivify.map(|_| (flags.initial, flags.vivified_deadline)),
         touch: flags.deadline,
         cas: flags.cas,

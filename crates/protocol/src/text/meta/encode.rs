@@ -25,7 +25,7 @@ pub fn encode(
     out: &mut impl Output,
 ) {
     match *response {
-        Response::QuorumNotReached { needed, reached } => {
+        Response::QuorumNotReached { needed, reached, .. } => {
             return quorum_not_reached(needed, reached, out);
         }
         Response::Uncertain => return out.bytes(UNCERTAIN),
@@ -118,7 +118,7 @@ fn get_hit(hit: &Hit<'_>, value: bool, tail: &[u8], now: Instant, out: &mut impl
             b's' => tagged(&mut line, b" s", hit.value_bytes),
             b't' => ttl(&mut line, b" t", deadline, now),
             b'c' => tagged(&mut line, b" c", hit.cas),
-            b'f' => tagged(&mut line, b" f", hit.flags),
+            b'f' => tagged(&mut line, b" f", if hit.is_placeholder() { 0 } else { hit.flags }),
             b'h' => line.push(if hit.marks.has(Marks::FETCHED) { b" h1" } else { b" h0" }),
             b'l' => tagged(&mut line, b" l", hit.idle_seconds),
             b'O' => opaque(&mut line, token),

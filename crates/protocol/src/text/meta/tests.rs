@@ -216,7 +216,7 @@ fn ms_reads_its_data_like_set() {
 
 #[test]
 fn md_maps_its_flags() {
-    assert_eq!(delete("md k"), Delete::default());
+    assert_eq!(delete("md k"), Delete { deadline: Some(Deadline::NEVER), ..Delete::default() });
     assert_eq!(
         delete("md k C0 I T30 E7"),
         Delete {
@@ -233,14 +233,15 @@ fn md_maps_its_flags() {
 
 #[test]
 fn ma_maps_its_flags() {
-    assert_eq!(arithmetic("ma k"), Arithmetic::by(1, false));
-    assert_eq!(arithmetic("ma k D5 M+"), Arithmetic::by(5, false));
-    assert_eq!(arithmetic("ma k MI"), Arithmetic::by(1, false));
-    assert_eq!(arithmetic("ma k MD"), Arithmetic::by(1, true));
-    assert_eq!(arithmetic("ma k M-"), Arithmetic::by(1, true));
+    let by = |delta, down| Arithmetic { compare: Some(0), ..Arithmetic::by(delta, down) };
+    assert_eq!(arithmetic("ma k"), by(1, false));
+    assert_eq!(arithmetic("ma k D5 M+"), by(5, false));
+    assert_eq!(arithmetic("ma k MI"), by(1, false));
+    assert_eq!(arithmetic("ma k MD"), by(1, true));
+    assert_eq!(arithmetic("ma k M-"), by(1, true));
     assert_eq!(arithmetic("ma k N30 J13").create, Some((13, in_seconds(30))));
     assert_eq!(arithmetic("ma k J13").create, None);
-    assert_eq!(arithmetic("ma k C0 E3 T9").compare, None);
+    assert_eq!(arithmetic("ma k C0 E3 T9").compare, Some(0));
     assert_eq!(arithmetic("ma k C4").compare, Some(4));
     refused("ma k Mi", TextError::MetaArithmeticMode, 0);
     refused("ma k M", TextError::MetaArithmeticMode, 0);
