@@ -49,6 +49,15 @@ fn nodes_wait_for_their_own_names_and_for_those_of_listed_members() {
     cluster.nodes[0].client().store("key", b"value");
     assert_eq!(cluster.nodes[1].client().fetch("key").as_deref(), Some(&b"value"[..]));
     assert!(cluster.nodes[0].view().contains_key("member:n1:state"));
+    let mut compact = cluster.nodes[0].client();
+    compact.send(&[0x82, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+    let header = compact.take(12);
+    let list = compact.take(u16::from_le_bytes([header[4], header[5]]).into());
+    let topology = ringlane_protocol::compact::Topology::from_bytes(&list).expect("a list");
+    assert_eq!(
+        topology.host_names,
+        [("n0", "node-0.ringlane.test"), ("n1", "node-1.ringlane.test")]
+    );
     fs::remove_file(hosts).expect("it is still there");
 }
 

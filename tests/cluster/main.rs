@@ -9,6 +9,7 @@ mod blocking_commands;
 mod clocks;
 mod collections;
 mod commands;
+mod compact_features;
 mod compact_protocol;
 mod counters;
 mod databases;

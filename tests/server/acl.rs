@@ -93,7 +93,7 @@ fn soon(holds: impl Fn() -> bool) -> bool {
     })
 }
 
-fn write_users(folder: &Authority, users: &[(&str, &str)]) -> String {
+pub(crate) fn write_users(folder: &Authority, users: &[(&str, &str)]) -> String {
     let hash = hash_password(b"secret").expect("random numbers");
     let entry =
         |(name, rules): &_| format!("[users.{name}]\npasswords = ['{hash}']\nrules = '{rules}'\n");

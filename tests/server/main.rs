@@ -13,6 +13,7 @@ mod client_tracking;
 mod clients;
 mod clocks;
 mod collections;
+mod compact_features;
 mod compact_protocol;
 mod confined;
 mod consolidation;

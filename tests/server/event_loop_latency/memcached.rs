@@ -203,6 +203,18 @@ fn frames(opcode: Opcode) -> (Vec<u8>, Option<usize>) {
         Opcode::Select => {
             (flood(encoded(Frame { value: &[0], ..Frame::new(opcode, 0) })), Some(FLOOD * HEAD))
         }
+        Opcode::Core => {
+            (flood(encoded(Frame { value: &[0, 0], ..Frame::new(opcode, 0) })), Some(FLOOD * HEAD))
+        }
+        // The reply carries the version.
+        Opcode::LeaseGet => {
+            let lease = Frame { flags: 0, ttl_millis: Some(60_000), ..keyed(opcode) };
+            ([set, encoded(lease)].concat(), Some(HEAD + 8 + LONG))
+        }
+        Opcode::TrackedGet => {
+            (flood(encoded(Frame { flags: 0, key: b"no", ..keyed(opcode) })), Some(FLOOD * HEAD))
+        }
+        Opcode::MarkStale => ([set, flood(in_a_minute())].concat(), Some(0)),
         Opcode::Get => ([set, one(b"")].concat(), Some(HEAD + LONG)),
         // The last reply carries an entry index.
         Opcode::Mget => (entries(QUIET, 2 << 20, &|all| all.get(b"no")), Some(HEAD + 4)),

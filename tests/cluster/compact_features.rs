@@ -1,0 +1,151 @@
+//! Tests the compact protocol's optional features in clusters: leases, pushes, outcomes and host
+//! names.
+
+#[path = "../server/compact_features/wire.rs"]
+mod wire;
+
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_protocol::compact::client::Frame;
+use ringlane_protocol::compact::{NodeState, Opcode, Status, Topology, features};
+use ringlane_types::request::Consistency;
+use wire::{Pushed, connect, on, set};
+
+use crate::THREE_COPIES;
+
+#[test]
+fn one_client_of_all_nodes_wins_each_lease_and_the_others_miss_its_placeholder() {
+    for flags in [&THREE_COPIES[..], &["--replicas", "1"]] {
+        let cluster = Cluster::form(3, flags);
+        let addresses = cluster.addresses();
+        let mut clients: Vec<_> = addresses.repeat(3).into_iter().map(connect).collect();
+        wire::check_one_winner(&mut clients);
+        wire::check_placeholders_are_misses(addresses[0], addresses[1]);
+    }
+}
+
+#[test]
+fn a_hot_placeholder_is_a_miss() {
+    let cluster = Cluster::form(3, &THREE_COPIES);
+    let mut client = connect(cluster.nodes[0].address());
+    client.win("hot");
+    for _ in 0..30 {
+        client.send(&[on(Opcode::Get, "hot"); 100]);
+        assert!((0..100).all(|_| client.reply().status == Status::NotFound));
+    }
+}
+
+#[test]
+fn a_tracked_key_of_any_node_is_invalidated() {
+    for flags in [&THREE_COPIES[..], &["--replicas", "1"]] {
+        let cluster = Cluster::form(3, flags);
+        let [mut reader, mut writer] = [0, 1].map(|node| connect(cluster.nodes[node].address()));
+        let mut named = 0;
+        for key in &(0..40).map(|number| format!("key:{number}")).collect::<Vec<_>>() {
+            reader.demand(Status::NotFound, on(Opcode::TrackedGet, key));
+            writer.demand(Status::Ok, set(key, "new"));
+            // Nodes begin their reports with all keys.
+            let own = Pushed::Key(key.clone().into());
+            let push = std::iter::repeat_with(|| reader.push())
+                .find(|it| [&own, &Pushed::AllKeys].contains(&it));
+            named += usize::from(push == Some(own));
+        }
+        assert!(named >= 20, "{named}");
+    }
+}
+
+#[test]
+fn a_changed_topology_is_pushed_to_those_who_ask() {
+    let mut cluster = Cluster::form(2, &[]);
+    let [mut asking, mut other] = [(); 2].map(|()| connect(cluster.nodes[0].address()));
+    let list = asking.hello(Some(features::TOPOLOGY_PUSH));
+    let first = Topology::from_bytes(&list).expect("a list");
+    other.hello(None);
+    let target = ((first.core + 1) % first.core_count).to_le_bytes();
+    asking.demand(Status::Ok, Frame { value: &target, ..Frame::new(Opcode::Core, 1) });
+    cluster.grow();
+    while !matches!(asking.push(), Pushed::Epoch(epoch) if epoch > first.epoch) {}
+    cluster.wait_ready();
+    cluster.nodes[2].kill();
+    loop {
+        assert!(matches!(asking.push(), Pushed::Epoch(_)));
+        let list = asking.hello(None);
+        let nodes = Topology::from_bytes(&list).expect("a list").nodes;
+        if nodes.iter().any(|node| node.state == NodeState::Dead) {
+            break;
+        }
+    }
+    other.hello(None);
+    assert!(other.pushes.is_empty());
+}
+
+#[test]
+fn outcomes_say_whether_a_write_may_have_been_applied() {
+    let timeouts = ["--operation-timeout", "500ms", "--dead-after", "60s"];
+    let mut cluster = Cluster::form(3, &[&THREE_COPIES[..], &timeouts].concat());
+    let [mut client, mut old] = [(); 2].map(|()| connect(cluster.nodes[0].address()));
+    client.hello(Some(features::OUTCOMES));
+    let keys: Vec<String> = (0..12).map(|number| format!("key:{number}")).collect();
+    let with_all = |frame| Frame { consistency: Consistency::All, ..frame };
+
+    cluster.nodes[2].freeze();
+    old.send(&[with_all(set("old", "1"))]);
+    client.demand(Status::OutcomeUnknown, with_all(set("applied", "1")));
+    assert_eq!(old.reply().status, Status::QuorumNotReached);
+    assert_eq!(client.demand(Status::Ok, on(Opcode::Get, "applied")).value, b"1");
+    client.demand(Status::QuorumNotReached, with_all(on(Opcode::Get, "applied")));
+
+    // The coordinator, this node or another, now knows beforehand that a replica is missing.
+    cluster.nodes[2].kill();
+    ringlane_harness::wait_for("a refusal", || {
+        client.send(&[with_all(set("probe", "1"))]);
+        client.reply().status == Status::QuorumNotReached
+    });
+    let mut refused = 0;
+    for key in &keys {
+        client.send(&[with_all(Frame { opcode: Opcode::Add, ..set(key, "1") })]);
+        match client.reply().status {
+            Status::QuorumNotReached => client.demand(Status::NotFound, on(Opcode::Get, key)),
+            status => {
+                assert_eq!(status, Status::OutcomeUnknown);
+                continue;
+            }
+        };
+        refused += 1;
+    }
+    assert!(refused >= 10, "{refused}");
+}
+
+#[test]
+fn a_write_to_a_silent_owner_has_an_unknown_outcome() {
+    let flags = ["--replicas", "1", "--operation-timeout", "500ms", "--dead-after", "60s"];
+    let mut cluster = Cluster::form(2, &flags);
+    let [mut client, mut old] = [(); 2].map(|()| connect(cluster.nodes[0].address()));
+    client.hello(Some(features::OUTCOMES));
+    let keys: Vec<String> = (0..30).map(|number| format!("key:{number}")).collect();
+    let writes: Vec<_> = keys.iter().map(|key| on(Opcode::Incr, key)).collect();
+    cluster.nodes[1].freeze();
+    client.send(&writes);
+    old.send(&writes);
+    let [new, old] =
+        [client, old].map(|mut it| Vec::from_iter(keys.iter().map(|_| it.reply().status)));
+    assert!(
+        new.contains(&Status::OutcomeUnknown) && !new.contains(&Status::Unavailable),
+        "{new:?}"
+    );
+    assert!(
+        old.contains(&Status::Unavailable) && !old.contains(&Status::OutcomeUnknown),
+        "{old:?}"
+    );
+}
+
+#[test]
+fn hello_has_the_host_names_in_default_node_ids() {
+    let first = Node::new("cache-0.example:7000", None, &[]);
+    let second = Node::new("unnamed", Some(&first), &[]);
+    let cluster = Cluster::of(vec![first, second]);
+    ringlane_harness::wait_for("the name", || {
+        let list = connect(cluster.nodes[1].address()).hello(None);
+        let names = Topology::from_bytes(&list).expect("a list").host_names;
+        names == [("cache-0.example:7000", "cache-0.example")]
+    });
+}
