@@ -7,7 +7,7 @@ use ringlane_protocol::compact::opcode::{NODE_TO_NODE, request_flags};
 use ringlane_protocol::compact::topology::TAGS;
 use ringlane_protocol::compact::{
     NodeState, OPCODES, Opcode, OpcodeSpec, RingFacts, STATUSES, Status, Topology, TopologyNode,
-    encode_topology,
+    encode_topology, features, push,
 };
 use ringlane_protocol::{
     AdminCommand, AdminReply, Context, Decoder, ImmediateReply, Limits, ReplyContext, ReplyForm,
@@ -16,10 +16,11 @@ use ringlane_protocol::{
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Databases;
+use ringlane_types::placeholder;
 use ringlane_types::request::Consistency;
 use ringlane_types::request::{
     Arithmetic, Delete, Get, Hit, Marks, Number, Operation, Purpose, Response, Store, StoreMode,
-    Value,
+    Value, Vivify,
 };
 use ringlane_types::time::{Deadline, Instant};
 
@@ -33,6 +34,8 @@ enum Expect<'a> {
     Request(&'a [u8], Operation<'a>, Response<'a>),
     /// The decoder replies by itself.
     Reply,
+    /// The server pushes the invalidation of this key.
+    Invalidation(&'a [u8]),
     /// A command for the node, with the function that writes its reply.
     Node(AdminCommand<'a>, fn(&ReplyContext<'_>, &mut Vec<u8>)),
 }
@@ -63,6 +66,8 @@ fn received(opcode: Opcode, status: Status, opaque: u32) -> Received<'static> {
         key: b"",
         value: b"",
         is_stale: false,
+        is_won: false,
+        is_marked: false,
     }
 }
 
@@ -121,6 +126,7 @@ fn topology() -> Topology<'static> {
         port: 11211,
         shard_ports: Some(21000),
         item_bytes_max: 1 << 20,
+        features: features::ALL,
         ..Topology::default()
     }
 }
@@ -154,6 +160,7 @@ fn clustered() -> Topology<'static> {
         epoch: 2,
         this_node: "a",
         nodes: vec![a, b],
+        host_names: vec![("b", "h")],
         ..topology()
     }
 }
@@ -500,6 +507,54 @@ fn node_commands<'a>(list: &'a [u8], clustered_list: &'a [u8]) -> Vec<Case<'a>> 
     ]
 }
 
+fn optional_features() -> Vec<Case<'static>> {
+    let done: fn(&ReplyContext<'_>, &mut Vec<u8>) =
+        |reply_context, out| encode_admin(reply_context, AdminReply::Done, out);
+    let deadline = in_millis(10_000);
+    let vivify = Some(Vivify { deadline, cas: None, binary_key: false });
+    let marks = Marks::default().with(Marks::WON, true);
+    let created = Hit { flags: placeholder::FLAGS, deadline, marks, ..hit(b"") };
+    vec![
+        Case {
+            name: "CORE 1",
+            sent: bytes(&[Frame { value: &[1, 0], ..Frame::new(Opcode::Core, 36) }]),
+            expect: vec![Expect::Node(AdminCommand::MoveToCore(1), done)],
+            received: vec![received(Opcode::Core, Status::Ok, 36)],
+        },
+        Case {
+            name: "LEASE_GET, won",
+            sent: bytes(&[Frame { ttl_millis: Some(10_000), ..keyed(Opcode::LeaseGet, 37) }]),
+            expect: vec![Expect::Request(
+                b"key",
+                Operation::Get(Get { lease: true, vivify, ..Get::default() }),
+                Response::Hit(created),
+            )],
+            received: vec![Received {
+                is_won: true,
+                ttl_millis: Some(10_000),
+                version: Some(created.cas),
+                ..received(Opcode::LeaseGet, Status::NotFound, 37)
+            }],
+        },
+        plain(
+            "MARK_STALE",
+            keyed(Opcode::MarkStale, 38),
+            Operation::Delete(Delete { invalidate: true, cas: Some(0), ..Delete::default() }),
+            Response::Deleted,
+        ),
+        Case {
+            name: "TRACKED_GET, then INVALIDATE",
+            sent: bytes(&[keyed(Opcode::TrackedGet, 39)]),
+            expect: vec![
+                Expect::Node(AdminCommand::BeginTracking, done),
+                Expect::Request(b"key", Operation::Get(Get::default()), Response::Miss),
+                Expect::Invalidation(b"key"),
+            ],
+            received: vec![received(Opcode::TrackedGet, Status::NotFound, 39)],
+        },
+    ]
+}
+
 /// Returns the test vectors: title, request bytes and reply bytes.
 fn examples() -> Vec<(String, Vec<u8>, Vec<u8>)> {
     let mut examples = Vec::new();
@@ -543,6 +598,10 @@ fn serve(sent: &[u8], case: &Case<'_>) -> Vec<u8> {
     };
     let (mut decoder, mut at, mut out) = (Decoder::default(), 0, Vec::new());
     for expect in &case.expect {
+        if let Expect::Invalidation(key) = expect {
+            push::encode_invalidation(Some(key), &mut out);
+            continue;
+        }
         match (decoder.next(&sent[at..], &context), expect) {
             (
                 Step::Request { consumed, request, reply_context, .. },
@@ -580,7 +639,7 @@ fn golden_frames_are_what_client_and_server_write_and_read() {
     let list = topology().to_bytes();
     let clustered_list = clustered().to_bytes();
     let node_commands = node_commands(&list, &clustered_list);
-    let cases = [reads(), stores(), changes(), node_commands].concat_all();
+    let cases = [reads(), stores(), changes(), optional_features(), node_commands].concat_all();
     let examples = examples();
     for case in &cases {
         let Some((_, sent, replied)) = examples.iter().find(|(title, ..)| title == case.name)
@@ -590,12 +649,16 @@ fn golden_frames_are_what_client_and_server_write_and_read() {
         assert_eq!(hex(sent), hex(&case.sent), "client writes: {}", case.name);
         assert_eq!(hex(replied), hex(&serve(sent, case)), "server answers: {}", case.name);
         let (mut at, mut read) = (0, Vec::new());
-        while let Some((response, length)) = Received::decode(&replied[at..]).expect("known codes")
-        {
+        while at < replied.len() {
+            if push::Push::begins(&replied[at..]) {
+                at += push::Push::decode(&replied[at..]).expect("a push").expect("a whole one").1;
+                continue;
+            }
+            let (response, length) =
+                Received::decode(&replied[at..]).expect("known codes").expect("a whole one");
             at += length;
             read.push(response);
         }
-        assert_eq!(at, replied.len(), "{}: bytes left over", case.name);
         assert_eq!(read, case.received, "client reads: {}", case.name);
     }
     for (title, ..) in &examples {
@@ -633,6 +696,7 @@ fn row(spec: &OpcodeSpec) -> String {
     let key = lengths(spec.key_bytes_min.into(), spec.key_bytes_max.into());
     let value = match spec.opcode {
         Opcode::Incr | Opcode::Decr => "none, 8 or 16".to_string(),
+        Opcode::LeaseGet => "none or 8".to_string(),
         _ => lengths(spec.value_bytes_min.into(), spec.value_bytes_max.into()),
     };
     let flags = [
