@@ -27,6 +27,8 @@ const PATIENCE_LATER: Duration = Duration::from_millis(500);
 const PERIOD: Duration = Duration::from_secs(1);
 /// Delay after a lost connection, since others are usually lost at the same time.
 const AFTER_LOSS: Duration = Duration::from_millis(100);
+/// A node that claims more cores is reached at one address.
+const CORES_MAX: u16 = 1024;
 
 /// The routes of a run and their source.
 #[derive(Debug)]
@@ -237,48 +239,76 @@ impl Source {
 
     /// The layout described by a node at `asked`.
     fn lay_out(&self, asked: &Address, topology: &Topology<'_>) -> Result<NodeFacts, String> {
-        let nodes = match &topology.nodes[..] {
-            // A node that has not joined yet, or one that describes only itself.
-            [] => vec![self.lay_node(asked, topology, &itself(topology))],
-            nodes => nodes.iter().map(|node| self.lay_node(asked, topology, node)).collect(),
-        };
-        let hot_keys = topology.hot_keys.clone();
-        let mut layout = Layout { nodes, hot_keys, ..Layout::one(asked.clone()) };
-        if let (Some(ring), true) = (topology.ring, layout.nodes.len() > 1) {
-            layout.parameters = parameters(ring)?;
-        }
-        layout.nodes.sort_by(|a, b| a.id.cmp(&b.id));
-        Ok(NodeFacts { epoch: topology.epoch, layout: layout.within(self.endpoints_max) })
+        let layout = lay_out(asked, topology, self.paths(), self.endpoints_max)?;
+        Ok(NodeFacts { epoch: topology.epoch, layout })
     }
 
-    fn lay_node(
-        &self,
-        asked: &Address,
-        topology: &Topology<'_>,
-        node: &TopologyNode<'_>,
-    ) -> LaidNode {
-        let is_asked = node.id == topology.this_node;
-        let asked_at = asked.socket().as_socket();
-        let ip = if is_asked { asked_at.map(|at| at.ip()) } else { node.ip };
-        let ip = ip.or(asked_at.map(|at| at.ip()));
-        let at = |port: u16| Address::from(SockAddr::from(SocketAddr::new(ip?, port))).into();
-        // A hash unknown to this build cannot place keys.
-        let knows_cores = topology.core_of(b"").is_some() && node.core_count > 0;
-        let base = node.shard_ports.filter(|_| self.shard_ports && knows_cores);
-        let cores = base.map(|base| (0..node.core_count).map_while(move |i| base.checked_add(i)));
-        let ports: Option<Vec<Address>> = cores.and_then(|ports| ports.map(at).collect());
-        let endpoints = match ports {
-            _ if node.state == NodeState::Dead && !is_asked => Vec::new(),
-            Some(ports) => ports,
-            None if is_asked => vec![asked.clone()],
-            None if node.port == 0 => Vec::new(),
-            None => at(node.port).into_iter().collect(),
-        };
-        let (id, weight) = (node.id.to_owned(), u32::from(node.weight));
-        // Irrelevant facts must not make two layouts differ.
-        let hash_seed = if endpoints.len() > 1 { node.hash_seed } else { 0 };
-        LaidNode { id, weight, zone: node.zone.into(), rank: node.rank, endpoints, hash_seed }
+    fn paths(&self) -> CorePaths {
+        CorePaths { shard_ports: self.shard_ports, moves: false, same_port: false }
     }
+}
+
+/// How a client reaches nodes and their cores.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CorePaths {
+    /// CORE moves a connection, so all cores have their node's address.
+    pub(crate) moves: bool,
+    /// Otherwise, shard ports are used where a node has them.
+    pub(crate) shard_ports: bool,
+    /// All nodes are reached at the port that was asked, since HELLO names no TLS ports.
+    pub(crate) same_port: bool,
+}
+
+/// The layout that the node at `asked` describes, over at most `endpoints_max` endpoints.
+pub(crate) fn lay_out(
+    asked: &Address,
+    topology: &Topology<'_>,
+    paths: CorePaths,
+    endpoints_max: usize,
+) -> Result<Layout, String> {
+    let nodes = match &topology.nodes[..] {
+        // A node that has not joined yet, or one that describes only itself.
+        [] => vec![lay_node(asked, topology, &itself(topology), paths)],
+        nodes => nodes.iter().map(|node| lay_node(asked, topology, node, paths)).collect(),
+    };
+    let hot_keys = topology.hot_keys.clone();
+    let mut layout = Layout { nodes, hot_keys, ..Layout::one(asked.clone()) };
+    if let (Some(ring), true) = (topology.ring, layout.nodes.len() > 1) {
+        layout.parameters = parameters(ring)?;
+    }
+    layout.nodes.sort_by(|a, b| a.id.cmp(&b.id));
+    Ok(layout.within(endpoints_max))
+}
+
+fn lay_node(
+    asked: &Address,
+    topology: &Topology<'_>,
+    node: &TopologyNode<'_>,
+    paths: CorePaths,
+) -> LaidNode {
+    let is_asked = node.id == topology.this_node;
+    let asked_at = asked.socket().as_socket();
+    let ip = if is_asked { asked_at.map(|at| at.ip()) } else { node.ip };
+    let ip = ip.or(asked_at.map(|at| at.ip()));
+    let at = |port: u16| Some(Address::from(SockAddr::from(SocketAddr::new(ip?, port))));
+    // A hash unknown to this build cannot place keys.
+    let knows_cores = topology.core_of(b"").is_some() && (1..=CORES_MAX).contains(&node.core_count);
+    let base = node.shard_ports.filter(|_| paths.shard_ports && !paths.moves && knows_cores);
+    let cores = base.map(|base| (0..node.core_count).map_while(move |i| base.checked_add(i)));
+    let ports: Option<Vec<Address>> = cores.and_then(|ports| ports.map(at).collect());
+    let copies = if paths.moves && knows_cores { node.core_count.into() } else { 1 };
+    let port = asked_at.filter(|_| paths.same_port).map_or(node.port, |at| at.port());
+    let endpoints = match ports {
+        _ if node.state == NodeState::Dead && !is_asked => Vec::new(),
+        Some(ports) => ports,
+        None if is_asked => vec![asked.clone(); copies],
+        None if node.port == 0 => Vec::new(),
+        None => at(port).map_or_else(Vec::new, |address| vec![address; copies]),
+    };
+    let (id, weight) = (node.id.to_owned(), u32::from(node.weight));
+    // Irrelevant facts must not make two layouts differ.
+    let hash_seed = if endpoints.len() > 1 { node.hash_seed } else { 0 };
+    LaidNode { id, weight, zone: node.zone.into(), rank: node.rank, endpoints, hash_seed }
 }
 
 /// Uses the shard ports, if any, of a node described by another one.
@@ -289,7 +319,7 @@ pub fn find_cores(node: &mut LaidNode, login: Option<&Login>) -> Result<(), Stri
         Source { asked, login, shard_ports: true, by_slots: false, endpoints_max: usize::MAX };
     let reply = hello(&source.asked, source.login.as_ref(), PATIENCE)?;
     let topology = read(&source.asked, &reply)?;
-    let reported = source.lay_node(&source.asked, &topology, &itself(&topology));
+    let reported = lay_node(&source.asked, &topology, &itself(&topology), source.paths());
     (node.endpoints, node.hash_seed) = (reported.endpoints, reported.hash_seed);
     Ok(())
 }

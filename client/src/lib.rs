@@ -1,18 +1,39 @@
-//! Client-side routing for Ringlane: maps each key to its node and core, and follows topology
-//! changes.
+//! The client library of Ringlane.
 //!
-//! One seed address is enough: a node describes its cluster in its HELLO reply (`hello`), from
-//! which a `routes::Layout` and its ring are built, and `discovery` keeps both up to date as nodes
-//! join and leave. A client that looks up a key's endpoint in `routes::Routes` saves the hop
-//! between nodes and, if nodes have a port per core, the hop between cores. Redis Cluster
-//! topologies are followed in the same way, by their hash slots (`slots`).
-
+#![cfg_attr(all(feature = "tokio", feature = "json"), doc = include_str!("../README.md"))]
 #![deny(missing_docs, unreachable_pub)]
 
 pub mod address;
+pub mod blocking;
+mod commands;
+mod compression;
+mod config;
 pub mod discovery;
+pub mod driver;
+mod error;
 pub mod hello;
 pub mod login;
+pub mod machine;
+#[cfg(feature = "tokio")]
+mod multiplexed;
 pub mod resp;
 pub mod routes;
 pub mod slots;
+pub mod transport;
+mod value;
+
+pub use ringlane_types::request::Consistency;
+
+pub use commands::{Batch, Cache, Command, Item, Key, Pipeline, Replies, Slot, Ttl};
+pub use compression::{Compression, flags};
+pub use config::{Breaker, Config, IntoConfig, NearCache};
+pub use error::{BoxError, Error, ErrorKind, Result};
+pub use machine::{Counters, LoadOptions, NodeInfo, Outcome};
+#[cfg(feature = "tokio")]
+pub use multiplexed::{BatchFuture, Client, CommandFuture, Multiplexer};
+pub use transport::Tls;
+#[cfg(feature = "json")]
+pub use value::Json;
+#[cfg(feature = "msgpack")]
+pub use value::MessagePack;
+pub use value::{FromValue, Reply, ToValue};

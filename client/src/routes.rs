@@ -16,6 +16,8 @@ use ringlane_types::hash::core_of;
 
 use crate::address::{Address, NamedNode};
 
+type Readers = smallvec::SmallVec<[usize; 16]>;
+
 /// The nodes and how they share the keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Layout {
@@ -70,7 +72,7 @@ impl Node {
     #[inline]
     fn endpoint(self, key: &[u8]) -> usize {
         match self.cores {
-            1 => self.first_endpoint,
+            0 | 1 => self.first_endpoint,
             cores => self.first_endpoint + core_of(key, self.hash_seed, cores) as usize,
         }
     }
@@ -172,36 +174,72 @@ impl Routes {
     /// The number of the endpoint that serves `key`.
     #[inline]
     pub fn endpoint(&self, key: &[u8]) -> usize {
-        let mut node = match &self.ring {
-            Some(ring) => self.nodes[usize::from(ring.owner(ring.point_of(key)).0)],
-            None if self.layout.slots.is_empty() => self.nodes[0],
-            None => self.nodes[usize::from(self.layout.slots[usize::from(slot_of(key))])],
-        };
+        let mut node = self.nodes[self.owner(key)];
         if node.cores == 0 {
             node = self.instead(key);
         }
         node.endpoint(key)
     }
 
+    /// The position in the layout of the node that owns `key`.
+    #[inline]
+    pub(crate) fn owner(&self, key: &[u8]) -> usize {
+        match &self.ring {
+            Some(ring) => usize::from(ring.owner(ring.point_of(key)).0),
+            None if self.layout.slots.is_empty() => 0,
+            None => usize::from(self.layout.slots[usize::from(slot_of(key))]),
+        }
+    }
+
+    /// The position of the endpoint for `key` among those of one node.
+    #[inline]
+    pub(crate) fn core(&self, node: usize, key: &[u8]) -> usize {
+        self.nodes[node].endpoint(key) - self.nodes[node].first_endpoint
+    }
+
+    /// All nodes in the order of preference for `key`: its replicas, then the others.
+    pub(crate) fn candidates(&self, key: &[u8]) -> impl Iterator<Item = usize> + '_ {
+        let walk = self.ring.as_ref().map(|ring| ring.walk(ring.point_of(key)));
+        let others = if walk.is_some() { 0..0 } else { 0..self.nodes.len() };
+        walk.into_iter().flatten().map(|node| usize::from(node.0)).chain(others)
+    }
+
     /// Returns the endpoint for a plain read. Reads of a hot key go round-robin to the nodes that
     /// serve that key.
     #[inline]
     pub fn endpoint_for_read(&self, key: &[u8]) -> usize {
-        let reader = if self.layout.hot_keys.is_empty() { None } else { self.next_reader(key) };
-        reader.map_or_else(|| self.endpoint(key), |node| node.endpoint(key))
+        thread_local!(static TURN: Cell<usize> = const { Cell::new(0) });
+        if self.layout.hot_keys.is_empty() {
+            return self.endpoint(key);
+        }
+        let mut turn = TURN.get();
+        let reader = self.reader(key, None, &mut turn);
+        TURN.set(turn);
+        reader.map_or_else(|| self.endpoint(key), |node| self.nodes[node].endpoint(key))
     }
 
-    fn next_reader(&self, key: &[u8]) -> Option<Node> {
-        thread_local!(static TURN: Cell<usize> = const { Cell::new(0) });
-        let ring = self.ring.as_ref()?;
+    /// The node for a plain read, if the owner is not simply the best: the next one that serves a
+    /// hot key, or a replica in `zone`. Nodes in `zone` are preferred for hot keys too.
+    #[inline]
+    pub(crate) fn reader(&self, key: &[u8], zone: Option<&str>, turn: &mut usize) -> Option<usize> {
+        let ring =
+            self.ring.as_ref().filter(|_| zone.is_some() || !self.layout.hot_keys.is_empty())?;
         let point = ring.point_of(key);
-        let hot = self.layout.hot_keys.iter().find(|hot| hot.point == point.0)?;
-        let readers = || {
-            let nodes = ring.walk(point).take(hot.readers.into());
-            nodes.map(|node| self.nodes[usize::from(node.0)]).filter(|node| node.cores > 0)
+        let hot = self.layout.hot_keys.iter().find(|hot| hot.point == point.0);
+        let count = hot.map_or_else(|| ring.replicas(point).len(), |hot| hot.readers.into());
+        let readers = |zone: Option<&'_ str>| {
+            let nodes = ring.walk(point).take(count).map(|node| usize::from(node.0));
+            let is_near =
+                |node: usize| zone.is_none_or(|zone| self.layout.nodes[node].zone == zone);
+            nodes.filter(|&node| self.nodes[node].cores > 0 && is_near(node)).collect::<Readers>()
         };
-        let turn = TURN.replace(TURN.get().wrapping_add(1));
-        readers().nth(turn.checked_rem(readers().count())?)
+        if hot.is_none() {
+            return readers(Some(zone?)).first().copied();
+        }
+        let readers =
+            Some(readers(zone)).filter(|it| !it.is_empty()).unwrap_or_else(|| readers(None));
+        *turn = turn.wrapping_add(1);
+        Some(readers[turn.checked_rem(readers.len())?])
     }
 
     /// The endpoint for a key whose owner is unreachable: another of its replicas, if there is one.
@@ -244,6 +282,17 @@ mod tests {
         assert!(first != second && (first, second) == (third, fourth));
         assert!([first, second].contains(&routes.endpoint(b"hot")));
         assert_eq!(asked(b"cold"), [routes.endpoint(b"cold"); 4]);
+    }
+
+    #[test]
+    fn reads_prefer_a_replica_in_the_zone_of_the_client() {
+        let mut layout = three(3);
+        layout.nodes.iter_mut().for_each(|node| node.zone = format!("zone-{}", node.id));
+        let routes = Routes::new(layout).unwrap();
+        for key in [&b"a"[..], b"b", b"c", b"d"] {
+            assert_eq!(routes.reader(key, Some("zone-b"), &mut 0), Some(1));
+            assert_eq!(routes.reader(key, Some("elsewhere"), &mut 0), None);
+        }
     }
 
     #[test]

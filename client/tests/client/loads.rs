@@ -1,0 +1,79 @@
+//! `get_or_load` and its options.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+use ringlane_client::{Client, ErrorKind, LoadOptions};
+
+use crate::{HOUR, connect, patient, server};
+
+type Loaded<T = u32> = Result<T, &'static str>;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_thousand_callers_of_eight_clients_load_once() {
+    let (server, loads, mut tasks) = (server(&[]), Arc::new(AtomicU32::new(0)), Vec::new());
+    for _ in 0..8 {
+        let cache = Client::connect(patient(server.address())).await.unwrap();
+        for (cache, loads) in std::iter::repeat_n((cache, loads.clone()), 125) {
+            tasks.push(tokio::spawn(async move {
+                let loader = || async {
+                    tokio::time::sleep(HOUR / 18_000).await;
+                    Loaded::Ok(loads.fetch_add(1, Relaxed) + 7)
+                };
+                assert_eq!(cache.get_or_load("k", HOUR, loader).await.unwrap(), 7);
+                let bulk =
+                    |keys: Vec<&'static str>| async { Loaded::Ok(keys.into_iter().zip([1; 2])) };
+                let values = cache.get_or_load_many(&["k", "l"], HOUR, bulk).await.unwrap();
+                assert_eq!(values, [Some(7), Some(1)]);
+            }));
+        }
+    }
+    for task in tasks {
+        task.await.unwrap();
+    }
+    assert_eq!(loads.load(Relaxed), 1);
+}
+
+#[test]
+fn threads_load_once_and_a_deletion_during_a_load_wins() {
+    let (server, loads) = (server(&[]), AtomicU32::new(0));
+    let cache = connect(patient(server.address()));
+    let loader = || {
+        std::thread::sleep(HOUR / 36_000);
+        Loaded::Ok(loads.fetch_add(1, Relaxed))
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..32 {
+            scope.spawn(|| assert_eq!(cache.get_or_load("k", HOUR, loader).unwrap(), 0));
+        }
+    });
+    let deleting = || cache.delete("gone").execute().map(|_| 1);
+    assert_eq!(cache.get_or_load("gone", HOUR, deleting).unwrap(), 1);
+    assert_eq!(cache.get::<u32>("gone").execute().unwrap(), None);
+}
+
+#[test]
+fn old_values_and_absences_are_served_as_the_options_say() {
+    let server = server(&[]);
+    let cache = connect(patient(server.address()));
+    let failing = || Loaded::<u32>::Err("the database is down");
+    let options =
+        LoadOptions::new(HOUR).stale_if_error(HOUR).stale_while_refresh(HOUR).absent_ttl(HOUR);
+    assert_eq!(cache.get_or_load("k", options, failing).unwrap_err().kind(), ErrorKind::Loader);
+    assert_eq!(cache.get_or_load("k", options, || Loaded::Ok(1)).unwrap(), 1);
+    cache.expire("k", HOUR / 2).execute().unwrap();
+    assert_eq!(cache.get_or_load("k", options, failing).unwrap(), 1);
+    let nested = || cache.get_or_load("k", options, || Loaded::Ok(100)).map(|old| old + 1);
+    assert_eq!(cache.get_or_load("k", options, nested).unwrap(), 2);
+    assert!(cache.mark_stale("k").execute().unwrap());
+    assert_eq!(cache.get_or_load("k", options, failing).unwrap(), 2);
+    assert_eq!(cache.get_or_load("k", options, nested).unwrap(), 3);
+    for (found, missing) in [(vec![("a", 4)], vec!["a", "b"]), (vec![], vec![])] {
+        let values = cache.get_or_load_many(&["a", "b", "k"], options, |keys| {
+            assert_eq!(keys, missing);
+            Loaded::Ok(found.clone())
+        });
+        assert_eq!(values.unwrap(), [Some(4), None, Some(3)]);
+    }
+    assert_eq!(cache.get::<String>("b").execute().unwrap(), None);
+}
