@@ -9,7 +9,6 @@ mod blocking_commands;
 mod clocks;
 mod collections;
 mod commands;
-mod compact_features;
 mod compact_protocol;
 mod counters;
 mod databases;

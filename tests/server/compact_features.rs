@@ -1,5 +1,6 @@
 //! Tests the compact protocol's optional features on one node: leases, tracking and CORE.
 
+mod cluster;
 mod wire;
 
 use std::io::{Read, Write};

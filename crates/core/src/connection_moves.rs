@@ -5,38 +5,9 @@
 //! quota shares. Nothing else ever moves a connection: the balancer moves whole cores.
 
 use ringlane_io::Token;
-use ringlane_protocol::AdminReply;
 
 use crate::clients::Clients;
-use crate::connection::moving::Detached;
 use crate::connection::{Life, List};
-use crate::context::CoreContext;
-use crate::limits::rate_limiting::Meter;
-use crate::node_commands::command_plan::CommandPlan;
-
-/// A connection on its way to another core.
-#[derive(Debug)]
-pub struct MovedConnection {
-    pub(crate) connection: Detached,
-    pub(crate) meter: Option<Meter>,
-    /// The digest of the topology that the client has been notified of.
-    pub(crate) topology: Option<u64>,
-}
-
-/// Plans CORE for the connection in slot `index`.
-pub(crate) fn plan_move(cx: &mut CoreContext<'_>, index: u32, core: u32) -> CommandPlan {
-    let config = cx.engine.config();
-    if core >= config.core_count {
-        CommandPlan::Reply(AdminReply::Unknown)
-    } else if core == config.core {
-        CommandPlan::Reply(AdminReply::Done)
-    } else if cx.clients.at(index).session.has_subscribed() {
-        // Its keys are in this core's table.
-        CommandPlan::Reply(AdminReply::CannotMove)
-    } else {
-        CommandPlan::Move(core)
-    }
-}
 
 /// The connections that are about to leave this core, each with its destination.
 #[derive(Default)]

@@ -8,8 +8,9 @@
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-pub use super::connection_moves::MovedConnection;
+use super::connection::moving::Detached;
 use super::links::NewLink;
+use super::quota::Meter;
 use ringlane_cluster::coordinator::{AckCount, ClientRef};
 use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::flushed::Flushed;
@@ -427,4 +428,13 @@ impl CoreEvent {
             Self::Flush(flushed) => ManagerEvent::Flush(flushed),
         })
     }
+}
+
+/// A connection on its way to another core.
+#[derive(Debug)]
+pub struct MovedConnection {
+    pub(crate) connection: Detached,
+    pub(crate) meter: Option<Meter>,
+    /// The digest of the topology that the client has been notified of.
+    pub(crate) topology: Option<u64>,
 }

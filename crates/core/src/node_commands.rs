@@ -46,6 +46,7 @@ pub(crate) mod keys;
 #[cfg(test)]
 mod later;
 pub(crate) mod listings;
+mod moves;
 pub(crate) mod peer_queries;
 pub(crate) mod plan;
 mod redis_cluster;

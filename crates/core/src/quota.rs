@@ -129,6 +129,22 @@ fn nanos(at: Instant) -> u64 {
     at.as_millis() * NANOS_PER_MILLI
 }
 
+/// One connection's shares in quotas.
+#[derive(Debug, Default)]
+pub(crate) struct Meter {
+    pub(crate) address: Option<QuotaShare>,
+    pub(crate) user: Option<UserShare>,
+    /// No request begins before this.
+    pub(crate) due: Instant,
+}
+
+#[derive(Debug)]
+pub(crate) struct UserShare {
+    pub(crate) name: Box<[u8]>,
+    pub(crate) share: QuotaShare,
+    pub(crate) rate: Option<NonZeroU32>,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

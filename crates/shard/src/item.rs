@@ -291,7 +291,7 @@ impl Head {
     /// Whether the item may be a collection or a lease's placeholder. One comparison clears most.
     #[inline(always)]
     pub(super) const fn needs_second_look(&self) -> bool {
-        const _: () = assert!(EXTENSIONS | FETCHED < STALE && STALE < WON && WON < BINARY_KEY);
+        const _: () = assert!(EXTENSIONS + FETCHED < STALE && STALE < WON && WON < BINARY_KEY);
         self.marks >= STALE && self.has(EXTENDED | STALE | WON)
     }
 

@@ -281,7 +281,7 @@ impl Life {
                 core = cores.owner(key.as_bytes());
                 cores.feed(core, &input, now);
                 while cores.engines[core].config().shard.memory_bytes == SCARCE_BYTES
-                    && !chance.one_in(2)
+                    && !chance.one_in(4)
                 {
                     let key = format!("filler{}", chance.below(1000));
                     if cores.owner(key.as_bytes()) == core {

@@ -2,9 +2,8 @@
 //! [`connection_moves`](crate::connection_moves).
 
 use super::CoreState;
-use crate::connection_moves::MovedConnection;
 use crate::context::CoreContext;
-use crate::core_message::CoreMessage;
+use crate::core_message::{CoreMessage, MovedConnection};
 use crate::mesh::Mesh;
 use crate::node_commands::users::is_revoked;
 

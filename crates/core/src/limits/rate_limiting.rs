@@ -17,7 +17,7 @@ use crate::connection::memory::UNCOUNTED_BYTES;
 use crate::connection::{Connection, List};
 use crate::context::CoreContext;
 use crate::node::SharedNode;
-use crate::quota::{Owner, QuotaShare, Resource};
+use crate::quota::{Meter, Owner, QuotaShare, Resource, UserShare};
 use crate::wait_queue::WaitQueue;
 use ringlane_config::{AddressLimits, ListenerKind, TransportKind};
 use ringlane_engine::Stop;
@@ -42,22 +42,6 @@ pub(crate) struct RateLimiters {
     throttled: WaitQueue<u32, ()>,
     /// The engine's request count before the current connection was fed.
     counted: u64,
-}
-
-/// One connection's shares in quotas.
-#[derive(Debug, Default)]
-pub(crate) struct Meter {
-    address: Option<QuotaShare>,
-    user: Option<UserShare>,
-    /// No request begins before this.
-    due: Instant,
-}
-
-#[derive(Debug)]
-struct UserShare {
-    name: Box<[u8]>,
-    share: QuotaShare,
-    rate: Option<NonZeroU32>,
 }
 
 /// A quota is used up.

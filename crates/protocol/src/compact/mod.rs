@@ -18,6 +18,7 @@
 
 mod decode;
 mod encode;
+mod hello_request;
 mod login;
 
 pub mod client;
@@ -31,8 +32,9 @@ mod tests;
 pub use decode::{CompactDecoder, FrameError};
 pub(super) use encode::encode_gathered;
 pub use encode::{encode, encode_admin, encode_stat, encode_stats_end, encode_topology};
+pub use hello_request::client_tag;
 pub(super) use login::log_in;
-pub use login::{client_tag, hello_value, login_value};
+pub use login::{hello_value, login_value};
 use ringlane_types::request::Consistency;
 
 pub use opcode::{Kind, OPCODES, Opcode, OpcodeSpec, STATUSES, Status, features};

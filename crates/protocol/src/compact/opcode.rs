@@ -81,7 +81,7 @@ pub mod features {
     pub const TOPOLOGY_PUSH: u32 = 4;
     /// CORE.
     pub const CORE: u32 = 8;
-    /// NOT_PERFORMED and OUTCOME_UNKNOWN instead of UNAVAILABLE, for clients that want them.
+    /// Statuses that say whether a failed request had an effect, for clients that want them.
     pub const OUTCOMES: u32 = 16;
     /// Host names in HELLO's reply.
     pub const HOST_NAMES: u32 = 32;

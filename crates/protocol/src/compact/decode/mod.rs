@@ -4,7 +4,7 @@
 //! arrives, and the rest is dropped. MGET and MSET yield one request per entry; between two entries
 //! the decoder stores only the remaining length of the frame.
 
-use super::login::wanted_features;
+use super::hello_request::wanted_features;
 use super::opcode::{HEADER_BYTES, REQUEST_FIELD_BYTES, request_flags, response_flags};
 use super::{Agreement, CompactForm, Entry, Kind, Opcode, OpcodeSpec, features};
 use crate::{AdminCommand, Context, ImmediateReply, Step};

@@ -1,16 +1,14 @@
 //! Tests the compact protocol's optional features in clusters: leases, pushes, outcomes and host
 //! names.
 
-#[path = "../server/compact_features/wire.rs"]
-mod wire;
-
 use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_protocol::compact::client::Frame;
 use ringlane_protocol::compact::{NodeState, Opcode, Status, Topology, features};
 use ringlane_types::request::Consistency;
-use wire::{Pushed, connect, on, set};
 
-use crate::THREE_COPIES;
+use super::wire::{self, Pushed, connect, on, set};
+
+const THREE_COPIES: [&str; 6] = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];
 
 #[test]
 fn one_client_of_all_nodes_wins_each_lease_and_the_others_miss_its_placeholder() {
