@@ -291,6 +291,13 @@ impl<'a> Pair<'a> {
         }
     }
 
+    /// A read without side effects. Only a description finds a placeholder.
+    fn inspection(&self, key: &[u8]) -> Get {
+        let is_placeholder = self.model.items.get(key).is_some_and(|it| it.is_placeholder());
+        let purpose = if is_placeholder { Purpose::Describe } else { Purpose::Inspect };
+        Get { purpose, no_use: true, ..Get::default() }
+    }
+
     fn delete(&mut self, input: &mut Input<'_>) {
         let key = input.key();
         let options = input.byte();
@@ -303,7 +310,7 @@ impl<'a> Pair<'a> {
         };
         self.execute(&key, Operation::Delete(delete), None);
         // The response does not contain the new token.
-        let inspect = Get { purpose: Purpose::Inspect, no_use: true, ..Get::default() };
+        let inspect = self.inspection(&key);
         self.execute(&key, Operation::Get(inspect), None);
     }
 
@@ -337,7 +344,7 @@ impl<'a> Pair<'a> {
         let call = Call::new(function, Arguments(&list));
         self.execute(&key, Operation::Call(call), None);
         // The response does not contain the new token and deadline.
-        let inspect = Get { purpose: Purpose::Inspect, no_use: true, ..Get::default() };
+        let inspect = self.inspection(&key);
         self.execute(&key, Operation::Get(inspect), None);
     }
 
@@ -361,7 +368,7 @@ impl<'a> Pair<'a> {
     }
 
     fn inspect<'k>(&self, key: &'k [u8]) -> Request<'k> {
-        let get = Get { purpose: Purpose::Inspect, no_use: true, ..Get::default() };
+        let get = self.inspection(key);
         Request { key, hash: self.hash(key), operation: Operation::Get(get) }
     }
 
@@ -462,6 +469,8 @@ impl<'a> Pair<'a> {
         {
             self.model.items.remove(key);
         }
+        // Inspections of placeholders are counted.
+        self.model.counters.cmd_meta = self.shard.counters().cmd_meta;
         let request = Request { key, hash: self.hash(key), operation };
         let evictions_before = self.shard.counters().evictions;
         let reply = Reply::of(&self.shard.execute(&request, self.now), key);
