@@ -11,7 +11,8 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The class of an [`Error`].
 ///
-/// A write that failed with a kind other than [`OutcomeUnknown`](Self::OutcomeUnknown) stored nothing.
+/// Among the [transient](Error::is_transient) kinds, only [`OutcomeUnknown`](Self::OutcomeUnknown)
+/// means that a write may have been executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {

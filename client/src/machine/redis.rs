@@ -121,6 +121,7 @@ pub(super) fn response(reply: Reply) -> Result<Response> {
         Some("OOM") => ErrorKind::OutOfMemory,
         Some("LOADING") => ErrorKind::Unavailable,
         Some("CLUSTERDOWN" | "TRYAGAIN" | "NOREPLICAS") => ErrorKind::OutcomeUnknown,
+        _ if message.starts_with("ERR outcome unknown") => ErrorKind::OutcomeUnknown,
         _ => ErrorKind::Command,
     };
     Err(Error::new(kind, message))

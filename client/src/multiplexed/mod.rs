@@ -47,6 +47,7 @@ struct Call<'c> {
 }
 
 /// Why a call needs its caller.
+#[expect(clippy::large_enum_variant, reason = "a box would cost each request an allocation")]
 enum Turn {
     Load(Vec<usize>),
     Done(Results),

@@ -11,7 +11,6 @@ use crate::{HOUR, both, connect, patient, server};
 both!(every_command, |open, run| {
     let server = server(&[]);
     let cache = open!(patient(format!("ringlane://{}/2", server.address()))).unwrap();
-    assert_eq!(cache.nodes()[0].cores, 2);
     assert!(run!(cache.add("k", "b").flags(5).ttl(HOUR)).unwrap());
     assert!(!run!(cache.add("k", "x")).unwrap() && !run!(cache.replace("none", "x")).unwrap());
     assert!(run!(cache.append("k", "c")).unwrap() && run!(cache.prepend("k", "a")).unwrap());

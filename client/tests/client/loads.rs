@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-use ringlane_client::{Client, ErrorKind, LoadOptions};
+use ringlane_client::{Client, ErrorKind, LoadOptions, NearCache};
+use ringlane_harness::cluster::Cluster;
+use ringlane_harness::wait_for;
 
 use crate::{HOUR, connect, patient, server};
 
@@ -76,4 +78,24 @@ fn old_values_and_absences_are_served_as_the_options_say() {
         assert_eq!(values.unwrap(), [Some(4), None, Some(3)]);
     }
     assert_eq!(cache.get::<String>("b").execute().unwrap(), None);
+}
+
+#[test]
+fn loaded_values_are_near_cached_until_they_are_marked_stale_in_a_cluster() {
+    let flags = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];
+    let cluster = Cluster::form(3, &flags);
+    let (mut config, mut near) = (patient(cluster.nodes[0].address()), NearCache::default());
+    let other = connect(config.clone());
+    (near.reads_per_second, near.tracked_ttl) = (0, HOUR);
+    config.near_cache = Some(near);
+    let cache = connect(config);
+    for round in 0..3_u32 {
+        let before = cache.counters().near_hits;
+        wait_for("the new value in the near cache", || {
+            cache.get_or_load("k", HOUR, || Loaded::Ok(round)).unwrap() == round
+                && cache.counters().near_hits > before + 2
+        });
+        assert_eq!(cache.counters().loads, u64::from(round) + 1);
+        assert!(other.mark_stale("k").execute().unwrap());
+    }
 }
