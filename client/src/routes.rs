@@ -242,13 +242,11 @@ impl Routes {
         Some(readers[turn.checked_rem(readers.len())?])
     }
 
-    /// The endpoint for a key whose owner is unreachable: another of its replicas, if there is one.
+    /// The node for a key whose owner is unreachable: the next of its candidates.
     #[cold]
     fn instead(&self, key: &[u8]) -> Node {
-        let ring = self.ring.iter();
-        let mut replicas = ring.flat_map(|ring| ring.replicas(ring.point_of(key)).to_vec());
-        let asked = replicas.find(|node| self.nodes[usize::from(node.0)].cores > 0);
-        self.nodes[asked.map_or(self.fallback, |node| usize::from(node.0))]
+        let asked = self.candidates(key).find(|&node| self.nodes[node].cores > 0);
+        self.nodes[asked.unwrap_or(self.fallback)]
     }
 }
 

@@ -36,6 +36,7 @@ pub struct LoadOptions {
     /// Within this time after expiry, others get the old value while one reloads. Default: none.
     pub stale_while_refresh: Duration,
     /// Within this time after expiry, a failed load returns the old value. Default: none.
+    /// With it, `get_or_load` also returns a stale entry of the near cache while no node responds.
     pub stale_if_error: Duration,
     /// The time for which an absence is remembered. Default: not at all.
     pub absent_ttl: Duration,

@@ -49,6 +49,8 @@ pub(super) struct Node {
     /// Whether it is among the current seeds or members. Otherwise its entry can be reused.
     is_current: bool,
     is_suspect: bool,
+    /// Whether it has ever sent its description, which shows that the client can reach it.
+    has_responded: bool,
     /// The address of each core.
     pub(super) endpoints: Vec<Address>,
     pub(super) name: String,
@@ -182,7 +184,8 @@ impl Machine {
         self.route_around(at)
     }
 
-    /// Prefers healthy nodes to resting ones, and those to the ones that the step has tried.
+    /// Prefers healthy nodes to resting ones, and those to the ones that the step has tried. A retry
+    /// prefers a node that is known to respond, since the client may reach only its seed.
     #[cold]
     fn route_around(&mut self, at: StepRef) -> Option<(usize, usize)> {
         let (step, nodes, now) = (&self.calls[at.call].steps[at.at], &self.nodes, self.now);
@@ -199,7 +202,8 @@ impl Machine {
             let tries = step.tried.iter().filter(|&&tried| tried as usize == index).count();
             let is_doubtful = node.is_suspect || !node.health.is_rested(at.call, now);
             let is_spare = node.is_seed() && nodes.routes.is_some();
-            let cost = 2 * tries + usize::from(is_doubtful || is_spare);
+            let is_safe = step.tried.is_empty() || node.has_responded && node.health.is_good();
+            let cost = 4 * tries + 2 * usize::from(is_doubtful || is_spare) + usize::from(!is_safe);
             if best.is_none_or(|(least, _)| cost < least) {
                 best = Some((cost, (index, core)));
             }
@@ -229,14 +233,19 @@ impl Machine {
         is_due
     }
 
-    /// Adopts the description that arrived on `connection`, unless a newer one is known.
+    /// Adopts the description that arrived on `connection`, unless it is old or a minority's, and
+    /// other nodes are connected.
     pub(super) fn apply_hello(&mut self, connection: Key, topology: &Topology<'_>) -> Result<()> {
         let link = &self.connections[connection];
         let has_others = |&at: &usize| {
             let node = &self.nodes.all[at];
             node.connections > 0 && node.id.as_deref() != Some(topology.this_node)
         };
-        if topology.epoch < self.nodes.epoch && self.nodes.members.iter().any(has_others) {
+        let alive = topology.nodes.iter().filter(|node| node.state == NodeState::Alive).count();
+        // A node that is cut off reports all others as dead.
+        let is_doubtful = topology.epoch < self.nodes.epoch
+            || topology.epoch == self.nodes.epoch && 2 * alive <= topology.nodes.len();
+        if is_doubtful && self.nodes.members.iter().any(has_others) {
             return Ok(());
         }
         let paths = CorePaths {
@@ -278,6 +287,7 @@ impl Machine {
             let name = laid.endpoints.first().map(|address| nodes.name_of(address, own));
             let described = topology.nodes.iter().find(|node| node.id == laid.id);
             let node = &mut nodes.all[at];
+            node.has_responded |= laid.id == topology.this_node;
             node.is_suspect = laid.id != topology.this_node
                 && described.is_some_and(|node| node.state != NodeState::Alive);
             (node.id, node.name) = (Some(laid.id), name.unwrap_or_default());

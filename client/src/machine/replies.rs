@@ -209,7 +209,11 @@ impl Machine {
                 }
                 let result = wire::response(frame, features);
                 let result = result.map(|response| Response { reply: statistics, ..response });
-                let is_tracked = self.tracks(features) && !self.connections[key].is_retired;
+                let is_tracked = self.tracks(features);
+                if is_tracked && self.connections[key].is_retired {
+                    // The connection closes before the invalidation can arrive.
+                    self.step(step).near_mark = None;
+                }
                 self.conclude(step, node, result, is_tracked.then_some(key));
             }
             (Expected::Hello, _) => self.read_hello(key, frame)?,
