@@ -10,8 +10,11 @@
 //! RINGLANE_SIM_FIRST=4711 RINGLANE_SIM_SEEDS=1 RINGLANE_SIM_TRACE=1 cargo test --test sim nodes::blocking
 //! ```
 
+mod applications;
 mod client;
 mod control;
+mod driver;
+mod library;
 mod node;
 mod workload;
 mod world;

@@ -22,6 +22,8 @@ use ringlane_types::hash::HashSecret;
 use super::control::Control;
 
 pub const OPERATION_TIMEOUT: Duration = Duration::from_millis(800);
+/// The client port of the first node. Each further node has the next one.
+pub const FIRST_PORT: u16 = 11211;
 
 /// The size of a world, and what is not the default in its nodes.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +51,7 @@ fn config(number: usize, shape: Shape) -> Config {
         ..ClusterConfig::new(address(number))
     };
     Config {
+        port: FIRST_PORT + number as u16,
         cpus: vec![0; shape.cores],
         memory_bytes: shape.cores as u64 * (16 << 20),
         cluster: (shape.nodes > 1).then_some(cluster),

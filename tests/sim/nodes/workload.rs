@@ -106,10 +106,14 @@ impl Coverage {
         other.0.iter().for_each(|(what, count)| *self.0.entry(what.clone()).or_default() += count);
     }
 
+    pub fn has(&self, what: &str) -> bool {
+        self.0.contains_key(what)
+    }
+
     pub fn missing(&self) -> Vec<&str> {
         let expected = "BLPOP BLMPOP BZPOPMIN BLMOVE EXEC WATCH EVAL RENAME COPY SMOVE SUNIONSTORE BITOP \
             MSETNX WAIT invalidate message stall move batch";
-        expected.split(' ').filter(|what| !self.0.contains_key(*what)).collect()
+        expected.split(' ').filter(|what| !self.has(what)).collect()
     }
 }
 

@@ -14,6 +14,7 @@ use ringlane_cluster::store::ReplicaStore;
 use ringlane_engine::store::ShardStore;
 use ringlane_testing::network::{ConnectionId, MemoryNet};
 
+use super::applications::Applications;
 use super::client::{Client, Request, encode};
 use super::control::Delivery;
 use super::node::{OPERATION_TIMEOUT, Shape, SimNode};
@@ -38,16 +39,30 @@ pub struct World {
     delivery_count: u64,
     /// Each connection with its node, and for a link with the other node.
     connections: Vec<(ConnectionId, usize, Option<usize>)>,
-    cut_off: Option<usize>,
+    pub cut_off: Option<usize>,
     /// Whether the nodes keep changing their number of threads.
     moves_cores: bool,
     clients: Vec<Client>,
     workload: Workload,
+    /// The users of the client library.
+    pub applications: Option<Applications>,
     is_traced: bool,
 }
 
 impl World {
     pub fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Coverage, String> {
+        let mut world = Self::new(seed, sabotage);
+        world.play().map_err(|why| format!("at {:?}: {why}", world.net.now()))?;
+        Ok(world.workload.coverage)
+    }
+
+    /// A world whose nodes are ready, without the Redis clients.
+    pub fn without_clients(seed: u64) -> Result<Self, String> {
+        let mut world = Self { clients: Vec::new(), ..Self::new(seed, None) };
+        world.form().map(|()| world)
+    }
+
+    fn new(seed: u64, sabotage: Option<Sabotage>) -> Self {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let is_cluster = seed.is_multiple_of(2);
         let shape = Shape {
@@ -55,7 +70,7 @@ impl World {
             cores: if is_cluster { 2 } else { random.random_range(2..=4) },
             buffer_bytes: if !is_cluster && random.random_bool(0.3) { 23 } else { 16 << 10 },
         };
-        let mut world = Self {
+        let world = Self {
             net: MemoryNet::new(seed),
             workload: Workload::new(random.random(), is_cluster, sabotage),
             random,
@@ -68,16 +83,20 @@ impl World {
             cut_off: None,
             moves_cores: seed % 5 >= 2,
             clients: Role::ALL.map(Client::new).into(),
+            applications: None,
             is_traced: setting("RINGLANE_SIM_TRACE").is_some(),
         };
         world.trace(|| format!("{shape:?}"));
-        world.play().map_err(|why| format!("at {:?}: {why}", world.net.now()))?;
-        Ok(world.workload.coverage)
+        world
+    }
+
+    fn form(&mut self) -> Result<(), String> {
+        (0..self.shape.nodes).for_each(|at| self.start(at));
+        self.wait_for("the cluster forms", Self::is_healthy)
     }
 
     fn play(&mut self) -> Result<(), String> {
-        (0..self.shape.nodes).for_each(|at| self.start(at));
-        self.wait_for("the cluster forms", Self::is_healthy)?;
+        self.form()?;
         self.workload.phase = Phase::Setup;
         self.wait_for("the keys are created", |world| world.workload.phase == Phase::Load)?;
         for _ in 0..if self.shape.nodes > 1 { 2 } else { 12 } {
@@ -108,6 +127,11 @@ impl World {
         let at = self.random.random_range(0..self.shape.nodes);
         let kinds = ["stall", "disconnect", "reset", "pause", "partition", "crash"];
         let kind = kinds[self.random.random_range(0..if self.shape.nodes > 1 { 6 } else { 2 })];
+        self.inject(kind, at)
+    }
+
+    /// Causes a fault at a node, and waits until the cluster has recovered.
+    pub fn inject(&mut self, kind: &str, at: usize) -> Result<(), String> {
         let millis_max =
             if self.shape.nodes > 1 { 2 * OPERATION_TIMEOUT.as_millis() as u64 } else { 20 };
         let length = Duration::from_millis(self.random.random_range(1..millis_max));
@@ -140,7 +164,7 @@ impl World {
         self.wait_for("the cluster recovers", Self::is_healthy)
     }
 
-    fn start(&mut self, at: usize) {
+    pub fn start(&mut self, at: usize) {
         let ahead = Duration::from_millis(self.random.random_range(0..50));
         self.nodes[at] = Some(SimNode::start(at, self.shape, ahead, &self.net));
         if self.shape.nodes > 1 {
@@ -148,7 +172,7 @@ impl World {
         }
     }
 
-    fn crash(&mut self, at: usize) {
+    pub fn crash(&mut self, at: usize) {
         (0..self.shape.nodes).for_each(|other| self.end_manager_link(at, other));
         let is_own = |(_, node, other): &mut (_, usize, _)| *node == at || *other == Some(at);
         self.connections
@@ -191,6 +215,15 @@ impl World {
         sockets
     }
 
+    /// A client's socket, unless node `at` is down.
+    pub fn connect_client(&mut self, at: usize) -> Option<OwnedFd> {
+        self.nodes[at].as_ref()?;
+        let [socket, accepted] = self.connect(at, None);
+        let core = self.random.random_range(0..self.shape.cores);
+        self.node(at).accept(core, accepted);
+        Some(socket)
+    }
+
     pub fn post(&mut self, from: usize, to: usize, delivery: Delivery) {
         let is_lost = matches!(delivery, Delivery::Datagram(_)) && !self.reaches(from, to);
         if self.nodes[to].is_some() && !is_lost {
@@ -226,12 +259,12 @@ impl World {
         self.nodes.iter().flatten().all(is_idle) && !self.has_operations()
     }
 
-    fn pass_up_to(&mut self, millis: u64) -> Result<(), String> {
+    pub fn pass_up_to(&mut self, millis: u64) -> Result<(), String> {
         let until = self.net.now() + Duration::from_millis(self.random.random_range(1..=millis));
         self.wait_for("time passes", |world| world.net.now() >= until)
     }
 
-    fn wait_for(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Result<(), String> {
+    pub fn wait_for(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Result<(), String> {
         let limit = self.net.now() + PATIENCE;
         while !holds(self) {
             if self.net.now() > limit {
@@ -257,6 +290,7 @@ impl World {
         let next = turns
             .chain(nodes.filter_map(|node| node.control_at(before)))
             .chain(clients)
+            .chain(self.applications.as_ref().and_then(|it| it.due(&self.net)))
             .chain(deliveries);
         let wait = next.min().unwrap_or(before).saturating_sub(before);
         self.net.advance(TICK * (wait.as_micros().div_ceil(TICK.as_micros()) as u32).max(1));
@@ -287,6 +321,10 @@ impl World {
             if node.control.is_some() {
                 self.run_control(at);
             }
+        }
+        if let Some(mut applications) = self.applications.take() {
+            applications.run(self)?;
+            self.applications = Some(applications);
         }
         (0..self.clients.len()).try_for_each(|client| self.run_client(client))
     }
@@ -349,10 +387,7 @@ impl World {
         }
         let Some((step, commands)) = self.workload.next(number, role, is_new) else { return };
         if is_new {
-            let [socket, accepted] = self.connect(at, None);
-            let core = self.random.random_range(0..self.shape.cores);
-            self.node(at).accept(core, accepted);
-            self.clients[number].socket = Some(socket);
+            self.clients[number].socket = self.connect_client(at);
             self.trace(|| format!("client {number} connects to n{at}"));
         }
         self.trace(|| format!("client {number} sends {:.200}", commands.join("; ")));
