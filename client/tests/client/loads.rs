@@ -99,3 +99,32 @@ fn loaded_values_are_near_cached_until_they_are_marked_stale_in_a_cluster() {
         assert!(other.mark_stale("k").execute().unwrap());
     }
 }
+
+#[test]
+fn only_an_item_near_its_expiry_is_refreshed_early() {
+    let server = server(&[]);
+    let cache = connect(patient(server.address()));
+    let get = |options: LoadOptions| cache.get_or_load("k", options, || Loaded::Ok(2)).unwrap();
+    let early = LoadOptions::new(HOUR).refresh_early(HOUR / 3);
+    cache.set("k", 1).ttl(HOUR / 2).execute().unwrap();
+    assert!((0..100).all(|_| get(early) == 1));
+    cache.expire("k", HOUR / 6).execute().unwrap();
+    assert!((0..100).all(|_| get(HOUR.into()) == 1));
+    // Each call now has a chance of one half.
+    assert!((0..100).any(|_| get(early) == 2));
+    assert!((0..100).all(|_| get(early) == 2));
+    assert_eq!(cache.counters().loads, 1);
+}
+
+#[test]
+fn jitter_shortens_ttls_by_at_most_its_fraction() {
+    let server = server(&[]);
+    let cache = connect(patient(server.address()));
+    let mut minutes = Vec::from_iter((0..200).map(|number: u32| {
+        let (key, options) = (number.to_string(), LoadOptions::new(HOUR).jitter(0.5));
+        cache.get_or_load(&key, options, || Loaded::Ok(1)).unwrap();
+        cache.get_item::<u32>(key).execute().unwrap().unwrap().ttl.unwrap().as_secs() / 60
+    }));
+    minutes.sort_unstable();
+    assert!((29..35).contains(&minutes[0]) && (55..=60).contains(&minutes[199]), "{minutes:?}");
+}

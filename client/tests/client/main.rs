@@ -1,7 +1,9 @@
 //! Tests both clients against real nodes.
 #![cfg(all(feature = "tokio", feature = "tls", feature = "json"))]
 
+mod cluster;
 mod commands;
+mod examples;
 mod failures;
 mod loads;
 

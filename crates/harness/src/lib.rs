@@ -24,6 +24,7 @@ pub mod http;
 mod noise;
 mod paths;
 mod ports;
+pub mod postgresql;
 mod process;
 pub mod reference;
 pub mod requirements;

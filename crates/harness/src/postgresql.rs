@@ -1,0 +1,106 @@
+//! A private PostgreSQL instance, which a test can crash and restart.
+
+use std::fs;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::{Process, free_port};
+
+const PROGRAMS: [&str; 3] = ["initdb", "postgres", "psql"];
+
+/// A server on a free port of 127.0.0.1, which trusts the user `postgres`. Dropping it ends the
+/// server and removes its data.
+pub struct Postgresql {
+    programs: PathBuf,
+    data: PathBuf,
+    /// The user and group that run the server, since PostgreSQL refuses to run as root.
+    account: Option<(u32, u32)>,
+    port: u16,
+    process: Option<Process>,
+}
+
+impl Postgresql {
+    /// Creates and starts an instance. Returns an error for [`require!`](crate::require) if
+    /// PostgreSQL is not installed.
+    pub fn start() -> Result<Self, String> {
+        let programs = programs().ok_or("its programs were not found")?;
+        let is_root = rustix::process::geteuid().is_root();
+        let account = is_root.then(|| id("-u").zip(id("-g")).ok_or("no user postgres"));
+        let (account, port) = (account.transpose()?, free_port());
+        let name = format!("ringlane-postgresql-{}-{port}", std::process::id());
+        let data = std::env::temp_dir().join(name);
+        let mut server = Self { programs, data, account, port, process: None };
+        let mut initdb = server.command("initdb");
+        initdb.args(["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8"]);
+        output(&mut initdb);
+        server.restart();
+        Ok(server)
+    }
+
+    /// The URL of the database `postgres`. It stays the same after a restart.
+    pub fn url(&self) -> String {
+        format!("postgresql://postgres@127.0.0.1:{}/postgres", self.port)
+    }
+
+    /// Executes SQL, which must succeed. Returns one line per row, with `|` between columns.
+    #[track_caller]
+    pub fn query(&self, sql: &str) -> String {
+        output(self.command("psql").args(["-XAtq", "-d", &self.url(), "-c", sql]))
+    }
+
+    /// Ends all server processes without a checkpoint, so that the next start runs crash recovery.
+    pub fn kill(&mut self) {
+        let Some(mut process) = self.process.take() else { return };
+        if process.exit_status().is_none() {
+            process.signal("QUIT");
+            process.wait();
+        }
+    }
+
+    /// Kills the server if it runs, starts it with its data, and waits until it accepts queries.
+    pub fn restart(&mut self) {
+        self.kill();
+        let mut command = self.command("postgres");
+        command.args(["-h", "127.0.0.1", "-p", &self.port.to_string(), "-k", "", "-F"]);
+        let process = self.process.insert(Process::spawn(&mut command));
+        process.wait_for_log("ready to accept connections");
+    }
+
+    fn command(&self, program: &str) -> Command {
+        let mut command = Command::new(self.programs.join(program));
+        command.env_clear().env("PGDATA", &self.data).env("LC_ALL", "C").current_dir("/");
+        command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        if let Some((user, group)) = self.account {
+            command.uid(user).gid(group);
+        }
+        command
+    }
+}
+
+impl Drop for Postgresql {
+    fn drop(&mut self) {
+        self.kill();
+        let _ = fs::remove_dir_all(&self.data);
+    }
+}
+
+/// The directory of the server's programs. Debian keeps them out of `PATH`.
+fn programs() -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let mut all = std::env::split_paths(&path).chain(versions.map(|it| it.path().join("bin")));
+    all.find(|directory| PROGRAMS.iter().all(|name| directory.join(name).is_file()))
+}
+
+fn id(flag: &str) -> Option<u32> {
+    let output = Command::new("id").args([flag, "postgres"]).output().ok()?;
+    String::from_utf8_lossy(&output.stdout).trim().parse().ok()
+}
+
+#[track_caller]
+fn output(command: &mut Command) -> String {
+    let output = command.output().expect("the program is installed");
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).trim_end().into()
+}
