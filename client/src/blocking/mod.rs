@@ -6,7 +6,7 @@
 
 mod link;
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
@@ -43,6 +43,7 @@ struct Shared {
     state: Mutex<State>,
     config: Arc<Config>,
     origin: Instant,
+    interrupt: OnceLock<fn() -> Result<()>>,
 }
 
 #[derive(Debug)]
@@ -153,7 +154,7 @@ impl Shared {
         requests.as_mut().iter_mut().for_each(|request| request.compress(&self.config));
         let (mut state, now) = self.enter(requests.as_mut().iter().any(|it| !it.is_read()));
         let ticket = state.machine.submit(requests, now)?;
-        let (mut state, _) = self.drive(state, ticket, now);
+        let (mut state, _) = self.drive(state, ticket, now)?;
         Ok(state.machine.take(ticket).expect("the call is done"))
     }
 
@@ -166,14 +167,19 @@ impl Shared {
         let (mut state, mut now) = self.enter(false);
         let ticket = state.machine.load(keys, options, now)?;
         loop {
-            let (mut driven, progress) = self.drive(state, ticket, now);
+            let (mut driven, progress) = self.drive(state, ticket, now)?;
             let Progress::Load(positions) = progress else {
                 return Ok(driven.machine.take(ticket).expect("the call is done"));
             };
             drop(driven);
             let guard = Unwinding { shared: self, ticket };
+            let process = std::process::id();
             let values = loader(&positions);
             std::mem::forget(guard);
+            if process != std::process::id() {
+                let message = "the loader forked, and the load belongs to the parent";
+                return Err(values.err().unwrap_or_else(|| Error::new(ErrorKind::Closed, message)));
+            }
             (state, now) = self.enter(true);
             state.machine.loaded(ticket, values, now);
         }
@@ -185,7 +191,8 @@ impl Shared {
         mut state: MutexGuard<'s, State>,
         ticket: Ticket,
         mut now: Duration,
-    ) -> (MutexGuard<'s, State>, Progress) {
+    ) -> Result<(MutexGuard<'s, State>, Progress)> {
+        let mut checked_at = now;
         loop {
             state.handle_events();
             if state.machine.alarm().is_some_and(|alarm| alarm <= now) {
@@ -195,7 +202,19 @@ impl Shared {
             }
             match state.machine.progress(ticket) {
                 Progress::Pending => {}
-                progress => return (state, progress),
+                progress => return Ok((state, progress)),
+            }
+            if let Some(check) = self.interrupt.get().filter(|_| now >= checked_at + SLICE) {
+                drop(state);
+                let checked = check();
+                (now, state) = (self.origin.elapsed(), self.lock());
+                if let Err(error) = checked {
+                    state.machine.cancel(ticket, now);
+                    state.handle_events();
+                    return Err(error);
+                }
+                checked_at = now;
+                continue;
             }
             let limit = state.machine.alarm().map_or(SLICE, |alarm| alarm.saturating_sub(now));
             let mut links = SmallVec::<[(ConnectionId, Box<Link>); 2]>::new();
@@ -257,7 +276,7 @@ impl Drop for Unwinding<'_> {
             let (mut state, now) = self.shared.enter(true);
             let error = Error::new(ErrorKind::Loader, "the loader panicked");
             state.machine.loaded(self.ticket, Err(error), now);
-            let (mut state, _) = self.shared.drive(state, self.ticket, now);
+            let Ok((mut state, _)) = self.shared.drive(state, self.ticket, now) else { return };
             if state.machine.take(self.ticket).is_some() {
                 return;
             }
@@ -277,8 +296,16 @@ impl Cache<Pool> {
         let machine = driver::machine(config.into_config()?, Sharing::Pooled)?;
         let (config, links, parked) = (machine.config().clone(), Vec::new(), Vec::new());
         let state = State { machine, links, parked, swept_at: Duration::ZERO, must_resolve: false };
-        let shared = Shared { state: Mutex::new(state), config, origin: Instant::now() };
+        let (state, interrupt) = (Mutex::new(state), OnceLock::new());
+        let shared = Shared { state, config, origin: Instant::now(), interrupt };
         Ok(Self { driver: Pool(Arc::new(shared)) })
+    }
+
+    /// Makes each waiting call run `check` at least every 100 ms, without the client's lock. An
+    /// error cancels the call and becomes its result. Only the first `check` of a client applies.
+    pub fn with_interrupt(self, check: fn() -> Result<()>) -> Self {
+        self.driver.0.interrupt.get_or_init(|| check);
+        self
     }
 
     /// The settings.
