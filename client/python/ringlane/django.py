@@ -1,0 +1,128 @@
+"""A cache backend for Django. Integers are stored as decimal text, and other values are pickled."""
+
+import math
+import pickle
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from asgiref.sync import sync_to_async
+from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache  # type: ignore[import-untyped]
+
+from ._clients import Client
+from .errors import ConflictError, NotNumericError, TransientError
+
+# Django creates a backend for each thread and task. All of them share one pool.
+_clients: dict[str, Client[bytes]] = {}
+
+
+def _dumps(value: Any) -> bytes:
+    if type(value) is int and abs(value) < 2**63:
+        return b"%d" % value
+    return pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
+
+
+def _loads(data: bytes) -> Any:
+    return pickle.loads(data) if data.startswith(pickle.PROTO) else int(data)
+
+
+def _in_thread(name: str) -> Callable[..., Any]:
+    async def method(self: Any, *arguments: Any, **options: Any) -> Any:
+        return await sync_to_async(getattr(self, name))(*arguments, **options)
+
+    return method
+
+
+class RinglaneCache(BaseCache):  # type: ignore[misc]
+    """LOCATION is the client's URL, and OPTIONS are its keyword arguments."""
+
+    def __init__(self, location: str, params: dict[str, Any]) -> None:
+        super().__init__(params)
+        options = params.get("OPTIONS", {}).items()
+        config = {name: value for name, value in options if name not in ("MAX_ENTRIES", "CULL_FREQUENCY")}
+        identity = repr((location, config))
+        self.client = _clients.get(identity) or _clients.setdefault(identity, Client(location, **config))
+
+    def _ttl(self, timeout: Any) -> float:
+        seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
+        return math.inf if seconds is None else float(seconds)
+
+    def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
+        data = self.client.get(self.make_and_validate_key(key, version))
+        return default if data is None else _loads(data)
+
+    def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
+        self.set_many({key: value}, timeout, version)
+
+    def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
+        name, ttl = self.make_and_validate_key(key, version), self._ttl(timeout)
+        return self.client.add(name, _dumps(value), ttl=ttl) if ttl > 0 else not self.client.exists(name)
+
+    def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
+        name, ttl = self.make_and_validate_key(key, version), self._ttl(timeout)
+        return self.client.touch(name, ttl) if ttl > 0 else self.client.delete(name)
+
+    def delete(self, key: Any, version: int | None = None) -> bool:
+        return self.client.delete(self.make_and_validate_key(key, version))
+
+    def has_key(self, key: Any, version: int | None = None) -> bool:
+        return self.client.exists(self.make_and_validate_key(key, version))
+
+    def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
+        names = {self.make_and_validate_key(key, version): key for key in keys}
+        return {names[name]: _loads(data) for name, data in self.client.get_many(names).items()}
+
+    def set_many(
+        self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> list[Any]:
+        items = {self.make_and_validate_key(key, version): _dumps(value) for key, value in data.items()}
+        if (ttl := self._ttl(timeout)) > 0:
+            self.client.set_many(items, ttl=ttl)
+        else:
+            self.client.delete_many(items)
+        return []
+
+    def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
+        self.client.delete_many([self.make_and_validate_key(key, version) for key in keys])
+
+    def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
+        name = self.make_and_validate_key(key, version)
+        if type(delta) is int and 0 <= delta < 2**32:
+            try:
+                return self.client.incr(name, delta, create=False)
+            except (ConflictError, NotNumericError):
+                pass
+        # The server's counters are unsigned.
+        while item := self.client.get_item(name, allow_stale=False, consistency="configured"):
+            value = _loads(item.value) + delta
+            if self.client.cas(name, _dumps(value), item.version, ttl=max(item.ttl, 0.001)):
+                return value
+        raise ValueError(f"Key '{key}' not found")
+
+    def get_or_set(self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> Any:
+        """A callable `default` runs once for all callers in all processes."""
+        ttl, loaded = self._ttl(timeout), []
+        if ttl <= 0 or not callable(default):
+            return super().get_or_set(key, default, timeout, version)
+
+        def load() -> bytes:
+            loaded.append(default())
+            return _dumps(loaded[0])
+
+        data = self.client.get_or_load(self.make_and_validate_key(key, version), load, ttl)
+        if not loaded:
+            return super().get_or_set(key, default, timeout, version) if data is None else _loads(data)
+        try:
+            # A value that was written during the load wins.
+            return self.get(key, loaded[0], version)
+        except TransientError:
+            return loaded[0]
+
+    def clear(self) -> None:
+        self.client.flush()
+
+    # The inherited versions of these are not atomic, or send one key at a time.
+    aincr = _in_thread("incr")
+    aget_or_set = _in_thread("get_or_set")
+    aget_many = _in_thread("get_many")
+    aset_many = _in_thread("set_many")
+    adelete_many = _in_thread("delete_many")

@@ -1,0 +1,65 @@
+"""The examples, and Django's own cache tests from the source distribution in DJANGO_SOURCE."""
+
+import glob
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+SUITE = """
+from cache import tests
+from django.test import TestCase, override_settings
+
+backend = dict(BACKEND="ringlane.django.RinglaneCache", LOCATION={url!r})
+
+@override_settings(CACHES=tests.caches_setting_for_tests(backend, exclude=["cull", "zero_cull"]))
+class Tests(tests.BaseCacheTests, TestCase):
+    pass
+"""
+
+
+def unavailable(reason):
+    (pytest.fail if os.environ.get("RINGLANE_REQUIRE") == "all" else pytest.skip)(reason)
+
+
+def example(name, **environment):
+    command = [sys.executable, Path(__file__).parents[1] / "examples" / name]
+    return subprocess.check_output(command, env=os.environ | environment, text=True, timeout=60)
+
+
+def test_sessions_and_rate_limiter(url):
+    assert example("sessions.py", RINGLANE_URL=url) == "{'user': 'Ada', 'cart': ['book']}\nafter logout: None\n"
+    assert example("rate_limiter.py", RINGLANE_URL=url) == "allowed 10 of 25\n"
+
+
+def test_cache_aside(url):
+    programs = glob.glob("/usr/lib/postgresql/*/bin/pg_ctl") or unavailable("no PostgreSQL")
+    user = "postgres" if os.getuid() == 0 else None
+    with tempfile.TemporaryDirectory() as folder:
+
+        def control(*words):
+            subprocess.run([programs[0], "-s", "-D", "data", *words], user=user, cwd=folder, check=True, timeout=60)
+
+        if user:
+            shutil.chown(folder, user)
+        control("init", "-o", "-N -A trust -U postgres")
+        control("start", "-l", "log", "-o", f"-F -h '' -k {folder}")
+        try:
+            output = example("cache_aside.py", RINGLANE_URL=url, DATABASE_URL=f"host={folder} user=postgres")
+        finally:
+            control("stop", "-m", "immediate")
+    assert output == "{'name': 'Ada'} {'name': 'Ada'} None None\n{'name': 'Grace'} queries: 3\n"
+
+
+def test_django(url, tmp_path):
+    tests = Path(os.environ.get("DJANGO_SOURCE") or unavailable("no DJANGO_SOURCE")) / "tests"
+    (tmp_path / "ringlane_suite.py").write_text(SUITE.format(url=url))
+    # The label `cache.tests...` installs the models that the tests use.
+    labels = ["ringlane_suite", "cache.tests.DummyCacheTests.test_simple"]
+    environment = os.environ | {"PYTHONPATH": f"{tmp_path}:{tests.parent}"}
+    command = [sys.executable, "runtests.py", "--parallel=1", *labels]
+    subprocess.run(command, cwd=tests, env=environment, check=True, timeout=200)
