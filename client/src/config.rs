@@ -44,6 +44,9 @@ pub struct Config {
     pub pool_size: usize,
     /// The longest wait for a pooled connection, in addition to `timeout`. Default: 5 s.
     pub pool_timeout: Duration,
+    /// The longest that a blocking call polls for its reply before it sleeps: lower latency for more
+    /// CPU. A connection whose replies take longer rarely polls. Default: 0.
+    pub busy_poll: Duration,
     /// The circuit breaker of each node.
     pub breaker: Breaker,
     /// Keeps hot items in the client. Default: off.
@@ -132,6 +135,7 @@ impl Default for Config {
             backoff: Duration::from_millis(10),
             pool_size: 10,
             pool_timeout: Duration::from_secs(5),
+            busy_poll: Duration::ZERO,
             breaker: Breaker::default(),
             near_cache: None,
             compression: None,

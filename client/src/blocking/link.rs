@@ -3,20 +3,50 @@
 //! The socket is only ever closed, never shut down, so a forked child cannot end its parent's
 //! connections.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 use socket2::Socket;
 
+use crate::config::Config;
 use crate::driver::{READ_BYTES, begin_connect};
 use crate::error::{Error, Result};
 use crate::machine::Target;
-use crate::transport::{Tls, Transport};
+use crate::transport::Transport;
 
 /// The longest that a thread waits in a system call before it looks at the state machine again.
 pub(super) const SLICE: Duration = Duration::from_millis(20);
+
+/// Polls for a reply instead of sleeping, and ever more rarely while that fails.
+#[derive(Debug)]
+struct BusyPoll {
+    limit: Duration,
+    failures: u32,
+    skips: u32,
+}
+
+impl BusyPoll {
+    /// Fails with `AGAIN` if the caller must sleep.
+    fn receive(&mut self, socket: &Socket, buffer: &mut [u8]) -> Result<(usize, usize), Errno> {
+        if self.limit.is_zero() || self.skips > 0 {
+            self.skips = self.skips.saturating_sub(1);
+            return Err(Errno::AGAIN);
+        }
+        let began = Instant::now();
+        while began.elapsed() < self.limit {
+            let received = recv(socket, &mut *buffer, RecvFlags::DONTWAIT);
+            if received != Err(Errno::AGAIN) {
+                self.failures = self.failures.saturating_sub(1);
+                return received;
+            }
+        }
+        self.failures = (self.failures + 1).min(10);
+        self.skips = 1 << self.failures;
+        Err(Errno::AGAIN)
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct Link {
@@ -26,12 +56,13 @@ pub(super) struct Link {
     buffer: Vec<u8>,
     is_connected: bool,
     has_unsent: bool,
+    busy_poll: BusyPoll,
     pub(super) failure: Option<Error>,
 }
 
 impl Link {
-    pub(super) fn new(target: Box<Target>, tls: Option<&Tls>) -> Self {
-        let (transport, failure) = match Transport::new(tls, &target.name) {
+    pub(super) fn new(target: Box<Target>, config: &Config) -> Self {
+        let (transport, failure) = match Transport::new(config.tls.as_ref(), &target.name) {
             Ok(transport) => (transport, None),
             Err(error) => (Transport::default(), Some(error)),
         };
@@ -43,6 +74,7 @@ impl Link {
             buffer: Vec::new(),
             is_connected,
             has_unsent,
+            busy_poll: BusyPoll { limit: config.busy_poll.min(SLICE), failures: 0, skips: 0 },
             failure,
         }
     }
@@ -94,8 +126,12 @@ impl Link {
         let Some(socket) = self.socket.as_ref().filter(|_| self.is_connected) else {
             return Ok(&[]);
         };
-        let flags = if waits { RecvFlags::empty() } else { RecvFlags::DONTWAIT };
-        match recv(socket, &mut self.buffer[..], flags) {
+        let received = match waits.then(|| self.busy_poll.receive(socket, &mut self.buffer)) {
+            None => recv(socket, &mut self.buffer[..], RecvFlags::DONTWAIT),
+            Some(Err(Errno::AGAIN)) => recv(socket, &mut self.buffer[..], RecvFlags::empty()),
+            Some(received) => received,
+        };
+        match received {
             Ok((count, _)) => self.transport.decode(&self.buffer[..count]),
             Err(Errno::AGAIN | Errno::INTR) => Ok(&[]),
             Err(error) => Err(std::io::Error::from(error).into()),

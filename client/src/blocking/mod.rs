@@ -62,7 +62,7 @@ impl State {
         while let Some(event) = self.machine.next_event() {
             match event {
                 Event::Connect(id, target) => {
-                    let link = Link::new(target, self.machine.config().tls.as_ref());
+                    let link = Link::new(target, self.machine.config());
                     self.links.resize_with(self.links.len().max(id.index() + 1), || None);
                     self.links[id.index()] = Some((id, Some(Box::new(link))));
                 }
