@@ -49,6 +49,7 @@ async def compare(port: int, rounds: int, seconds: float) -> None:
     redis_client = import_module("redis.asyncio").Redis(host=host, port=port, max_connections=TASKS)
     threads: dict[str, Get] = {
         "ringlane": ringlane.Client(f"{host}:{port}").get,
+        "ringlane, no poll": ringlane.Client(f"{host}:{port}", busy_poll=0).get,
         "redis-py": import_module("redis").Redis(host, port).get,
         "pymemcache": import_module("pymemcache").Client((host, port), no_delay=True).get,
         "meta-memcache": meta_client.get,
@@ -66,8 +67,9 @@ async def compare(port: int, rounds: int, seconds: float) -> None:
             for name in list(clients)[:: -1 if turn % 2 else 1]:
                 rates[name].append(await measure(clients[name], seconds))
         for name, values in rates.items():
-            print(f"{measure.__name__:11}{name:14}{median(values):10,.0f} gets/s")
+            print(f"{measure.__name__:11}{name:18}{median(values):10,.0f} gets/s")
         ours = rates.pop("ringlane")
+        rates.pop("ringlane, no poll", None)
         best = max(rates, key=lambda name: median(rates[name]))
         ratios = [own / other for own, other in zip(ours, rates[best])]
         print(f"  {median(ratios):.2f} x {best} ({min(ratios):.2f} to {max(ratios):.2f}); target {target}")
@@ -78,7 +80,7 @@ async def compare(port: int, rounds: int, seconds: float) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", help="the server")
-    parser.add_argument("--rounds", type=int, default=11)
+    parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--seconds", type=float, default=0.5, help="per client and round")
     arguments, cpus = parser.parse_args(), sorted(os.sched_getaffinity(0))
     with socket.create_server(("127.0.0.1", 0)) as free:

@@ -157,6 +157,7 @@ class Config(Options, total=False):
     connect_timeout: Seconds
     backoff: Seconds
     pool_timeout: Seconds
+    busy_poll: Seconds
     breaker: Breaker
     near_cache: bool | NearCache
     compression: Literal["lz4", "zstd"] | None

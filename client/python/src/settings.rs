@@ -20,6 +20,7 @@ impl Settings {
     #[new]
     fn new(py: Python<'_>, url: &str, options: &Bound<'_, PyDict>) -> PyResult<Self> {
         let mut config: Config = url.parse().or_raise(py)?;
+        config.busy_poll = Duration::from_micros(50);
         let mut identity = Vec::new();
         each_option(options, |name, value| set(&mut config, &mut identity, name, value))?;
         if !identity.is_empty() {
@@ -56,6 +57,7 @@ fn set(
         "backoff" => config.backoff = duration(value)?,
         "pool_size" => config.pool_size = value.extract()?,
         "pool_timeout" => config.pool_timeout = duration(value)?,
+        "busy_poll" => config.busy_poll = duration(value)?,
         "breaker" => config.breaker = breaker(value.cast()?)?,
         "near_cache" => config.near_cache = near_cache(value)?,
         "compression" => {
