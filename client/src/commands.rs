@@ -124,7 +124,7 @@ impl<D> Cache<D> {
         self.on(Operation::GetAndDelete, key, value)
     }
 
-    /// Returns whether a key exists.
+    /// Returns whether a key exists. A cached absence is an item, and so exists.
     pub fn exists(&self, key: impl Key) -> Command<'_, D, bool> {
         self.on(Operation::Exists, key, is_ok)
     }
@@ -180,8 +180,8 @@ impl<D> Cache<D> {
         self.on(Operation::MarkStale, key, is_ok)
     }
 
-    /// Adds to a counter and returns the sum. A missing counter starts from 0, and only then gets
-    /// the command's TTL.
+    /// Adds to an unsigned counter and returns the sum. A missing counter starts from 0, and only
+    /// then gets the command's TTL.
     pub fn incr(&self, key: impl Key, amount: u64) -> Command<'_, D, u64> {
         self.on(Operation::Increment(Delta { amount, initial: Some(amount) }), key, counter)
     }
@@ -196,7 +196,7 @@ impl<D> Cache<D> {
         self.on(Operation::Touch, key, is_ok).ttl(ttl)
     }
 
-    /// Sets a TTL above zero. Returns whether the key exists.
+    /// Sets a TTL; zero removes it. Returns whether the key exists.
     pub fn expire(&self, key: impl Key, ttl: Duration) -> Command<'_, D, bool> {
         self.on(Operation::Expire, key, is_ok).ttl(ttl)
     }
@@ -237,13 +237,20 @@ impl<D> Cache<D> {
         self.make(Ok(request), Ok)
     }
 
-    /// Reads many values, in the order of their keys.
+    /// Reads many values, in the order of their keys. A key of another type is a miss.
     pub fn get_many<T: FromValue>(
         &self,
         keys: impl IntoIterator<Item: Key>,
     ) -> Batch<'_, D, Vec<Option<T>>> {
         let requests = keys.into_iter().map(|key| Request::new(Operation::Get, key.as_ref()));
-        Batch { driver: &self.driver, requests: Ok(requests.collect()), decode: values }
+        let decode = |results: Results| {
+            let values = results.map(|result| match result {
+                Err(error) if error.kind() == ErrorKind::WrongType => Ok(None),
+                result => value(result?),
+            });
+            values.collect()
+        };
+        Batch { driver: &self.driver, requests: Ok(requests.collect()), decode }
     }
 
     /// Stores many values. After an error, some of them may be stored.
@@ -349,12 +356,14 @@ impl Replies {
         (slot.decode)(result.ok_or_else(foreign)??)
     }
 
-    /// Returns the first error among the results that have not been taken.
+    /// Returns the first error among the results that have not been taken, with its position.
     pub fn check(&self) -> Result<()> {
-        self.0
-            .iter()
-            .flatten()
-            .try_for_each(|result| result.as_ref().map(drop).map_err(Error::clone))
+        self.0.iter().enumerate().try_for_each(|(at, result)| match result {
+            Some(Err(error)) => {
+                Err(Error::new(error.kind(), format!("{error} (command at index {at})")))
+            }
+            _ => Ok(()),
+        })
     }
 }
 

@@ -58,6 +58,8 @@ pub enum ErrorKind {
     Loader,
     /// The client's runtime has shut down.
     Closed,
+    /// The key holds another type than the command takes, such as a set.
+    WrongType,
 }
 
 /// A failure with its class, its message and possibly its cause. Clones are cheap.

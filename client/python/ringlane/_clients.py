@@ -88,7 +88,7 @@ class Client(Commands[V, V | None, Item[V] | None, bool, None, bool | None, int,
         return Pipeline(self._driver.execute_many, self._serializer)
 
     def get_many(self, keys: Iterable[K], **options: Unpack[ReadOptions]) -> dict[K, V]:
-        """Returns the values of the keys that exist."""
+        """Returns the values of the keys that exist. A key of another type is a miss."""
         names = _listed(keys)
         commands = [prepare("find", key, None, options, self._serializer) for key in names]
         results = self._driver.execute_many(commands, True)
@@ -179,7 +179,7 @@ class AsyncClient(
         return AsyncPipeline(self._driver.execute_many, self._serializer)
 
     async def get_many(self, keys: Iterable[K], **options: Unpack[ReadOptions]) -> dict[K, V]:
-        """Returns the values of the keys that exist."""
+        """Returns the values of the keys that exist. A key of another type is a miss."""
         names = _listed(keys)
         commands = [prepare("find", key, None, options, self._serializer) for key in names]
         results = await self._driver.execute_many(commands, True)

@@ -45,7 +45,7 @@ class Commands(Generic[V, Value, Found, Flag, Nothing, Swapped, Number, Time, St
         return result
 
     def exists(self, key: Key, **options: Unpack[Options]) -> Flag:
-        """Returns whether a key exists."""
+        """Returns whether a key exists. A cached absence is an item, and so exists."""
         result: Flag = self._execute(prepare("exists", key, None, options, None))
         return result
 
@@ -100,7 +100,7 @@ class Commands(Generic[V, Value, Found, Flag, Nothing, Swapped, Number, Time, St
         return result
 
     def decr(self, key: Key, amount: int = 1, **options: Unpack[CounterOptions]) -> Number:
-        """Subtracts from a counter, down to 0."""
+        """Subtracts from an unsigned counter, down to 0."""
         result: Number = self._execute(prepare("decr", key, amount, options, None))
         return result
 
@@ -110,7 +110,7 @@ class Commands(Generic[V, Value, Found, Flag, Nothing, Swapped, Number, Time, St
         return result
 
     def expire(self, key: Key, ttl: Seconds, **options: Unpack[Options]) -> Flag:
-        """Sets a TTL above zero. Returns whether the key exists."""
+        """Sets a TTL; zero removes it. Returns whether the key exists."""
         result: Flag = self._execute(prepare("expire", key, ttl, options, None))
         return result
 

@@ -9,7 +9,7 @@ from asgiref.sync import sync_to_async
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache  # type: ignore[import-untyped]
 
 from ._clients import Client
-from .errors import ConflictError, NotNumericError, TransientError
+from .errors import ConflictError, NotNumericError, OutOfMemoryError, TooLargeError, TransientError
 
 # Django creates a backend for each thread and task. All of them share one pool.
 _clients: dict[str, Client[bytes]] = {}
@@ -51,7 +51,11 @@ class RinglaneCache(BaseCache):  # type: ignore[misc]
         return default if data is None else _loads(data)
 
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
-        self.set_many({key: value}, timeout, version)
+        name, ttl = self.make_and_validate_key(key, version), self._ttl(timeout)
+        if ttl > 0:
+            self.client.set(name, _dumps(value), ttl=ttl)
+        else:
+            self.client.delete(name)
 
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         name, ttl = self.make_and_validate_key(key, version), self._ttl(timeout)
@@ -74,24 +78,32 @@ class RinglaneCache(BaseCache):  # type: ignore[misc]
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
-        items = {self.make_and_validate_key(key, version): _dumps(value) for key, value in data.items()}
-        if (ttl := self._ttl(timeout)) > 0:
-            self.client.set_many(items, ttl=ttl)
-        else:
-            self.client.delete_many(items)
-        return []
+        """Returns the keys whose values the server has no room for."""
+        if (ttl := self._ttl(timeout)) <= 0:
+            self.delete_many(data, version)
+            return []
+        pipeline, failed = self.client.pipeline(), []
+        for key, value in data.items():
+            pipeline.set(self.make_and_validate_key(key, version), _dumps(value), ttl=ttl)
+        for key, result in zip(data, pipeline.execute(raise_on_error=False)):
+            if isinstance(result, TooLargeError | OutOfMemoryError):
+                failed.append(key)
+            elif isinstance(result, Exception):
+                raise result
+        return failed
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         self.client.delete_many([self.make_and_validate_key(key, version) for key in keys])
 
     def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
         name = self.make_and_validate_key(key, version)
-        if type(delta) is int and 0 <= delta < 2**32:
+        if type(delta) is int and abs(delta) < 2**64:
+            change = self.client.decr if delta < 0 else self.client.incr
             try:
-                return self.client.incr(name, delta, create=False)
+                return change(name, abs(delta), create=False)
             except (ConflictError, NotNumericError):
                 pass
-        # The server's counters are unsigned.
+        # The server cannot add to a negative or pickled number.
         while item := self.client.get_item(name, allow_stale=False, consistency="configured"):
             value = _loads(item.value) + delta
             if self.client.cas(name, _dumps(value), item.version, ttl=max(item.ttl, 0.001)):

@@ -15,6 +15,10 @@ class InvalidError(Error, ValueError):
     """The URL, a setting or the request is invalid."""
 
 
+class WrongTypeError(InvalidError):
+    """The key holds another type than the command takes, such as a set."""
+
+
 class UnavailableError(TransientError):
     """No node could be reached, or the node did not execute the request."""
 

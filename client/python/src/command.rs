@@ -1,7 +1,7 @@
 //! A request with the shape of its result.
 
 use pyo3::IntoPyObjectExt;
-use pyo3::exceptions::PyException;
+use pyo3::exceptions::{PyException, PyOverflowError};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBytes, PyDict, PyList, PyTuple, PyType};
@@ -60,8 +60,8 @@ pub fn prepare(
         "cas" => (Set, Shape::Outcome),
         "delete" => (Delete, Shape::Bool),
         "mark_stale" => (MarkStale, Shape::Bool),
-        "incr" => (Increment(delta(argument.extract()?, argument.extract()?)), Shape::Counter),
-        "decr" => (Decrement(delta(argument.extract()?, 0)), Shape::Counter),
+        "incr" => (Increment(delta(amount(argument)?, amount(argument)?)), Shape::Counter),
+        "decr" => (Decrement(delta(amount(argument)?, 0)), Shape::Counter),
         "touch" => (Touch, Shape::Bool),
         "expire" => (Expire, Shape::Bool),
         "persist" => (Persist, Shape::Bool),
@@ -88,6 +88,15 @@ pub fn prepare(
         convert::each_option(options, |name, value| set_option(&mut request, name, value))?;
     }
     Ok(self::Command { request: Some(request), shape, serializer: serializer.map(Bound::unbind) })
+}
+
+fn amount(value: &Object<'_>) -> PyResult<u64> {
+    value.extract().map_err(|error: PyErr| {
+        if !error.is_instance_of::<PyOverflowError>(value.py()) {
+            return error;
+        }
+        invalid(value.py(), "counters are unsigned: incr and decr take 0 to 2**64 - 1")
+    })
 }
 
 fn set_option(request: &mut Request, name: &str, value: &Object<'_>) -> PyResult<()> {
@@ -120,8 +129,14 @@ pub fn take_requests(commands: &[Bound<'_, Command>]) -> PyResult<Vec<Request>> 
 #[inline]
 pub fn result<'py>(command: &Bound<'py, Command>, results: &mut Results) -> PyResult<Object<'py>> {
     let py = command.py();
-    let response = results.next().expect("each request has a result").or_raise(py)?;
+    let result = results.next().expect("each request has a result");
     let command = command.try_borrow()?;
+    let response = match (result, command.shape) {
+        (Err(error), Shape::Found) if error.kind() == ErrorKind::WrongType => {
+            return Ok(PyTuple::empty(py).into_any());
+        }
+        (result, _) => result.or_raise(py)?,
+    };
     decode(py, command.shape, response, command.serializer.as_ref().map(|it| it.bind(py)))
 }
 
@@ -131,11 +146,19 @@ pub fn results<'py>(
     mut results: Results,
     raises: bool,
 ) -> PyResult<Vec<Object<'py>>> {
-    let each = commands.iter().map(|command| match result(command, &mut results) {
-        Err(error) if !raises && error.is_instance_of::<PyException>(command.py()) => {
-            error.into_bound_py_any(command.py())
+    let each = commands.iter().enumerate().map(|(at, command)| {
+        let py = command.py();
+        match result(command, &mut results) {
+            Err(error) if error.is_instance_of::<PyException>(py) => {
+                if !raises {
+                    return error.into_bound_py_any(py);
+                }
+                let message = format!("{} (command at index {at})", error.value(py));
+                error.value(py).setattr("args", (message,))?;
+                Err(error)
+            }
+            result => result,
         }
-        result => result,
     });
     each.collect()
 }

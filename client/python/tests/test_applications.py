@@ -55,6 +55,16 @@ def test_cache_aside(url):
     assert output == "{'name': 'Ada'} {'name': 'Ada'} None None\n{'name': 'Grace'} queries: 3\n"
 
 
+def test_django_counters_and_failed_keys(url):
+    from ringlane.django import RinglaneCache
+
+    cache = RinglaneCache(url, {})
+    assert cache.set_many({"n": 3, "huge": b"x" * 2_000_000, "negative": -5}) == ["huge"]
+    assert (cache.incr("n", -1), cache.decr("n", 9), cache.decr("n", -4), cache.get("n")) == (2, 0, 4, 4)
+    assert cache.incr("negative") == -4
+    pytest.raises(ValueError, cache.decr, "huge")
+
+
 def test_django(url, tmp_path):
     tests = Path(os.environ.get("DJANGO_SOURCE") or unavailable("no DJANGO_SOURCE")) / "tests"
     (tmp_path / "ringlane_suite.py").write_text(SUITE.format(url=url))

@@ -104,6 +104,51 @@ def test_loads(connect, url):
     assert cache.get_or_load("a", lambda: 1 / 0, 60, stale_if_error=60) == 1
 
 
+def test_a_cached_absence_is_an_empty_item(connect, url):
+    cache = connect(url)
+    assert cache.get_or_load("k", lambda: None, ttl=90, absent_ttl=90) is None
+    assert (cache.get("k"), cache.get_item("k"), cache.get_many(["k"])) == (None, None, {})
+    assert cache.exists("k") and cache.ttl("k") > 0 and not cache.add("k", "v")
+    pytest.raises(errors.NotNumericError, cache.incr, "k")
+    assert cache.command("GET", "k") == b""
+    cache.set("k", "v")
+    assert cache.get("k") == b"v"
+
+
+def test_a_key_of_another_type(connect, url):
+    cache = connect(url)
+    cache.command("SADD", "s", 1)
+    with pytest.raises(errors.WrongTypeError, match="another type.*index 1"):
+        cache.pipeline().set("a", "x").incr("s").set("b", "y").execute()
+    assert cache.get_many(["a", "s", "b"]) == {"a": b"x", "b": b"y"}
+    pytest.raises(errors.InvalidError, cache.get, "s")
+    pytest.raises(errors.InvalidError, cache.get_many, ["a", ""])
+
+
+def test_errors_name_their_limits(connect, url):
+    cache = connect(url)
+    for change, amount in (cache.incr, -1), (cache.decr, -1), (cache.incr, 2**64):
+        pytest.raises(errors.InvalidError, change, "n", amount).match("unsigned")
+    pytest.raises(errors.TooLargeError, cache.set, "h", b"x" * 2_000_000).match("--max-item-size is 1048576 bytes")
+
+
+def test_expire_with_zero_removes_the_ttl(connect, url):
+    cache = connect(url)
+    cache.set("k", "v", ttl=100)
+    assert cache.expire("k", 0) and cache.ttl("k") == math.inf
+    assert cache.expire("k", math.inf) and not cache.expire("none", 0)
+
+
+def test_a_command_drops_all_its_keys_from_the_near_cache(connect, url):
+    cache = connect(url, near_cache={"reads_per_second": 0, "invalidations": False, "ttl": 600})
+    cache.set_many(dict.fromkeys("abc", "1"))
+    assert len(cache.get_many(["a", "b", "c"])) == 3
+    cache.command("MSET", "a", 2, "b", 2)
+    assert cache.get_many(["a", "b", "c"]) == {"a": b"2", "b": b"2", "c": b"1"}
+    cache.command("DEL", "a", "b")
+    assert cache.get_many(["a", "b", "c"]) == {"c": b"1"} and cache.counters().near_hits == 2
+
+
 def test_a_cancelled_load_is_taken_over(url):
     async def main():
         cache, started = AsyncClient(url), asyncio.Event()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::message::{Operation, Request, Response};
 use super::near::Found;
 use super::slots::Key;
-use super::{Event, Machine, State, StepRef, Ticket, closed, part_of};
+use super::{Event, Machine, State, StepRef, Ticket, closed, part_of, redis};
 use crate::compression::flags;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -62,6 +62,11 @@ impl Machine {
         let request = &self.calls[step.call].steps[step.at].request;
         match self.near.as_mut().filter(|_| !request.is_read()) {
             Some(near) if request.key().is_empty() => near.clear(),
+            // Any argument may be a key. Dropping an entry needlessly costs only a read.
+            Some(near) if request.is_command() => match redis::words(&request.value) {
+                Some(words) => words.skip(1).for_each(|word| near.invalidate(word)),
+                None => near.clear(),
+            },
             Some(near) => near.invalidate(request.key()),
             None => {}
         }

@@ -49,7 +49,7 @@ pub enum Operation {
     Decrement(Delta),
     /// Sets a TTL, and counts as a use of the item.
     Touch,
-    /// Sets a TTL.
+    /// Sets a TTL; zero removes it.
     Expire,
     /// Removes a TTL.
     Persist,

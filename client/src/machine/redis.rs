@@ -55,6 +55,15 @@ pub(super) fn encode(words: &[impl AsRef<[u8]>], out: &mut Vec<u8>) {
     }
 }
 
+/// The words of an encoded command.
+pub(super) fn words(command: &[u8]) -> Option<impl Iterator<Item = &[u8]>> {
+    let Ok((RespValue::List(words), _)) = RespValue::read(command) else { return None };
+    Some(words.into_iter().filter_map(|word| match word {
+        RespValue::Text(text) => Some(text),
+        _ => None,
+    }))
+}
+
 /// Finds the end of a reply, and resumes where it stopped when more bytes have arrived.
 #[derive(Debug, Default)]
 pub(super) struct Scanner {

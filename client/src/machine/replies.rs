@@ -207,7 +207,8 @@ impl Machine {
                     self.retry(step, node, Reach::Unknown, error.clone());
                     return Err(error);
                 }
-                let result = wire::response(frame, features);
+                let result = wire::response(frame, features)
+                    .map_err(|error| wire::with_limit(error, self.connections[key].item_bytes_max));
                 let result = result.map(|response| Response { reply: statistics, ..response });
                 let is_tracked = self.tracks(features);
                 if is_tracked && self.connections[key].is_retired {
@@ -259,6 +260,7 @@ impl Machine {
             return Ok(());
         };
         connection.features = hello.features;
+        connection.item_bytes_max = hello.item_bytes_max;
         let core = connection.core as u16;
         let is_seed = self.nodes.all[connection.node].is_seed();
         if hello.features & CORE != 0 && core != hello.core && !is_seed {

@@ -76,6 +76,7 @@ pub(super) fn opcode(request: &Request, is_tracked: bool, available: u32) -> Res
         Operation::Increment(_) => Opcode::Incr,
         Operation::Decrement(_) => Opcode::Decr,
         Operation::Touch => Opcode::Touch,
+        Operation::Expire if request.ttl == Some(Duration::ZERO) => Opcode::Persist,
         Operation::Expire => Opcode::Expire,
         Operation::Persist => Opcode::Persist,
         Operation::Flush => Opcode::Flush,
@@ -116,7 +117,7 @@ pub(super) fn encode(
     let frame = Frame {
         flags,
         client_flags: request.flags | request.reserved_flags.unwrap_or(0),
-        ttl_millis: request.ttl.map(millis),
+        ttl_millis: request.ttl.map(millis).filter(|&ttl| ttl > 0 || opcode != Opcode::Persist),
         version: request.version,
         // Commands without a key take neither ANY_ORDER nor a consistency.
         consistency: if flags == 0 { Consistency::Configured } else { consistency },
@@ -149,6 +150,17 @@ pub(super) fn response(frame: &ResponseFrame<'_>, available: u32) -> Result<Resp
     })
 }
 
+/// Adds the server's item size limit to an error that it may have caused.
+#[cold]
+pub(super) fn with_limit(error: Error, bytes_max: u32) -> Error {
+    match error.kind() {
+        kind @ ErrorKind::TooLarge => {
+            Error::new(kind, format!("{error} (--max-item-size is {bytes_max} bytes)"))
+        }
+        _ => error,
+    }
+}
+
 #[cold]
 fn failure(frame: &ResponseFrame<'_>, available: u32) -> Error {
     let has_outcomes = available & features::OUTCOMES != 0;
@@ -157,6 +169,10 @@ fn failure(frame: &ResponseFrame<'_>, available: u32) -> Error {
         Status::TooLarge => (ErrorKind::TooLarge, "the item exceeds the server's size limit"),
         Status::OutOfMemory => (ErrorKind::OutOfMemory, "the server's memory is full"),
         Status::UnknownOpcode => (ErrorKind::Unsupported, "the server lacks the command"),
+        // The protocol has no status of its own for this.
+        Status::Invalid if frame.value == b"the value is of another type" => {
+            (ErrorKind::WrongType, "")
+        }
         Status::Invalid => (ErrorKind::Invalid, "the request is invalid"),
         Status::NotAllowed => (ErrorKind::NotAllowed, "the request is not allowed"),
         Status::Unauthenticated => (ErrorKind::Unauthenticated, "the login failed"),

@@ -46,6 +46,25 @@ both!(every_command, |open, run| {
     assert_eq!(run!(cache.ttl("key:2")).unwrap(), Ttl::Missing);
 });
 
+both!(other_types_limits_and_a_zero_ttl, |open, run| {
+    let server = server(&["--max-item-size", "2m"]);
+    let cache = open!(patient(server.address())).unwrap();
+    run!(cache.command(&["SADD", "s", "1"])).unwrap();
+    run!(cache.set("k", 1).ttl(HOUR)).unwrap();
+    assert_eq!(run!(cache.get_many(["k", "s"])).unwrap(), [Some(1), None]);
+    assert_eq!(run!(cache.get::<u8>("s")).unwrap_err().kind(), ErrorKind::WrongType);
+    assert!(run!(cache.expire("k", std::time::Duration::ZERO)).unwrap());
+    assert_eq!(run!(cache.ttl("k")).unwrap(), Ttl::Never);
+    let error = run!(cache.set("k", vec![0; 3 << 20])).unwrap_err().to_string();
+    assert!(error.contains("--max-item-size is 2097152 bytes"), "{error}");
+    let cache = connect(patient(server.address()));
+    let mut pipeline = cache.pipeline();
+    pipeline.push(cache.ping());
+    pipeline.push(cache.incr("s", 1));
+    let error = pipeline.execute().unwrap().check().unwrap_err().to_string();
+    assert!(error.contains("index 1"), "{error}");
+});
+
 both!(tls_with_a_login, |open, run| {
     let (authority, port) = (Authority::new(), free_port().to_string());
     let certificate = authority.issue("node");
