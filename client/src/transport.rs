@@ -68,8 +68,9 @@ impl Tls {
         Err(Error::new(ErrorKind::Unsupported, "TLS needs the Cargo feature tls"))
     }
 
+    /// The rustls configuration of these settings.
     #[cfg(feature = "tls")]
-    fn client_config(&self) -> Result<Arc<rustls::ClientConfig>> {
+    pub fn client_config(&self) -> Result<Arc<rustls::ClientConfig>> {
         if let Some(prepared) = &self.prepared {
             return Ok(prepared.clone());
         }

@@ -15,10 +15,11 @@ mod test_rules;
 
 /// Where sockets, clocks, threads and logs are allowed: the shell, the binary, the client and
 /// the generator.
-const SHELL: [&str; 8] = [
+const SHELL: [&str; 9] = [
     "src/server/",
     "src/main.rs",
     "crates/cli/",
+    "crates/store/",
     "crates/sys/",
     "crates/tls/",
     "client/",

@@ -32,6 +32,8 @@ pub struct NodeInfo {
     pub id: String,
     /// Its address; `None` if it is dead or takes no clients.
     pub address: Option<Address>,
+    /// The name that its TLS certificate must have.
+    pub tls_name: String,
     /// Its zone; empty for none.
     pub zone: String,
     /// The number of cores that requests are routed to.
@@ -145,6 +147,7 @@ impl Machine {
         let infos = laid.zip(&self.nodes.members).map(|(laid, &at)| NodeInfo {
             id: laid.id.clone(),
             address: laid.endpoints.first().cloned(),
+            tls_name: self.nodes.all[at].name.clone(),
             zone: laid.zone.clone(),
             cores: laid.endpoints.len(),
             connections: self.nodes.all[at].connections,

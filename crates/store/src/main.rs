@@ -1,0 +1,3 @@
+//! `ringlane-store`, the sidecar that connects backed keys to PostgreSQL.
+
+fn main() {}
