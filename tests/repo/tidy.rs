@@ -15,11 +15,12 @@ mod test_rules;
 
 /// Where sockets, clocks, threads and logs are allowed: the shell, the binary, the client and
 /// the generator.
-const SHELL: [&str; 9] = [
+const SHELL: [&str; 10] = [
     "src/server/",
     "src/main.rs",
     "crates/cli/",
     "crates/store/",
+    "crates/etcd/",
     "crates/sys/",
     "crates/tls/",
     "client/",

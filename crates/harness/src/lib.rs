@@ -20,6 +20,7 @@ pub mod authority;
 mod client;
 pub mod cluster;
 pub mod cpu;
+pub mod etcd;
 pub mod http;
 mod noise;
 mod paths;

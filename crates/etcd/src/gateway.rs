@@ -1,0 +1,197 @@
+//! Sends JSON requests to the endpoints of etcd in turn, and logs in when a token is needed.
+
+use std::io::{BufRead, BufReader, Read};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use ringlane_sys::secret_file::Stamp;
+use serde_json::{Value, json};
+use ureq::{Agent, BodyReader};
+use zeroize::Zeroizing;
+
+use crate::{Error, Options, REQUEST_TIMEOUT};
+
+/// Longest message in bytes: several times what the largest cluster stores.
+const MESSAGE_BYTES_MAX: u64 = 16 << 20;
+/// Most characters of etcd's own text in an error.
+const QUOTE_CHARS_MAX: usize = 200;
+/// gRPC's codes `CANCELLED`, `DEADLINE_EXCEEDED` and `UNAVAILABLE`: another member may do better.
+const UNAVAILABLE: [i64; 3] = [1, 4, 14];
+
+/// The connection to an etcd cluster. No lock is held during a request.
+pub(crate) struct Gateway {
+    pub options: Options,
+    urls: Vec<String>,
+    state: Mutex<State>,
+}
+
+struct State {
+    agent: Agent,
+    /// The TLS files as they were when `agent` was made.
+    stamps: [Option<Stamp>; 3],
+    /// The endpoint that replied last.
+    preferred: usize,
+    token: Option<Zeroizing<String>>,
+}
+
+/// The messages of a reply. Only a watch has more than one.
+pub(crate) struct Messages {
+    url: String,
+    status: u16,
+    reader: BufReader<BodyReader<'static>>,
+}
+
+impl Gateway {
+    pub fn new(options: &Options) -> Result<Self, Error> {
+        let (urls, stamps) = (options.urls()?, options.tls_stamps());
+        options.login()?;
+        let state = State { agent: agent(options)?, stamps, preferred: 0, token: None };
+        Ok(Self { options: options.clone(), urls, state: Mutex::new(state) })
+    }
+
+    /// Sends a request to `/v3/{path}` and returns its reply.
+    pub fn call(&self, path: &str, request: &Value) -> Result<Value, Error> {
+        self.open(path, request, REQUEST_TIMEOUT).map(|(reply, _)| reply)
+    }
+
+    /// Returns the first message of a reply and the stream of the others, which ends after `span`.
+    pub fn open(
+        &self,
+        path: &str,
+        request: &Value,
+        span: Duration,
+    ) -> Result<(Value, Messages), Error> {
+        let (body, first) = (request.to_string(), self.state().preferred);
+        let mut failures = Vec::new();
+        for place in (first..self.urls.len()).chain(0..first) {
+            match self.open_at(&self.urls[place], path, &body, span) {
+                Err(Error::Unreachable(why) | Error::Malformed(why)) => failures.push(why),
+                outcome => {
+                    self.state().preferred = place;
+                    return outcome;
+                }
+            }
+        }
+        self.reload_tls()?;
+        Err(Error::Unreachable(failures.join("; ")))
+    }
+
+    fn open_at(
+        &self,
+        url: &str,
+        path: &str,
+        body: &str,
+        span: Duration,
+    ) -> Result<(Value, Messages), Error> {
+        let token = self.state().token.clone();
+        match self.post(url, path, body, token.as_deref(), span) {
+            Err(error) if error.needs_login() => {
+                let token = self.log_in(url)?;
+                self.state().token.clone_from(&token);
+                self.post(url, path, body, token.as_deref(), span)
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Returns a new token, or `None` if etcd no longer has logins. The file is read each time, so
+    /// a changed password needs no restart.
+    fn log_in(&self, url: &str) -> Result<Option<Zeroizing<String>>, Error> {
+        let help = "etcd requires a login: give --etcd-login-file FILE";
+        let login = self.options.login()?.ok_or_else(|| Error::Options(help.into()))?;
+        let body = json!({ "name": login.name, "password": *login.password }).to_string();
+        match self.post(url, "auth/authenticate", &Zeroizing::new(body), None, REQUEST_TIMEOUT) {
+            Ok((reply, _)) => match reply["token"].as_str() {
+                Some(token) => Ok(Some(Zeroizing::new(token.into()))),
+                None => Err(Error::Malformed(format!("{url}: a login has returned no token"))),
+            },
+            Err(Error::Refused { message, .. }) if message.contains("is not enabled") => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn post(
+        &self,
+        url: &str,
+        path: &str,
+        body: &str,
+        token: Option<&String>,
+        span: Duration,
+    ) -> Result<(Value, Messages), Error> {
+        let request = self.state().agent.post(format!("{url}/v3/{path}"));
+        let request = request.config().timeout_global(Some(span)).build();
+        // A member without a leader then fails at once, and ends its watches.
+        let mut request = request.header("Grpc-Metadata-Hasleader", "true");
+        if let Some(token) = token {
+            request = request.header("Authorization", token);
+        }
+        let response = request.content_type("application/json").send(body);
+        let response = response.map_err(|error| Error::Unreachable(format!("{url}: {error}")))?;
+        let status = response.status().as_u16();
+        let reader = BufReader::new(response.into_body().into_reader());
+        let mut messages = Messages { url: url.into(), status, reader };
+        let first = messages.next()?;
+        Ok((first, messages))
+    }
+
+    /// Reads the TLS files again if they have changed, as after a renewal.
+    fn reload_tls(&self) -> Result<(), Error> {
+        let stamps = self.options.tls_stamps();
+        if stamps != self.state().stamps {
+            let agent = agent(&self.options)?;
+            let mut state = self.state();
+            (state.agent, state.stamps) = (agent, stamps);
+        }
+        Ok(())
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no holder of the lock panics")
+    }
+}
+
+fn agent(options: &Options) -> Result<Agent, Error> {
+    // A proxy or a redirect would send the password to another host.
+    let config = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
+    Ok(config.tls_config(options.tls()?).build().into())
+}
+
+impl Messages {
+    /// Waits for the next message.
+    pub fn next(&mut self) -> Result<Value, Error> {
+        let (url, mut line) = (&self.url, Vec::new());
+        let read = self.reader.by_ref().take(MESSAGE_BYTES_MAX).read_until(b'\n', &mut line);
+        match read.map_err(|error| Error::Unreachable(format!("{url}: {error}")))? as u64 {
+            0 => return Err(Error::Unreachable(format!("{url}: the reply has ended early"))),
+            MESSAGE_BYTES_MAX => {
+                return Err(Error::Malformed(format!("{url}: the reply exceeds 16 MiB")));
+            }
+            _ => {}
+        }
+        let mut message: Value = serde_json::from_slice(&line).unwrap_or_default();
+        // A stream wraps each of its messages.
+        if let Some(result) = message.get_mut("result") {
+            message = result.take();
+        }
+        let error = if message["error"].is_object() { &message["error"] } else { &message };
+        if let Some(text) = error["message"].as_str().or(message["cancel_reason"].as_str()) {
+            let code = error["code"].as_i64().or(error["grpc_code"].as_i64()).unwrap_or(2);
+            return Err(match UNAVAILABLE.contains(&code) {
+                true => Error::Unreachable(format!("{url}: {}", quoted(text))),
+                false => Error::Refused { code, message: quoted(text) },
+            });
+        }
+        if self.status != 200 || !message["header"].is_object() {
+            // etcd explains some refusals in plain text. A success may hold a token.
+            let text =
+                String::from_utf8_lossy(if self.status == 200 { b"not etcd" } else { &line });
+            return Err(Error::Malformed(format!("{url}: {} {}", self.status, quoted(&text))));
+        }
+        Ok(message)
+    }
+}
+
+/// Shortens etcd's text, and removes what could forge a log line.
+fn quoted(text: &str) -> String {
+    text.chars().filter(|c| !c.is_control()).take(QUOTE_CHARS_MAX).collect()
+}
