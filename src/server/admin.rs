@@ -296,6 +296,7 @@ impl Admin {
         let mut is_safe = status == NodeStatus::Ok;
         if is_safe
             && let (Some(view), Some(cluster)) = (self.node.members(), &self.node.config.cluster)
+            && !cluster.is_router()
             && let Some((name, reason)) = health::stop_hazard(&view, cluster.replication)
         {
             (body["status"], body["reason"], is_safe) = (name.into(), reason.into(), false);

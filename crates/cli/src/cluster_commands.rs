@@ -200,11 +200,14 @@ impl Cluster {
             let of = |name: &str| member.get(name).map_or("-", String::as_str);
             let share = of("share").parse::<f64>().map_or(0.0, |share| share * 100.0);
             let (state, weight) = match (of("roster"), of("state")) {
+                (_, "dead") if of("role") == "router" => ("gone", "router"),
+                (_, state) if of("role") == "router" => (state, "router"),
                 ("none", "dead") => ("gone", "-"),
                 ("none", _) => ("outside", "-"),
                 (_, state) => (state, of("weight")),
             };
-            let (breaker, zone) = (of("breaker"), of("zone"));
+            let breaker = if of("excluded") == "1" { "excluded" } else { of("breaker") };
+            let zone = of("zone");
             let last = if has_zones { format!("{breaker:9}  {zone}") } else { breaker.into() };
             let _ = writeln!(
                 text,

@@ -15,7 +15,7 @@ use std::time::Duration;
 use ringlane_types::time::Instant;
 
 /// When a breaker opens and for how long.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BreakerSettings {
     /// Length of the window in which requests are counted.
     pub window: Duration,
@@ -30,7 +30,7 @@ pub struct BreakerSettings {
 impl Default for BreakerSettings {
     fn default() -> Self {
         Self {
-            window: Duration::from_secs(10),
+            window: Duration::from_secs(5),
             requests_min: 10,
             failures_percent: 50,
             open_for: Duration::from_secs(30),

@@ -29,6 +29,26 @@ impl NodeKey {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Boot(pub u64);
 
+/// What a node does in its cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Role {
+    /// The node holds keys and votes on the membership.
+    #[default]
+    Data,
+    /// The node only forwards requests.
+    Router,
+}
+
+impl Role {
+    /// The names in settings and statistics.
+    pub const NAMES: [(&str, Self); 2] = [("data", Self::Data), ("router", Self::Router)];
+
+    /// The role's name.
+    pub fn name(self) -> &'static str {
+        Self::NAMES[self as usize].0
+    }
+}
+
 /// Maximum encoded length of an identity: length-prefixed id, boot, renewal and two IPv6 addresses.
 pub(crate) const IDENTITY_BYTES_MAX: usize = 1 + ringlane_ring::NODE_ID_BYTES_MAX + 8 + 4 + 2 * 19;
 

@@ -39,6 +39,7 @@ mod departures;
 mod event;
 mod freshness;
 mod full_restart;
+mod health_checks;
 mod hot_list;
 mod hot_points;
 mod late_rejoin;
@@ -54,6 +55,7 @@ mod replacing;
 mod replicated;
 mod report;
 mod restarting;
+mod routers;
 #[cfg(test)]
 mod tests;
 mod upgrading;
@@ -127,8 +129,10 @@ pub struct ClusterManager {
     join_names: JoinNames,
     consensus: RosterConsensus,
     view: Option<Arc<View>>,
-    /// The latest boot of each other node reported by gossip.
+    /// The latest boot of each other data node reported by gossip.
     known: BTreeMap<NodeKey, Known>,
+    routers: BTreeMap<NodeKey, routers::Router>,
+    health_checks: health_checks::HealthChecks,
     link_loss_probes: LinkLossProbes,
     rebalancing: Rebalancing,
     decided_at: Instant,
@@ -186,6 +190,8 @@ impl ClusterManager {
             consensus,
             view: None,
             known: BTreeMap::new(),
+            routers: BTreeMap::new(),
+            health_checks: <_>::default(),
             link_loss_probes: LinkLossProbes::default(),
             decided_at: Instant::default(),
             majority_since: Instant::default(),
@@ -245,17 +251,12 @@ impl ClusterManager {
             ManagerEvent::Datagram { from, bytes } => {
                 self.gossip(MembershipEvent::Datagram { from, bytes }, now, effects);
             }
-            ManagerEvent::Message { from, bytes } => {
-                for message in Messages::new(bytes) {
-                    let Ok(Ok(message)) = message.map(NodeMessage::read) else { return };
-                    self.message(from, message, now, effects);
-                }
-            }
+            ManagerEvent::Message { from, bytes } => self.messages(from, bytes, now, effects),
             ManagerEvent::Resolved { name, addresses } => {
                 self.resolved(name, addresses, now, effects);
             }
             ManagerEvent::LinkLost { node } => {
-                if self.known.get(&node).is_some_and(|known| known.alive) {
+                if self.node(node).is_some_and(|known| known.alive) {
                     self.link_loss_probes.begin(node, now);
                     self.probe_after_link_loss(now, effects);
                 }
@@ -311,6 +312,7 @@ impl ClusterManager {
         self.gossip(MembershipEvent::Tick, now, effects);
         self.agree(ConsensusEvent::Tick, now, effects);
         self.probe_after_link_loss(now, effects);
+        self.run_health_checks(now, effects);
         if self.round_at <= now {
             self.round(now, effects);
         }
@@ -325,6 +327,7 @@ impl ClusterManager {
             self.membership.next_deadline(),
             self.consensus.next_deadline(),
             self.link_loss_probes.next_deadline(),
+            self.health_checks.next_deadline(),
         ];
         inner.into_iter().flatten().chain([self.round_at]).min()
     }
@@ -405,7 +408,9 @@ impl ClusterManager {
     /// Asks the voting members to add this node to the roster, or to remove it if it is leaving.
     fn request_own_membership(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let Identity { key, boot, .. } = *self.identity();
-        let change = if self.leaving {
+        let change = if self.is_router() {
+            return;
+        } else if self.leaving {
             RosterChange::Remove { key, boot }
         } else if self.is_fit_to_join(now, effects) {
             RosterChange::Add(self.own_entry())
@@ -434,8 +439,8 @@ impl ClusterManager {
     fn send_to_all(&self, message: &NodeMessage<'_>, effects: &mut Vec<ManagerEffect>) {
         let mut bytes = Vec::new();
         message.write(&mut bytes);
-        for (node, _) in self.known.iter().filter(|(_, known)| known.alive) {
-            effects.push(ManagerEffect::Send { to: *node, bytes: bytes.clone() });
+        for known in self.living_with_routers() {
+            effects.push(ManagerEffect::Send { to: known.identity.key, bytes: bytes.clone() });
         }
     }
 
@@ -451,6 +456,42 @@ impl ClusterManager {
         }
     }
 
+    /// Ignores a flush from the future. It is repeated every second, so it is not lost.
+    fn flush_reported(
+        &mut self,
+        flushed: &Flushed,
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        if !flushed.newest().is_beyond(self.settings.membership.clocks_differ_max, now) {
+            self.flush(flushed, effects);
+        }
+    }
+
+    fn messages(
+        &mut self,
+        from: NodeKey,
+        bytes: &[u8],
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        for message in Messages::new(bytes) {
+            let Ok(Ok(message)) = message.map(NodeMessage::read) else { return };
+            match message {
+                NodeMessage::Query { ticket, .. } => {
+                    effects.push(health_checks::reply(from, ticket))
+                }
+                NodeMessage::QueryReply { ticket, .. } => {
+                    self.health_check_passed(from, ticket, effects)
+                }
+                _ if self.routers.contains_key(&from) => {
+                    self.message_of_router(from, message, now, effects)
+                }
+                _ => self.message(from, message, now, effects),
+            }
+        }
+    }
+
     fn message(
         &mut self,
         from: NodeKey,
@@ -460,6 +501,11 @@ impl ClusterManager {
     ) {
         match message {
             NodeMessage::Consensus(ConsensusMessage::Chain(_)) if !self.may_learn_roster() => {}
+            NodeMessage::Consensus(message) if self.is_router() => {
+                if let ConsensusMessage::Chain(chain) = message {
+                    self.track_rosters(from, &chain, now, effects);
+                }
+            }
             NodeMessage::Consensus(ConsensusMessage::Chain(chain))
                 if chain.last().is_some_and(|last| self.intercept_roster(last, now, effects)) => {}
             NodeMessage::Consensus(ConsensusMessage::Chain(chain))
@@ -480,26 +526,11 @@ impl ClusterManager {
                 self.rebalancing.reported(from, Status { epoch, settled, heard: Some(now) });
                 self.returning.end_report(from);
                 self.hot_anywhere.read(hot, now);
-                // Ignore a flush from the future. It is repeated every second, so it is not lost.
-                if !flushed.newest().is_beyond(self.settings.membership.clocks_differ_max, now) {
-                    self.flush(&flushed, effects);
-                }
+                self.flush_reported(&flushed, now, effects);
                 if epoch > 0 {
                     self.member_heard(from, effects);
                 }
-                let (own_stamp, own_epoch) = self
-                    .consensus
-                    .roster()
-                    .map_or((0, 0), |roster| (roster.digest(), roster.epoch));
-                let is_behind = own_epoch > 0 && stamp != own_stamp && epoch >= own_epoch;
-                if is_behind && now >= self.request_chain_at {
-                    self.request_chain_at = now.after(CHAIN_REQUEST_PAUSE);
-                    send_consensus(
-                        from,
-                        ConsensusMessage::RequestChain { digest: own_stamp },
-                        effects,
-                    );
-                }
+                self.request_rosters(from, (stamp, epoch), now, effects);
                 self.announce_rebalanced(effects);
                 // This status may be the last one that the bootstrap was waiting for.
                 self.bootstrap_cluster(now, effects);
@@ -518,6 +549,25 @@ impl ClusterManager {
                 self.member_replicated(from, Replicated { since, until });
             }
             _ => {}
+        }
+    }
+
+    /// Requests the rosters of `from` if its status shows one that this node may lack.
+    fn request_rosters(
+        &mut self,
+        from: NodeKey,
+        (stamp, epoch): (u64, u64),
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        let (digest, own_epoch) = self.roster().map_or((0, 0), |it| (it.digest(), it.epoch));
+        let member = self.roster().and_then(|roster| roster.member(from));
+        // No node offers its roster to a router, and a restarted cluster counts epochs from 1.
+        let is_unknown = self.is_router() && !member.is_some_and(|it| self.is_boot_alive(it));
+        let is_behind = own_epoch > 0 && epoch >= own_epoch || is_unknown && epoch > 0;
+        if is_behind && stamp != digest && now >= self.request_chain_at {
+            self.request_chain_at = now.after(CHAIN_REQUEST_PAUSE);
+            send_consensus(from, ConsensusMessage::RequestChain { digest }, effects);
         }
     }
 

@@ -49,6 +49,13 @@ pub enum ManagerNotice {
         /// Whether the node is alive.
         alive: bool,
     },
+    /// A node fails its health checks, or passes them again.
+    Excluded {
+        /// The node.
+        node: NodeKey,
+        /// Whether the node gets no requests.
+        is_excluded: bool,
+    },
     /// Every live member holds all data assigned to it up to the roster of this epoch: data of
     /// other nodes may be dropped.
     Rebalanced(u64),

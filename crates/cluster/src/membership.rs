@@ -40,7 +40,7 @@ use foca::{Foca, NoCustomBroadcast, OwnedNotification};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::identity::{Boot, IDENTITY_BYTES_MAX, Identity, IdentityCodec, NodeKey};
+use super::identity::{Boot, IDENTITY_BYTES_MAX, Identity, IdentityCodec, NodeKey, Role};
 use super::keys::{Keyring, TAG_BYTES};
 use ringlane_types::time::Instant;
 
@@ -64,7 +64,9 @@ use datagrams::Datagrams;
 use envelope::Envelope;
 pub(crate) use event::FORGET_AFTER;
 use event::swim;
-pub use event::{Health, MembershipEffect, MembershipEvent, MembershipSettings};
+pub use event::{
+    Health, HealthCheckSettings, MembershipEffect, MembershipEvent, MembershipSettings,
+};
 pub use fingerprint::{ClusterFingerprint, GossipRefusal};
 use suspicion::Suspicions;
 use swim_timers::SwimTimers;
@@ -296,6 +298,16 @@ impl Membership {
         self.datagrams.contacts.trailer_of(address).link_version
     }
 
+    /// The role that the node at `address` last stated.
+    pub(crate) fn role_at(&self, address: SocketAddr) -> Role {
+        self.datagrams.contacts.trailer_of(address).role
+    }
+
+    /// Whether no other node is alive, apart from routers.
+    fn is_alone(&self) -> bool {
+        self.foca.iter_members().all(|member| self.role_at(member.id().gossip) == Role::Router)
+    }
+
     /// Replaces the cluster keys. The cluster must already use a key.
     pub(crate) fn set_keys(&mut self, keys: &Keyring) {
         self.datagrams.envelope.set_keys(keys);
@@ -341,7 +353,7 @@ impl Membership {
     /// Probes for members: all `--join` addresses that are not known to be alive and, if no member
     /// is alive, a few former members.
     fn send_join_probes(&mut self, now: Instant, effects: &mut Vec<MembershipEffect>) {
-        let alone = self.foca.num_members() == 0;
+        let alone = self.is_alone();
         let recheck = std::mem::take(&mut self.declared_dead);
         let mut addresses: Vec<SocketAddr> = self.join.clone();
         if alone || recheck {
@@ -424,7 +436,12 @@ impl Membership {
     ) {
         match notification {
             OwnedNotification::MemberUp(identity) => self.report(identity, true, effects),
-            OwnedNotification::MemberDown(identity) => self.report(identity, false, effects),
+            OwnedNotification::MemberDown(identity) => {
+                self.report(identity, false, effects);
+                if self.is_alone() {
+                    self.join_at = Some(now);
+                }
+            }
             OwnedNotification::Rename(_, identity) => {
                 let alive = self.known.get(&identity.key).is_some_and(|known| known.alive);
                 if alive {

@@ -1,8 +1,9 @@
 //! Decides which other nodes are worth sending requests to.
 //!
-//! Three sources are combined: gossip (alive or dead), the link (connected or not) and the circuit
-//! breaker (replying or not). Any of them can be the first to detect a failure. The result only
-//! selects which nodes to ask and which to store hints for; it never counts towards a quorum.
+//! Three sources are combined: gossip (alive or dead), the link (connected and passing its health
+//! checks, or not) and the circuit breaker (replying or not). Any of them can be the first to
+//! detect a failure. The result only selects which nodes to ask and which to store hints for; it
+//! never counts towards a quorum.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -65,7 +66,10 @@ struct Peer {
     alive: bool,
     /// When gossip last changed the node's liveness or boot.
     since: Instant,
+    /// Whether the node has a link and is not excluded.
     connected: bool,
+    is_linked: bool,
+    is_excluded: bool,
     breaker: Breaker,
     hedge_delay: HedgeDelay,
 }
@@ -185,8 +189,17 @@ impl Peers {
     pub fn link(&mut self, node: NodeKey, connected: bool, now: Instant) {
         let peer = self.peer(node, now);
         let closes = connected && peer.breaker.reset(now);
-        peer.connected = connected;
+        (peer.is_linked, peer.connected) = (connected, connected && !peer.is_excluded);
         if closes {
+            self.changed(node, false);
+        }
+    }
+
+    /// Treats a node that fails its health checks like one without a link, or ends that.
+    pub(crate) fn set_excluded(&mut self, node: NodeKey, is_excluded: bool, now: Instant) {
+        let peer = self.peer(node, now);
+        (peer.is_excluded, peer.connected) = (is_excluded, peer.is_linked && !is_excluded);
+        if !is_excluded && peer.breaker.reset(now) {
             self.changed(node, false);
         }
     }
@@ -269,6 +282,8 @@ impl Peers {
             alive: false,
             since: now,
             connected: true,
+            is_linked: true,
+            is_excluded: false,
             breaker: Breaker::new(settings, now),
             hedge_delay: HedgeDelay::default(),
         })

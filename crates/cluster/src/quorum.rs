@@ -18,6 +18,8 @@ pub struct Replication {
     /// The quorums in effect, which are at least the startup quorums.
     writes: u8,
     reads: u8,
+    /// Other nodes stand in for dead ones although the quorums overlap.
+    stand_ins: bool,
 }
 
 /// The quorums that the members have agreed on.
@@ -45,7 +47,7 @@ impl AgreedQuorums {
 
 impl Default for Replication {
     fn default() -> Self {
-        Self { replicas: 1, write_quorum: 1, read_quorum: 1, writes: 1, reads: 1 }
+        Self { replicas: 1, write_quorum: 1, read_quorum: 1, writes: 1, reads: 1, stand_ins: false }
     }
 }
 
@@ -67,10 +69,22 @@ impl Replication {
                 read_quorum,
                 writes: write_quorum,
                 reads: read_quorum,
+                stand_ins: false,
             })
         } else {
             None
         }
+    }
+
+    /// Lets other nodes stand in for dead ones, so that the cluster is not strict.
+    #[must_use]
+    pub const fn with_stand_ins(self) -> Self {
+        Self { stand_ins: self.stand_ins || self.is_strict(), ..self }
+    }
+
+    /// Whether the cluster would be strict without [`Replication::with_stand_ins`].
+    pub const fn waives_strictness(self) -> bool {
+        self.stand_ins
     }
 
     /// Applies these quorums, each clamped between its startup value and the number of replicas.
@@ -113,7 +127,7 @@ impl Replication {
     /// operation rather than break it. Otherwise availability comes first: other nodes stand in for
     /// dead ones.
     pub const fn is_strict(self) -> bool {
-        self.replicas > 1 && self.write_quorum + self.read_quorum > self.replicas
+        self.replicas > 1 && self.write_quorum + self.read_quorum > self.replicas && !self.stand_ins
     }
 
     /// How many replicas must hold a write for every read quorum to contain one of them.
@@ -127,9 +141,9 @@ impl Replication {
     }
 
     /// Whether the `read` replicas that replied to a read may include none of the replicas that
-    /// acknowledged a write.
+    /// acknowledged a write. A stand-in starts without any.
     pub(crate) const fn may_miss_writes(self, read: u8) -> bool {
-        read + self.write_quorum <= self.replicas
+        read + self.write_quorum <= self.replicas || self.stand_ins && read < self.replicas
     }
 
     /// Every two write quorums share a replica, so that a write meets every acknowledged one.

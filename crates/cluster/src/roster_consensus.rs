@@ -162,6 +162,20 @@ impl RosterConsensus {
         }
     }
 
+    /// Adopts the rosters of `chain` on a node that never votes: those that continue its log, or
+    /// the last one if the log is empty.
+    pub(crate) fn observe(&mut self, chain: &[Arc<Roster>], now: Instant) -> Vec<Arc<Roster>> {
+        let skipped = if self.log.is_empty() { chain.len().saturating_sub(1) } else { 0 };
+        let mut adopted = Vec::new();
+        for roster in &chain[skipped..] {
+            if self.log.is_empty() || self.follows(roster) {
+                self.adopt(roster.clone(), now, &mut Vec::new());
+                adopted.push(roster.clone());
+            }
+        }
+        adopted
+    }
+
     /// Drops the requests to replace or remove other members, because they depend on the liveness
     /// and the roster at the time when they were made.
     pub(crate) fn withdraw_judgements(&mut self) {

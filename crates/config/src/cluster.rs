@@ -12,12 +12,14 @@ use std::time::Duration;
 
 use super::node_address::NodeAddress;
 use super::{Config, ConfigError, MIB, require};
+use ringlane_cluster::breaker::BreakerSettings;
 use ringlane_cluster::coordinator::{CoordinatorSettings, LEASE_MAX, LeaseSettings};
 use ringlane_cluster::hints::HintSettings;
 use ringlane_cluster::hot_keys::HotKeySettings;
+pub use ringlane_cluster::identity::Role;
 use ringlane_cluster::keys::AuthKey;
 use ringlane_cluster::link::ClientEndpoint;
-use ringlane_cluster::membership::{ClusterFingerprint, MembershipSettings};
+use ringlane_cluster::membership::{ClusterFingerprint, HealthCheckSettings, MembershipSettings};
 use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::record::RetentionTimes;
 use ringlane_ring::{
@@ -45,6 +47,9 @@ pub const LINK_QUEUE_BYTES_MAX: u64 = 1 << 30;
 /// Longest age of a cached copy of a hot key.
 pub const HOT_KEY_AGE_MAX: Duration = Duration::from_secs(1);
 
+/// Shortest and longest times of health checks and circuit breakers.
+const CHECK_TIME_RANGE: (Duration, Duration) =
+    (Duration::from_millis(10), Duration::from_secs(3600));
 /// Most extra readers of a hot key.
 const HOT_KEY_REPLICAS_MAX: u32 = 64;
 /// Tombstones get this part of the memory for items, on top of it, unless they are given their own.
@@ -89,6 +94,8 @@ pub struct ClusterConfig {
     /// This node's id, 1 to 64 bytes, unique in the cluster and stable across restarts: it
     /// determines the node's ring positions.
     pub node_id: String,
+    /// Whether this node holds keys, or only forwards requests.
+    pub role: Role,
     /// This node's share of the keys relative to other nodes, 1 to 100.
     pub weight: u32,
     /// What this node may fail together with, up to 32 bytes; empty for nothing. Replicas are spread over zones.
@@ -133,6 +140,10 @@ pub struct ClusterConfig {
     pub replace_after: Duration,
     /// A dead member is forgotten after this, and its ranges are reassigned.
     pub forget_after: Duration,
+    /// When a node that does not reply over its links is excluded.
+    pub health_checks: HealthCheckSettings,
+    /// When requests to a failing node are paused.
+    pub breaker: BreakerSettings,
     /// An operation fails if its replicas have not replied within this time.
     pub operation_timeout: Duration,
     /// Bytes of hints stored for other nodes, all cores together; beyond, the oldest are dropped.
@@ -205,6 +216,7 @@ impl ClusterConfig {
         Self {
             name: CLUSTER_NAME.into(),
             node_id: listen.to_string(),
+            role: Role::Data,
             weight: 1,
             zone: String::new(),
             stale_reads: false,
@@ -225,6 +237,8 @@ impl ClusterConfig {
             dead_after: Duration::from_secs(3),
             replace_after: Duration::from_secs(60),
             forget_after: Duration::from_secs(600),
+            health_checks: HealthCheckSettings::default(),
+            breaker: BreakerSettings::default(),
             operation_timeout: Duration::from_secs(5),
             hint_bytes_max: 64 * MIB,
             hint_age_max: Duration::from_secs(600),
@@ -256,6 +270,11 @@ impl ClusterConfig {
         }
         let made = Replication::new(replicas as u8, write as u8, read as u8);
         Ok(made.expect("its preconditions were just checked"))
+    }
+
+    /// Whether this node only forwards requests.
+    pub fn is_router(&self) -> bool {
+        self.role == Role::Router
     }
 
     /// What all nodes must share to map keys to the same nodes.
@@ -321,6 +340,8 @@ impl ClusterConfig {
             },
             leases: LeaseSettings { duration: self.hot_keys.lease, ..LeaseSettings::default() },
             stale_reads: self.stale_reads,
+            breaker: self.breaker,
+            router_zone: self.is_router().then(|| self.zone.as_str().into()),
             forget_after: self.forget_after,
             operation_bytes_max: (self.operation_bytes_max / cores) as usize,
             fill_bytes_per_second: (self.rebalance_bytes_per_second / cores).max(1),
@@ -347,6 +368,8 @@ impl ClusterConfig {
             missed_max: (periods as u32).max(2),
             forget_after: self.forget_after,
             listed: self.listed(),
+            role: self.role,
+            health_checks: Some(self.health_checks),
             join,
             ..MembershipSettings::new(self.terms())
         }
@@ -481,6 +504,14 @@ impl ClusterConfig {
         within(self.operation_timeout, OPERATION_TIMEOUT_RANGE, "an operation timeout")?;
         within(self.leave_timeout, (Duration::ZERO, LEAVE_TIMEOUT_MAX), "a leave timeout")?;
         within(self.hot_keys.lease, (Duration::ZERO, LEASE_MAX), "a lease")?;
+        within(self.health_checks.interval, CHECK_TIME_RANGE, "a health check interval")?;
+        within(self.health_checks.timeout, CHECK_TIME_RANGE, "a health check timeout")?;
+        within(self.breaker.window, CHECK_TIME_RANGE, "a breaker window")?;
+        within(self.breaker.open_for, CHECK_TIME_RANGE, "a breaker pause")?;
+        let percent = self.breaker.failures_percent;
+        require((1..=100).contains(&percent), || {
+            format!("a breaker threshold of {percent} % is not possible: use 1 to 100")
+        })?;
         require(self.dead_after >= self.probe_period * 2, || {
             format!(
                 "--dead-after {} is too short for probes every {:?}: allow at least two probes",

@@ -585,6 +585,9 @@ impl Config {
 
     fn check_cluster(&self, cluster: &ClusterConfig) -> Result<(), ConfigError> {
         cluster.check()?;
+        require(!cluster.is_router() || self.snapshots.is_none() && self.warm.is_none(), || {
+            "a router has no data to keep: omit the settings of persistence".into()
+        })?;
         let port = cluster.listen.port();
         require(!self.is_client_address(cluster.listen), || {
             format!("cluster port {port} is also a client port: use another")

@@ -28,7 +28,7 @@ pub fn publish(
     gossip: GossipBytes,
 ) {
     let view = view(manager, me, handshake_facts);
-    let slot_map = slot_map(node, manager, &view);
+    let slot_map = slot_map(node, manager, me, &view);
     node.set_members(ClusterView { gossip, ..view }, slot_map);
 }
 
@@ -83,13 +83,31 @@ fn view(
 fn slot_map(
     node: &SharedNode,
     manager: &ClusterManager,
+    me: &Party,
     view: &ClusterView,
 ) -> Option<Arc<SlotMap>> {
     let settings = node.settings();
     let config = settings.cluster.as_ref().filter(|_| settings.redis_cluster)?;
     let (alive, needed) = alive_and_needed(view, config.replication);
     let (ring, former) = (manager.view()?, node.slot_map());
+    let view = if config.is_router() { &with_router(view, me) } else { view };
     Some(SlotMap::of_cluster(view, ring.ring(), &config.node_id, alive >= needed, former))
+}
+
+/// Adds the router `me` as a node without slots, because clients look for `myself` in CLUSTER NODES.
+fn with_router(view: &ClusterView, me: &Party) -> ClusterView {
+    let facts = PeerFacts { boot: me.boot, core_count: me.core_count, hash_seed: me.hash_seed };
+    let mut view = view.clone();
+    view.ring_nodes.push(RingNodeView {
+        id: me.id.clone(),
+        boot: me.boot,
+        weight: 0,
+        zone: Box::default(),
+        rank: 0,
+        health: Health::Alive,
+        handshake_facts: Some((facts, me.clients)),
+    });
+    view
 }
 
 fn ring_node_view(

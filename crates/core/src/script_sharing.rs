@@ -1,6 +1,6 @@
 //! Carries loaded scripts and FUNCTION libraries between the nodes of a cluster.
 //!
-//! A core sends a client's change to core 0 of every reachable member. Core 0 also probes each
+//! A core sends a client's change to core 0 of every reachable node. Core 0 also probes each
 //! member for missed changes: when the member becomes reachable, and then periodically.
 
 use std::collections::BTreeMap;
@@ -46,7 +46,11 @@ impl ScriptSharing {
             return false;
         }
         let members = cx.engine.coordinator().and_then(|it| it.reachable_members(cx.now));
-        let nodes: Vec<_> = members.iter().flatten().filter_map(|it| Some(it.remote?.0)).collect();
+        let mut nodes =
+            Vec::from_iter(members.iter().flatten().filter_map(|it| Some(it.remote?.0)));
+        if let Some(coordinator) = cx.engine.coordinator().filter(|_| changes.is_some()) {
+            nodes.extend(coordinator.reachable_outsiders(cx.now).iter().map(|(node, _)| *node));
+        }
         let (now, mut has_sent) = (cx.now, false);
         let mut send = |number: usize, node, message: &[u8]| {
             let query = (Peer { node, core: 0 }, &[&[SCRIPTS], message].concat()[..]);

@@ -7,6 +7,25 @@ use ringlane_ring::RingHash;
 use crate::CliError;
 use crate::settings::Settings;
 
+/// The settings that concern only a node with keys or a vote.
+const DATA_SETTINGS: [&str; 15] = [
+    "weight",
+    "snapshot-dir",
+    "log-dir",
+    "memory-dir",
+    "memory-fd-store",
+    "max-entries",
+    "lock-memory",
+    "eviction",
+    "disable-evictions",
+    "tombstone-memory",
+    "hint-memory",
+    "hint-age",
+    "replace-after",
+    "rebalance-rate",
+    "leave-timeout",
+];
+
 /// Completes the cluster section, or refuses cluster settings on a standalone node.
 pub fn complete(
     settings: &Settings,
@@ -27,6 +46,12 @@ pub fn complete(
         [inputs.replicas, inputs.write_quorum, inputs.read_quorum].map(|it| it.unwrap_or(1));
     cluster.replication = ClusterConfig::replication(replicas, write, read)
         .map_err(|error| CliError(error.to_string()))?;
+    if inputs.stand_ins {
+        cluster.replication = cluster.replication.with_stand_ins();
+    }
+    if cluster.is_router() {
+        check_router(settings)?;
+    }
     if !settings.has("node-id") {
         cluster.node_id = cluster.advertise.to_string();
     }
@@ -35,6 +60,20 @@ pub fn complete(
     }
     cluster.pinned_databases = config.pinned_databases;
     Ok(())
+}
+
+fn check_router(settings: &Settings) -> Result<(), CliError> {
+    if let Some(name) = DATA_SETTINGS.iter().find(|name| settings.has(name)) {
+        return Err(CliError(format!(
+            "--{name} has no effect on a router, which holds no keys: omit it"
+        )));
+    }
+    match settings.given().any(|(it, _)| matches!(it.name, "join" | "members" | "etcd")) {
+        true => Ok(()),
+        false => {
+            Err(CliError("a router cannot bootstrap a cluster: name data nodes with --join".into()))
+        }
+    }
 }
 
 /// A warning about a cluster without a key, which `ClusterConfig::check` has allowed.

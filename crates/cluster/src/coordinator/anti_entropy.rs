@@ -206,7 +206,7 @@ impl AntiEntropy {
         self.next_at = now.after(shared.settings.compare_every);
         let topology = &*shared.topology;
         let Some(placement) = &topology.placement else { return };
-        if !placement.transfers.is_empty() {
+        if !placement.transfers.is_empty() || shared.settings.router_zone.is_some() {
             return;
         }
         let mut peers: Vec<Peer> = Vec::new();

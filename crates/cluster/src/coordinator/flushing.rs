@@ -123,15 +123,19 @@ impl Barriers {
         let may_ask = topology.has_link_version(BARRIER_LINK_VERSION);
         // A node that has not joined yet does not know how many members there are.
         let mut unasked = if roster.is_none() { ringlane_ring::NODES_MAX } else { 0 };
-        let mut awaited = Vec::new();
+        // Routers must drop their copies of hot keys.
+        let mut asked = if may_ask { topology.outsiders() } else { Vec::new() };
         let members = roster.iter().flat_map(|roster| roster.members());
         for member in members.filter(|member| member.key != topology.me) {
             let is_asked = may_ask && topology.is_present(member.key, member.boot);
-            let Some(facts) = topology.facts(member.key).filter(|_| is_asked) else {
-                unasked += 1;
-                continue;
-            };
-            for peer in (0..facts.core_count).map(|core| Peer { node: member.key, core }) {
+            match topology.facts(member.key).filter(|_| is_asked) {
+                Some(facts) => asked.push((member.key, facts.core_count)),
+                None => unasked += 1,
+            }
+        }
+        let mut awaited = Vec::new();
+        for (node, core_count) in asked {
+            for peer in (0..core_count).map(|core| Peer { node, core }) {
                 if let Some(out) = effects.buffer_for(peer) {
                     NodeMessage::FlushRequest { ticket, flushed }.write(out);
                 }

@@ -32,6 +32,10 @@ impl Coordinator {
         match notice {
             ManagerNotice::ViewChanged(view) => self.view_changed(view, turn),
             ManagerNotice::Liveness { node, boot, alive } => self.liveness(node, boot, alive, turn),
+            ManagerNotice::Excluded { node, is_excluded } => {
+                self.topology.peers.set_excluded(node, is_excluded, turn.now);
+                self.reach_changed(node, !is_excluded, turn);
+            }
             ManagerNotice::Swept(epoch) => {
                 if self.view().is_some_and(|view| view.epoch() == epoch) {
                     turn.store.hold_tombstones(None);
@@ -95,7 +99,7 @@ impl Coordinator {
             self.clock.set_tie_breaker(TieBreaker::of_slot(member.slot));
         }
         self.settings.replication = self.settings.replication.as_agreed(view.roster().quorums);
-        self.replica_selector.on_view(&view);
+        self.replica_selector.on_view(&view, self.settings.router_zone.as_deref());
         self.read_cache.on_view();
         self.replica.on_view();
         topology.set_view(view);
@@ -116,7 +120,17 @@ impl Coordinator {
     ) {
         self.topology.peers.liveness(node, boot, alive, turn.now);
         self.transfers.on_liveness(&mut shared!(self), turn);
-        if alive {
+        self.reach_changed(node, alive, turn);
+    }
+
+    /// Delivers the hints of a node that is back, or stops waiting for one that is not.
+    fn reach_changed<S: ReplicaStore, O: Effects>(
+        &mut self,
+        node: NodeKey,
+        is_back: bool,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        if is_back {
             self.timers.bring_forward(Timer::Hints, turn.now);
         } else {
             self.node_went(node, turn);

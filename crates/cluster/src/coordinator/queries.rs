@@ -77,6 +77,14 @@ impl Coordinator {
         Some(members.collect())
     }
 
+    /// The other nodes that can be queried but are no members, each with its number of cores.
+    pub fn reachable_outsiders(&self, now: Instant) -> Vec<(NodeKey, u16)> {
+        let mut nodes = self.topology.outsiders();
+        let takes_queries = self.topology.has_link_version(QUERY_LINK_VERSION);
+        nodes.retain(|(node, _)| takes_queries && !self.is_silent(*node, now));
+        nodes
+    }
+
     /// Whether this boot of another node has a link and is not known to be dead.
     pub fn is_linked(&self, node: NodeKey, boot: Boot) -> bool {
         self.topology.is_present(node, boot)
@@ -104,8 +112,7 @@ impl Coordinator {
     }
 
     fn counts_subscribers(&self, node: NodeKey, now: Instant) -> bool {
-        let member = self.view().and_then(|view| view.roster().member(node));
-        member.is_some_and(|member| self.topology.is_present(node, member.boot))
+        self.topology.peers.is_present(node)
             && self.topology.has_link_version(QUERY_LINK_VERSION)
             && !self.is_silent(node, now)
     }

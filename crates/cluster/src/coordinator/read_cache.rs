@@ -151,6 +151,7 @@ fn may_be_leased(task: &Task, settings: &CoordinatorSettings, topology: &Topolog
         && matches!(task.asked.kind, Kind::PlainGet | Kind::LeaseRead)
         && task.asked.consistency.is_configured()
         && !settings.leases.duration.is_zero()
-        // The clock of a joining node may run much slower than those of the members.
-        && topology.is_member
+        // The clock of a joining node may run much slower than those of the members. A router
+        // has a view only once it keeps their time.
+        && (topology.is_member || settings.router_zone.is_some())
 }

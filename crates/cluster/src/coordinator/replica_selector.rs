@@ -44,9 +44,10 @@ impl ReplicaSelector {
         }
     }
 
-    /// Learns the zones of a new view.
-    pub(super) fn on_view(&mut self, view: &View) {
+    /// Learns the zones of a new view, which does not name the zone of a router.
+    pub(super) fn on_view(&mut self, view: &View, router_zone: Option<&str>) {
         let own = view.roster().member(self.me).map_or("", |member| &member.zone);
+        let own = router_zone.unwrap_or(own);
         let members = view.roster().members().iter();
         let near = members.filter(|it| !own.is_empty() && *it.zone == *own && it.key != self.me);
         self.near.clear();

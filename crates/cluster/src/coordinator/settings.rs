@@ -62,6 +62,8 @@ pub struct CoordinatorSettings {
     pub ring_hash: RingHash,
     /// Databases that are kept whole on one preference list.
     pub pinned: Databases,
+    /// `Some` on a router: its zone, or empty for none.
+    pub router_zone: Option<Box<str>>,
 }
 
 impl CoordinatorSettings {
@@ -89,6 +91,7 @@ impl CoordinatorSettings {
             hash_secret,
             ring_hash: RingHash::default(),
             pinned: Databases::NONE,
+            router_zone: None,
         }
     }
 

@@ -227,6 +227,17 @@ impl Topology {
         self.reach.iter().map(|(node, reach)| (*node, &reach.facts))
     }
 
+    /// The reachable nodes that are not on the roster, in the order of their keys: routers, and
+    /// nodes that are joining or leaving. They hold no keys, but have clients.
+    pub(super) fn outsiders(&self) -> Vec<(NodeKey, u16)> {
+        let is_outside = |node| self.view().is_some_and(|it| it.roster().member(node).is_none());
+        let present = self.linked().filter(|(node, _)| self.peers.is_present(*node));
+        let outside = present.filter(|(node, _)| is_outside(*node));
+        let mut nodes = Vec::from_iter(outside.map(|(node, facts)| (node, facts.core_count)));
+        nodes.sort_unstable();
+        nodes
+    }
+
     /// All cores of the nodes that have been linked.
     pub(super) fn linked_cores(&self) -> impl Iterator<Item = Peer> {
         self.linked()

@@ -21,6 +21,8 @@ pub enum SteeringRefusal {
     NoCluster,
     /// The roster has no node with this id.
     NotAMember,
+    /// The node is a router.
+    IsRouter,
     /// A node that is to be forgotten is alive.
     IsAlive,
     /// Items may be lost with the node.
@@ -67,6 +69,9 @@ impl fmt::Display for SteeringRefusal {
         match self {
             SteeringRefusal::NoCluster => f.write_str("the node that was asked has no cluster yet"),
             SteeringRefusal::NotAMember => f.write_str("it is not a member of the cluster"),
+            SteeringRefusal::IsRouter => {
+                f.write_str("it is a router, which has no keys and no vote")
+            }
             SteeringRefusal::IsAlive => f.write_str("it is alive: drain it instead"),
             SteeringRefusal::MayHoldOnlyCopies => f.write_str(
                 "it may hold the only copy of some items, which are lost unless it returns first",
@@ -113,7 +118,10 @@ impl ClusterManager {
     pub fn forgettable(&self, id: &str, is_forced: bool) -> Result<NodeKey, SteeringRefusal> {
         let key = NodeKey::of(id);
         let Some(roster) = self.roster() else { return self.abandonable(key, is_forced) };
-        let member = roster.member(key).ok_or(SteeringRefusal::NotAMember)?;
+        let member = roster.member(key).ok_or(match self.routers.contains_key(&key) {
+            true => SteeringRefusal::IsRouter,
+            false => SteeringRefusal::NotAMember,
+        })?;
         if self.is_alive(member) {
             return Err(SteeringRefusal::IsAlive);
         }
@@ -143,6 +151,9 @@ impl ClusterManager {
     /// # Errors
     /// The reason for the refusal.
     pub fn check_drain(&self) -> Result<(), SteeringRefusal> {
+        if self.is_router() {
+            return Ok(());
+        }
         let roster = self.roster().ok_or(SteeringRefusal::NoCluster)?;
         let (dead, replication) = (self.dead_members(roster), self.settings.replication);
         let left = roster.members().len() - dead.len() - usize::from(self.is_in_roster());
@@ -163,6 +174,9 @@ impl ClusterManager {
     /// # Errors
     /// Why not, in one sentence.
     pub fn check_quorums(&self, needed: u8) -> Result<(), String> {
+        if self.is_router() {
+            return Err("this node is a router: ask a data node".into());
+        }
         let roster = self.roster().filter(|_| self.is_in_roster());
         let roster = roster.ok_or_else(|| SteeringRefusal::NoCluster.to_string())?;
         let members = roster.members().len();

@@ -46,6 +46,8 @@ pub(super) struct Bootstrap {
 /// Why a node does not bootstrap a cluster yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Obstacle {
+    /// This node is a router, and never bootstraps a cluster.
+    Router,
     /// A live node has not said yet whether it knows of a cluster.
     Unheard(Arc<str>),
     /// A live node belongs to a cluster, which this node will join.
@@ -74,6 +76,9 @@ impl fmt::Display for Obstacle {
             Obstacle::Unheard(id) => {
                 write!(text, "waiting for {id} to say whether it belongs to a cluster")
             }
+            Obstacle::Router => text.write_str(
+                "this router waits for a member of a cluster: --join must name data nodes",
+            ),
             Obstacle::Refused(sentence) => text.write_str(sentence),
             Obstacle::Joining(id) => write!(text, "asking to join the cluster of {id}"),
             Obstacle::Away(id) => write!(text, "waiting for {id}, which may belong to a cluster"),
@@ -130,8 +135,10 @@ impl ClusterManager {
         let clock_ahead = || self.is_ahead_of_the_others().then_some(Obstacle::ClockAhead);
         bootstrap.obstacle = bootstrap.obstacle.or_else(clock_behind).or_else(clock_ahead);
         bootstrap.refusal.take_if(|(by, _)| self.living().any(|it| it.identity.gossip == *by));
-        if let (Some(Obstacle::Missing(_) | Obstacle::TooFew { .. }), Some((_, sentence))) =
-            (&bootstrap.obstacle, &bootstrap.refusal)
+        if let (
+            Some(Obstacle::Missing(_) | Obstacle::TooFew { .. } | Obstacle::Router),
+            Some((_, sentence)),
+        ) = (&bootstrap.obstacle, &bootstrap.refusal)
         {
             bootstrap.obstacle = Some(Obstacle::Refused(sentence.clone()));
         }
@@ -192,6 +199,11 @@ impl ClusterManager {
         sentence
     }
 
+    /// Records why this router has refused the node at `from`, which is too old for routers.
+    pub(super) fn await_upgrade(&mut self, from: SocketAddr, sentence: String) {
+        self.bootstrap.iter_mut().for_each(|it| it.refusal = Some((from, sentence.clone())));
+    }
+
     /// Why this node belongs to no cluster yet; `None` once it knows of one.
     pub fn awaits(&self) -> Option<String> {
         if self.consensus.roster().is_some() {
@@ -204,6 +216,9 @@ impl ClusterManager {
     /// Returns the obstacle, as far as this node knows, that keeps all nodes that have met from
     /// bootstrapping a cluster.
     fn obstacle(&self, now: Instant, started: Instant) -> Option<Obstacle> {
+        if self.is_router() {
+            return Some(Obstacle::Router);
+        }
         // A node that went away without reporting, or knowing of a cluster, may be on the other
         // side of a partition with all the data; it is waited for until it is forgotten.
         let forget_after = self.settings.membership.forget_after;
@@ -229,6 +244,7 @@ impl ClusterManager {
         }
         let own = self.identity().gossip;
         let mut listed = self.join_addresses();
+        listed.retain(|at| self.routers.values().all(|it| it.known.identity.gossip != *at));
         let names_itself = listed.contains(&own);
         listed.push(own);
         listed.sort_unstable();

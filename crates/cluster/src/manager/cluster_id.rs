@@ -11,9 +11,9 @@ use crate::roster::{MemberData, Roster};
 use ringlane_types::time::Instant;
 
 impl ClusterManager {
-    /// The cluster of this node's roster, or else of its data.
+    /// The cluster of this node's roster, or else of its data. A router has none.
     pub fn affiliation(&self) -> Affiliation {
-        let Some(roster) = self.roster() else {
+        let Some(roster) = self.roster().filter(|_| !self.is_router()) else {
             let stored = self.freshness.recovery_metadata.as_ref();
             return stored.map_or(Affiliation::None, |data| Affiliation::Permanent(data.lineage));
         };

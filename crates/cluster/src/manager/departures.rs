@@ -61,6 +61,7 @@ impl ClusterManager {
 
     fn syncs_on_leave(&self, roster: &Roster) -> bool {
         self.leaving
+            && !self.is_router()
             && self.settings.replication.is_strict()
             && roster.link_version() >= LEAVE_LINK_VERSION
     }

@@ -4,7 +4,7 @@ use core::net::SocketAddr;
 use std::sync::Arc;
 
 use super::super::flushed::Flushed;
-use super::super::identity::{Boot, NodeKey};
+use super::super::identity::{Boot, NodeKey, Role};
 use super::super::manager_notice::{ManagerNotice, Replicated};
 use super::super::membership::Health;
 use super::super::timescale::ClockAdjustment;
@@ -187,6 +187,10 @@ pub struct MemberStatus {
     pub link: SocketAddr,
     /// Its liveness as seen from here.
     pub health: Health,
+    /// Whether it fails this node's health checks.
+    pub is_excluded: bool,
+    /// Its role.
+    pub role: Role,
     /// How far its system clock is ahead of the cluster time; `None` until it has reported that.
     pub clock_skew_millis: Option<i64>,
     /// The highest link version that it speaks; `None` if it is dead.

@@ -126,9 +126,9 @@ impl ClusterManager {
             NodeMessage::Horizon { lineage, before, gap: self.own_gap(lineage) }
                 .write(&mut horizon);
         }
-        for (node, _) in self.known.iter().filter(|(_, known)| known.alive) {
-            let horizon = if self.is_unaware_member(*node) { &[] } else { &horizon[..] };
-            effects.push(ManagerEffect::Send { to: *node, bytes: [horizon, &status].concat() });
+        for to in self.living_with_routers().map(|known| known.identity.key) {
+            let horizon = if self.is_unaware_member(to) { &[] } else { &horizon[..] };
+            effects.push(ManagerEffect::Send { to, bytes: [horizon, &status].concat() });
         }
     }
 

@@ -72,7 +72,7 @@ impl ClusterManager {
     /// Starts the probes that are due.
     pub(super) fn probe_after_link_loss(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         while let Some(node) = self.link_loss_probes.next(now) {
-            let known = self.known.get(&node).filter(|known| known.alive);
+            let known = self.node(node).filter(|known| known.alive);
             if let Some(address) = known.map(|known| known.identity.link) {
                 effects.push(ManagerEffect::ProbeListener { node, address });
             }
@@ -88,9 +88,9 @@ impl ClusterManager {
         effects: &mut Vec<ManagerEffect>,
     ) {
         let there = |known: &&Known| known.alive && known.identity.link == address;
-        if let Some(known) = self.known.get(&node).filter(there) {
-            self.link_loss_probes.end(node);
+        if let Some(known) = self.node(node).filter(there) {
             let boot = known.identity.boot;
+            self.link_loss_probes.end(node);
             self.gossip(MembershipEvent::ListenerGone { node, boot }, now, effects);
         }
     }

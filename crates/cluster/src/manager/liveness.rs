@@ -2,9 +2,9 @@
 
 use super::log_lines::{log, log_datagram};
 use super::{ClusterManager, KNOWN_MAX, Known, ManagerEffect};
-use crate::identity::{Identity, NodeKey};
+use crate::identity::{Identity, NodeKey, Role};
 use crate::manager_notice::ManagerNotice;
-use crate::membership::{MembershipEffect, MembershipEvent};
+use crate::membership::{GossipRefusal, MembershipEffect, MembershipEvent};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
@@ -39,6 +39,9 @@ impl ClusterManager {
                 }
                 MembershipEffect::Refused { from, reason } => {
                     let text = format!("refused {from}: {}", reason.sentence());
+                    if reason == GossipRefusal::Router && self.is_router() {
+                        self.await_upgrade(from, text.clone());
+                    }
                     log_datagram(effects, LogKind::Refused, from, text);
                 }
                 MembershipEffect::RefusedBy { from, reason, terms } => {
@@ -57,16 +60,26 @@ impl ClusterManager {
         let Identity { key: node, boot, link: address, .. } = identity;
         assert!(node != self.identity().key, "a node is no other node to itself");
         self.link_loss_probes.end(node);
-        self.majority.abandoned.remove(&node);
-        if let Some(former) = self.known.get(&node)
+        self.health_checks.end(node, effects);
+        if let Some(former) = self.node(node)
             && former.identity.boot != boot
         {
             unlink(node, &former.identity, effects);
             self.rebalancing.forget(node);
             self.returning.others.remove(&node);
         }
-        log(effects, false, node.0, format!("node {} is alive at {address}", identity.id));
-        self.remember(node, Known { identity, alive: true, since: now });
+        let known = Known { identity, alive: true, since: now };
+        let id = &known.identity.id;
+        if self.membership.role_at(known.identity.gossip) == Role::Router {
+            log(effects, false, node.0, format!("router {id} is alive at {address}"));
+            self.remember_router(known);
+        } else {
+            log(effects, false, node.0, format!("node {id} is alive at {address}"));
+            self.majority.abandoned.remove(&node);
+            self.routers.remove(&node);
+            self.remember(node, known);
+            self.begin_health_checks(node, now);
+        }
         effects.push(ManagerEffect::Notice(ManagerNotice::Liveness { node, boot, alive: true }));
         effects.push(ManagerEffect::Link { node, boot, address, wanted: true });
         self.round_at = now;
@@ -75,8 +88,16 @@ impl ClusterManager {
     fn dead(&mut self, identity: Identity, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let Identity { key: node, boot, link: address, .. } = identity;
         self.link_loss_probes.end(node);
-        log(effects, true, node.0, format!("node {} is dead", identity.id));
-        self.remember(node, Known { identity, alive: false, since: now });
+        self.health_checks.end(node, effects);
+        let known = Known { identity, alive: false, since: now };
+        let id = &known.identity.id;
+        if self.routers.contains_key(&node) {
+            log(effects, false, node.0, format!("router {id} is gone"));
+            self.remember_router(known);
+        } else {
+            log(effects, true, node.0, format!("node {id} is dead"));
+            self.remember(node, known);
+        }
         effects.push(ManagerEffect::Notice(ManagerNotice::Liveness { node, boot, alive: false }));
         effects.push(ManagerEffect::Link { node, boot, address, wanted: false });
         self.round_at = now;

@@ -68,7 +68,7 @@ impl ClusterManager {
         // Without a roster there is nothing to hand over, and without other members no receiver.
         let Identity { key, boot, .. } = *self.identity();
         let alone = |roster: &Arc<Roster>| roster.members().len() == 1 && roster.has(key, boot);
-        if self.leaving && self.consensus.roster().is_none_or(alone) {
+        if self.leaving && (self.is_router() || self.consensus.roster().is_none_or(alone)) {
             self.hand_over(effects);
         }
         let Some(epoch) = self.consensus.roster().map(|roster| roster.epoch) else { return };

@@ -2,7 +2,7 @@
 
 use super::rebalancing::Status;
 use super::{ClusterManager, KeyRates, ManagerEffect, MemberStatus};
-use crate::identity::{Boot, Identity, NodeKey};
+use crate::identity::{Boot, Identity, NodeKey, Role};
 use crate::membership::Health;
 use crate::message::NodeMessage;
 use crate::node_usage::NodeUsage;
@@ -33,9 +33,11 @@ impl ClusterManager {
         }
     }
 
-    /// Whether this node is a member, and the rebalancing that its join caused has finished.
+    /// Whether this node is a member, and the rebalancing that its join caused has finished. A
+    /// router only needs a view.
     pub fn is_filled(&self) -> bool {
         self.is_in_roster() && self.rebalancing.is_filled()
+            || self.is_router() && self.view.is_some()
     }
 
     /// The points of keys that are read very often, through any node.
@@ -54,7 +56,9 @@ impl ClusterManager {
     }
 
     pub(super) fn share_usage(&mut self, usage: NodeUsage, effects: &mut Vec<ManagerEffect>) {
-        self.usage.retain(|node, _| self.known.get(node).is_some_and(|known| known.alive));
+        let mut reported = std::mem::take(&mut self.usage);
+        reported.retain(|node, _| self.node(*node).is_some_and(|known| known.alive));
+        self.usage = reported;
         self.usage.insert(self.identity().key, usage);
         if self.roster().is_some_and(|roster| roster.link_version() >= USAGE_LINK_VERSION) {
             self.send_to_all(&NodeMessage::Usage(usage), effects);
@@ -76,11 +80,14 @@ impl ClusterManager {
             .members()
             .into_iter()
             .map(|(identity, health)| {
-                let status = self.rebalancing.status(identity.key).unwrap_or_default();
-                let Status { epoch, settled, heard } = status;
+                let router = self.routers.get(&identity.key).map(|router| router.status);
+                let status = router.or(self.rebalancing.status(identity.key));
+                let Status { epoch, settled, heard } = status.unwrap_or_default();
                 let Identity { id, key, boot, link, gossip, .. } = identity;
                 MemberStatus {
                     weight: weight(key, boot),
+                    role: if router.is_some() { Role::Router } else { Role::Data },
+                    is_excluded: self.health_checks.is_excluded(key),
                     clock_skew_millis: self.clock_skew_millis(key),
                     link_version: (health != Health::Dead)
                         .then(|| self.membership.link_version_at(gossip)),
@@ -97,6 +104,8 @@ impl ClusterManager {
             .collect();
         members.push(MemberStatus {
             weight: weight(me.key, me.boot),
+            role: self.settings.membership.role,
+            is_excluded: false,
             clock_skew_millis: self.clock_skew_millis(me.key),
             link_version: Some(self.settings.membership.link_version),
             epoch: roster.map_or(0, |roster| roster.epoch),

@@ -50,7 +50,10 @@ impl ClusterManager {
         self.membership = Membership::new(identity, &settings, self.seed.random());
         self.membership.follow(self.affiliation(), now);
         self.consensus = RosterConsensus::new(old.key, boot, self.seed.random());
-        for (node, known) in std::mem::take(&mut self.known) {
+        let routers =
+            std::mem::take(&mut self.routers).into_iter().map(|(key, it)| (key, it.known));
+        for (node, known) in std::mem::take(&mut self.known).into_iter().chain(routers) {
+            self.health_checks.end(node, effects);
             liveness::unlink(node, &known.identity, effects);
         }
         self.link_loss_probes = LinkLossProbes::default();

@@ -42,7 +42,7 @@ impl ClusterManager {
         let roster = self.roster().filter(|_| self.is_in_roster());
         let members = roster.ok_or(SteeringRefusal::NoCluster)?.members();
         let highest = self.settings.membership.link_version;
-        let mut nodes = self.living().map(|known| &known.identity);
+        let mut nodes = self.living_with_routers().map(|known| &known.identity);
         if let Some(member) = members.iter().find(|it| !self.is_present(it)) {
             Err(SteeringRefusal::Absent(member.id.clone()))
         } else if let Some(old) = nodes.find(|it| self.link_version_with(it.gossip) < highest) {

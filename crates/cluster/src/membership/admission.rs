@@ -10,7 +10,8 @@ use std::time::Duration;
 use super::envelope::Head;
 use super::{GossipRefusal, Membership};
 use crate::affiliation::Affiliation;
-use crate::identity::Identity;
+use crate::identity::{Identity, Role};
+use crate::link::VERSION_MIN;
 use ringlane_types::time::Instant;
 
 /// A joining node may pick another cluster after this many probe periods of silence.
@@ -80,6 +81,13 @@ impl Membership {
         let Admission { roster_version, followed, .. } = self.admission;
         if roster_version.is_some_and(|version| head.trailer.link_version < version) {
             return Err(Rejection::Refused(GossipRefusal::Version));
+        }
+        // A node of version 17 would take a router for a node that is about to join.
+        let is_router = self.datagrams.envelope.trailer.role == Role::Router;
+        if is_router && head.trailer.link_version == VERSION_MIN
+            || head.trailer.role == Role::Router && roster_version == Some(VERSION_MIN)
+        {
+            return Err(Rejection::Refused(GossipRefusal::Router));
         }
         let (ours, theirs) =
             (self.datagrams.envelope.trailer.affiliation, head.trailer.affiliation);

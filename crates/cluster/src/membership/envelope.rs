@@ -138,7 +138,11 @@ impl Envelope {
             clocks_differ_max: settings.clocks_differ_max,
             senders: HashMap::new(),
             secret,
-            trailer: Trailer { link_version: settings.link_version, ..Trailer::ABSENT },
+            trailer: Trailer {
+                link_version: settings.link_version,
+                role: settings.role,
+                ..Trailer::ABSENT
+            },
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use foca::PeriodicParams;
 
-use super::super::identity::{Boot, Identity, NodeKey};
+use super::super::identity::{Boot, Identity, NodeKey, Role};
 use super::super::keys::Keyring;
 use super::super::link::VERSION;
 use super::super::version::CLOCKS_DIFFER_MAX;
@@ -42,6 +42,27 @@ pub struct MembershipSettings {
     pub clocks_differ_max: Duration,
     /// The highest link version that this node speaks.
     pub link_version: u16,
+    /// This node's role.
+    pub role: Role,
+    /// The health checks over the links; `None` leaves failure detection to gossip.
+    pub health_checks: Option<HealthCheckSettings>,
+}
+
+/// How often a node checks the others, and when it excludes one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HealthCheckSettings {
+    /// The interval between two checks of a node.
+    pub interval: Duration,
+    /// A check fails without a reply within this time.
+    pub timeout: Duration,
+    /// This many failures in a row exclude the node.
+    pub failures_max: u32,
+}
+
+impl Default for HealthCheckSettings {
+    fn default() -> Self {
+        Self { interval: Duration::from_secs(5), timeout: Duration::from_secs(2), failures_max: 3 }
+    }
 }
 
 impl MembershipSettings {
@@ -57,6 +78,8 @@ impl MembershipSettings {
             join: Vec::new(),
             clocks_differ_max: CLOCKS_DIFFER_MAX,
             link_version: VERSION,
+            role: Role::Data,
+            health_checks: None,
         }
     }
 }

@@ -10,6 +10,8 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 
 /// The highest `--vnodes` that [`ClusterFingerprint::differences`] recognises.
 const POINTS_SEARCHED: u32 = 4096;
+/// The bit of the parameters that `--stand-ins` flips, above those of the pinned databases.
+const STAND_INS: u64 = 1 << 16;
 
 /// What all members of a cluster must have in common, as digests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +24,11 @@ impl ClusterFingerprint {
     /// The fingerprint of the cluster called `name`, with these ring and replication settings.
     pub fn new(name: &str, ring: RingParameters, replication: Replication) -> Self {
         let (write, read) = (replication.write_quorum(), replication.read_quorum());
-        Self { cluster: xxh3_64(name.as_bytes()), parameters: digest(ring, write, read) }
+        let stand_ins = if replication.waives_strictness() { STAND_INS } else { 0 };
+        Self {
+            cluster: xxh3_64(name.as_bytes()),
+            parameters: digest(ring, write, read) ^ stand_ins,
+        }
     }
 
     /// Adds the pinned databases, each of which is stored whole on one preference list.
@@ -62,7 +68,8 @@ impl ClusterFingerprint {
         let points = (1..=POINTS_SEARCHED)
             .map(|points_per_weight| (RingParameters { points_per_weight, ..ring }, own.1, own.2));
         let values = |terms: &ClusterFingerprint, (ring, write, read): (RingParameters, u8, u8)| {
-            let pinned = u16::try_from(terms.parameters ^ digest(ring, write, read)).ok()?;
+            let rest = terms.parameters ^ digest(ring, write, read);
+            let pinned = u16::try_from(rest & !STAND_INS).ok()?;
             let pinned = Some(Databases::from_bits(pinned)).filter(|it| *it != Databases::NONE);
             Some([
                 ("replicas", ring.replicas.to_string()),
@@ -71,6 +78,7 @@ impl ClusterFingerprint {
                 ("ring-hash", ring.hash.name().into()),
                 ("vnodes", ring.points_per_weight.to_string()),
                 ("pinned-databases", pinned.map_or("none".into(), |it| it.to_string())),
+                ("stand-ins", if rest & STAND_INS == 0 { "off" } else { "on" }.into()),
             ])
         };
         let there = quorums.chain(points).find_map(|candidate| values(theirs, candidate))?;
@@ -118,6 +126,8 @@ pub enum GossipRefusal {
     Version = 7,
     /// The node's cluster was bootstrapped separately.
     ClusterId = 8,
+    /// One of the nodes is a router, and the other's cluster speaks link version 17.
+    Router = 9,
 }
 
 impl GossipRefusal {
@@ -137,13 +147,18 @@ impl GossipRefusal {
                 "its cluster id differs: to move a node to another cluster, restart it with \
                  --join and without its data"
             }
+            GossipRefusal::Router => {
+                "routers need link version 18: upgrade all members and run `ringlane cluster \
+                 finalize`"
+            }
         }
     }
 
     /// The reason with this number on the wire.
     pub(crate) fn from_wire(number: u8) -> Option<Self> {
         use GossipRefusal::*;
-        let all = [Cluster, Parameters, Key, Replay, NotListed, IdInUse, Version, ClusterId];
+        let all =
+            [Cluster, Parameters, Key, Replay, NotListed, IdInUse, Version, ClusterId, Router];
         all.into_iter().find(|reason| *reason as u8 == number)
     }
 }

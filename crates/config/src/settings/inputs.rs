@@ -39,6 +39,7 @@ pub struct SettingInputs {
     pub replicas: Option<u32>,
     pub write_quorum: Option<u32>,
     pub read_quorum: Option<u32>,
+    pub stand_ins: bool,
     pub verbose: u8,
 }
 

@@ -17,7 +17,7 @@ use ringlane_types::users::Users;
 
 use super::value::{HostLookups, NONE, Syntax, ValueForm};
 use super::{ClientAuthMode, ListenArgument, OnlyPassword};
-use crate::cluster::ListedMember;
+use crate::cluster::{ListedMember, Role};
 use crate::node_address::NodeAddress;
 use crate::size::Size;
 use crate::tls::{TlsVersions, UserField};
@@ -210,6 +210,11 @@ pub static EVICTION: Syntax<Eviction> = text(
     "POLICY",
     |text, _| text.parse().map(|EvictionName(policy)| policy),
     |policy| policy.name().into(),
+);
+pub static ROLE: Syntax<Role> = text(
+    "data|router",
+    |text, _| by_name(&Role::NAMES, text, "is not a role: use one of"),
+    |role| role.name().into(),
 );
 pub static RING_HASH: Syntax<RingHash> = text(
     "HASH",

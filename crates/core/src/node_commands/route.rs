@@ -71,7 +71,10 @@ impl Route {
             return (scope == Scope::Members || coordinator.view().is_some()).then_some(route);
         };
         if scope == Scope::Members {
-            return Some(Self { nodes: members.iter().map(node).collect(), ..route });
+            let others = members.iter().filter_map(|member| member.remote);
+            let others = others.chain(coordinator.reachable_outsiders(cx.now));
+            route.nodes.extend(others.map(|(key, cores)| (Some(key), cores.into())));
+            return Some(route);
         }
         let (mut members, holders, copies) = listing_members(cx, view, members)?;
         if holders == copies {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::cluster_stats::{CoreClusterStats, STATS};
 use super::{CoreStats, Emit, Snapshot};
 use ringlane_cluster::breaker::BreakerState;
-use ringlane_cluster::identity::{Boot, NodeKey};
+use ringlane_cluster::identity::{Boot, NodeKey, Role};
 use ringlane_cluster::link::{self, ClientEndpoint, PeerFacts};
 use ringlane_cluster::manager::{Departure, KeyRates, MemberStatus};
 use ringlane_cluster::membership::Health;
@@ -165,6 +165,12 @@ fn members(snapshot: &Snapshot<'_>, view: &ClusterView, emit: Emit<'_>) {
             Some(_) => "member",
         };
         emit(format_args!("member:{id}:roster"), format_args!("{place}"));
+        if member.role == Role::Router {
+            emit(format_args!("member:{id}:role"), format_args!("{}", member.role.name()));
+        }
+        if member.is_excluded {
+            emit(format_args!("member:{id}:excluded"), format_args!("1"));
+        }
         emit(format_args!("member:{id}:weight"), format_args!("{}", member.weight.unwrap_or(0)));
         emit(format_args!("member:{id}:share"), format_args!("{share:.4}"));
         emit(format_args!("member:{id}:epoch"), format_args!("{}", member.epoch));

@@ -9,6 +9,7 @@
 use serde_json::{Value, json};
 
 use super::cluster::{ClusterView, health};
+use ringlane_cluster::identity::Role;
 use ringlane_cluster::manager::MemberStatus;
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::quorum::Replication;
@@ -75,8 +76,10 @@ pub fn report(
         row
     };
     if let Some((view, _)) = cluster {
-        // A node that has left the roster and exited is no member.
-        let is_member = |it: &&MemberStatus| it.weight.is_some() || it.health != Health::Dead;
+        // Neither a router nor a node that has left the roster and exited is a member.
+        let is_member = |it: &&MemberStatus| {
+            it.weight.is_some() || it.health != Health::Dead && it.role == Role::Data
+        };
         page["members"] = view.members.iter().filter(is_member).map(row).collect();
     }
     (status, page)
@@ -109,7 +112,9 @@ pub fn stop_hazard(view: &ClusterView, replication: Replication) -> Option<(&'st
     if !view.is_filled {
         return Some(("copying", "this node has not finished joining".into()));
     }
-    for member in view.members.iter().filter(|member| member.health != Health::Dead) {
+    for member in
+        view.members.iter().filter(|it| it.health != Health::Dead && it.role == Role::Data)
+    {
         let activity = match member.weight {
             None | Some(0) => "joining or leaving",
             Some(_) if member.settled < view.epoch.max(member.epoch) => "copying its ranges",
@@ -127,8 +132,9 @@ pub fn alive_and_needed(view: &ClusterView, replication: Replication) -> (usize,
     // A minority of a strict cluster refuses writes.
     let half = if replication.is_strict() { view.ring_nodes.len().div_ceil(2) } else { 0 };
     let needed = usize::from(replication.larger_quorum()).max(half);
-    let holds_keys =
-        |member: &&MemberStatus| member.weight.is_some() && member.health != Health::Dead;
+    let holds_keys = |member: &&MemberStatus| {
+        member.weight.is_some() && member.health != Health::Dead && !member.is_excluded
+    };
     (view.members.iter().filter(holds_keys).count(), needed)
 }
 
@@ -140,6 +146,8 @@ mod tests {
     fn member(id: &str, health: Health) -> MemberStatus {
         MemberStatus {
             clock_skew_millis: None,
+            is_excluded: false,
+            role: Default::default(),
             link_version: None,
             id: id.into(),
             key: NodeKey::of(id),

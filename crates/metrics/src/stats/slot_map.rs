@@ -359,6 +359,8 @@ mod tests {
     fn member(id: &str, health: Health) -> MemberStatus {
         MemberStatus {
             clock_skew_millis: None,
+            is_excluded: false,
+            role: Default::default(),
             link_version: None,
             id: id.into(),
             key: NodeKey::of(id),

@@ -278,6 +278,8 @@ fn with_cluster(look: impl FnOnce(&Snapshot<'_>)) {
     let config = Config { cluster: Some(ClusterConfig::new(address)), ..Config::default() };
     let member = |id: &str, health, weight, settled| MemberStatus {
         clock_skew_millis: None,
+        is_excluded: false,
+        role: Default::default(),
         link_version: None,
         id: id.into(),
         key: NodeKey::of(id),

@@ -43,6 +43,10 @@ struct Holdings {
 /// timeout is 0, it then waits up to `--forget-after` while other nodes depend on it.
 pub(super) async fn leave(driver: Rc<ClusterDriver>) {
     let config = driver.node.config.cluster.as_ref().expect("a leaving node is in a cluster");
+    if config.is_router() {
+        driver.event(ManagerEvent::Leave);
+        return stop_when_shown(&driver).await;
+    }
     let limit = config.leave_timeout;
     let before = holdings(&driver).await.unwrap_or_default();
     match driver.node.is_draining() {
@@ -83,11 +87,15 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
     let (warning, text) = account(config, driver.handed_over.get(), before, now);
     let level = if warning { log::Level::Warn } else { log::Level::Info };
     log::log!(level, kind = "stop"; "{text}, after {:.1} s", begun.elapsed().as_secs_f64());
+    stop_when_shown(&driver).await;
+}
+
+async fn stop_when_shown(driver: &Rc<ClusterDriver>) {
     if driver.node.is_draining() && !driver.node.is_hurried() {
         driver.publish_members();
         tasks::sleep(SHOWN_FOR).await;
     }
-    stop(&driver).await;
+    stop(driver).await;
 }
 
 fn is_needed(driver: &ClusterDriver) -> bool {

@@ -36,7 +36,14 @@ impl ClusterDriver {
         if *command != SteeringCommand::Forget && node != own {
             return Err(format!("this is {own}, not {node}: ask the admin port of {node} itself"));
         }
+        let is_router = self.state.borrow().manager.is_router();
         let outcome = match command {
+            SteeringCommand::Finalize | SteeringCommand::Forget if is_router => {
+                Err(format!("{own} is a router: ask the admin port of a data node"))
+            }
+            SteeringCommand::Promote | SteeringCommand::Reweight(_) if is_router => {
+                Err(format!("{own} is a router, which holds no keys"))
+            }
             SteeringCommand::Drain => self.drain(node, *is_forced),
             SteeringCommand::Finalize => self.finalize().await,
             SteeringCommand::Forget => self.forget(node, *is_forced).await,

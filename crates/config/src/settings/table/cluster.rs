@@ -23,6 +23,10 @@ pub(super) static ROWS: &[Setting] = &[
         .help("Address or host name at which other nodes reach this one. A name may resolve later")
         .computed_default("`--cluster-listen`")
         .part_of("node"),
+    setting("role", Membership, field!(cluster?.role, ROLE))
+        .help("A `router` holds no keys, has no vote and forwards all requests")
+        .default("data")
+        .part_of("node"),
     setting("weight", Replication, field!(cluster?.weight, COUNT))
         .help("This node's relative share of the keys, 1 to 100")
         .default("1")
@@ -60,7 +64,8 @@ pub(super) static ROWS: &[Setting] = &[
         .line_with("replication", |config| {
             let it = cluster(config)?.replication;
             let (replicas, write, read) = (it.replicas(), it.write_quorum(), it.read_quorum());
-            Some(format!("replicas {replicas}, write quorum {write}, read quorum {read}"))
+            let more = if it.waives_strictness() { ", stand-ins" } else { "" };
+            Some(format!("replicas {replicas}, write quorum {write}, read quorum {read}{more}"))
         })
         .line_means("Replicas of each key, and the quorums for writes and reads"),
     setting("write-quorum", Replication, WRITE_QUORUM)
@@ -78,6 +83,9 @@ pub(super) static ROWS: &[Setting] = &[
             let with = |old: quorum::Replication, read| old.with_quorums(old.write_quorum(), read);
             change_quorum(config, text, with, quorum::Replication::read_quorum)
         })
+        .part_of("replication"),
+    setting("stand-ins", Replication, input!(stand_ins, SWITCH).within(ConfigSection::Cluster))
+        .help("Let the next node take over for a dead replica. The cluster is then not strict")
         .part_of("replication"),
     setting("ring-hash", Replication, field!(cluster?.ring_hash, RING_HASH))
         .help("Hash function of the ring: `md5`, `xxh3` or `slots`")
@@ -127,6 +135,25 @@ pub(super) static ROWS: &[Setting] = &[
         .help("Remove a dead member after this long")
         .default("10m")
         .part_of("liveness"),
+    setting("health-interval", Membership, field!(cluster?.health_checks.interval, DURATION))
+        .help("Interval between health checks of each data node")
+        .default("5s"),
+    setting("health-timeout", Membership, field!(cluster?.health_checks.timeout, DURATION))
+        .help("Timeout of a health check")
+        .default("2s"),
+    setting("health-failures", Membership, field!(cluster?.health_checks.failures_max, COUNT))
+        .help("Consecutive failed health checks that exclude a node")
+        .default("3"),
+    setting("breaker-window", Links, field!(cluster?.breaker.window, DURATION))
+        .help("Window in which a circuit breaker counts requests")
+        .default("5s"),
+    setting("breaker-threshold", Links, field!(cluster?.breaker.failures_percent, COUNT))
+        .value_name("PERCENT")
+        .help("Share of failed requests that opens a breaker")
+        .default("50"),
+    setting("breaker-pause", Links, field!(cluster?.breaker.open_for, DURATION))
+        .help("Time until an open breaker allows a trial request")
+        .default("30s"),
     setting("operation-timeout", Links, field!(cluster?.operation_timeout, DURATION))
         .help("Timeout for requests to other nodes")
         .default("5s")
@@ -266,7 +293,10 @@ fn node(config: &Config) -> Option<String> {
     if cluster.advertise.ip() != Some(cluster.listen) {
         at += &format!(", listening on {}", cluster.listen);
     }
-    Some(format!("{at}, weight {}", cluster.weight))
+    Some(match cluster.is_router() {
+        true => format!("{at}, router"),
+        false => format!("{at}, weight {}", cluster.weight),
+    })
 }
 
 fn liveness(config: &Config) -> Option<String> {
