@@ -32,6 +32,7 @@ mod partitions;
 mod parts;
 mod restarts;
 mod reused_addresses;
+mod routers;
 mod size;
 mod starting;
 mod state;

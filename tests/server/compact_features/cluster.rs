@@ -2,6 +2,7 @@
 //! names.
 
 use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::wait_for;
 use ringlane_protocol::compact::client::Frame;
 use ringlane_protocol::compact::{NodeState, Opcode, Status, Topology, features};
 use ringlane_types::request::Consistency;
@@ -74,6 +75,37 @@ fn a_changed_topology_is_pushed_to_those_who_ask() {
     }
     other.hello(None);
     assert!(other.pushes.is_empty());
+}
+
+#[test]
+fn a_router_pushes_invalidations_and_topologies() {
+    let mut cluster = Cluster::form(1, &[]);
+    let start_router = |id, cluster: &Cluster| {
+        let flags = ["--role", "router", "-m", "64", "-t", "1"];
+        let mut router = Node::new(id, cluster.nodes.first(), &flags);
+        router.start();
+        wait_for("a write", || router.client().try_store("ready", b"") == "STORED");
+        router
+    };
+    let router = start_router("r0", &cluster);
+    let [mut reader, mut asking] = [(); 2].map(|()| connect(router.address()));
+    let mut writer = connect(cluster.nodes[0].address());
+    let mut is_named = |key: &str| {
+        reader.demand(Status::NotFound, on(Opcode::TrackedGet, key));
+        writer.demand(Status::Ok, set(key, "new"));
+        reader.push() == Pushed::Key(key.into())
+    };
+    // The first pushes may name all keys.
+    let mut keys = (0..).map(|number| format!("key:{number}"));
+    wait_for("an invalidation", || is_named(&keys.next().expect("endless")));
+    let mut other = start_router("r1", &cluster);
+    wait_for("the other router", || router.view().contains_key("member:r1:role"));
+    other.kill();
+    assert!(is_named("last"), "another router's start and end invalidate nothing");
+
+    asking.hello(Some(features::TOPOLOGY_PUSH));
+    cluster.grow();
+    while asking.push() != Pushed::Epoch(2) {}
 }
 
 #[test]

@@ -81,7 +81,7 @@ impl World {
             }
             10 if self.is_healthy() => {
                 // At least as many nodes as there are copies stay.
-                let stays = |node: &Node| node.running && !node.asked_to_leave;
+                let stays = |it: &Node| it.running && !it.asked_to_leave && !it.manager.is_router();
                 let staying = self.nodes.iter().filter(|node| stays(node)).count();
                 if staying > self.options.replication.replicas().into() && stays(&self.nodes[at]) {
                     self.trace(|| format!("n{at} leaves"));

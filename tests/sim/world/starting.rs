@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use ringlane_cluster::coordinator::{CoordinatorSettings, LEASE_MAX, LeaseSettings};
-use ringlane_cluster::identity::Boot;
+use ringlane_cluster::identity::{Boot, Role};
 use ringlane_cluster::manager::{ManagerEvent, ManagerSettings};
 use ringlane_cluster::membership::{ClusterFingerprint, MembershipSettings};
 use ringlane_cluster::record::RetentionTimes;
@@ -27,6 +27,8 @@ pub(super) struct Deployment {
     pub hosts: BTreeMap<usize, u8>,
     /// The hosts in a node's `--join`, by node.
     pub joins: BTreeMap<usize, Vec<u8>>,
+    /// The first so many nodes are routers. With any, all nodes run health checks.
+    pub routers: usize,
 }
 
 impl World {
@@ -44,6 +46,9 @@ impl World {
             MembershipSettings::new(ClusterFingerprint::new("sim", ring, replication));
         membership.join = self.join_of(at).into_iter().map(address).collect();
         membership.forget_after = self.deployment.forget_after.unwrap_or(Duration::from_secs(3600));
+        let is_router = at < self.deployment.routers;
+        membership.role = if is_router { Role::Router } else { Role::Data };
+        membership.health_checks = (self.deployment.routers > 0).then(Default::default);
         let skew = self.options.skew_max;
         let skew = if skew == 0 { 0 } else { self.random.random_range(-skew..=skew) };
         // A restart has a later boot even on a clock that is behind: see `Boot`.
@@ -72,7 +77,10 @@ impl World {
                 zone: self.zone_of(at),
                 core_count: self.options.cores as usize,
             },
-            coordinator: self.coordinator_settings(secret),
+            coordinator: CoordinatorSettings {
+                router_zone: is_router.then(|| self.zone_of(at)),
+                ..self.coordinator_settings(secret)
+            },
             seed,
             sabotage: self.options.sabotage,
             shards: self.options.shards.then(|| self.options.shard_bytes()),

@@ -21,7 +21,8 @@ impl World {
 
     /// Whether all members that run agree, and have what is theirs; the others are replaced.
     pub(super) fn has_all_copies(&self) -> bool {
-        let members: Vec<&Node> = self.nodes.iter().filter(|node| !node.leaving).collect();
+        let data_nodes = self.nodes.iter().skip(self.deployment.routers);
+        let members: Vec<&Node> = data_nodes.filter(|node| !node.leaving).collect();
         members.iter().filter(|node| node.running).all(|node| {
             node.stopped_until <= self.now
                 && !node.returns

@@ -84,7 +84,7 @@ impl Coordinator {
     ) {
         assert!(view.ring().parameters().hash == self.settings.ring_hash, "one ring for all");
         self.resolve_tag_lock(turn);
-        self.read_cache.lose_track(None, &mut self.operations, turn.effects);
+        self.read_cache.lose_track(&mut self.operations, turn.effects);
         // Former holders of a range receive no more deletions, and copying from them may take any
         // time. The same applies to the data that a member has restored.
         turn.store.hold_tombstones(self.topology.minority.since.or(Some(turn.now)));
@@ -160,7 +160,10 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         let (LinkEvent::Up { peer, .. } | LinkEvent::Down { peer, .. }) = event;
-        self.read_cache.lose_track(Some(peer.node), &mut self.operations, turn.effects);
+        self.read_cache.drop_tracker(peer.node);
+        if !self.topology.is_outsider(peer.node) {
+            self.read_cache.lose_track(&mut self.operations, turn.effects);
+        }
         match event {
             LinkEvent::Up { peer, facts } => {
                 if self.topology.meet(peer.node, facts) == Meeting::Restarted {

@@ -5,6 +5,7 @@ use super::phase::Phase;
 use super::shared::shared;
 use super::{Coordinator, Effects, Members, Turn};
 use crate::store::ReplicaStore;
+use crate::version::Version;
 
 impl Coordinator {
     /// Starts a client's request that no earlier request blocks.
@@ -134,6 +135,9 @@ impl Coordinator {
             if self.intents.is_atomic(task) {
                 // A commit quorum must have the records that the transaction replaces.
                 needed = needed.max(replication.commit_quorum());
+            } else if task.version != Version::NONE && !replication.is_strict() {
+                // The attempt before may have been refused for a record that a stand-in has written.
+                needed = needed.max(writes);
             }
             return self.begin_read(operation, members, needed, turn);
         }

@@ -227,12 +227,16 @@ impl Topology {
         self.reach.iter().map(|(node, reach)| (*node, &reach.facts))
     }
 
-    /// The reachable nodes that are not on the roster, in the order of their keys: routers, and
-    /// nodes that are joining or leaving. They hold no keys, but have clients.
+    /// Whether `node` is not on the roster: a router, or a node that is joining or leaving. It
+    /// serves no keys, but has clients.
+    pub(super) fn is_outsider(&self, node: NodeKey) -> bool {
+        self.view().is_some_and(|view| view.roster().member(node).is_none())
+    }
+
+    /// The reachable outsiders with their numbers of cores, in the order of their keys.
     pub(super) fn outsiders(&self) -> Vec<(NodeKey, u16)> {
-        let is_outside = |node| self.view().is_some_and(|it| it.roster().member(node).is_none());
         let present = self.linked().filter(|(node, _)| self.peers.is_present(*node));
-        let outside = present.filter(|(node, _)| is_outside(*node));
+        let outside = present.filter(|(node, _)| self.is_outsider(*node));
         let mut nodes = Vec::from_iter(outside.map(|(node, facts)| (node, facts.core_count)));
         nodes.sort_unstable();
         nodes

@@ -3,12 +3,14 @@
 
 use super::super::membership::ClusterFingerprint;
 use super::*;
+use crate::identity::Role;
 use crate::membership::Health;
 use crate::version::Version;
 use ringlane_types::key::{Database, Databases};
 
 mod admin;
 mod identity;
+mod routers;
 mod upgrading;
 
 const STEP: Duration = Duration::from_millis(20);
@@ -25,6 +27,7 @@ struct World {
     replication: Replication,
     /// That of the nodes started from now on.
     link_version: u16,
+    role: Role,
 }
 
 struct Node {
@@ -48,6 +51,7 @@ impl World {
             unsettled: false,
             replication: Replication::default(),
             link_version: crate::link::VERSION,
+            role: Role::Data,
         }
     }
 
@@ -56,7 +60,7 @@ impl World {
         let terms = ClusterFingerprint::new("test", ring, self.replication);
         let mut membership = MembershipSettings::new(terms);
         membership.join = join.iter().map(|number| address(*number)).collect();
-        membership.link_version = self.link_version;
+        (membership.link_version, membership.role) = (self.link_version, self.role);
         membership.forget_after = Duration::from_secs(20);
         let boot = Boot(self.now.as_millis());
         let identity = Identity::new(id, boot, address(number), address(number));

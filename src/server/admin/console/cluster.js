@@ -36,6 +36,7 @@ function drawRing({ nodes, owners }, members, point) {
 }
 
 function dataBadge(member, epoch) {
+  if (member.role === "router") return badge("router");
   if (member.roster === "none") return badge("not on the ring");
   if (member.roster === "replaced") return badge("replaced");
   if (member.state === "dead") return badge("unknown");

@@ -1,7 +1,7 @@
 //! Client-side caching (CLIENT TRACKING) across nodes: notifies a node with tracking clients of
 //! changes to keys that the node does not hold.
 //!
-//! The node subscribes periodically to all cores of the other nodes. Every replica reports its own
+//! The node subscribes periodically to all cores of the members. Every replica reports its own
 //! change, not only the coordinator: a client that rereads at once may still get the old value, and
 //! is then invalidated again by a replica that it read from. If a message may have been lost, all
 //! keys are treated as changed.
@@ -57,7 +57,7 @@ impl ReadCache {
             return;
         }
         self.trackers.ask_at = now.after(ASK_EVERY);
-        for peer in topology.linked_cores() {
+        for peer in topology.linked_cores().filter(|peer| !topology.is_outsider(peer.node)) {
             if let Some(out) = effects.request_buffer(peer, 0).open() {
                 NodeMessage::Track.write(out);
             }
@@ -117,14 +117,13 @@ impl ReadCache {
         effects.invalidate(key);
     }
 
-    /// Invalidates all copies after a link with `node` or the view changed: changes may be missed.
-    pub(crate) fn lose_track(
-        &mut self,
-        node: Option<NodeKey>,
-        operations: &mut Operations,
-        effects: &mut impl Effects,
-    ) {
-        self.trackers.others.retain(|other, _| Some(*other) != node);
+    /// Ends the subscription of a node whose link has changed, and which may have missed changes.
+    pub(crate) fn drop_tracker(&mut self, node: NodeKey) {
+        self.trackers.others.remove(&node);
+    }
+
+    /// Invalidates all copies after a link with a member or the view changed: changes may be missed.
+    pub(crate) fn lose_track(&mut self, operations: &mut Operations, effects: &mut impl Effects) {
         self.trackers.ask_at = Instant::default();
         self.forget_copies(operations);
         effects.invalidate(None);
