@@ -5,9 +5,10 @@ use bumpalo::Bump;
 use ringlane_protocol::compact::client::{EntryWriter, Frame, ResponseFrame as Received};
 use ringlane_protocol::compact::opcode::{NODE_TO_NODE, request_flags};
 use ringlane_protocol::compact::topology::TAGS;
+use ringlane_protocol::compact::work::WorkQuery;
 use ringlane_protocol::compact::{
     NodeState, OPCODES, Opcode, OpcodeSpec, RingFacts, STATUSES, Status, Topology, TopologyNode,
-    encode_topology, features, push,
+    encode_topology, encode_work, features, push,
 };
 use ringlane_protocol::{
     AdminCommand, AdminReply, Context, Decoder, ImmediateReply, Limits, ReplyContext, ReplyForm,
@@ -555,6 +556,41 @@ fn optional_features() -> Vec<Case<'static>> {
     ]
 }
 
+fn work() -> Vec<Case<'static>> {
+    let report = |name, opcode, value: &[u8], function, arguments: &'static [u8]| Case {
+        name,
+        sent: bytes(&[Frame { version: Some(9), value, ..keyed(opcode, 41) }]),
+        expect: vec![Expect::Request(
+            b"key",
+            Operation::Call(Call::new(function, Arguments(arguments))),
+            Response::Stored { cas: 9, value_bytes: 0 },
+        )],
+        received: vec![received(opcode, Status::Ok, 41)],
+    };
+    let query = WorkQuery { entries_max: 100, is_urgent: true };
+    let row = b"\x09\0\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0row";
+    vec![
+        Case {
+            name: "WORK_TAKE, without work",
+            sent: bytes(&[Frame { value: &query.to_bytes(), ..Frame::new(Opcode::WorkTake, 40) }]),
+            expect: vec![Expect::Node(AdminCommand::TakeWork(query), |reply_context, out| {
+                let ReplyForm::Compact(form) = reply_context.form else { unreachable!() };
+                encode_work(form, b"", out);
+            })],
+            received: vec![received(Opcode::WorkTake, Status::Ok, 40)],
+        },
+        report("WORK_DONE", Opcode::WorkDone, b"", KeyCommand::Report, b"\x01\x09\0\0\0\0\0\0\0"),
+        report(
+            "WORK_REJECT",
+            Opcode::WorkReject,
+            b"no",
+            KeyCommand::Report,
+            b"\x02\x09\0\0\0\0\0\0\0no",
+        ),
+        report("WORK_FILL", Opcode::WorkFill, b"\x01row", KeyCommand::Fill, row),
+    ]
+}
+
 /// Returns the test vectors: title, request bytes and reply bytes.
 fn examples() -> Vec<(String, Vec<u8>, Vec<u8>)> {
     let mut examples = Vec::new();
@@ -639,7 +675,8 @@ fn golden_frames_are_what_client_and_server_write_and_read() {
     let list = topology().to_bytes();
     let clustered_list = clustered().to_bytes();
     let node_commands = node_commands(&list, &clustered_list);
-    let cases = [reads(), stores(), changes(), optional_features(), node_commands].concat_all();
+    let cases =
+        [reads(), stores(), changes(), optional_features(), work(), node_commands].concat_all();
     let examples = examples();
     for case in &cases {
         let Some((_, sent, replied)) = examples.iter().find(|(title, ..)| title == case.name)
@@ -697,6 +734,7 @@ fn row(spec: &OpcodeSpec) -> String {
     let value = match spec.opcode {
         Opcode::Incr | Opcode::Decr => "none, 8 or 16".to_string(),
         Opcode::LeaseGet => "none or 8".to_string(),
+        Opcode::WorkFill => "1 or more".to_string(),
         _ => lengths(spec.value_bytes_min.into(), spec.value_bytes_max.into()),
     };
     let flags = [

@@ -1,7 +1,7 @@
 //! Tests the compact protocol's optional features on one node: leases, tracking and CORE.
 
 mod cluster;
-mod wire;
+pub(super) mod wire;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

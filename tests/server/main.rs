@@ -5,6 +5,7 @@ mod acl;
 mod admin;
 mod attacks;
 mod authentication;
+mod backing;
 mod backpressure;
 mod bad_input;
 mod blocking_commands;

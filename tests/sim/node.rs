@@ -69,6 +69,7 @@ impl Reply {
             | Response::Busy
             | Response::Loading
             | Response::Unlogged
+            | Response::Backing(_)
             | Response::Forbidden => Reply::Unclear,
             Response::ReplyTooLarge { value_bytes, request } => {
                 Reply::Over(*value_bytes, request.to_vec())

@@ -11,6 +11,7 @@
 //! ```
 
 mod applications;
+mod backing;
 mod client;
 mod control;
 mod driver;

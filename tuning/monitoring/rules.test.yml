@@ -116,3 +116,14 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations: {summary: "A TLS certificate of bad is valid for less than 14 days."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_dirty_age_seconds{instance="bad"}', values: 11x5}
+      - {series: 'ringlane_dirty_age_seconds{instance="good"}', values: 9x5}
+    alert_rule_test:
+      - alertname: RinglaneDirtyItemsAging
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations: {summary: "A write on bad has waited 11s for the database."}

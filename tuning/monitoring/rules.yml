@@ -66,6 +66,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} evicts more items in an hour than it holds."
 
+      - alert: RinglaneDirtyItemsAging
+        expr: ringlane_dirty_age_seconds > 10
+        labels: {severity: warning}
+        annotations:
+          summary: "A write on {{ $labels.instance }} has waited {{ $value | humanizeDuration }} for the database."
+
       - alert: RinglaneCertificateExpires
         expr: ringlane_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}

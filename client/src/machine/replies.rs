@@ -158,6 +158,7 @@ impl Machine {
                 self.counters.invalidations += 1;
                 self.near.iter_mut().for_each(|near| near.clear());
             }
+            Push::Work => {}
             Push::Topology { epoch } => {
                 self.nodes.refresh_at = self.now;
                 let is_ready = self.connections[key].is_ready;

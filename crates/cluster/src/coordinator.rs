@@ -94,6 +94,7 @@ use transaction_keys::Transaction;
 
 mod ack_count;
 mod anti_entropy;
+mod backing;
 mod batching;
 mod catch_up;
 mod client_ref;
@@ -220,6 +221,9 @@ pub trait Effects {
 
     /// Handles another node's note about a client that is blocked waiting for elements.
     fn record_wait(&mut self, _note: super::message::WaitNote) {}
+
+    /// Handles a sidecar's report that another node has passed on.
+    fn apply_report(&mut self, _key: Key<'_>, _report: &[u8]) {}
 
     /// Reports that this core has copied all ranges that it gained up to the roster of `epoch`.
     fn ranges_complete(&mut self, epoch: u64);

@@ -9,12 +9,15 @@
 //! A deletion is a record too, the *tombstone*: if the key were simply removed, a replica that
 //! missed the deletion would restore the old value. The same holds for an expired value, which
 //! hides older values. Both may be dropped once no older record can arrive, see [`RetentionTimes`].
+//!
+//! Since link version 18, one combination of marks makes a record [dirty](ringlane_types::backing).
 
 use std::cmp::Ordering;
 use std::time::Duration;
 
 use super::version::{CLOCKS_DIFFER_MAX, Version};
 use ringlane_types::ValueType;
+use ringlane_types::backing::is_dirty;
 use ringlane_types::request::Value;
 use ringlane_types::time::{Deadline, Instant};
 
@@ -149,7 +152,10 @@ impl Live<'_> {
             // One collection has different forms on different nodes.
             return (self.form != Form::STRING).cmp(&(other.form != Form::STRING));
         }
-        let beside = |live: &Live<'_>| (live.deadline, live.flags, live.marks, live.token);
+        // A record that is known to be committed wins over its dirty copies.
+        let beside = |live: &Live<'_>| {
+            (!is_dirty(live.marks), live.deadline, live.flags, live.marks, live.token)
+        };
         let bytes = |value: &Value<'_>| value.to_vec();
         beside(self)
             .cmp(&beside(other))

@@ -119,6 +119,16 @@ pub trait ReplicaStore {
     /// key that belongs to other nodes now.
     fn forget(&mut self, key: Key<'_>, version: Version);
 
+    /// Like [`ReplicaStore::forget`], for a record whose write must not reach a database either.
+    fn abort(&mut self, key: Key<'_>, version: Version) {
+        self.forget(key, version);
+    }
+
+    /// Whether any record awaits its commit to a database.
+    fn has_dirty_records(&self) -> bool {
+        false
+    }
+
     /// Tombstones that arrived before `before` are at all replicas, and may be dropped.
     fn release_tombstones(&mut self, _before: Instant) {}
 

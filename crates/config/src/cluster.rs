@@ -4,12 +4,14 @@
 //! by construction, so that nothing is translated or checked twice. [`ClusterConfig::terms`]
 //! returns the settings that all nodes must share; the cluster refuses a node on which they differ.
 
+use ringlane_types::backing::BackedPrefix;
 use ringlane_types::hash::HashSecret;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::etcd::EtcdConfig;
 use super::node_address::NodeAddress;
 use super::{Config, ConfigError, MIB, require};
 use ringlane_cluster::breaker::BreakerSettings;
@@ -108,6 +110,8 @@ pub struct ClusterConfig {
     /// Cluster addresses of other nodes, whether members or not yet. Empty for the first node. A name
     /// may stand for several.
     pub join: Vec<NodeAddress>,
+    /// Where the node registers, finds other nodes and publishes the cluster map.
+    pub etcd: EtcdConfig,
     /// Static list of permitted members, including this node. Others are refused.
     pub members: Option<Vec<ListedMember>>,
     /// The secret shared by all nodes; `None` trusts any host that can reach the port.
@@ -129,6 +133,8 @@ pub struct ClusterConfig {
     pub split_transactions: bool,
     /// The node's pinned databases. The same on all nodes.
     pub pinned_databases: Databases,
+    /// A copy of [`Config::backed`](crate::Config::backed), which all members must share.
+    pub backed: Vec<BackedPrefix>,
     /// Bytes for tombstones, all cores together; `None` for a share of the memory for items.
     pub tombstone_bytes_max: Option<u64>,
     /// Interval between probes of a member.
@@ -222,10 +228,12 @@ impl ClusterConfig {
             stale_reads: false,
             split_transactions: false,
             pinned_databases: Databases::NONE,
+            backed: Vec::new(),
             tombstone_bytes_max: None,
             listen,
             advertise: listen.into(),
             join: Vec::new(),
+            etcd: EtcdConfig::default(),
             members: None,
             key: None,
             key_file: None,
@@ -356,6 +364,7 @@ impl ClusterConfig {
     pub fn terms(&self) -> ClusterFingerprint {
         ClusterFingerprint::new(&self.name, self.ring(), self.replication)
             .pinning(self.pinned_databases)
+            .backing(&self.backed)
     }
 
     /// Settings of failure detection.

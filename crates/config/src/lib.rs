@@ -20,6 +20,7 @@ pub mod cluster;
 pub mod describe;
 #[doc(hidden)]
 pub mod descriptors;
+pub mod etcd;
 mod hosts;
 mod io_back_end;
 mod journal;
@@ -55,6 +56,7 @@ pub use pinning::Pinning;
 pub use redis_limits::RedisLimits;
 use ringlane_protocol::Limits;
 use ringlane_shard::{Eviction, LfuConfig, ShardConfig, Thresholds};
+use ringlane_types::backing::{BackedPrefix, PREFIXES_MAX};
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::Consistency;
 use ringlane_types::users::Users;
@@ -168,6 +170,8 @@ pub struct Config {
     pub databases: u8,
     /// Those that are kept whole on one core and one preference list. Never the first.
     pub pinned_databases: Databases,
+    /// The prefixes of the keys that a database backs.
+    pub backed: Vec<BackedPrefix>,
     /// Scripts and functions.
     pub scripts: ScriptConfig,
     /// TTL of items stored without one. `None` keeps them forever.
@@ -377,6 +381,7 @@ impl Default for Config {
             thresholds: Thresholds::default(),
             databases: Database::COUNT_MAX as u8,
             pinned_databases: Databases::NONE,
+            backed: Vec::new(),
             scripts: ScriptConfig::default(),
             default_ttl: None,
             connections_max: CONNECTIONS_MAX,
@@ -569,6 +574,11 @@ impl Config {
         let can_be_pinned = |database: Database| (1..self.databases).contains(&database.number());
         require(self.pinned_databases.iter().all(can_be_pinned), || {
             format!("--pinned-databases: use numbers above 0 and below {}", self.databases)
+        })?;
+        let prefixes =
+            std::collections::BTreeSet::from_iter(self.backed.iter().map(|it| &it.prefix));
+        require(prefixes.len() == self.backed.len() && prefixes.len() <= PREFIXES_MAX, || {
+            format!("--backed takes up to {PREFIXES_MAX} prefixes, each of them once")
         })?;
         require(self.default_ttl != Some(Duration::ZERO), || {
             "a default TTL of 0 would expire every item at once: omit it for no TTL".into()

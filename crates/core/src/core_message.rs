@@ -108,6 +108,21 @@ pub enum CoreMessage {
     Command(CoreCommand),
     /// What a core reports to the control executor about the cluster.
     Event(CoreEvent),
+    /// A core asks the control executor for a page of the admin port.
+    PageRequest(Box<PageRequest>),
+    /// The whole HTTP reply to a [`PageRequest`].
+    PageReply(ReplyTo, Vec<u8>),
+}
+
+/// A request for a page of the admin port that has arrived on the HTTP port.
+#[derive(Debug)]
+pub struct PageRequest {
+    /// The request, on the sending core.
+    pub to: ReplyTo,
+    /// The request line and headers.
+    pub head: Box<[u8]>,
+    /// The user whom the core has authenticated for this request.
+    pub user: Option<Arc<[u8]>>,
 }
 
 /// Messages between the core of a client blocked in WAIT and the core that owns a key.
@@ -173,6 +188,8 @@ pub enum CoreQuery {
     FlushAll(Databases, Instant),
     /// Issue a version newer than all of the core's writes.
     NextVersion,
+    /// Check whether any record awaits its commit to the database.
+    HasDirtyRecords,
     /// Like `FlushAll`, and also invalidate everything up to this version.
     FlushUpTo(Databases, Instant, Version),
     /// Pause client requests until this time.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bumpalo::Bump;
 
+use crate::backing::Sidecars;
 use crate::blocking::BlockedPops;
 use crate::blocking::replica_waits::ReplicaWaits;
 use crate::clients::Clients;
@@ -65,6 +66,7 @@ pub(crate) struct CoreState {
     monitors: MonitorClients,
     maintenance: MaintenanceNotifications,
     departures: Departures,
+    sidecars: Sidecars,
     statistics: Statistics,
     request_timer: RequestTimer,
     event_loop: LoopHandle,
@@ -93,6 +95,7 @@ impl CoreState {
             monitors: MonitorClients::default(),
             maintenance: MaintenanceNotifications::default(),
             departures: Departures::default(),
+            sidecars: Sidecars::default(),
             statistics: Statistics::new(listeners, view.now()),
             request_timer: RequestTimer::default(),
             event_loop: LoopHandle::new(),

@@ -12,6 +12,7 @@
 #![deny(missing_docs, unreachable_pub)]
 
 pub mod audit;
+mod backing;
 pub mod balancer;
 mod blocking;
 mod clients;

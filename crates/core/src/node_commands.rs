@@ -10,11 +10,12 @@ use slab::Slab;
 
 use crate::clients::Clients;
 use crate::context::{CoreContext, encoded};
-use crate::core_message::{CoreMessage, CoreQuery, CoreReply, ReplyTo};
+use crate::core_message::{CoreMessage, CoreQuery, CoreReply, PageRequest, ReplyTo};
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
 use crate::shared_snapshots::SaveTicket;
 use crate::tracking::redirects::{Redirect, begin_redirect};
+use crate::transactions::send_off_flush;
 use big_keys::reply_big_keys;
 use command_plan::Job;
 use listings::{Listed, Listing};
@@ -31,8 +32,10 @@ use ringlane_protocol::{
     Output, ReplyContext, ReplyForm, encode_stat, encode_stats_end, encode_stats_text,
 };
 use ringlane_shard::ReassignOutcome;
+use ringlane_types::backing::BackingError;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
+use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 use walks::{Delivery, WalkInProgress};
 
@@ -47,6 +50,7 @@ pub(crate) mod keys;
 mod later;
 pub(crate) mod listings;
 mod moves;
+mod pages;
 pub(crate) mod peer_queries;
 pub(crate) mod plan;
 mod redis_cluster;
@@ -112,6 +116,8 @@ pub(crate) enum Gather {
     /// Sends this reply once all cores have confirmed.
     Acknowledge(AdminReply),
     Flush(cluster_flush::ClusterFlush),
+    /// A flush of a standalone node, which begins unless a core has dirty records.
+    GuardedFlush(Databases),
     Stats(Topic),
     /// INFO with these sections, in Redis' cluster mode or not.
     Info(Vec<u8>, bool),
@@ -176,6 +182,7 @@ impl NodeCommands {
             #[cfg(test)]
             Job::Later => self.reply_later(cx.now, to),
             Job::Reload(reload) => self.await_reload(cx.clients, to, reload),
+            Job::Page(head, user) => pages::request(cx, PageRequest { to, head, user }, mesh),
             Job::Save(ticket) => self.await_save(cx.clients, to, ticket),
             Job::Shared(text) => self.deliver_shared(cx, to, text),
             Job::Walk(walk, scope) => self.begin_walk(cx, to, (walk, scope), mesh),
@@ -254,7 +261,7 @@ impl NodeCommands {
         if command.waiting == 0 && !self.continue_flush(cx.engine, cx.now, number, mesh) {
             let command = self.pending.remove(number as usize);
             let has_collected = command.kind.collects_statistics();
-            complete_command(cx, command);
+            complete_command(cx, command, mesh);
             if has_collected {
                 self.collecting -= 1;
                 self.collect_for_next(cx.engine, cx.clients, mesh);
@@ -279,14 +286,18 @@ impl NodeCommands {
     }
 }
 
-fn complete_command(cx: &mut CoreContext<'_>, command: PendingCommand) {
+fn complete_command(cx: &mut CoreContext<'_>, command: PendingCommand, mesh: &mut Mesh) {
     let PendingCommand { to, kind, collected, .. } = command;
     let Collected { mut stats, prefixes, big_keys, is_found, reassigned, .. } = collected;
     stats.sort_by_key(|(core, _)| *core);
     let cores: Vec<CoreStats> = stats.into_iter().map(|(_, stats)| stats).collect();
     let reply = match kind {
         Gather::Acknowledge(reply) => reply,
+        Gather::Flush(_) | Gather::GuardedFlush(_) if is_found => {
+            AdminReply::Backing(BackingError::DirtyFlush)
+        }
         Gather::Flush(_) => AdminReply::Done,
+        Gather::GuardedFlush(databases) => return send_off_flush(cx, to, databases, cx.now, mesh),
         Gather::Reassign => reply_to_reassign(reassigned),
         Gather::Redirect(redirect) => return begin_redirect(cx, to, &redirect, is_found),
         Gather::Unblock => return cx.reply_data(to, &encoded(|it| it.integer(is_found.into()))),

@@ -47,6 +47,9 @@ pub fn engine(
     engine.pubsub_mut().set_change_channel(config.notifications.change_channel.as_deref());
     engine.shard_mut().put_off_long_calls();
     engine.pin_databases(config.pinned_databases);
+    if !config.backed.is_empty() {
+        engine.back_keys(config.backed.clone());
+    }
     if config.journal.is_some() {
         engine.shard_mut().expect_replay();
     }

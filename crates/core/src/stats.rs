@@ -1,8 +1,6 @@
 //! A core's statistics for INFO and `stats` that are not plain counters of its engine or clients:
 //! recent history, peaks and latency samples.
 
-use ringlane_metrics::stats::info::SubscribedNames;
-use ringlane_types::channel::ChannelKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,10 +10,12 @@ use crate::node_view::NodeView;
 use event_loop::EventLoop;
 use ringlane_engine::{BigKeysReport, BigKeysScan, Engine};
 use ringlane_metrics::latency::Stopwatch;
+use ringlane_metrics::stats::info::SubscribedNames;
 use ringlane_metrics::stats::rates::OutcomeHistory;
 use ringlane_metrics::stats::{ConnectionStats, CoreClusterStats, CoreStats, LinkCounters};
 use ringlane_protocol::command_stats::{CommandStats, Reads};
 use ringlane_shard::counters::Counters;
+use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::Database;
 use ringlane_types::time::Instant;
 use sampler::{Measured, Sampler};
@@ -138,6 +138,7 @@ impl Statistics {
             trackers: cx.engine.pubsub().trackers() as u64,
             tracked_keys: cx.engine.pubsub().tracked_keys() as u64,
             gauges: shard.gauges(),
+            dirty_age: shard.dirty_age(cx.now),
             types: shard.usage_by_type(),
             recent: self.history.recent(cx.now.as_secs(), &commands),
             per_second: self.per_second,

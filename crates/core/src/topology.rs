@@ -47,6 +47,7 @@ pub(super) fn report(
     // The holder of a lease stores under its CAS token.
     let has_leases =
         config.permissions.cas && link_version.is_none_or(|it| it >= PLACEHOLDER_LINK_VERSION);
+    let backing = if config.backed.is_empty() { 0 } else { features::BACKING };
     let alone = Topology {
         server: concat!("ringlane ", env!("CARGO_PKG_VERSION")),
         hash_seed,
@@ -55,7 +56,9 @@ pub(super) fn report(
         port: config.client_endpoint().port,
         shard_ports: config.shard_ports,
         item_bytes_max: config.item_bytes_max,
-        features: if has_leases { features::ALL } else { features::ALL & !features::LEASES },
+        features: backing
+            | if has_leases { features::ALL } else { features::ALL & !features::LEASES },
+        backed: config.backed.iter().map(|it| (it.mode, &*it.prefix)).collect(),
         ..Topology::default()
     };
     report(&match &config.cluster {

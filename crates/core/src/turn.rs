@@ -60,6 +60,8 @@ pub struct Core {
     mesh: Mesh,
     /// The core's links, on a cluster node.
     cluster: Option<Box<CoreCluster>>,
+    /// Whether requests may wait for other nodes or for a database.
+    has_remote_work: bool,
     /// The core's end of the write-ahead log, if there is one.
     journal: Option<journaling::CoreJournal>,
     publications: Publications,
@@ -103,6 +105,7 @@ impl Core {
         let cluster = CoreCluster::new(number as u16, &node).map(Box::new);
         let journal = node.journal.clone().map(journaling::CoreJournal::new);
         Self {
+            has_remote_work: cluster.is_some() || engine.has_backed_keys(),
             core: CoreState::new(engine, node, listening),
             mesh,
             cluster,
@@ -203,6 +206,17 @@ impl Core {
         let paths = outbound(&mut self.mesh, &mut self.cluster);
         self.core.resume_all(&mut Outbound { neighbours: Some(neighbours), ..paths });
         self.core.end_part(StallCause::Requests);
+        if self.has_remote_work {
+            more |= self.advance_remote_work(is_log_overrun);
+        }
+        self.record_outcome(worked, more);
+        !more && self.core.scheduler().has_time()
+    }
+
+    /// Continues the requests that wait for other nodes or for a database. True if work is left.
+    #[inline(never)]
+    fn advance_remote_work(&mut self, is_log_overrun: bool) -> bool {
+        let (mut worked, mut more) = (false, false);
         if let Some(cluster) = &mut self.cluster {
             if !is_log_overrun
                 && !mem::replace(&mut self.has_ticked, true)
@@ -214,8 +228,12 @@ impl Core {
             more |= self.core.engine().has_transactions_to_replicate();
             self.core.end_part(StallCause::Cluster);
         }
+        if self.core.engine().has_backed_keys() {
+            more |= self.core.advance_backed(outbound(&mut self.mesh, &mut self.cluster));
+            self.core.end_part(StallCause::Requests);
+        }
         self.record_outcome(worked, more);
-        !more && self.core.scheduler().has_time()
+        more
     }
 
     /// Publishes the messages of an exchange, so that the other cores of the thread can handle them
@@ -373,6 +391,7 @@ impl Core {
     pub(crate) fn heartbeat_millis(&self) -> u32 {
         match self.core.engine().next_deadline() {
             Some(at) => (at.since(self.now()).as_millis() as u32).clamp(2, COORDINATION_MILLIS),
+            None if self.core.engine().has_backed_keys() => COORDINATION_MILLIS,
             None => HEARTBEAT_MILLIS,
         }
     }
@@ -416,6 +435,7 @@ impl Core {
                 self.core.on_reply(from, number, reply, &mut self.mesh);
                 self.core.end_part(StallCause::NodeCommand);
             }
+            CoreMessage::PageReply(to, reply) => self.core.on_page(to, &reply),
             CoreMessage::Transaction(transaction) => self.core.take_transaction(transaction),
             CoreMessage::Wait(message) => self.core.on_wait(message, &mut self.mesh),
             CoreMessage::Census(message) => {

@@ -249,7 +249,7 @@ impl Engine {
 
     /// Adjusts a parsed batch and the step `beyond` it, and replies to the commands that may not
     /// execute. If any is refused, the rest of the batch executes here, so that each error keeps
-    /// its position among the replies.
+    /// its position among the replies. So does a batch with a backed key.
     #[cold]
     #[inline(never)]
     pub(crate) fn admit<'b>(
@@ -269,7 +269,9 @@ impl Engine {
             let is_command = !matches!(beyond, None | Some(Step::Incomplete));
             self.traffic.of_users += batch.len() as u64 + u64::from(is_command);
         }
-        if !self.admission.is_active() && session.limited_rights().is_none() {
+        let has_backed =
+            self.backing.is_some() && batch.iter().any(|it| self.is_backed(&it.request));
+        if !has_backed && !self.admission.is_active() && session.limited_rights().is_none() {
             return;
         }
         let (databases, cores) = (*self.router.databases(), self.router.config().core_count);
@@ -278,13 +280,16 @@ impl Engine {
             .and_then(|it| self.admission.check_step(session, cores, &databases, it));
         let is_admitted =
             |it: &mut _| self.admission.check_request(session, &databases, it).is_none();
-        if last.is_none() && batch.iter_mut().all(is_admitted) {
+        if !has_backed && last.is_none() && batch.iter_mut().all(is_admitted) {
             return;
         }
         let (count, work) = (batch.len() as u32, self.storage.shard.work());
         for mut asked in batch.drain(..) {
             match self.admission.check_request(session, &databases, &mut asked) {
                 Some(refusal) => self.refuse(session, &asked.reply_context, refusal, now, out),
+                None if self.is_backed(&asked.request) => {
+                    self.issue_backed(asked, session, now, outbox)
+                }
                 None => self.execute_admitted(asked, session, now, out, outbox),
             }
         }
@@ -486,6 +491,7 @@ fn lists_keys(command: &AdminCommand<'_>) -> bool {
         command,
         AdminCommand::Dump { .. }
             | AdminCommand::CacheDump { .. }
+            | AdminCommand::TakeWork(_)
             | AdminCommand::Resp(ItemCount(_) | Keys(..) | RandomKey(_) | Scan(..))
     )
 }

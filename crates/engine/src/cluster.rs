@@ -6,16 +6,15 @@
 //! These responses are buffered, so that the owner of the connections can distribute them while the
 //! engine is not borrowed.
 
-use ringlane_cluster::coordinator::PeerTicket;
-use ringlane_types::data::{DataWriter, EncodedResp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use arrayvec::ArrayVec;
+use ringlane_cluster::coordinator::PeerTicket;
+use ringlane_types::data::{DataWriter, EncodedResp};
 
 use super::store::{ShardStore, enable_tombstones};
-use super::{BATCH, Engine, ResponseHooks, Session};
-use crate::prefixes::PrefixCounters;
+use super::{BATCH, Engine, Session};
 use crate::tracking::Invalidated;
 use ringlane_cluster::coordinator::{AckCount, ClientRef, Coordinator, Effects, Turn};
 use ringlane_cluster::flushed::Flushed;
@@ -29,7 +28,7 @@ use ringlane_shard::{Shard, ShardChange};
 use ringlane_types::call::Arguments;
 use ringlane_types::channel::Publication;
 use ringlane_types::codec;
-use ringlane_types::key::{Database, Databases, Key};
+use ringlane_types::key::{Database, Databases, Key, KeyBuf};
 use ringlane_types::program::{Program, ProgramCall};
 use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
@@ -145,6 +144,8 @@ struct Replies {
     queries: Vec<QueryEvent>,
     invalidated: Invalidated,
     wait_notes: Vec<WaitNote>,
+    /// Encoded reports of sidecars that other nodes have passed on.
+    reports: Vec<(KeyBuf, Vec<u8>)>,
     ack_counts: Vec<(AckCountRequester, AckCount)>,
 }
 
@@ -231,6 +232,10 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
 
     fn record_wait(&mut self, note: WaitNote) {
         self.replies.wait_notes.push(note);
+    }
+
+    fn apply_report(&mut self, key: Key<'_>, report: &[u8]) {
+        self.replies.reports.push((key.into(), report.to_vec()));
     }
 
     fn ranges_complete(&mut self, epoch: u64) {
@@ -430,12 +435,15 @@ impl Engine {
     /// Passes the buffered responses to `give`. Returns the epoch up to which all data has arrived,
     /// if that epoch has changed.
     pub fn take_replies(&mut self, mut give: impl FnMut(ClientRef, &Response<'_>)) -> Option<u64> {
-        let ResponseHooks { hides_cas, prefixes, .. } = &mut self.storage.hooks;
         let replies = &mut self.storage.cluster.as_mut()?.replies;
         let mut rest = &replies.bytes[..];
         for (requester, bytes) in replies.list.drain(..) {
             let (response, after) = rest.split_at(bytes);
             rest = after;
+            if requester.core == ClientRef::FOR_BACKING {
+                self.backing.iter_mut().for_each(|it| it.receive(requester, response));
+                continue;
+            }
             match &mut codec::decode_response(response) {
                 Ok(response) if requester.core == FOR_TRANSACTION => {
                     self.transactions.replicating.replied(requester, response);
@@ -446,12 +454,7 @@ impl Engine {
                         .push((AckCountRequester::of(requester), AckCount::replied_by(response)));
                 }
                 Ok(response) => {
-                    if *hides_cas {
-                        response.hide_cas();
-                    }
-                    if let Some(prefixes) = prefixes {
-                        count_late(prefixes, response);
-                    }
+                    self.storage.hooks.finish_late(response);
                     if requester.core != self.router.core() {
                         self.traffic.served += u64::from(response.is_executed());
                     }
@@ -463,6 +466,12 @@ impl Engine {
         replies.bytes.clear();
         replies.bytes.shrink_to(REPLY_BYTES_KEPT);
         replies.settled.take()
+    }
+
+    /// Takes the reports on backed keys that other nodes have passed on.
+    pub(crate) fn take_reports(&mut self) -> Vec<(KeyBuf, Vec<u8>)> {
+        let cluster_part = self.storage.cluster.as_mut();
+        cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.replies.reports))
     }
 
     /// Takes the ack counts that were among the responses.
@@ -614,19 +623,5 @@ impl Engine {
         self.storage.coordinate(now, links, |coordinator, turn| {
             coordinator.take_ack_count(requester.client(), key, ack_count, turn);
         });
-    }
-}
-
-/// Counts the outcome, per prefix, of a request that was counted when it arrived.
-#[cold]
-fn count_late(prefixes: &mut PrefixCounters, response: &Response<'_>) {
-    match response {
-        Response::Hit(hit) => prefixes.hit(hit.key),
-        Response::ReplyTooLarge { request, .. } => {
-            if let Ok((key, _)) = codec::decode_key(request) {
-                prefixes.put_off(key);
-            }
-        }
-        _ => {}
     }
 }

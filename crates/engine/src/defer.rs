@@ -54,8 +54,21 @@ impl Engine {
         pipeline: &mut Pipeline,
         outbox: &mut impl Outbox,
     ) -> u32 {
+        self.reserve_slot::<false>(request, order, reply_context, pipeline, outbox)
+    }
+
+    /// Like `wait`. A request for a backed key may wait for the database, and so be overtaken.
+    #[inline(always)]
+    pub(super) fn reserve_slot<const IS_BACKED: bool>(
+        &self,
+        request: &mut Request<'_>,
+        order: Order,
+        reply_context: &ReplyContext<'_>,
+        pipeline: &mut Pipeline,
+        outbox: &mut impl Outbox,
+    ) -> u32 {
         let mut allowed = Allowed::default();
-        let mut is_loose = self.storage.may_be_overtaken();
+        let mut is_loose = IS_BACKED || self.storage.may_be_overtaken();
         let may_be_long = request.operation.is_on_collection();
         let is_limited = self.needs_reply_limit(&mut request.operation);
         if let Some(reply_limit) = request.operation.reply_limit().filter(|_| is_limited) {
@@ -206,7 +219,8 @@ impl Engine {
             }
             let is_read = self.needs_reply_limit(&mut request.operation);
             let is_due = position == 0 || deferred.form().may_overtake();
-            let in_place = owner == self.router.core() && point.is_none();
+            let (is_own, is_backed) = (owner == self.router.core(), self.is_backed(&request));
+            let in_place = is_own && point.is_none() && !is_backed;
             if in_place && !is_due {
                 from = position + 1;
                 continue;
@@ -236,7 +250,7 @@ impl Engine {
             let limited = is_read
                 && (allowed.bytes < self.router.config().shard.item_bytes_max
                     || request.operation.is_on_collection());
-            let is_loose = limited || self.storage.may_be_overtaken();
+            let is_loose = limited || is_backed || self.storage.may_be_overtaken();
             let (sequence, deferred) = pipeline.undefer(position, allowed, is_loose);
             let request = codec::decode_request(&deferred.request).expect("decoded above");
             // A request whose value length is known has been sent, and recorded, before.
@@ -248,6 +262,9 @@ impl Engine {
             let consistency = deferred.form().consistency(pipeline.consistency);
             from = position + 1;
             match point {
+                _ if is_own && is_backed => {
+                    self.begin_backed(outbox.requester(sequence), consistency, request, now);
+                }
                 None => outbox.send(owner, sequence, consistency, request),
                 Some(point) => {
                     let demand = ReplicaRequest { request, consistency, point };

@@ -35,7 +35,7 @@ use ringlane_types::Budget;
 use ringlane_types::DatabaseMap;
 use ringlane_types::channel::Publication;
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::{Databases, Key};
+use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::request::{Consistency, Request};
 use ringlane_types::time::Instant;
 use ringlane_types::users::User;
@@ -45,6 +45,7 @@ use ringlane_types::users::User;
 const BATCH: usize = 24;
 
 mod admission;
+mod backing;
 mod big_keys;
 mod blocked_clients;
 mod channels;
@@ -287,6 +288,8 @@ pub struct Engine {
     admission: Admission,
     /// Whether parsed requests go through [`Engine::admit`].
     has_adjustments: bool,
+    /// The requests for backed keys, if any keys are backed.
+    backing: Option<Box<backing::Waiters>>,
     /// The transactions that are at this core.
     transactions: Transactions,
     transaction_rules: TransactionRules,
@@ -311,6 +314,7 @@ impl Engine {
             storage: Storage { shard, cluster: None, hooks: ResponseHooks::default() },
             admission: Admission::default(),
             has_adjustments: config.default_ttl.is_some(),
+            backing: None,
             transactions: Transactions::new(&config.hash_secret),
             transaction_rules: TransactionRules::default(),
             scripts: None,
@@ -494,8 +498,10 @@ impl Engine {
 
     /// Recomputes whether requests must be adjusted or checked before they execute.
     fn record_adjustments(&mut self) {
+        self.storage.shard.set_backed_database(self.router.databases().stored(Database::FIRST));
         self.has_adjustments = self.router.has_adjustments()
             || self.admission.is_active()
+            || self.backing.is_some()
             || self.storage.hooks.monitor.is_some()
             || self.pubsub.trackers() > 0;
     }

@@ -3,6 +3,7 @@
 
 use crate::PrefixCounters;
 use ringlane_types::call::KeyCommand;
+use ringlane_types::codec;
 use ringlane_types::request::{Operation, Request, Response};
 
 mod monitor;
@@ -27,6 +28,17 @@ impl ResponseHooks {
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
         !self.hides_cas && self.prefixes.is_none() && self.monitor.is_none()
+    }
+
+    /// Like `finish`, for a request that was counted when it began to wait.
+    #[inline]
+    pub(crate) fn finish_late(&mut self, response: &mut Response<'_>) {
+        if self.hides_cas {
+            response.hide_cas();
+        }
+        if let Some(prefixes) = &mut self.prefixes {
+            count_late(prefixes, response);
+        }
     }
 
     /// Counts the request and hides the disabled parts of its response.
@@ -59,5 +71,19 @@ pub(crate) fn count_prefix(
         Operation::Store(_) => prefixes.set(request.key),
         Operation::Delete(_) => prefixes.delete(request.key),
         Operation::Arithmetic(_) | Operation::Call(_) => {}
+    }
+}
+
+/// Counts the outcome, per prefix, of a request that was counted when it arrived.
+#[cold]
+fn count_late(prefixes: &mut PrefixCounters, response: &Response<'_>) {
+    match response {
+        Response::Hit(hit) => prefixes.hit(hit.key),
+        Response::ReplyTooLarge { request, .. } => {
+            if let Ok((key, _)) = codec::decode_key(request) {
+                prefixes.put_off(key);
+            }
+        }
+        _ => {}
     }
 }

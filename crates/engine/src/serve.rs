@@ -114,6 +114,10 @@ impl Engine {
         links: &mut (impl PeerOutbox + ?Sized),
         reply: impl FnOnce(&Response<'_>),
     ) -> Outcome {
+        if self.is_backed(request) {
+            self.begin_backed(requester(), consistency, request, now);
+            return Outcome::Pending;
+        }
         if let Some(point) = point
             && !self.storage.is_sole_replica(&point)
         {

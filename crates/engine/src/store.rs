@@ -158,6 +158,7 @@ impl ReplicaStore for ShardStore<'_> {
         record: Option<&Record<'_>>,
         now: Instant,
     ) {
+        self.shard.withdraw_write(self.hash(key), attempt.0);
         if self.read(key, now).is_none_or(|there| there.version != attempt) {
             return;
         }
@@ -201,6 +202,15 @@ impl ReplicaStore for ShardStore<'_> {
         if self.shard.record_version(&key, hash) == Some(version.0) {
             self.shard.remove_record(&key, hash);
         }
+    }
+
+    fn abort(&mut self, key: Key<'_>, version: Version) {
+        self.shard.withdraw_write(self.hash(key), version.0);
+        self.forget(key, version);
+    }
+
+    fn has_dirty_records(&self) -> bool {
+        self.shard.dirty_usage().0 > 0
     }
 
     fn flush(&mut self, databases: Databases, version: Version) {

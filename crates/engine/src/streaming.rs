@@ -174,8 +174,9 @@ impl Engine {
         self.record_written(session, [request.full_key()]);
         let has_options = session.decoder.with_options_of_value().is_some();
         // In a cluster a value may belong elsewhere, so it is not received into the shard.
-        let is_here =
-            self.router.owner(request) == self.router.core() && self.storage.cluster.is_none();
+        let is_here = self.router.owner(request) == self.router.core()
+            && self.storage.cluster.is_none()
+            && !self.is_backed(request);
         let target = match is_here {
             true => {
                 let key_bytes = request.key.len();
@@ -188,7 +189,7 @@ impl Engine {
             }
             false => Target::Buffer(Vec::new()),
         };
-        let is_loose = has_options || self.storage.may_be_overtaken();
+        let is_loose = has_options || self.storage.may_be_overtaken() || self.is_backed(request);
         let order = if is_loose { Order::of(request) } else { Order::of(request).fixed() };
         session.upcoming = InputState::Value(Box::new(StreamingBody {
             request: encoded(request),

@@ -233,11 +233,14 @@ pub(crate) struct TransactionRules {
     splits_by_tag: bool,
     forbids_flushes: bool,
     forbids_listings: bool,
+    /// Database 0 has backed keys, whose dirty records no transaction may flush or swap away.
+    pub(crate) has_backed_keys: bool,
 }
 
 /// The client's side of a transaction: turns commands into requests and programs for each core.
 struct Planner<'p> {
     router: &'p Router,
+    shard: &'p ringlane_shard::Shard,
     coordinator: Option<&'p Coordinator>,
     scripts: Option<&'p Arc<ScriptHost>>,
     rules: TransactionRules,
@@ -478,6 +481,7 @@ impl Engine {
     fn planner(&mut self) -> Planner<'_> {
         Planner {
             router: &self.router,
+            shard: &self.storage.shard,
             coordinator: self.storage.coordinator(),
             scripts: self.scripts.as_ref(),
             rules: self.transaction_rules,

@@ -173,6 +173,9 @@ pub fn run(
         KeyCommand::PfAdd => hyperloglog::add(arguments, item, context, value, &mut reply),
         KeyCommand::PfCount => hyperloglog::count(item, &mut reply),
         KeyCommand::CopyOut | KeyCommand::CopyIn => unreachable!("only a shard has collections"),
+        KeyCommand::Lease | KeyCommand::Fill | KeyCommand::Report => {
+            Err("ERR no prefix of --backed applies")
+        }
         KeyCommand::AckCount => Err("ERR only a coordinator counts replicas"),
         KeyCommand::Transaction | KeyCommand::Program | KeyCommand::Script => {
             Err("ERR only a coordinator performs transactions")

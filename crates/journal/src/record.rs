@@ -16,6 +16,9 @@
 //! optional fields. An item's content is encoded as in a snapshot. `layout` holds the database
 //! numbering after SWAPDB and the times of delayed flushes. `gone` is a removed key, and `delta` is
 //! a command applied to a collection.
+//!
+//! Since format 2, one combination of marks makes an item [dirty](ringlane_types::backing), and a
+//! `delta` that keeps the version and has no command records its commit to the database.
 
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, KeyCommand};

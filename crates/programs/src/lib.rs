@@ -15,6 +15,7 @@ use ringlane_types::call::KeyCommand;
 use ringlane_types::key::Database;
 use ringlane_types::program::{Program, ProgramCall, ProgramKind, ProgramNeeds};
 
+mod backed;
 mod claims;
 mod commands;
 mod copying;
@@ -38,6 +39,7 @@ mod stream_read;
 mod strings;
 mod target;
 
+use backed::guarded;
 pub use commands::CommandQueue;
 use copying::Copying;
 pub use executor::{Executor, Finish, Keyspace, ProgramRequest};
@@ -51,16 +53,16 @@ const WORK_BYTES_MAX: usize = 2 << 20;
 /// with an error.
 pub fn start(call: ProgramCall<'_>, database: Database) -> Box<dyn Program> {
     if call.kind.copies_value() {
-        return Box::new(Copying::new(call, database));
+        return guarded(Copying::new(call, database));
     }
     if let ProgramKind::XRead | ProgramKind::XAwait = call.kind {
         let waits = call.kind == ProgramKind::XAwait;
-        return Box::new(stream_read::StreamRead::new(call.arguments, waits));
+        return guarded(stream_read::StreamRead::new(call.arguments, waits));
     }
     if call.kind == ProgramKind::Restore {
-        return Box::new(Copying::restoring(call.arguments));
+        return guarded(Copying::restoring(call.arguments));
     }
-    Box::new(running::Running::new(call, begin))
+    guarded(running::Running::new(call, begin))
 }
 
 /// Returns the keys and the memory that the program for `call` needs, before it runs.

@@ -6,6 +6,7 @@
 //! `stats settings`, so that tools that set them keep working: [`MemcachedKnobs`] stores them.
 //! Rejected alternative: a fixed `OK` reply, since such tools read the settings back.
 
+use ringlane_types::backing::BackingError;
 use crate::node_query::RespQuery;
 use crate::numbers::strict_u32;
 use ringlane_types::key::Databases;
@@ -89,6 +90,8 @@ pub enum AdminCommand<'b> {
     /// Enable client tracking for a compact connection, ahead of its first TRACKED_GET. The step
     /// consumes no input and has no reply.
     BeginTracking,
+    /// The compact protocol's WORK_TAKE: hand out this core's dirty records and loads.
+    TakeWork(crate::compact::work::WorkQuery),
     /// Authenticate the client: [`Decoder::admit`](crate::Decoder::admit) if a user has these
     /// credentials, [`AdminReply::LoginRefused`] otherwise. HELLO gets its usual reply.
     LogIn {
@@ -96,6 +99,14 @@ pub enum AdminCommand<'b> {
         credentials: Credentials<'b>,
         /// The connection's new name; `None` for no change.
         client_name: Option<&'b [u8]>,
+    },
+    /// An HTTP request for a page of the admin port, whose code checks the permissions and encodes
+    /// the whole reply.
+    Page {
+        /// The request line and headers.
+        head: &'b [u8],
+        /// Whether the request has proved to be from the connection's user.
+        is_logged_in: bool,
     },
     /// A Redis command whose reply is data.
     Resp(RespQuery<'b>),
@@ -354,4 +365,6 @@ pub enum AdminReply {
     TooManyWatchers,
     /// The connection has state that cannot leave its core.
     CannotMove,
+    /// The command conflicts with `--backed`.
+    Backing(BackingError),
 }

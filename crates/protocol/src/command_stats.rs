@@ -429,6 +429,7 @@ impl Failure {
             | Response::Forbidden
             | Response::Loading
             | Response::Unlogged
+            | Response::Backing(_)
             | Response::Busy => Self::known(form, response),
             Response::Miss => Self(Some((CommandId::of(form), MISSED))),
             _ => Self::default(),

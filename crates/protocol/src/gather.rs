@@ -5,6 +5,7 @@
 //! to wait, so deferral and per-key ordering also apply to parts. Only the output differs: the last
 //! part writes the reply to the whole command, and the other parts write nothing.
 
+use ringlane_types::backing::BackingError;
 use ringlane_types::data::DataItem;
 use ringlane_types::request::Response;
 
@@ -23,6 +24,7 @@ pub(crate) enum Failure {
     Forbidden,
     Loading,
     Unlogged,
+    Backing(BackingError),
 }
 
 /// A part's contribution to the reply to its command: the number of keys that were found or
@@ -49,6 +51,7 @@ pub(crate) fn outcome(response: &Response<'_>) -> Outcome {
         Response::Busy => Failure::Busy,
         Response::Loading => Failure::Loading,
         Response::Unlogged => Failure::Unlogged,
+        Response::Backing(backing) => Failure::Backing(backing.error),
         Response::Forbidden => Failure::Forbidden,
         Response::ReplyTooLarge { .. } => unreachable!("the pipeline asks again"),
         Response::Data(mut data) => match data.next() {
@@ -83,6 +86,7 @@ impl Gathered {
                     failure,
                     Failure::Uncertain
                         | Failure::QuorumNotReached { is_unapplied: false, .. }
+                        | Failure::Backing(BackingError::CommitUnknown)
                         | Failure::TooLarge
                         | Failure::OutOfMemory
                 );

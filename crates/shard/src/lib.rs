@@ -30,6 +30,7 @@ pub mod counters;
 
 mod allocator;
 mod arithmetic;
+mod backing;
 mod backlogs;
 mod classes;
 mod collection;
@@ -271,7 +272,8 @@ impl Shard {
     fn prepare(&mut self, request: &Request<'_>, now: Instant) -> bool {
         self.items.end_change();
         self.items.run_deferred_free(&mut self.observers);
-        if self.conceals(request) || self.observers.is_unlogged(request) {
+        let is_backed = self.observers.dirty.is_some() && self.diverts(request);
+        if is_backed || self.conceals(request) || self.observers.is_unlogged(request) {
             return true;
         }
         self.observers.record_request(request, now, &mut self.items, &self.versions);
@@ -279,6 +281,7 @@ impl Shard {
         self.has_work = self.observers.is_followed()
             || self.loading_filter.is_some()
             || self.observers.has_journal()
+            || self.observers.dirty.is_some()
             || self.items.is_persistent();
         self.items.is_persistent()
             && matches!(request.operation, Operation::Store(_) | Operation::Delete(_))
@@ -429,10 +432,15 @@ impl Shard {
     }
 
     /// Executes a store or a deletion as one change. Other operations begin and end their own
-    /// changes, and reach this function only to be turned away.
+    /// changes, and reach this function only for a backed key or to be turned away.
     #[cold]
     #[inline(never)]
     fn execute_apart(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
+        if let Some(mode) = self.observers.dirty.as_mut().and_then(|queue| queue.diverted.take())
+            && !self.observers.is_unlogged(request)
+        {
+            return self.execute_backed(request, mode, now);
+        }
         match &request.operation {
             _ if self.observers.is_unlogged(request) => self.turn_away(request, now),
             Operation::Store(store) => self.changing(|shard| shard.store(request, store, now)),

@@ -157,6 +157,14 @@ impl Shard {
         hash: KeyHash,
         now: Instant,
     ) -> LoadOutcome {
+        keyspace!(self).release_dirty(hash);
+        let outcome = self.load_part(record, hash, now);
+        let is_own = !self.versions.has_tombstones();
+        keyspace!(self).track_backed(record.key.bytes, hash, is_own, now);
+        outcome
+    }
+
+    fn load_part(&mut self, record: &SavedRecord<'_>, hash: KeyHash, now: Instant) -> LoadOutcome {
         let key = record.key.bytes;
         self.items.begin_change();
         let request = naming((key, hash));
@@ -279,6 +287,7 @@ impl Shard {
         operation: Operation<'_>,
         now: Instant,
     ) -> Option<Head> {
+        self.bypass_backing();
         let is_added = match self.execute(&Request { operation, ..*request }, now) {
             Response::Stored { .. } => true,
             // The number of elements, and no error.

@@ -40,6 +40,7 @@ impl Shard {
         assert!(!self.versions.has_tombstones(), "the time of a replica never goes back");
         self.items.run_deferred_free(&mut self.observers);
         self.items.rewind_wheel(former, now);
+        self.observers.dirty.iter_mut().for_each(|queue| queue.rewind(now));
     }
 
     /// Removes every record up to `version`, at once for readers, and gradually from memory.

@@ -7,6 +7,7 @@
 use crate::items::Items;
 use block_undo::BlockUndo;
 use changes::Feed;
+use dirty::DirtyQueue;
 use evicted::Evicted;
 use exports::Export;
 use journal::Journal;
@@ -20,6 +21,7 @@ use withheld::Withheld;
 
 mod block_undo;
 pub(crate) mod changes;
+pub(crate) mod dirty;
 pub(crate) mod evicted;
 mod exports;
 pub(crate) mod journal;
@@ -45,6 +47,8 @@ pub(crate) struct Observers {
     evicted: Option<Box<Evicted>>,
     /// Keys that WATCH has found missing lately.
     missing_keys: Option<Box<WatchedMissingKeys>>,
+    /// The work for a database, if any keys are backed.
+    pub(crate) dirty: Option<Box<DirtyQueue>>,
     readings: Readings,
     exports: Vec<Export>,
     block_undo: BlockUndo,

@@ -66,7 +66,9 @@ impl Shard {
         item: Option<&LiveRecord<'_>>,
         now: Instant,
     ) -> Result<(), PutRecordError> {
-        self.changing(|shard| shard.replace_record((key, hash), version, item, now))
+        let outcome = self.changing(|shard| shard.replace_record((key, hash), version, item, now));
+        keyspace!(self).track_backed(key, hash, false, now);
+        outcome
     }
 
     #[inline]

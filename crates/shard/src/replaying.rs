@@ -46,7 +46,9 @@ impl Shard {
         for change in JournalRecords::new(batch) {
             self.items.run_deferred_free(&mut self.observers);
             self.items.begin_change();
-            let outcome = self.replay(&change.expect("the replay has written it"), now);
+            let change = change.expect("the replay has written it");
+            let outcome = self.replay(&change, now);
+            self.track_replayed(&change, now);
             left_out += u64::from(outcome == LoadOutcome::NoSpace);
         }
         self.maintain(now, 1024);

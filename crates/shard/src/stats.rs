@@ -49,6 +49,10 @@ counters! {
         flushed_items,
         /// Tombstones: deletions retained for the other replicas of the key.
         tombstones,
+        /// Records of backed keys whose write the database has not confirmed.
+        dirty_items,
+        /// Bytes of those records, with their bookkeeping.
+        dirty_bytes,
     }
 }
 
@@ -142,6 +146,8 @@ impl Shard {
             ttl_items: self.items.wheel().len(),
             flushed_items: self.items.flush().dead(),
             tombstones: self.versions.tombstone_count(),
+            dirty_items: self.dirty_usage().0,
+            dirty_bytes: self.dirty_usage().1,
         }
     }
 

@@ -329,11 +329,13 @@ fn restore_key(
     let recorded = keys.observers.changes_recorded();
     keys.observers.record_replica(request.key, hash, now, keys.items, keys.versions);
     keys.observers.name_changes(recorded, KeyEvent::Restore);
+    current.iter().for_each(|(version, _)| keys.withdraw_dirty(hash, *version));
     keys.drop_record(request.key, hash);
     let is_exact = entry
         .old
         .as_ref()
         .is_none_or(|old| restore_item(&request, old, now, allocator, expiry, keys));
+    keys.track_backed(request.key, hash, true, now);
     if is_log_current && is_exact {
         keys.observers.journal_later();
     }

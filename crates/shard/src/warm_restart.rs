@@ -16,6 +16,8 @@
 //! Rejected alternatives: keeping all of a shard's state in the region would tie every structure to
 //! a file format, and cost each store a write per count. Treating a whole turn as one change would
 //! leave a busy core in the middle of a change nearly all the time.
+//!
+//! Since format 3, one combination of marks makes an item [dirty](ringlane_types::backing).
 
 use crate::Shard;
 use crate::restart_metadata::Word;
@@ -67,6 +69,7 @@ impl Shard {
         self.allocator.set_memory_limit(limit, &mut self.items);
         self.allocator.size_reserve(&mut self.items);
         self.allocator.persist_policy(&mut self.items);
+        self.track_inherited(now);
         self.has_work = true;
         self.items.end_turn(now);
         outcome
@@ -123,6 +126,7 @@ impl Shard {
         }
         self.items.begin_change();
         self.observers.end_save(&mut self.items, &self.versions);
+        self.release_queue();
         while self.advance_backlogs(now) {}
         self.items.run_deferred_free(&mut self.observers);
         self.items.free_removed(&mut { Budget::UNLIMITED });

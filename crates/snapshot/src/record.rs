@@ -9,6 +9,8 @@
 //! prefixed with its length as u32: the elements of a list or set, the fields and values of a hash,
 //! or the scores (little-endian doubles) and members of a sorted set. Later records of a key
 //! override earlier records.
+//!
+//! Since format 3, one combination of marks makes a record [dirty](ringlane_types::backing).
 
 use ringlane_types::ValueType;
 use ringlane_types::key::{Database, Key};

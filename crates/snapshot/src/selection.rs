@@ -1,5 +1,5 @@
 //! Selects the snapshot records that a node loads: skips flushed records and, if the snapshot
-//! exceeds the memory, keeps the most recently used items.
+//! exceeds the memory, keeps the dirty and the most recently used items.
 //!
 //! The manifest holds a histogram of bytes by idle time, so the cutoff is known before the first
 //! record is read.
@@ -7,6 +7,7 @@
 //! Rejected alternative: leaving the choice to eviction, which would keep the items that happen to
 //! be loaded last or, with `--eviction none`, first.
 
+use ringlane_types::backing::is_dirty;
 use ringlane_types::key::Database;
 use ringlane_types::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
@@ -81,10 +82,12 @@ impl<'m> LoadSelection<'m> {
             return LoadVerdict::Void;
         }
         // If the first part is skipped, later parts find no item to extend and are dropped.
-        let fits = record.item.filter(|item| item.is_first).is_none_or(|item| {
-            let class = idle_class(item.idle_seconds);
-            class < self.line.0 || class == self.line.0 && xxh3_64(record.key.bytes) < self.line.1
-        });
+        let fits =
+            record.item.filter(|item| item.is_first && !is_dirty(item.marks)).is_none_or(|item| {
+                let class = idle_class(item.idle_seconds);
+                class < self.line.0
+                    || class == self.line.0 && xxh3_64(record.key.bytes) < self.line.1
+            });
         if fits && database.number() < self.databases {
             LoadVerdict::Take(database)
         } else {

@@ -10,6 +10,8 @@ mod run;
 pub(crate) use run::Input;
 pub use run::{run, run_colliding};
 
+use std::collections::HashMap;
+
 use ringlane_functions::{CallContext, Change, Item, Scratch, new_value};
 use ringlane_shard::counters::Counters;
 use ringlane_types::call::{Call, KeyCommand};
@@ -18,8 +20,6 @@ use ringlane_types::request::{
     Arithmetic, Body, Delete, Get, Marks, Operation, Purpose, Response, Store, StoreMode, Value,
 };
 use ringlane_types::time::{Deadline, Instant};
-use std::collections::HashMap;
-
 /// A CAS token as the model knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cas {
@@ -128,6 +128,7 @@ impl Reply {
             | Response::Busy
             | Response::Loading
             | Response::Unlogged
+            | Response::Backing(_)
             | Response::Forbidden => {
                 unreachable!("a shard knows of no other replicas")
             }

@@ -210,7 +210,10 @@ impl KeyCommand {
     /// The lowest link version whose nodes execute this command.
     pub const fn link_version(self) -> u16 {
         use KeyCommand::*;
-        if matches!(self, DelEx | HSetEx | HGetEx | HGetDel | XSetId) { 18 } else { 17 }
+        match self {
+            DelEx | HSetEx | HGetEx | HGetDel | XSetId | Lease | Fill | Report => 18,
+            _ => 17,
+        }
     }
 
     /// Whether the reply to a write may contain the whole old value. The requester must be able to
@@ -272,6 +275,12 @@ functions! {
     ContinueReply = 24, Read;
     /// Removes a key, or only a string that meets a condition.
     DelEx = 25, Write, FREES;
+    /// Takes the lease under which the row of a backed key is loaded.
+    Lease = 26, Write;
+    /// Stores a [loaded row](crate::backing::LoadedRow) under its lease.
+    Fill = 27, Write;
+    /// Applies a sidecar's [report](crate::backing::WorkReport).
+    Report = 28, Write, FREES;
     /// Returns the maximum length of a collection element, whatever the key holds.
     ElementBytesMax = 30, Read;
     /// Counts the replicas that hold the latest write, in a cluster.

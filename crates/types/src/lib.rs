@@ -6,6 +6,8 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
+pub mod backing;
+mod backing_errors;
 mod budget;
 pub mod call;
 pub mod channel;

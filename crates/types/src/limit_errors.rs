@@ -6,6 +6,7 @@
 
 #![allow(missing_docs, reason = "each constant is a message")]
 
+use crate::backing_errors::BackingError;
 use crate::call::KeyCommand;
 use crate::request::{Operation, Response, StoreMode};
 
@@ -57,6 +58,7 @@ fn is_listed(reply: &[u8]) -> bool {
     let Ok(message) = str::from_utf8(reply[1..].trim_ascii_end()) else { return false };
     let has_many_arguments = message.starts_with("ERR more than ");
     message.starts_with("OOM ")
+        || message.starts_with(BackingError::CODE)
         || has_many_arguments
         || MESSAGES.contains(&message)
         || REPLIES.contains(&reply)
@@ -67,6 +69,7 @@ fn is_listed(reply: &[u8]) -> bool {
 pub fn reports_limit(response: &Response<'_>) -> bool {
     match response {
         Response::OutOfMemory | Response::TooLarge | Response::ReplyTooLarge { .. } => true,
+        Response::Backing(_) => true,
         Response::Data(data) => is_limit_error(data.0),
         _ => false,
     }

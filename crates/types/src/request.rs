@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use crate::backing_errors::BackingResponse;
 use crate::call::{Call, KeyCommand};
 use crate::command::Access;
 use crate::data::EncodedResp;
@@ -471,6 +472,8 @@ pub enum Response<'s> {
     Loading,
     /// Any write: the node cannot write its log. It has not been executed.
     Unlogged,
+    /// Any operation on a backed key: it has to wait for the database, or has failed because of it.
+    Backing(BackingResponse<'s>),
 }
 
 impl Response<'_> {

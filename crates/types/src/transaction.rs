@@ -194,6 +194,7 @@ pub fn seen_in(response: &Response<'_>) -> WatchedState {
             Some(DataItem::Integer(mark)) => WatchedState::NothingSince(mark as u64),
             _ => WatchedState::Nothing,
         },
+        Response::Backing(it) => it.uncommitted().as_ref().map_or(WatchedState::Nothing, seen_in),
         _ => WatchedState::Nothing,
     }
 }

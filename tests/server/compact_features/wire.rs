@@ -22,6 +22,7 @@ pub enum Pushed {
     Key(Vec<u8>),
     AllKeys,
     Epoch(u64),
+    Work,
 }
 
 pub struct Wire<S = TcpStream> {
@@ -77,6 +78,7 @@ impl<S: Read + Write> Wire<S> {
                     Push::Invalidate(keys) => {
                         self.pushes.extend(keys.map(|it| Pushed::Key(it.into())))
                     }
+                    Push::Work => self.pushes.push_back(Pushed::Work),
                     Push::InvalidateAll => self.pushes.push_back(Pushed::AllKeys),
                     Push::Topology { epoch } => self.pushes.push_back(Pushed::Epoch(epoch)),
                 }

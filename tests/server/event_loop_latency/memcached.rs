@@ -241,6 +241,16 @@ fn frames(opcode: Opcode) -> (Vec<u8>, Option<usize>) {
             ([set, loud].concat(), Some(HEAD + LONG))
         }
         Opcode::Flush => (flood(encoded(Frame { flags: QUIET, ..Frame::new(opcode, 0) })), Some(0)),
+        // No keys are backed here.
+        Opcode::WorkTake => {
+            (flood(encoded(Frame { value: &[0; 5], ..Frame::new(opcode, 0) })), None)
+        }
+        Opcode::WorkDone | Opcode::WorkReject => {
+            (flood(encoded(Frame { version: Some(7), ..keyed(opcode) })), None)
+        }
+        Opcode::WorkFill => {
+            (encoded(Frame { version: Some(7), value: &value, ..keyed(opcode) }), None)
+        }
         Opcode::Stats => (encoded(Frame::new(opcode, 0)).repeat(100), None),
     }
 }

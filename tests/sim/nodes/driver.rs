@@ -60,7 +60,7 @@ impl Driver {
                     let keys = match push {
                         Push::Invalidate(keys) => keys.collect(),
                         Push::InvalidateAll => vec![&[][..]],
-                        Push::Topology { .. } => Vec::new(),
+                        Push::Topology { .. } | Push::Work => Vec::new(),
                     };
                     for key in keys {
                         *self.invalidations.entry(key.into()).or_default() += 1;

@@ -33,6 +33,8 @@ pub struct Shape {
     pub cores: usize,
     /// Small receive buffers split requests anywhere.
     pub buffer_bytes: usize,
+    /// Whether `b:` is a write-behind prefix, and `t:` a write-through one.
+    pub is_backed: bool,
 }
 
 pub fn address(node: usize) -> SocketAddr {
@@ -40,7 +42,10 @@ pub fn address(node: usize) -> SocketAddr {
 }
 
 fn config(number: usize, shape: Shape) -> Config {
+    let prefixes = ["b:=behind", "t:=through"].into_iter().filter(|_| shape.is_backed);
+    let backed = Vec::from_iter(prefixes.map(|it| it.parse().expect("valid")));
     let cluster = ClusterConfig {
+        backed: backed.clone(),
         node_id: format!("n{number}"),
         join: (0..shape.nodes).map(|node| address(node).into()).collect(),
         replication: ClusterConfig::replication(3, 2, 2).expect("valid"),
@@ -55,6 +60,7 @@ fn config(number: usize, shape: Shape) -> Config {
         cpus: vec![0; shape.cores],
         memory_bytes: shape.cores as u64 * (16 << 20),
         cluster: (shape.nodes > 1).then_some(cluster),
+        backed,
         ..Config::default()
     }
 }

@@ -15,6 +15,7 @@ use ringlane_engine::store::ShardStore;
 use ringlane_testing::network::{ConnectionId, MemoryNet};
 
 use super::applications::Applications;
+use super::backing::Backing;
 use super::client::{Client, Request, encode};
 use super::control::Delivery;
 use super::node::{OPERATION_TIMEOUT, Shape, SimNode};
@@ -46,6 +47,8 @@ pub struct World {
     workload: Workload,
     /// The users of the client library.
     pub applications: Option<Applications>,
+    /// The users of backed keys, with their sidecar and database.
+    pub backing: Option<Backing>,
     is_traced: bool,
 }
 
@@ -62,6 +65,13 @@ impl World {
         world.form().map(|()| world)
     }
 
+    /// Like [`Self::without_clients`], with backed prefixes.
+    pub fn with_backed_keys(seed: u64) -> Result<Self, String> {
+        let mut world = Self { clients: Vec::new(), ..Self::new(seed, None) };
+        world.shape.is_backed = true;
+        world.form().map(|()| world)
+    }
+
     fn new(seed: u64, sabotage: Option<Sabotage>) -> Self {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let is_cluster = seed.is_multiple_of(2);
@@ -69,6 +79,7 @@ impl World {
             nodes: if is_cluster { random.random_range(3..=4) } else { 1 },
             cores: if is_cluster { 2 } else { random.random_range(2..=4) },
             buffer_bytes: if !is_cluster && random.random_bool(0.3) { 23 } else { 16 << 10 },
+            is_backed: false,
         };
         let world = Self {
             net: MemoryNet::new(seed),
@@ -84,6 +95,7 @@ impl World {
             moves_cores: seed % 5 >= 2,
             clients: Role::ALL.map(Client::new).into(),
             applications: None,
+            backing: None,
             is_traced: setting("RINGLANE_SIM_TRACE").is_some(),
         };
         world.trace(|| format!("{shape:?}"));
@@ -291,6 +303,7 @@ impl World {
             .chain(nodes.filter_map(|node| node.control_at(before)))
             .chain(clients)
             .chain(self.applications.as_ref().and_then(|it| it.due(&self.net)))
+            .chain(self.backing.as_ref().map(|it| it.next_at))
             .chain(deliveries);
         let wait = next.min().unwrap_or(before).saturating_sub(before);
         self.net.advance(TICK * (wait.as_micros().div_ceil(TICK.as_micros()) as u32).max(1));
@@ -325,6 +338,10 @@ impl World {
         if let Some(mut applications) = self.applications.take() {
             applications.run(self)?;
             self.applications = Some(applications);
+        }
+        if let Some(mut backing) = self.backing.take_if(|it| it.next_at <= now) {
+            backing.run(self)?;
+            self.backing = Some(backing);
         }
         (0..self.clients.len()).try_for_each(|client| self.run_client(client))
     }

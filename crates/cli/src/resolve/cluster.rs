@@ -58,7 +58,9 @@ pub fn complete(
     if config.redis_cluster && !settings.has("ring-hash") {
         cluster.ring_hash = RingHash::Slots;
     }
+    crate::etcd::client(cluster).map_err(CliError)?;
     cluster.pinned_databases = config.pinned_databases;
+    cluster.backed = config.backed.clone();
     Ok(())
 }
 

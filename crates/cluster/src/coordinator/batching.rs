@@ -189,7 +189,10 @@ impl Coordinator {
                 self.counters.malformed += 1;
                 Ending::Uncertain
             }
-            (Response::Data(_) | Response::OutOfMemory | Response::Busy, _) => {
+            (
+                Response::Data(_) | Response::OutOfMemory | Response::Busy | Response::Backing(_),
+                _,
+            ) => {
                 return self.dissolve(members);
             }
             (Response::QuorumNotReached { needed, reached, .. }, _) => {

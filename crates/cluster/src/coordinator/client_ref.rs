@@ -14,6 +14,9 @@ pub struct ClientRef {
 }
 
 impl ClientRef {
+    /// Replaces the core number in requests for backed keys, whose replies the engine may hold back.
+    pub const FOR_BACKING: u32 = u32::MAX - 8;
+
     /// The number of the connection: unique on its node, never 0.
     pub fn number(&self) -> u64 {
         let connection = u64::from(self.generation) << 32 | u64::from(self.connection);

@@ -12,7 +12,7 @@
 //! retry with a newer version. With more silent members or weaker quorums, the barrier instead
 //! lasts until the clocks have passed the flush's version.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::shared::Shared;
@@ -42,6 +42,8 @@ pub(super) struct Barriers {
     last_ticket: u64,
     /// The commands whose barrier has ended.
     ended: VecDeque<u32>,
+    /// The commands whose barrier has met dirty records.
+    dirty: BTreeSet<u32>,
 }
 
 #[derive(Debug)]
@@ -79,6 +81,15 @@ impl Barriers {
     ) {
         self.unsent.push((command, flushed));
         timers.bring_forward(Timer::Barriers, now);
+    }
+
+    /// Records that the sender of a reply to the barrier `ticket` has dirty records.
+    pub(super) fn record_dirty(&mut self, ticket: u64) {
+        self.dirty.extend(self.by_ticket.get(&ticket).map(|barrier| barrier.command));
+    }
+
+    pub(super) fn take_dirty(&mut self, command: u32) -> bool {
+        self.dirty.remove(&command)
     }
 
     pub(super) fn next_ended(&mut self) -> Option<u32> {

@@ -70,6 +70,11 @@ impl LocalReplica {
         &mut self.attempts
     }
 
+    /// Whether `version` of `key` is a guarded write that has not reached its quorum.
+    pub(super) fn is_unconfirmed(&self, key: Key<'_>, version: Version) -> bool {
+        !self.attempts.is_empty() && self.attempts.follows(key, version, Version(u64::MAX))
+    }
+
     /// The recent deltas of large collections.
     #[inline]
     pub(super) fn history(&self) -> &DeltaLog {

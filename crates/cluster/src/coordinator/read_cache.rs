@@ -122,8 +122,11 @@ impl ReadCache {
         if read.hot
             && may_be_copied(task, settings)
             && !self.hot_keys.may_be_outdated(task.key.get(), read.sent_at)
+            && !matches!(codec::decode_response(reply), Ok(Response::Backing(_)))
         {
-            self.hot_keys.keep(task.key.get(), reply, now);
+            // The reads that the copy serves repair nothing.
+            let unmarked = super::reading::with_repaired_mark(reply, false);
+            self.hot_keys.keep(task.key.get(), unmarked.as_deref().unwrap_or(reply), now);
         }
     }
 

@@ -258,7 +258,7 @@ impl Recovery<'_> {
         turn: &mut Turn<'_, S, O>,
     ) {
         let aborted = turn.held_version(key.get());
-        turn.store.forget(key.get(), aborted);
+        turn.store.abort(key.get(), aborted);
         if let Replacement::Undo(place) = replacement {
             self.shared.intents.undo_mut(point, place).restore(key.get(), turn.store, turn.now);
         }

@@ -141,6 +141,8 @@ impl Coordinator {
                     self.replica.inherit_promises(floor);
                 }
             }
+            NodeMessage::HasDirtyRecords { ticket } => self.barriers.record_dirty(ticket),
+            NodeMessage::WorkReport { key, report } => turn.effects.apply_report(key, report),
             NodeMessage::Track => self.read_cache.track(from, turn.now, turn.effects),
             NodeMessage::Changed { key } => {
                 self.read_cache.on_changed(key, &mut self.operations, turn.now, turn.effects)
@@ -439,6 +441,9 @@ impl Coordinator {
         if let Some(ticket) = ticket
             && let Some(out) = turn.effects.buffer_for(from)
         {
+            if *flushed == Flushed::NOTHING && turn.store.has_dirty_records() {
+                NodeMessage::HasDirtyRecords { ticket }.write(out);
+            }
             NodeMessage::FlushReply { ticket, newest: self.clock.newest() }.write(out);
         }
     }

@@ -5,6 +5,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::super::quorum::Replication;
 use ringlane_ring::{REPLICAS_MAX, RingHash, RingParameters};
+use ringlane_types::backing::BackedPrefix;
 use ringlane_types::key::Databases;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
@@ -12,6 +13,8 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 const POINTS_SEARCHED: u32 = 4096;
 /// The bit of the parameters that `--stand-ins` flips, above those of the pinned databases.
 const STAND_INS: u64 = 1 << 16;
+/// The bits of the parameters that the digest of `--backed` flips.
+const BACKED: u64 = 0xff_ffff << 20;
 
 /// What all members of a cluster must have in common, as digests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +38,14 @@ impl ClusterFingerprint {
     #[must_use]
     pub fn pinning(self, databases: Databases) -> Self {
         Self { parameters: self.parameters ^ u64::from(databases.to_bits()), ..self }
+    }
+
+    /// Adds the prefixes of backed keys, in any order.
+    #[must_use]
+    pub fn backing(self, prefixes: &[BackedPrefix]) -> Self {
+        let digest = |it: &BackedPrefix| xxh3_64(it.to_string().as_bytes());
+        let sum = prefixes.iter().map(digest).fold(0, u64::wrapping_add);
+        Self { parameters: self.parameters ^ sum & BACKED, ..self }
     }
 
     /// Returns why a node with the fingerprint `other` is refused; `None` if it matches.
@@ -69,7 +80,8 @@ impl ClusterFingerprint {
             .map(|points_per_weight| (RingParameters { points_per_weight, ..ring }, own.1, own.2));
         let values = |terms: &ClusterFingerprint, (ring, write, read): (RingParameters, u8, u8)| {
             let rest = terms.parameters ^ digest(ring, write, read);
-            let pinned = u16::try_from(rest & !STAND_INS).ok()?;
+            let pinned = u16::try_from(rest & !(STAND_INS | BACKED)).ok()?;
+            let backed = Some((rest & BACKED) >> BACKED.trailing_zeros()).filter(|it| *it != 0);
             let pinned = Some(Databases::from_bits(pinned)).filter(|it| *it != Databases::NONE);
             Some([
                 ("replicas", ring.replicas.to_string()),
@@ -79,6 +91,10 @@ impl ClusterFingerprint {
                 ("vnodes", ring.points_per_weight.to_string()),
                 ("pinned-databases", pinned.map_or("none".into(), |it| it.to_string())),
                 ("stand-ins", if rest & STAND_INS == 0 { "off" } else { "on" }.into()),
+                (
+                    "backed",
+                    backed.map_or("none".into(), |it| format!("a list with digest {it:06x}")),
+                ),
             ])
         };
         let there = quorums.chain(points).find_map(|candidate| values(theirs, candidate))?;
@@ -136,7 +152,7 @@ impl GossipRefusal {
         match self {
             GossipRefusal::Cluster => "it belongs to another cluster",
             GossipRefusal::Parameters => {
-                "its ring hash, points, replicas, quorums or pinned databases differ from this cluster's"
+                "its ring hash, points, replicas, quorums, pinned databases or backed keys differ from this cluster's"
             }
             GossipRefusal::Key => "its cluster key is missing or differs",
             GossipRefusal::Replay => "its message was replayed, or its clock is far off",

@@ -120,6 +120,18 @@ pub enum NodeMessage<'b> {
         /// The newest version that the sender has issued or observed.
         newest: Version,
     },
+    /// Precedes a [`NodeMessage::FlushReply`] if the sender has dirty records. Since link version 18.
+    HasDirtyRecords {
+        /// The ticket of the request.
+        ticket: u64,
+    },
+    /// A sidecar's report on a backed key. Since link version 18.
+    WorkReport {
+        /// The key.
+        key: Key<'b>,
+        /// The encoded [`WorkReport`](ringlane_types::backing::WorkReport).
+        report: &'b [u8],
+    },
     /// The clocks of a member, sent after each status. Since link version 18.
     Clock {
         /// The sender's cluster time.
@@ -293,6 +305,15 @@ impl<'b> NodeMessage<'b> {
                 out.put_u64(*ticket);
                 out.put_u64(newest.0);
             }
+            NodeMessage::HasDirtyRecords { ticket } => {
+                out.put_u8(NODE_TAGS + 180);
+                out.put_u64(*ticket);
+            }
+            NodeMessage::WorkReport { key, report } => {
+                out.put_u8(NODE_TAGS + 181);
+                out.put_key(*key);
+                out.put(report);
+            }
             NodeMessage::Clock { time, system } => {
                 out.put_u8(NODE_TAGS + 162);
                 [time, system].into_iter().for_each(|time| out.put_u64(time.as_millis()));
@@ -431,6 +452,8 @@ impl<'b> NodeMessage<'b> {
             }
             171 => NodeMessage::Query { ticket: reader.u64()?, body: reader.rest() },
             172 => NodeMessage::QueryReply { ticket: reader.u64()?, body: reader.rest() },
+            180 => NodeMessage::HasDirtyRecords { ticket: reader.u64()? },
+            181 => NodeMessage::WorkReport { key: reader.key()?, report: reader.rest() },
             152 => NodeMessage::Leave(LeaveMessage::read(&mut reader)?),
             154 => NodeMessage::SystemClock(Instant::from_millis(reader.u64()?)),
             153 => NodeMessage::PromiseFloor(Version(reader.u64()?)),

@@ -11,6 +11,7 @@ use ringlane_cluster::keys::AuthKey;
 use ringlane_ring::RingHash;
 use ringlane_shard::Eviction;
 use ringlane_snapshot::SnapshotCompression;
+use ringlane_types::backing::BackedPrefix;
 use ringlane_types::key::Databases;
 use ringlane_types::key_event::KeyspaceEvents;
 use ringlane_types::users::Users;
@@ -201,6 +202,8 @@ pub static DATABASES: Syntax<Databases> = text(
     |text, _| parsers::databases(text),
     |&databases| if databases == Databases::NONE { NONE.into() } else { databases.to_string() },
 );
+pub static BACKED: Syntax<BackedPrefix> =
+    text("PREFIX=MODE", |text, _| text.parse(), BackedPrefix::to_string).with_form(ValueForm::List);
 pub static DELIMITER: Syntax<u8> =
     text("CHAR", |text, _| parsers::delimiter(text), |&byte| char::from(byte).into());
 pub static EVENTS: Syntax<KeyspaceEvents> =

@@ -95,6 +95,9 @@ impl KeyQueues {
                 element = match response {
                     Response::WrongType => Some(WRONG_TYPE.to_vec()),
                     Response::Unlogged => Some(format!("-{}\r\n", resp::UNLOGGED).into_bytes()),
+                    Response::Backing(it) => {
+                        Some(format!("-{}\r\n", it.error.coded()).into_bytes())
+                    }
                     _ => None,
                 };
                 return;

@@ -103,6 +103,7 @@ impl CoreState {
                 cx.reply_admin(to, AdminReply::Done);
                 self.departures.begin(cx.clients, to.token, core);
             }
+            CommandPlan::TakeWork(query) => self.sidecars.hand_out(cx, to, query),
             CommandPlan::Stop => {
                 connection.life.advance(Life::Draining);
                 cx.finish(to, &|_, _| {});
@@ -130,6 +131,13 @@ impl CoreState {
     pub(crate) fn on_reply(&mut self, from: u32, number: u32, reply: CoreReply, mesh: &mut Mesh) {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         self.node_commands.on_reply(cx, from, number, reply, mesh);
+    }
+
+    /// Handles the control executor's reply to a request for a page.
+    #[cold]
+    pub(crate) fn on_page(&mut self, to: ReplyTo, reply: &[u8]) {
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        self.node_commands.deliver_bytes(cx, to, reply);
     }
 
     /// Responds to a query about this core.
@@ -164,6 +172,7 @@ impl CoreState {
             }
             CoreQuery::ResetCounters => self.reset_counters(),
             CoreQuery::NextVersion => CoreReply::Version(next_version(cx.engine, now)),
+            CoreQuery::HasDirtyRecords => CoreReply::Found(cx.engine.shard().dirty_usage().0 > 0),
             CoreQuery::FlushAll(databases, at) => flush_up_to(cx, databases, at, Version::NONE),
             CoreQuery::FlushUpTo(databases, at, version) => flush_up_to(cx, databases, at, version),
             CoreQuery::Pause(until) => {

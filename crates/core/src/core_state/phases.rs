@@ -1,9 +1,6 @@
 //! The steps of a core's event loop that involve several of its components, such as applying
 //! changed settings, advancing transactions and periodic maintenance.
 
-use crate::node_commands::peer_queries::{self, reply_to_peer};
-use crate::script_sharing::ScriptSharing;
-use ringlane_engine::QueryEvent;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,12 +11,15 @@ use crate::limits::idle::close_idle;
 use crate::links::LinkTable;
 use crate::mesh::Mesh;
 use crate::node_commands::acl::count_admin_refusals;
+use crate::node_commands::peer_queries::{self, reply_to_peer};
 use crate::outbound::Outbound;
 use crate::pubsub::release_publishers;
+use crate::script_sharing::ScriptSharing;
 use crate::sending::Sending;
 use crate::tracking;
 use crate::tracking::track_changes;
 use crate::transactions;
+use ringlane_engine::QueryEvent;
 use ringlane_engine::Transaction;
 use ringlane_io::IoQueue;
 use ringlane_types::Budget;
@@ -85,6 +85,12 @@ impl CoreState {
     pub(crate) fn advance_transactions(&mut self, outbound: Outbound<'_>) -> bool {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         transactions::advance(cx, &mut self.blocked_pops, outbound.mesh, outbound.links)
+    }
+
+    /// Continues the requests for backed keys. True if there is more to do.
+    pub(crate) fn advance_backed(&mut self, outbound: Outbound<'_>) -> bool {
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        self.sidecars.advance(cx, outbound.mesh, outbound.links)
     }
 
     /// Handles a message about a blocking pop.

@@ -11,7 +11,7 @@ use crate::mesh::Mesh;
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::version::Version;
 use ringlane_engine::Engine;
-use ringlane_types::key::Databases;
+use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::Instant;
 
 /// A flush in progress.
@@ -50,6 +50,11 @@ impl NodeCommands {
         let command = &mut self.pending[number as usize];
         let Gather::Flush(flush) = &mut command.kind else { return false };
         assert!(command.waiting == 0, "the previous stage is complete");
+        // The queries of the first two stages find dirty records.
+        command.collected.is_found &= flush.databases.contains(Database::FIRST);
+        if command.collected.is_found {
+            return false;
+        }
         let coordinator = engine.coordinator_mut().expect("the node is in a cluster");
         (flush.stage, command.waiting) = match flush.stage {
             Stage::LocalVersions => {
@@ -84,7 +89,9 @@ impl NodeCommands {
     pub(crate) fn end_barriers(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) {
         while let Some(number) = cx.engine.coordinator_mut().and_then(|it| it.next_ended_barrier())
         {
-            self.on_reply(cx, cx.engine.config().core, number, CoreReply::Done, mesh);
+            let is_dirty =
+                cx.engine.coordinator_mut().is_some_and(|it| it.take_dirty_barrier(number));
+            self.on_reply(cx, cx.engine.config().core, number, CoreReply::Found(is_dirty), mesh);
         }
     }
 }

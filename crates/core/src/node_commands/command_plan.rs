@@ -43,6 +43,8 @@ pub(crate) enum CommandPlan {
     Maintenance,
     /// A reply, after which the connection moves to this core.
     Move(u32),
+    /// The work for a sidecar.
+    TakeWork(ringlane_protocol::compact::work::WorkQuery),
     /// No reply: the connection closes and the node stops.
     Stop,
 }
@@ -63,6 +65,8 @@ pub(crate) enum Job {
     Sync(AwaitedSync),
     /// The outcome of reading the TLS files again.
     Reload(Reload),
+    /// A page of the admin port: the head of the request, and its user.
+    Page(Box<[u8]>, Option<Arc<[u8]>>),
     /// The outcome of this snapshot.
     Save(SaveTicket),
     /// A reply after one second, for tests.

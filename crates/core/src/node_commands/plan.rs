@@ -18,6 +18,7 @@ use super::cluster_flush::ClusterFlush;
 use super::command_plan::{CommandPlan, Job};
 use super::keys::{KeysWalk, RandomKeyWalk};
 use super::moves::plan_move;
+use super::pages::plan_page;
 use super::redis_cluster::{plan_cluster_query, shown_slots};
 use super::reloads::plan_reload;
 use super::saves::plan_save;
@@ -40,6 +41,7 @@ use ringlane_protocol::text::Dump;
 use ringlane_protocol::watch::WatchFilter;
 use ringlane_ring::slot_of;
 use ringlane_shard::ScanCursor;
+use ringlane_types::backing::BackingError;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 use ringlane_types::key::{Database, Databases};
@@ -57,6 +59,7 @@ pub(crate) fn plan_command(
         AdminCommand::Hello => CommandPlan::Job(Job::Topology),
         AdminCommand::MoveToCore(core) => plan_move(cx, index, core.into()),
         AdminCommand::BeginTracking => plan_tracking(cx, index),
+        AdminCommand::TakeWork(query) => CommandPlan::TakeWork(query),
         AdminCommand::Resp(query) if !form.has_reply() && query.only_reads() => {
             CommandPlan::Data(Vec::new())
         }
@@ -116,6 +119,7 @@ pub(crate) fn plan_command(
         AdminCommand::Crawl { classes } => {
             CommandPlan::ask(Gather::Crawl { classes: classes.to_vec() }, CoreQuery::Stats)
         }
+        AdminCommand::Page { head, is_logged_in } => plan_page(cx, index, head, is_logged_in),
         AdminCommand::ReloadCertificates => plan_reload(cx.node),
         AdminCommand::Denied(_) => unreachable!("the engine replies to denied commands"),
         AdminCommand::SetKnob(knob) => CommandPlan::Reply(cx.node.knobs().apply(knob)),
@@ -131,12 +135,22 @@ fn plan_tracking(cx: &mut CoreContext<'_>, index: u32) -> CommandPlan {
 
 fn plan_flush(cx: &mut CoreContext<'_>, databases: Databases, at: Instant) -> CommandPlan {
     cx.clients.counters.cmd_flush += 1;
-    cx.node.set_flushed_at(at.max(cx.now));
-    if cx.engine.coordinator().is_none() {
-        return CommandPlan::Flush(databases, at);
+    let is_guarded = cx.engine.has_backed_keys() && databases.contains(Database::FIRST);
+    if is_guarded && at > cx.now {
+        return CommandPlan::Reply(AdminReply::Backing(BackingError::WholeDatabase));
     }
-    let flush = ClusterFlush::new(databases, at, cx.now);
-    CommandPlan::ask(Gather::Flush(flush), CoreQuery::NextVersion)
+    cx.node.set_flushed_at(at.max(cx.now));
+    match (cx.engine.coordinator(), is_guarded) {
+        (None, false) => CommandPlan::Flush(databases, at),
+        (None, true) => {
+            CommandPlan::ask(Gather::GuardedFlush(databases), CoreQuery::HasDirtyRecords)
+        }
+        (Some(_), _) => {
+            let mut queries = vec![CoreQuery::NextVersion];
+            queries.extend(is_guarded.then_some(CoreQuery::HasDirtyRecords));
+            CommandPlan::Ask(Gather::Flush(ClusterFlush::new(databases, at, cx.now)), queries)
+        }
+    }
 }
 
 /// Plans the reply to a client that has just logged in.
@@ -175,7 +189,9 @@ fn plan_pause(now: Instant, millis: u32, is_for_writes: bool) -> CommandPlan {
 }
 
 fn plan_swap(engine: &Engine, databases: [Database; 2]) -> CommandPlan {
-    if engine.coordinator().is_none() {
+    if engine.has_backed_keys() && databases.contains(&Database::FIRST) {
+        return CommandPlan::Reply(AdminReply::Backing(BackingError::WholeDatabase));
+    } else if engine.coordinator().is_none() {
         return CommandPlan::Swap(databases);
     }
     CommandPlan::data(|data| data.error("ERR SWAPDB needs a standalone node"))

@@ -13,7 +13,9 @@ use ringlane_metrics::stats::{Snapshot, info, memory};
 use ringlane_protocol::AdminCommand;
 use ringlane_protocol::resp::RespQuery;
 use ringlane_ring::slot_of;
+use ringlane_types::backing::BackingError;
 use ringlane_types::data::DataWriter;
+use ringlane_types::key::Database;
 use ringlane_types::time::Instant;
 
 /// The node, as its scripts see it.
@@ -38,12 +40,19 @@ impl NodeFacts for ScriptFacts {
     fn reply(&self, command: &AdminCommand<'_>, now: Instant) -> Option<Poll<Vec<u8>>> {
         use RespQuery::*;
         let (node, permissions) = (&*self.node, self.node.config.permissions);
-        let error = |text| encoded(|data| data.error(text));
+        let (is_backed, first) = (!node.config.backed.is_empty(), Database::FIRST);
+        let error = |text: &str| encoded(|data| data.error(text));
         Some(Poll::Ready(match *command {
             AdminCommand::FlushAll { .. } if !permissions.flush => {
                 error("NOPERM flushing is switched off")
             }
+            AdminCommand::FlushAll { databases, .. } if is_backed && databases.contains(first) => {
+                error(&BackingError::WholeDatabase.coded())
+            }
             AdminCommand::Resp(query) => match query {
+                SwapDatabases(databases) if is_backed && databases.contains(&first) => {
+                    error(&BackingError::WholeDatabase.coded())
+                }
                 Keys(..) | Scan(..) | RandomKey(_) if !permissions.dump => {
                     error("NOPERM listing keys is switched off")
                 }

@@ -126,9 +126,11 @@ pub(crate) fn check_admin(
         AdminCommand::Denied(denial) => return Err(denial),
         AdminCommand::Resp(_) | AdminCommand::Hello | AdminCommand::LogIn { .. } => return Ok(()),
         AdminCommand::MoveToCore(_) | AdminCommand::BeginTracking => return Ok(()),
+        // The admin port's code checks the permission.
+        AdminCommand::Page { .. } => return Ok(()),
         AdminCommand::FlushAll { databases, .. } => all_keys(databases, KeyUse::Write),
         AdminCommand::Watch { .. } => all_keys(Databases::ALL, KeyUse::Read),
-        AdminCommand::Dump { .. } | AdminCommand::CacheDump { .. } => {
+        AdminCommand::Dump { .. } | AdminCommand::CacheDump { .. } | AdminCommand::TakeWork(_) => {
             all_keys(Databases::FIRST, KeyUse::Read)
         }
         // In a small cache, these statistics reveal every key.

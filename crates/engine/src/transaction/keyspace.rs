@@ -113,7 +113,11 @@ impl CoreKeys<'_, '_> {
     /// Appends the state of a watched key to `response`.
     fn inspect(&mut self, request: &Request<'_>, response: &mut Vec<u8>) -> Step {
         let (shard, now) = (&mut self.participant.storage.shard, self.context.now);
-        match shard.execute(request, now) {
+        let found = match shard.execute(request, now) {
+            Response::Backing(backing) => backing.uncommitted().unwrap_or(Response::Miss),
+            found => found,
+        };
+        match found {
             Response::Miss => {
                 let state = absence(shard.watch_absence(request.hash, now));
                 codec::append_response(&Response::Data(EncodedResp(&state)), response)

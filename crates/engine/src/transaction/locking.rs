@@ -91,6 +91,12 @@ impl Participant<'_> {
             Response::Hit(hit) => {
                 (WatchedState::Item(hit.cas, hit.deadline), hit.value_bytes as usize)
             }
+            Response::Backing(backing) => match backing.uncommitted() {
+                Some(Response::Hit(hit)) => {
+                    (WatchedState::Item(hit.cas, hit.deadline), hit.value_bytes as usize)
+                }
+                _ => (WatchedState::Nothing, 0),
+            },
             _ => (WatchedState::Nothing, 0),
         }
     }

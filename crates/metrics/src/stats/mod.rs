@@ -114,6 +114,8 @@ pub struct CoreStats {
     pub counters: Counters,
     /// Changes that clients have made to the core's items since startup; wraps.
     pub changes: u64,
+    /// How long the oldest write to a backed key has waited for the database.
+    pub dirty_age: Duration,
     /// Counters of the core's connections.
     pub connections: ConnectionCounters,
     /// Counts of commands.

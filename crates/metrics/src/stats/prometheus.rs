@@ -147,6 +147,9 @@ fn totals(snapshot: &Snapshot<'_>, page: &mut Page) {
     connections.each(&mut counter);
     messages.each(&mut counter);
     gauges.each(|name, help, value| page.single(name, Kind::Gauge, help, value));
+    let age = snapshot.cores.iter().map(|core| core.dirty_age).max().unwrap_or_default();
+    let help = "Time that the oldest write to a backed key has waited for the database.";
+    page.single("dirty_age_seconds", Kind::Gauge, help, Seconds(age));
     page.family("database_items", Kind::Gauge, "Live items of the database.");
     for database in Database::all().take(snapshot.config.limits().databases.into()) {
         let items = snapshot.database_keys(database).all;

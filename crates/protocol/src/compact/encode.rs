@@ -7,6 +7,7 @@ use super::opcode::{HEADER_BYTES, Kind, request_flags, response_flags};
 use super::{CompactForm, Entry, Opcode, Status, Topology};
 use crate::gather::{Failure, Gathered};
 use crate::{AdminReply, Output, ReplyContext};
+use ringlane_types::backing::BackingError;
 use ringlane_types::data::DataItem;
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
 use ringlane_types::request::{Hit, ItemRef, Marks, Response, Value};
@@ -147,6 +148,10 @@ fn encode_any(form: CompactForm, response: &Response<'_>, now: Instant, out: &mu
         }
         Response::Forbidden => (Status::NotAllowed, explained(b"permission denied")),
         Response::Loading => (unavailable(form, false), explained(b"loading")),
+        Response::Backing(backing) => {
+            sentence = backing.text().into_owned();
+            (backing_status(form, backing.error, false), explained(sentence.as_bytes()))
+        }
         Response::Unlogged => (unavailable(form, false), explained(crate::UNLOGGED.as_bytes())),
         Response::Busy => {
             (unavailable(form, false), explained(b"too much waits for other nodes, not performed"))
@@ -203,6 +208,14 @@ fn unavailable(form: CompactForm, may_have_applied: bool) -> Status {
     }
 }
 
+/// The status of a request that has failed because of the database.
+fn backing_status(form: CompactForm, error: BackingError, may_have_applied: bool) -> Status {
+    match error.is_temporary() {
+        true => unavailable(form, may_have_applied || error == BackingError::CommitUnknown),
+        false => Status::Invalid,
+    }
+}
+
 /// The status of a request in which too few replicas took part.
 fn no_quorum(form: CompactForm, may_have_applied: bool) -> Status {
     match form.agreement.has_outcomes() && may_have_applied {
@@ -231,6 +244,7 @@ pub(crate) fn encode_gathered(form: CompactForm, gathered: &Gathered, out: &mut 
         Some(Failure::OutOfMemory) => Status::OutOfMemory,
         Some(Failure::QuorumNotReached { .. }) => no_quorum(form, may_have_applied),
         Some(Failure::Forbidden) => Status::NotAllowed,
+        Some(Failure::Backing(error)) => backing_status(form, error, may_have_applied),
         Some(Failure::Uncertain | Failure::Busy | Failure::Loading | Failure::Unlogged) => {
             unavailable(form, may_have_applied)
         }
@@ -252,6 +266,7 @@ pub fn encode_admin(form: CompactForm, reply: AdminReply, out: &mut impl Output)
         }
         AdminReply::Forbidden(_) => (Status::NotAllowed, "permission denied"),
         AdminReply::Loading => (unavailable(form, false), "loading"),
+        AdminReply::Backing(error) => (backing_status(form, error, false), error.message()),
         AdminReply::Unlogged => (unavailable(form, false), crate::UNLOGGED),
         AdminReply::LoginRefused => (Status::Unauthenticated, "wrong user or password"),
         AdminReply::CannotMove => (Status::NotAllowed, "a connection that tracks keys cannot move"),
@@ -288,6 +303,12 @@ pub fn encode_stats_end(form: CompactForm, out: &mut impl Output) {
 pub fn encode_topology(form: CompactForm, topology: &Topology<'_>, out: &mut impl Output) {
     let list = topology.to_bytes();
     let value = Some(Value::Whole(&list));
+    write(form, Status::Ok, &Facts { value, ..Facts::default() }, out);
+}
+
+/// Writes the reply to WORK_TAKE, whose value is a list of [entries](super::work).
+pub fn encode_work(form: CompactForm, entries: &[u8], out: &mut impl Output) {
+    let value = Some(Value::Whole(entries));
     write(form, Status::Ok, &Facts { value, ..Facts::default() }, out);
 }
 

@@ -25,13 +25,16 @@ pub mod client;
 pub mod opcode;
 pub mod push;
 pub mod topology;
+pub mod work;
 
 #[cfg(test)]
 mod tests;
 
 pub use decode::{CompactDecoder, FrameError};
 pub(super) use encode::encode_gathered;
-pub use encode::{encode, encode_admin, encode_stat, encode_stats_end, encode_topology};
+pub use encode::{
+    encode, encode_admin, encode_stat, encode_stats_end, encode_topology, encode_work,
+};
 pub use hello_request::client_tag;
 pub(super) use login::log_in;
 pub use login::{hello_value, login_value};

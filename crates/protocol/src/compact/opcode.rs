@@ -85,8 +85,10 @@ pub mod features {
     pub const OUTCOMES: u32 = 16;
     /// Host names in HELLO's reply.
     pub const HOST_NAMES: u32 = 32;
-    /// All features of this build.
+    /// All features that need no setting.
     pub const ALL: u32 = 63;
+    /// The WORK commands and push, on a node with backed keys.
+    pub const BACKING: u32 = 64;
 }
 
 /// In the consistency field of a request: the reply must report how many replicas agreed.
@@ -156,9 +158,11 @@ pub enum Kind {
     Call(KeyCommand),
     /// Concerns the connection or the node.
     Node,
+    /// A sidecar's report on one key: a quiet success has no reply.
+    Report,
 }
 
-use Kind::{Call, Node, Read, ReadMany, Store, StoreMany, Write, WriteMany};
+use Kind::{Call, Node, Read, ReadMany, Report, Store, StoreMany, Write, WriteMany};
 use request_flags::{ANY_ORDER, CLIENT_FLAGS, CONSISTENCY, DETAILS, QUIET, SUMMARY, TTL, VERSION};
 
 /// Flags that every command on keys allows.
@@ -207,8 +211,8 @@ const fn keys(kind: Kind, value_bytes_max: u32) -> (Keys, &'static str) {
     match kind {
         Node => (Keys::NONE, ""),
         Read | Call(_) => (Keys::FIRST, "KEY"),
-        Write if value_bytes_max == 0 => (Keys::FIRST, "KEY"),
-        Write => (Keys::FIRST, "KEY [VALUE]"),
+        Write | Report if value_bytes_max == 0 => (Keys::FIRST, "KEY"),
+        Write | Report => (Keys::FIRST, "KEY [VALUE]"),
         Store => (Keys::FIRST, "KEY VALUE"),
         ReadMany | WriteMany => (Keys::ALL, "KEY..."),
         StoreMany => (Keys::from(1, -1, 2), "KEY VALUE..."),
@@ -312,6 +316,18 @@ opcodes! {
     /// Returns statistics, one reply each.
     Stats "STATS" = 0xa1, Node, access None, in ADMIN,
         key KEY_IF_ANY, value NO_VALUE, allowed 0, needed 0;
+    /// Hands this core's dirty records and loads to a sidecar.
+    WorkTake "WORK_TAKE" = 0xa8, Node, access None, in ADMIN,
+        key NO_KEY, value (5, 5), allowed 0, needed 0;
+    /// Reports that the database has committed a version.
+    WorkDone "WORK_DONE" = 0xa9, Report, access Write, in ADMIN,
+        key KEY, value NO_VALUE, allowed ANY_ORDER | QUIET, needed VERSION;
+    /// Reports that the database has refused a write or a load.
+    WorkReject "WORK_REJECT" = 0xaa, Report, access Write, in ADMIN,
+        key KEY, value (0, 65535), allowed ANY_ORDER | QUIET, needed VERSION;
+    /// Delivers the result of a load.
+    WorkFill "WORK_FILL" = 0xab, Report, access Write, in ADMIN,
+        key KEY, value (1, ANY_VALUE), allowed ANY_ORDER | QUIET | CLIENT_FLAGS | TTL, needed VERSION;
 }
 
 const BY_CODE: [u8; 128] = {

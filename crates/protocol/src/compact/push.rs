@@ -10,6 +10,8 @@ use crate::Output;
 pub const INVALIDATE: u8 = 0xb0;
 /// The opcode of [`Push::Topology`].
 pub const TOPOLOGY: u8 = 0xb1;
+/// The opcode of [`Push::Work`].
+pub const WORK: u8 = 0xb2;
 
 /// A push as a client reads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +25,8 @@ pub enum Push<'a> {
         /// The epoch now.
         epoch: u64,
     },
+    /// The core has urgent work for a sidecar.
+    Work,
 }
 
 /// Iterates over a list of `key length u16 | key`.
@@ -43,7 +47,7 @@ impl<'a> Iterator for InvalidatedKeys<'a> {
 impl<'a> Push<'a> {
     /// Whether the next frame from the server is a push, and no response.
     pub fn begins(input: &[u8]) -> bool {
-        matches!(input.first(), Some(&(INVALIDATE | TOPOLOGY)))
+        matches!(input.first(), Some(&(INVALIDATE | TOPOLOGY | WORK)))
     }
 
     /// Decodes one whole push from the front of `input` and returns its length; `None` until it has
@@ -69,6 +73,7 @@ impl<'a> Push<'a> {
                 let epoch = value.try_into().or(Err(ResponseError::Push))?;
                 Self::Topology { epoch: u64::from_le_bytes(epoch) }
             }
+            WORK => Self::Work,
             _ => return Err(ResponseError::Opcode(code)),
         };
         Ok(Some((push, HEADER_BYTES + value.len())))
@@ -86,6 +91,11 @@ pub fn encode_invalidation(key: Option<&[u8]>, out: &mut (impl Output + ?Sized))
 /// Writes the notice that HELLO's reply has changed.
 pub fn encode_topology_change(epoch: u64, out: &mut (impl Output + ?Sized)) {
     write(TOPOLOGY, &[&epoch.to_le_bytes()], out);
+}
+
+/// Writes the notice that the core has urgent work.
+pub fn encode_urgent_work(out: &mut (impl Output + ?Sized)) {
+    write(WORK, &[], out);
 }
 
 fn write(code: u8, value: &[&[u8]], out: &mut (impl Output + ?Sized)) {

@@ -12,6 +12,7 @@
 //! ```
 
 use core::net::IpAddr;
+use ringlane_types::backing::{PREFIXES_MAX, WriteMode};
 
 use super::FrameError;
 use super::opcode::PROTOCOL_VERSION;
@@ -58,6 +59,8 @@ pub mod tag {
     pub const FEATURES: u16 = 16;
     /// A node's host name: id length u8, id, name. One tag for each node that has one.
     pub const HOST_NAME: u16 = 17;
+    /// A prefix of backed keys: mode u8, prefix. One tag for each.
+    pub const BACKED: u16 = 18;
 }
 
 /// Maximum nodes of one list.
@@ -97,6 +100,7 @@ pub const TAGS: &[(u16, &str, &str)] = &[
     (tag::HOT_KEY, "hot key", "u32, u8"),
     (tag::FEATURES, "features", "u32"),
     (tag::HOST_NAME, "host name", "u8, text, text"),
+    (tag::BACKED, "backed prefix", "u8, text"),
 ];
 
 /// How a ring is computed.
@@ -197,6 +201,8 @@ pub struct Topology<'a> {
     /// Node ids, each with the host name that clients should verify. They are sent as far as
     /// [`LIST_BYTES_MAX`] allows.
     pub host_names: Vec<(&'a str, &'a str)>,
+    /// The prefixes of the keys that a database backs.
+    pub backed: Vec<(WriteMode, &'a str)>,
 }
 
 impl Default for Topology<'_> {
@@ -220,6 +226,7 @@ impl Default for Topology<'_> {
             hot_keys: Vec::new(),
             features: 0,
             host_names: Vec::new(),
+            backed: Vec::new(),
         }
     }
 }
@@ -277,6 +284,9 @@ impl<'a> Topology<'a> {
         for HotRoute { point, readers } in self.hot_keys.iter().take(HOT_KEYS_MAX) {
             put(tag::HOT_KEY, &[&point.to_le_bytes()[..], &[*readers]].concat());
         }
+        for (mode, prefix) in self.backed.iter().take(PREFIXES_MAX) {
+            put(tag::BACKED, &[&[*mode as u8], prefix.as_bytes()].concat());
+        }
         for (id, name) in self.host_names.iter().take(NODES_MAX) {
             if let Ok(id_bytes) = u8::try_from(id.len())
                 && let Ok(bytes) = u16::try_from(1 + id.len() + name.len())
@@ -329,6 +339,7 @@ impl<'a> Topology<'a> {
                     topology.hot_keys.push(HotRoute { point: u32::from_le_bytes(point), readers });
                 }
                 tag::FEATURES => topology.features = u32::from_le_bytes(exactly(content)?),
+                tag::BACKED => topology.backed.extend(backed_prefix(content)),
                 tag::HOST_NAME if topology.host_names.len() < NODES_MAX => {
                     let (id, name) = short_text(content)?;
                     topology.host_names.push((id, text(name)?));
@@ -430,6 +441,13 @@ impl<'a> TopologyNode<'a> {
 fn first<const N: usize>(content: &[u8]) -> Result<([u8; N], &[u8]), FrameError> {
     let (first, rest) = content.split_first_chunk().ok_or(FrameError::ValueLength)?;
     Ok((*first, rest))
+}
+
+/// Decodes a backed prefix; `None` if its mode is unknown.
+fn backed_prefix(content: &[u8]) -> Option<(WriteMode, &str)> {
+    let (code, prefix) = content.split_first()?;
+    let mode = [WriteMode::Through, WriteMode::Behind].into_iter().find(|it| *it as u8 == *code)?;
+    Some((mode, text(prefix).ok()?))
 }
 
 fn exactly<const N: usize>(content: &[u8]) -> Result<[u8; N], FrameError> {

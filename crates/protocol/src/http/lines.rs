@@ -3,6 +3,7 @@
 use super::{Framing, HttpForm, Persistence, Refusal};
 use crate::line_buffer::LineBuffer;
 use crate::{MemcachedCommand, Output};
+use ringlane_types::backing::BackingError;
 use ringlane_types::request::{Hit, Marks, Response};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -45,6 +46,12 @@ pub(super) fn refusal(response: &Response<'_>) -> Refusal {
         }
         Response::Loading => (UNAVAILABLE, "loading"),
         Response::Unlogged => ("507 Insufficient Storage", crate::UNLOGGED),
+        Response::Backing(backing) => match backing.error {
+            error @ BackingError::CommitUnknown => ("504 Gateway Timeout", error.message()),
+            error if error.is_temporary() => (UNAVAILABLE, error.message()),
+            error @ BackingError::LoadFailed => ("502 Bad Gateway", error.message()),
+            error => ("422 Unprocessable Content", error.message()),
+        },
         Response::Forbidden => return FORBIDDEN,
         _ => unreachable!("no request of this protocol is answered so"),
     };

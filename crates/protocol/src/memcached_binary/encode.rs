@@ -2,6 +2,7 @@
 
 use super::{Command, HEADER_BYTES, MemcachedBinaryForm, Status, opcode};
 use crate::{AdminReply, Output, ReplyContext};
+use ringlane_types::backing::BackingError;
 use ringlane_types::request::{Hit, Response};
 
 /// Bytes of a hit's extras: the client flags.
@@ -42,6 +43,7 @@ pub fn encode(
         Response::Forbidden => Status::AuthError,
         Response::Loading => return write_error(form, Status::Temporary, "Loading", out),
         Response::Unlogged => return write_error(form, Status::Temporary, crate::UNLOGGED, out),
+        Response::Backing(it) => return write_backing(form, it.error, &it.text(), out),
         Response::TooLarge => Status::TooLarge,
         Response::OutOfMemory if matches!(command, Some(Command::Incr | Command::Decr)) => {
             return write_error(form, Status::OutOfMemory, "Out of memory incrementing value", out);
@@ -66,6 +68,7 @@ pub fn encode_admin(form: MemcachedBinaryForm, reply: AdminReply, out: &mut impl
         AdminReply::LoggedIn => return write_success(form, 0, b"Authenticated", out),
         AdminReply::Loading => return write_error(form, Status::Temporary, "Loading", out),
         AdminReply::Unlogged => return write_error(form, Status::Temporary, crate::UNLOGGED, out),
+        AdminReply::Backing(error) => return write_backing(form, error, error.message(), out),
         AdminReply::LoginRefused
         | AdminReply::Forbidden(_)
         | AdminReply::FlushNotAllowed
@@ -138,4 +141,15 @@ fn write_success(form: MemcachedBinaryForm, cas: u64, body: &[u8], out: &mut imp
 fn write_error(form: MemcachedBinaryForm, status: Status, text: &str, out: &mut impl Output) {
     out.bytes(&form.header(status, 0, 0, text.len(), 0));
     out.bytes(text.as_bytes());
+}
+
+#[cold]
+fn write_backing(
+    form: MemcachedBinaryForm,
+    error: BackingError,
+    text: &str,
+    out: &mut impl Output,
+) {
+    let status = if error.is_temporary() { Status::Temporary } else { Status::InvalidArguments };
+    write_error(form, status, text, out);
 }

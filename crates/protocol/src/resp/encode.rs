@@ -5,6 +5,7 @@ use crate::gather::{Failure, Gathered};
 use crate::line_buffer::LineBuffer;
 use crate::resp::flags;
 use crate::{AdminReply, Output, ReplyContext};
+use ringlane_types::backing::{BackingError, BackingResponse};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Gather;
 use ringlane_types::data::{DataItem, EncodedResp};
@@ -128,6 +129,7 @@ fn encode_any(form: RespForm, response: &Response<'_>, now: Instant, out: &mut i
         Response::Busy => error(BUSY, out),
         Response::Loading => error(LOADING, out),
         Response::Unlogged => error(UNLOGGED, out),
+        Response::Backing(ref backing) => backing_error(backing, out),
         Response::Data(data) => encode_data(form, &data, out),
         Response::ReplyTooLarge { .. } => unreachable!("the pipeline asks again"),
     }
@@ -166,6 +168,12 @@ pub(super) fn error(text: &str, out: &mut impl Output) {
     for part in [b"-", text.as_bytes(), b"\r\n"] {
         out.bytes(part);
     }
+}
+
+#[cold]
+#[inline(never)]
+fn backing_error(backing: &BackingResponse<'_>, out: &mut impl Output) {
+    error(&format!("{} {}", BackingError::CODE, backing.text()), out);
 }
 
 fn no_quorum(needed: u8, reached: u8, out: &mut impl Output) {
@@ -298,6 +306,7 @@ pub(crate) fn encode_gathered(form: RespForm, gathered: &Gathered, out: &mut imp
         Some(Failure::Busy) => error(BUSY, out),
         Some(Failure::Loading) => error(LOADING, out),
         Some(Failure::Unlogged) => error(UNLOGGED, out),
+        Some(Failure::Backing(why)) => error(&why.coded(), out),
         Some(Failure::NotStored | Failure::Exists | Failure::NonNumeric | Failure::NotCreated) => {
             unreachable!("its parts have no conditions")
         }
@@ -326,6 +335,7 @@ pub fn encode_admin(command: RespCommand, reply: AdminReply, out: &mut impl Outp
         }
         AdminReply::Loading => error(LOADING, out),
         AdminReply::Unlogged => error(UNLOGGED, out),
+        AdminReply::Backing(why) => error(&why.coded(), out),
         AdminReply::LoginRefused => error(WRONG_PASSWORD, out),
         AdminReply::FlushNotAllowed => error("NOPERM flushing is switched off", out),
         AdminReply::CacheDumpNotAllowed => error("NOPERM listing keys is switched off", out),

@@ -264,7 +264,10 @@ fn decimal(token: &[u8]) -> Option<f64> {
 /// Writes the outcome of a node command, unless the client suppressed replies.
 pub fn encode_admin(reply_context: &ReplyContext<'_>, reply: AdminReply, out: &mut impl Output) {
     if !matches!(reply_context.form, ReplyForm::Text(TextForm { noreply: true, .. })) {
-        out.bytes(node_line(reply));
+        match reply {
+            AdminReply::Backing(error) => super::encode::server_error(error.message(), out),
+            _ => out.bytes(node_line(reply)),
+        }
     }
 }
 
@@ -278,7 +281,7 @@ const fn node_line(reply: AdminReply) -> &'static [u8] {
         AdminReply::Loading => super::encode::LOADING,
         AdminReply::Unlogged => super::encode::UNLOGGED,
         AdminReply::LoginRefused => b"CLIENT_ERROR authentication failure\r\n",
-        AdminReply::Unknown => b"ERROR\r\n",
+        AdminReply::Unknown | AdminReply::Backing(_) => b"ERROR\r\n",
         AdminReply::DetailUsage => b"CLIENT_ERROR usage: stats detail on|off|dump\r\n",
         AdminReply::DetailNotAllowed => b"CLIENT_ERROR stats detail not allowed\r\n",
         AdminReply::CacheDumpNotAllowed => b"CLIENT_ERROR stats cachedump not allowed\r\n",

@@ -68,6 +68,7 @@ fn one_line(form: TextForm, response: &Response<'_>, out: &mut impl Output) {
         Response::Busy => BUSY,
         Response::Loading => LOADING,
         Response::Unlogged => UNLOGGED,
+        Response::Backing(backing) => return server_error(&backing.text(), out),
         Response::Forbidden => FORBIDDEN,
         Response::Stored { .. } => b"STORED\r\n",
         Response::Hit(_) => b"TOUCHED\r\n",
@@ -81,6 +82,12 @@ fn one_line(form: TextForm, response: &Response<'_>, out: &mut impl Output) {
         Response::OutOfMemory if arithmetic => OUT_OF_MEMORY,
         Response::OutOfMemory => OUT_OF_MEMORY_STORING,
     });
+}
+
+/// Writes an error whose text is one line.
+#[cold]
+pub(crate) fn server_error(text: &str, out: &mut impl Output) {
+    [b"SERVER_ERROR ", text.as_bytes(), b"\r\n"].into_iter().for_each(|part| out.bytes(part));
 }
 
 /// Writes the quorum error, with the numbers of replicas needed and reached.

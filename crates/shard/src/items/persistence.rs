@@ -43,6 +43,11 @@ impl Items {
         self.slab.restart_metadata.is_some()
     }
 
+    /// Whether [`Items::hold_changes`] is in effect.
+    pub(crate) fn are_changes_held(&self) -> bool {
+        self.slab.restart_metadata.as_ref().is_some_and(|it| it.is_held)
+    }
+
     /// Keeps the current change open until called with false.
     #[inline]
     pub(crate) fn hold_changes(&mut self, holds: bool) {

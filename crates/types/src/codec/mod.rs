@@ -17,6 +17,7 @@
 //! over       tag u8 | value bytes u32 | the request
 //! call       tag u8 | key length u8 | hash u64 | command u16 | reply limit u32 | key | arguments
 //! data       tag u8 | the reply
+//! backing    tag u8 | error u8 | version u64 | detail
 //! others     tag u8
 //! ```
 //!

@@ -22,6 +22,8 @@ pub(super) const REPLY_TOO_LARGE: u8 = 0x0f;
 pub(super) const BUSY: u8 = 0x00;
 pub(super) const WRONG_TYPE: u8 = 0x20;
 pub(super) const UNLOGGED: u8 = 0x30;
+/// An error code, a version, and a detail that fills the rest of the message.
+pub(super) const BACKING: u8 = 0x40;
 /// A reply of any type, which fills the rest of the message.
 pub(super) const DATA: u8 = 0x10;
 

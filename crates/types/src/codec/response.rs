@@ -3,6 +3,7 @@
 use super::CodecError;
 use super::fields::{bit8, optional};
 use super::reply;
+use crate::backing_errors::{BackingError, BackingResponse};
 use crate::data::EncodedResp;
 use crate::request::{Hit, Marks, Number, Response, Value};
 use crate::wire::{Reader, SliceWriter, Writer, key_length_byte, long_key_length_bytes};
@@ -17,7 +18,7 @@ mod mark {
     pub(super) const BINARY_KEY: u8 = Marks::BINARY_KEY.to_bits();
     /// The value is left out, and its length is in its place.
     pub(super) const LACKS_VALUE: u8 = 1 << 6;
-    pub(super) const HIT_KNOWN: u8 = Marks::ALL.to_bits() | LACKS_VALUE;
+    const _: () = assert!(Marks::ALL.to_bits() == !LACKS_VALUE, "every bit of a hit is known");
     pub(super) const CREATED: u8 = 1 << 5;
     pub(super) const NUMBER_KNOWN: u8 = BINARY_KEY | CREATED;
 }
@@ -48,6 +49,7 @@ pub fn encoded_response_bytes(response: &Response<'_>) -> usize {
         Response::QuorumNotReached { .. } => 3,
         Response::ReplyTooLarge { request, .. } => 5 + request.len(),
         Response::Data(data) => 1 + data.0.len(),
+        Response::Backing(backing) => 10 + backing.detail.len(),
         _ => 1,
     }
 }
@@ -98,6 +100,7 @@ pub fn encode_response(response: &Response<'_>, out: &mut [u8]) {
         }
         Response::Busy => writer.put(&[reply::BUSY]),
         Response::Unlogged => writer.put(&[reply::UNLOGGED]),
+        Response::Backing(backing) => return write_backing(backing, writer),
         Response::Data(data) => {
             writer.put(&[reply::DATA]);
             writer.put(data.0);
@@ -147,6 +150,14 @@ fn write_hit(hit: &Hit<'_>, mut writer: SliceWriter<'_>) {
 #[cold]
 fn write_parts(value: &Value<'_>, mut writer: SliceWriter<'_>) {
     value.parts().for_each(|part| writer.put(part));
+    writer.finish();
+}
+
+#[cold]
+fn write_backing(backing: &BackingResponse<'_>, mut writer: SliceWriter<'_>) {
+    writer.put(&[reply::BACKING, backing.error as u8]);
+    writer.put_u64(backing.version);
+    writer.put(backing.detail);
     writer.finish();
 }
 
@@ -202,6 +213,14 @@ pub fn decode_response(message: &[u8]) -> Result<Response<'_>, CodecError> {
         }
         reply::BUSY => Response::Busy,
         reply::UNLOGGED => Response::Unlogged,
+        reply::BACKING => {
+            let error = BackingError::from_code(reader.u8()?).ok_or(CodecError::Unknown)?;
+            Response::Backing(BackingResponse {
+                error,
+                version: reader.u64()?,
+                detail: reader.rest(),
+            })
+        }
         reply::DATA => Response::Data(EncodedResp(reader.rest())),
         _ => return Err(CodecError::Unknown),
     };
@@ -218,9 +237,6 @@ fn read_hit<'b>(tag: u8, mut reader: Reader<'b>) -> Result<Hit<'b>, CodecError> 
     let flags = reader.optional_u32(tag & reply::FLAGS != 0)?.unwrap_or(0);
     let (deadline, deadline_before) = reader.deadlines(tag)?;
     let idle_seconds = reader.optional_u32(tag & reply::IDLE != 0)?.unwrap_or(0);
-    if marks & !mark::HIT_KNOWN != 0 {
-        return Err(CodecError::Unknown);
-    }
     let key = reader.take(key_bytes)?;
     let lacks_value = marks & mark::LACKS_VALUE != 0;
     let omitted_bytes = reader.optional_u32(lacks_value)?;

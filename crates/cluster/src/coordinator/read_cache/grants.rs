@@ -99,8 +99,9 @@ impl Grants {
 pub(super) fn fits_a_lease(key: Key<'_>, record: &Record<'_>) -> bool {
     key.len() + record.value_bytes() <= LEASED_BYTES_MAX
         && !record.is_collection()
-        // Only the store knows for which reads a placeholder is a miss.
-        && !matches!(record.content, crate::record::Content::Live(live) if live.is_placeholder())
+        // Only the store knows for which reads a placeholder is a miss, and hides dirty marks.
+        && !matches!(record.content, crate::record::Content::Live(live) if live.is_placeholder()
+            || ringlane_types::backing::is_dirty(live.marks))
 }
 
 impl ReadCache {

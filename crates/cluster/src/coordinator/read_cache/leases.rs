@@ -23,7 +23,7 @@ use crate::coordinator::clients::Clients;
 use crate::coordinator::operation::{Kind, Origin, Task};
 use crate::coordinator::shared::Shared;
 use crate::coordinator::topology::Topology;
-use crate::coordinator::{CoordinatorSettings, Effects, Turn};
+use crate::coordinator::{ClientRef, CoordinatorSettings, Effects, Turn};
 use crate::hot_keys::COUNTED_MAX;
 use crate::identity::NodeKey;
 use crate::key_map::KeyMap;
@@ -156,7 +156,10 @@ impl ReadCache {
         }
         assert!(lease.until.since(now) <= settings.duration, "no longer than it was granted");
         let mut response = response_of(&lease.record.get(), key, now);
-        if task.asked.kind == Kind::LeaseRead && !suits_meta_get(task, &mut response) {
+        // A backed key without a record may have a row.
+        if matches!(response, Response::Miss) && requester.core == ClientRef::FOR_BACKING
+            || task.asked.kind == Kind::LeaseRead && !suits_meta_get(task, &mut response)
+        {
             return false;
         }
         turn.effects.reply(requester, &response);

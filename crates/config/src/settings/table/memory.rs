@@ -4,6 +4,9 @@ use super::prelude::*;
 use super::seconds_or_none;
 use crate::values::{MemorySize, mebibytes};
 
+const BACKED_PREFIXES: Storage =
+    Storage::new(&BACKED, Store::Config(|config, values| config.backed = BACKED.all(values)));
+
 pub(super) static ROWS: &[Setting] = &[
     setting("memory", Memory, field!(memory_bytes, SIZE).load(shown_limit))
         .short('m')
@@ -145,6 +148,15 @@ pub(super) static ROWS: &[Setting] = &[
              transactions and scripts can use all their keys. Must match on all nodes",
         )
         .line("pinned databases"),
+    setting("backed", Keys, BACKED_PREFIXES)
+        .help(
+            "Keys that `ringlane-store` loads from a database and writes to it, with the mode \
+             `through` or `behind`. Repeatable. Must match on all nodes",
+        )
+        .line_with("backed", |config| {
+            let prefixes: Vec<_> = config.backed.iter().map(BACKED.format).collect();
+            (!prefixes.is_empty()).then(|| prefixes.join(", "))
+        }),
     setting("scripts", Scripts, field!(scripts.are_on, ON_OR_OFF))
         .help("Whether Redis clients may run Lua scripts and functions")
         .default("on")

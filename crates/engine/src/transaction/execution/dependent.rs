@@ -6,18 +6,22 @@
 //! execute when their reply is due, after the commands on keys. In a cluster so do KEYS and DBSIZE,
 //! and no write may follow them, because they would see that later write.
 
+use std::sync::LazyLock;
+
 use super::super::plan::PlanStep;
 use super::super::{Planner, Transaction};
 use super::tour::Tour;
 use super::{Execution, Stage, inspection};
 use ringlane_protocol::resp::RespQuery;
 use ringlane_protocol::{AdminCommand, Context, Step};
+use ringlane_types::backing::BackingError;
 use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::program::{LockScope, ProgramCall, ProgramKind, ProgramNeeds};
 use ringlane_types::request::{Get, Operation, Request};
 
 const WRITE_BEHIND_LOOK: &str = "ERR in a cluster no write may follow KEYS, SCAN, RANDOMKEY or \
     DBSIZE within MULTI: send them before it; nothing was performed";
+static BACKED_DATABASE: LazyLock<String> = LazyLock::new(|| BackingError::WholeDatabase.coded());
 const NOT_IN_CLUSTER: &str =
     "ERR in a cluster no transaction can flush or swap databases: nothing was performed";
 
@@ -98,6 +102,12 @@ impl Planner<'_> {
         match dependent {
             Dependent::Flush(_) | Dependent::Swap(_) if self.coordinator.is_some() => {
                 return Err(NOT_IN_CLUSTER);
+            }
+            Dependent::Flush(it) if self.rules.has_backed_keys && it.contains(Database::FIRST) => {
+                return Err(&BACKED_DATABASE);
+            }
+            Dependent::Swap(it) if self.rules.has_backed_keys && it.contains(&Database::FIRST) => {
+                return Err(&BACKED_DATABASE);
             }
             Dependent::Flush(_) | Dependent::Swap(_) => {
                 check_write(*has_looked)?;

@@ -3,12 +3,13 @@
 //! If this thread runs all cores and nothing is locked, a short command executes key by key on the
 //! usual request path, without a pause. Any other is a transaction of one command, and a read is
 //! [scattered](super::super::scatter). A read whose reply is very long is streamed key by key
-//! instead, and is then not atomic.
+//! instead, and is then not atomic. Neither is a command that may have to wait for a database.
 
 use super::resp;
 use crate::defer::COPIED_BYTES_MAX;
 use crate::{Engine, Outbox, Session};
 use ringlane_protocol::resp::RespCommand;
+use ringlane_types::backing::WriteMode;
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Access;
 use ringlane_types::key::Key;
@@ -20,6 +21,23 @@ const AT_ONCE_BYTES: usize = 256 << 10;
 pub(super) const ATOMIC_REPLY_BYTES_MAX: usize = 8 << 20;
 
 impl Engine {
+    /// Whether a command has a key that may have to wait for the database, which no transaction can.
+    #[cold]
+    fn must_wait_by_key(
+        &self,
+        session: &Session,
+        command: RespCommand,
+        keys: Arguments<'_>,
+    ) -> bool {
+        let is_blind =
+            matches!(command, RespCommand::MSet | RespCommand::Del | RespCommand::Unlink);
+        let database = session.decoder.database();
+        keys.step_by(if command == RespCommand::MSet { 2 } else { 1 }).any(|bytes| {
+            let mode = self.write_mode(bytes, self.stored_hash(Key { database, bytes }));
+            mode.is_some_and(|mode| !is_blind || mode == WriteMode::Through)
+        })
+    }
+
     /// Whether a command with `count` arguments is atomic if it executes key by key now. If so,
     /// the connection's decoder splits it next.
     #[inline(never)]
@@ -39,10 +57,16 @@ impl Engine {
                 && (command != RespCommand::MSet || shard.can_store(count as usize, AT_ONCE_BYTES))
         };
         let is_short = count <= AT_ONCE_ARGUMENTS && arguments.0.len() <= AT_ONCE_BYTES;
+        if self.backing.is_some() && is_short && self.must_wait_by_key(session, command, arguments)
+        {
+            resp(&mut session.decoder).split_next();
+            return true;
+        }
         if !is_short
             || outbox.pressure_level() > 0
             || !self.storage.shard.may_pin()
             || !is_free(self)
+            || self.backing.is_some() && writes
         {
             return false;
         }

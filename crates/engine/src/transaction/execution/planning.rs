@@ -9,7 +9,9 @@ use crate::{Session, quantum};
 use ringlane_protocol::resp::{RespForm, TransactionCommand, Watched};
 use ringlane_protocol::{Context, ImmediateReply, ReplyContext, ReplyForm, Step};
 use ringlane_types::DatabaseMap;
+use ringlane_types::backing::BackingError;
 use ringlane_types::command::Access;
+use ringlane_types::key::{Database, Key};
 use ringlane_types::limit_errors::is_limit_error;
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Delete, Get, Operation, Request, Store};
@@ -66,6 +68,12 @@ impl Planner<'_> {
                     return false;
                 };
                 take_word(commands, position).expect("pairs");
+                if *database == Database::FIRST
+                    && self.shard.write_mode(key, self.router.stored_hash(Key::from(key))).is_some()
+                {
+                    execution.refuse(&BackingError::Conditions.coded());
+                    return true;
+                }
                 let request = inspection(key, *database, context);
                 transaction.expect(self.router.owner(&request), &request, WatchedState::Nothing);
             }

@@ -6,6 +6,7 @@
 
 use super::hello_request::wanted_features;
 use super::opcode::{HEADER_BYTES, REQUEST_FIELD_BYTES, request_flags, response_flags};
+use super::work::WorkQuery;
 use super::{Agreement, CompactForm, Entry, Kind, Opcode, OpcodeSpec, features};
 use crate::{AdminCommand, Context, ImmediateReply, Step};
 use ringlane_types::call::{Arguments, Call};
@@ -15,6 +16,7 @@ use ringlane_types::request::{Body, Delete, Get, Operation};
 mod entries;
 mod error;
 mod operation;
+mod reports;
 
 use entries::{Entries, inner_key, read_mget_entry, read_mset_entry};
 pub use error::FrameError;
@@ -190,7 +192,7 @@ impl CompactDecoder {
                 };
                 self.entry(entries, value_at, input, context)
             }
-            Kind::Node => self.node_command(form, &head, input, context),
+            Kind::Node | Kind::Report => self.node_command(form, &head, input, context),
         }
     }
 
@@ -218,7 +220,7 @@ impl CompactDecoder {
         }
     }
 
-    /// Decodes a command for the node.
+    /// Decodes a command for the node, or a sidecar's report.
     #[cold]
     fn node_command<'b>(
         &mut self,
@@ -227,6 +229,12 @@ impl CompactDecoder {
         input: &'b [u8],
         context: &Context<'b>,
     ) -> Step<'b> {
+        if form.opcode.spec().kind == Kind::Report {
+            let (key, value) = ((head.key, head.fields), (head.value_at, head.value_bytes));
+            return reports::report_step(form, key, value, input, context).unwrap_or_else(
+                |error| self.refuse(error, input.first_chunk().expect("read before"), context),
+            );
+        }
         let consumed = head.value_at + head.value_bytes as usize;
         let Some(value) = input.get(head.value_at..consumed) else { return Step::Incomplete };
         if form.opcode == Opcode::Hello
@@ -444,6 +452,9 @@ fn admin_step<'b>(
             AdminCommand::FlushAll { databases, at: context.now.after(delay) }
         }
         Opcode::Stats => AdminCommand::Stats { argument: key },
+        Opcode::WorkTake => {
+            AdminCommand::TakeWork(WorkQuery::from_bytes(*value.first_chunk().expect("validated")))
+        }
         _ => {
             let mut frame = [0; HEADER_BYTES];
             frame[0] = form.opcode as u8;

@@ -33,6 +33,9 @@ pub fn encode(
         Response::Busy => return out.bytes(BUSY),
         Response::Loading => return out.bytes(LOADING),
         Response::Unlogged => return out.bytes(UNLOGGED),
+        Response::Backing(backing) => {
+            return crate::text::encode::server_error(&backing.text(), out);
+        }
         Response::Forbidden => return out.bytes(FORBIDDEN),
         Response::WrongType => return out.bytes(WRONG_TYPE),
         _ => {}

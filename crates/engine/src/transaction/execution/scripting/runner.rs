@@ -1,7 +1,6 @@
 //! Executes the commands that a Lua script calls: decodes them as the script's user, issues one
 //! request per key, and encodes the replies as for a client.
 
-use ringlane_types::key::Database;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,6 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bumpalo::Bump;
+use ringlane_types::key::Database;
 
 use super::super::tour::Tour;
 use super::{ScriptCall, ScriptHost};
@@ -406,6 +406,10 @@ impl Runner {
             && self.form.command().keys.are_many()
         {
             self.failure = data.0.to_vec();
+        }
+        if let Response::Backing(backing) = response {
+            self.failure.clear();
+            DataWriter(&mut self.failure).error(&backing.error.coded());
         }
         if self.position == self.command.len() && !self.failure.is_empty() {
             *out = mem::take(&mut self.failure);

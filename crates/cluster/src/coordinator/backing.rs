@@ -1,0 +1,56 @@
+//! The coordinator's part in [backed keys](ringlane_types::backing): decides which records may reach
+//! the database, and spreads a sidecar's reports.
+//!
+//! A dirty record is replicated like any other. A report needs no quorum and no new version: a
+//! replica that misses it hands the record out again, and the database ignores the repetition.
+
+use super::{Coordinator, Effects};
+use crate::message::NodeMessage;
+use crate::version::Version;
+use ringlane_types::backing::LINK_VERSION;
+use ringlane_types::key::Key;
+
+impl Coordinator {
+    /// Whether the cluster is not known to allow a rollback to a release without backed keys.
+    pub fn admits_backed_keys(&self) -> bool {
+        self.view().is_none() || self.topology.has_link_version(LINK_VERSION)
+    }
+
+    /// Whether the record of `key` with `version` can no longer be undone, and is complete.
+    pub fn is_decided(&self, key: Key<'_>, version: Version) -> bool {
+        let is_in_transaction = (self.tag_lock.is_active() || !self.intents.is_empty()) && {
+            let point = self.point_of(key);
+            self.tag_lock.holds(point) || self.intents.is_undecided(point, version)
+        };
+        !is_in_transaction && !self.replica.is_unconfirmed(key, version)
+    }
+
+    /// Sends a report to the other replicas of `key`, or to all nodes if clients may wait for it.
+    pub fn spread_report(
+        &self,
+        (key, report): (Key<'_>, &[u8]),
+        is_awaited: bool,
+        effects: &mut impl Effects,
+    ) {
+        if !self.topology.has_link_version(LINK_VERSION) {
+            return;
+        }
+        let mut send = |node| {
+            if let Some(to) = self.topology.peer(node, key)
+                && let Some(out) = effects.request_buffer(to, 0).open()
+            {
+                NodeMessage::WorkReport { key, report }.write(out);
+            }
+        };
+        match is_awaited {
+            true => self.topology.linked().for_each(|(node, _)| send(node)),
+            false => self.topology.members(self.point_of(key)).iter().for_each(|it| send(it.0)),
+        }
+    }
+
+    /// Whether another node had dirty records during the last barrier of `command`. Call this once
+    /// for each [ended barrier](Coordinator::next_ended_barrier).
+    pub fn take_dirty_barrier(&mut self, command: u32) -> bool {
+        self.barriers.take_dirty(command)
+    }
+}

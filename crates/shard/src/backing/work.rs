@@ -1,0 +1,236 @@
+//! Hands a shard's dirty records and loads to a sidecar, and applies the sidecar's reports.
+
+use std::time::Duration;
+
+use super::tracking::{is_lease, real_deadline};
+use crate::Shard;
+use crate::item::{self, Head};
+use crate::keyspace::{keyspace, naming};
+use crate::observers::dirty::{DirtyEntry, Load, PATIENCE, first_due};
+use crate::observers::snapshot::Uncommitted;
+use crate::versions::tokens::item_of;
+use ringlane_journal::{Delta, JournalRecord, KeyState};
+use ringlane_types::backing::{DIRTY, WorkEntry, WorkKind, WorkOutcome, WriteMode, is_dirty};
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::KeyBuf;
+use ringlane_types::request::Value;
+use ringlane_types::time::Instant;
+
+/// The most entries that one search for work skips, because their writes are undecided.
+const SKIPPED_MAX: usize = 1024;
+/// Records that one step of the scan after a warm restart visits.
+const SCAN_STEP: usize = 4096;
+
+impl Shard {
+    /// The number of dirty records, and their bytes including bookkeeping.
+    pub fn dirty_usage(&self) -> (u64, u64) {
+        self.observers.dirty.as_ref().map_or((0, 0), |queue| (queue.len() as u64, queue.bytes()))
+    }
+
+    /// How long the oldest write has waited for the database.
+    pub fn dirty_age(&self, now: Instant) -> Duration {
+        let oldest = self.observers.dirty.as_ref().and_then(|queue| queue.oldest());
+        oldest.map_or(Duration::ZERO, |(since, _)| now.since(since))
+    }
+
+    /// Whether a load or a write-through record is due. See [`Shard::take_work`].
+    pub fn has_urgent_work(
+        &mut self,
+        now: Instant,
+        is_decided: impl Fn(&[u8], u64) -> bool,
+    ) -> bool {
+        !self.due_loads(1, now, &is_decided).is_empty()
+            || !self.due_records(WriteMode::Through, 1, now, &is_decided).is_empty()
+    }
+
+    /// Passes up to `count` entries to `take`, until that returns false: loads, write-through
+    /// records and, unless the work `is_urgent`, write-behind records. An entry is skipped unless
+    /// its key and version `is_decided`, and is due again if no report follows.
+    pub fn take_work(
+        &mut self,
+        (mut count, is_urgent): (usize, bool),
+        now: Instant,
+        is_decided: impl Fn(&[u8], u64) -> bool,
+        mut take: impl FnMut(&WorkEntry<'_>) -> bool,
+    ) {
+        let due = now.after(PATIENCE);
+        for (load, head) in self.due_loads(count, now, &is_decided) {
+            let loads = &mut self.queue().loads;
+            loads.remove(&load);
+            loads.insert((due, load.1, load.2));
+            count -= 1;
+            if !take(&self.entry_of(&head)) {
+                return;
+            }
+        }
+        for mode in [WriteMode::Through, WriteMode::Behind].into_iter().take(2 - is_urgent as usize)
+        {
+            for (hash, entry) in self.due_records(mode, count, now, &is_decided) {
+                self.queue().insert(hash, DirtyEntry { due, ..entry });
+                count -= 1;
+                let head = Head::read(self.items.memory(), entry.item);
+                if !take(&WorkEntry { version: entry.version, ..self.entry_of(&head) }) {
+                    return;
+                }
+            }
+        }
+    }
+
+    fn entry_of(&self, head: &Head) -> WorkEntry<'_> {
+        let memory = self.items.memory();
+        let (kind, flags, value) = match (head.is_placeholder(memory), is_dirty(head.marks)) {
+            (false, _) => (WorkKind::Store, head.flags(memory), self.items.value_of(head)),
+            (true, true) => (WorkKind::Delete, 0, Value::Whole(b"")),
+            (true, false) => (WorkKind::Load, 0, Value::Whole(b"")),
+        };
+        WorkEntry { kind, key: head.key(memory), flags, version: head.version, value }
+    }
+
+    /// Returns up to `count` loads that are due, with their leases. Drops those that have ended.
+    fn due_loads(
+        &mut self,
+        count: usize,
+        now: Instant,
+        is_decided: &impl Fn(&[u8], u64) -> bool,
+    ) -> Vec<(Load, Head)> {
+        let Some(queue) = &mut self.observers.dirty else { return Vec::new() };
+        let (mut found, mut ended, items) = (Vec::new(), Vec::new(), &self.items);
+        for &load in queue.loads.range(..=(now, u64::MAX, u64::MAX)).take(count + SKIPPED_MAX) {
+            let lease = item_of((load.1, load.2), items);
+            match lease.filter(|head| is_lease(head, items) && items.is_alive(head, now)) {
+                None => ended.push(load),
+                Some(_) if found.len() == count => break,
+                Some(head) if is_decided(head.key(items.memory()), load.2) => {
+                    found.push((load, head))
+                }
+                Some(_) => {}
+            }
+        }
+        ended.iter().for_each(|load| _ = queue.loads.remove(load));
+        found
+    }
+
+    fn due_records(
+        &self,
+        mode: WriteMode,
+        count: usize,
+        now: Instant,
+        is_decided: &impl Fn(&[u8], u64) -> bool,
+    ) -> Vec<(KeyHash, DirtyEntry)> {
+        let Some(queue) = &self.observers.dirty else { return Vec::new() };
+        let memory = self.items.memory();
+        let is_final = |(hash, entry): &(KeyHash, DirtyEntry)| {
+            let key = Head::read(memory, entry.item).key(memory);
+            !self.undo.contains(*hash) && is_decided(key, entry.version)
+        };
+        let due = queue.due(mode, now).take(count + SKIPPED_MAX);
+        due.filter_map(|hash| Some((hash, queue.get(hash)?))).filter(is_final).take(count).collect()
+    }
+
+    /// Applies a sidecar's report on one version of a key. Returns false if a newer write of the
+    /// key is dirty here.
+    pub fn apply_report(
+        &mut self,
+        (key, hash): (&[u8], KeyHash),
+        (outcome, version): (WorkOutcome, u64),
+        now: Instant,
+    ) -> bool {
+        let is_committed = match outcome {
+            _ if self.write_mode(key, hash).is_none() => return true,
+            WorkOutcome::Loaded => return true,
+            outcome => outcome == WorkOutcome::Committed,
+        };
+        self.items.run_deferred_free(&mut self.observers);
+        self.observers.journal_last_change(&mut self.items, &self.versions);
+        self.observers.resolve_changes(&self.items, &self.versions);
+        match self.queue().get(hash) {
+            Some(entry) if entry.version > version => {
+                // A write-through record is handed out as soon as it is written.
+                let is_waiting = entry.mode == WriteMode::Behind || !entry.is_own;
+                let due = if is_waiting { first_due(entry.is_own, now) } else { entry.due };
+                self.queue().insert(hash, DirtyEntry { since: now, due, ..entry });
+                return false;
+            }
+            Some(entry) if is_committed || entry.version == version => {
+                keyspace!(self).release_dirty(hash);
+            }
+            _ => {}
+        }
+        let Some((_, head)) = self.items.find_any(key, hash) else { return true };
+        let is_dirty = is_dirty(head.marks);
+        if is_committed && head.version == version {
+            if is_dirty {
+                self.mark_clean((key, hash), &head, now);
+            }
+        } else if head.version == version || is_committed && (head.version < version || !is_dirty) {
+            // A newer clean record may have been loaded before this commit.
+            self.drop_cached((key, hash), &head, now);
+        }
+        true
+    }
+
+    fn mark_clean(&mut self, key: (&[u8], KeyHash), head: &Head, now: Instant) {
+        if head.is_placeholder(self.items.memory()) {
+            return self.drop_cached(key, head, now);
+        }
+        self.changing(|shard| {
+            item::set_marks(shard.items.memory_mut(), head.item, head.marks & !DIRTY);
+            shard.map_deadline(head, |it| real_deadline(it, now), now);
+        });
+        self.observers.journal_delta(&naming(key), None, Some(head.version), &self.items);
+    }
+
+    /// Drops an item as if it had expired: in a cluster its tombstone hides older records.
+    fn drop_cached(&mut self, (key, hash): (&[u8], KeyHash), head: &Head, now: Instant) {
+        keyspace!(self).remove_record(key, hash);
+        if self.versions.has_tombstones() {
+            let feed = self.observers.suspend_feed();
+            self.put_record(key, hash, head.version, None, now)
+                .expect("a deletion needs no memory");
+            self.observers.resume_feed(feed);
+        }
+    }
+
+    /// Keeps a dirty record of this version from the database, because its write is undone.
+    pub fn withdraw_write(&mut self, hash: KeyHash, version: u64) {
+        keyspace!(self).withdraw_dirty(hash, version);
+    }
+
+    /// Applies a replayed change to the queue. A delta without a command stands for a commit.
+    pub(crate) fn track_replayed(&mut self, change: &JournalRecord<'_>, now: Instant) {
+        let (JournalRecord::Key(key, state), Some(_)) = (change, &self.observers.dirty) else {
+            return;
+        };
+        let hash = self.items.hash_key(*key);
+        match *state {
+            KeyState::Gone(None) => keyspace!(self).release_dirty(hash),
+            KeyState::Gone(Some(version)) => self.withdraw_write(hash, version),
+            KeyState::Amended(Delta { before, after, call: None, .. }) if before == Some(after) => {
+                self.apply_report((key.bytes, hash), (WorkOutcome::Committed, after), now);
+            }
+            KeyState::Item(..) | KeyState::Amended(_) => {}
+        }
+    }
+
+    /// Queues the dirty records of inherited memory.
+    pub(crate) fn track_inherited(&mut self, now: Instant) {
+        let mut cursor = self.observers.dirty.is_some().then_some(0);
+        while let Some(from) = cursor {
+            let mut keys = Vec::new();
+            cursor = self.scan_records(from, SCAN_STEP, now, |key, record| {
+                keys.extend(record.item.filter(|it| is_dirty(it.marks)).map(|_| KeyBuf::from(key)));
+            });
+            for key in keys {
+                let (hash, is_own) = (self.items.hash_key(key.get()), !self.has_tombstones());
+                keyspace!(self).track_backed(&key.bytes, hash, is_own, now);
+            }
+        }
+    }
+
+    /// Empties the queue of a shard that closes. The records stay dirty.
+    pub(crate) fn release_queue(&mut self) {
+        while let Some((_, hash)) = self.observers.dirty.as_ref().and_then(|queue| queue.oldest()) {
+            keyspace!(self).release_dirty(hash);
+        }
+    }
+}

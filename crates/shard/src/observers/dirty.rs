@@ -1,0 +1,166 @@
+//! The queue of a shard's work for a database: its dirty records, and the rows to load.
+//!
+//! The queue is an index only. The state is in the [records](ringlane_types::backing), from which
+//! the queue is rebuilt after a restart. Each entry pins its item, so that the item is neither
+//! evicted nor moved. The pin also keeps the value of a record that a flush, a range transfer or a
+//! newer clean record removes before its commit. Such an *orphan* is still handed out.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use ringlane_types::backing::{BackedPrefix, WriteMode, mode_of};
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::Database;
+use ringlane_types::request::ItemRef;
+use ringlane_types::time::Instant;
+
+/// How long work waits for a sidecar that has taken it, or for the sidecar of another replica.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
+/// How long the lease of a load lasts.
+pub(crate) const LEASE: Duration = Duration::from_secs(10);
+/// The heap memory of an entry and its pin.
+const ENTRY_BYTES: u64 = 192;
+/// The most loads in the queue. A further one displaces the first, whose readers time out.
+const LOADS_MAX: usize = 1 << 17;
+/// The entries for which an empty queue keeps capacity.
+const ENTRIES_KEPT: usize = 1 << 16;
+
+/// A dirty record.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DirtyEntry {
+    pub(crate) item: ItemRef,
+    pub(crate) version: u64,
+    pub(crate) item_bytes: u32,
+    pub(crate) mode: WriteMode,
+    /// Whether this shard has executed the write, rather than received its record.
+    pub(crate) is_own: bool,
+    /// When the oldest write arrived that the database may lack.
+    pub(crate) since: Instant,
+    /// When the record is handed out next.
+    pub(crate) due: Instant,
+}
+
+/// When the sidecars get work that has arrived `now`. Those of other replicas wait their turn.
+pub(crate) fn first_due(is_own: bool, now: Instant) -> Instant {
+    if is_own { now } else { now.after(PATIENCE) }
+}
+
+/// A load: when it is handed out next, its key and the version of its lease.
+pub(crate) type Load = (Instant, u64, u64);
+
+/// The backed keys of one shard.
+pub(crate) struct DirtyQueue {
+    prefixes: Vec<BackedPrefix>,
+    /// The shard's number for the database that clients know as 0.
+    pub(crate) database: Database,
+    /// Whether no rollback to an older release is possible.
+    pub(crate) is_finalized: bool,
+    /// The next request executes as if its key were not backed.
+    pub(crate) is_bypassed: bool,
+    /// The mode of the request that is about to execute as one for a backed key.
+    pub(crate) diverted: Option<WriteMode>,
+    /// The encoded response to the last such request.
+    pub(crate) response: Vec<u8>,
+    entries: HashMap<KeyHash, DirtyEntry, ahash::RandomState>,
+    /// The write-through and the write-behind entries, by when they are due.
+    due: [BTreeSet<(Instant, u64)>; 2],
+    by_age: BTreeSet<(Instant, u64)>,
+    pub(crate) loads: BTreeSet<Load>,
+    bytes: u64,
+}
+
+impl DirtyQueue {
+    pub(crate) fn new(prefixes: Vec<BackedPrefix>, hasher: ahash::RandomState) -> Self {
+        Self {
+            prefixes,
+            database: Database::FIRST,
+            is_finalized: true,
+            is_bypassed: false,
+            diverted: None,
+            response: Vec::new(),
+            entries: HashMap::with_hasher(hasher),
+            due: Default::default(),
+            by_age: BTreeSet::new(),
+            loads: BTreeSet::new(),
+            bytes: 0,
+        }
+    }
+
+    /// The mode of `key`, in whichever database.
+    pub(crate) fn mode_of(&self, key: &[u8]) -> Option<WriteMode> {
+        mode_of(&self.prefixes, key)
+    }
+
+    pub(crate) fn get(&self, hash: KeyHash) -> Option<DirtyEntry> {
+        self.entries.get(&hash).copied()
+    }
+
+    /// Adds an entry, and returns the one that it replaces.
+    pub(crate) fn insert(&mut self, hash: KeyHash, entry: DirtyEntry) -> Option<DirtyEntry> {
+        let former = self.entries.insert(hash, entry);
+        self.bytes += ENTRY_BYTES + u64::from(entry.item_bytes);
+        match former {
+            // Most writes to a dirty key keep its places.
+            Some(it) if (it.since, it.due) == (entry.since, entry.due) => {
+                self.bytes -= ENTRY_BYTES + u64::from(it.item_bytes);
+            }
+            _ => {
+                former.iter().for_each(|it| self.unlist(hash, it));
+                self.due[entry.mode as usize - 1].insert((entry.due, hash.to_bits()));
+                self.by_age.insert((entry.since, hash.to_bits()));
+            }
+        }
+        former
+    }
+
+    pub(crate) fn remove(&mut self, hash: KeyHash) -> Option<DirtyEntry> {
+        let entry = self.entries.remove(&hash)?;
+        self.unlist(hash, &entry);
+        if self.entries.is_empty() {
+            self.entries.shrink_to(ENTRIES_KEPT);
+        }
+        Some(entry)
+    }
+
+    fn unlist(&mut self, hash: KeyHash, entry: &DirtyEntry) {
+        self.due[entry.mode as usize - 1].remove(&(entry.due, hash.to_bits()));
+        self.by_age.remove(&(entry.since, hash.to_bits()));
+        self.bytes -= ENTRY_BYTES + u64::from(entry.item_bytes);
+    }
+
+    pub(crate) fn add_load(&mut self, load: Load, now: Instant) {
+        let is_stale = |(due, ..): &Load| due.after(LEASE) < now;
+        while self.loads.len() >= LOADS_MAX || self.loads.first().is_some_and(is_stale) {
+            self.loads.pop_first();
+        }
+        self.loads.insert(load);
+    }
+
+    /// The keys of the entries of `mode` that are due, in order.
+    pub(crate) fn due(&self, mode: WriteMode, now: Instant) -> impl Iterator<Item = KeyHash> {
+        let due = self.due[mode as usize - 1].range(..=(now, u64::MAX));
+        due.map(|(_, bits)| KeyHash::from_bits(*bits))
+    }
+
+    /// The key of the oldest entry, and since when that has waited.
+    pub(crate) fn oldest(&self) -> Option<(Instant, KeyHash)> {
+        self.by_age.first().map(|(since, bits)| (*since, KeyHash::from_bits(*bits)))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// The memory of the dirty items and their entries.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Makes everything due, after the clock was set back to `now`.
+    pub(crate) fn rewind(&mut self, now: Instant) {
+        for (hash, entry) in Vec::from_iter(self.entries.iter().map(|(hash, it)| (*hash, *it))) {
+            self.insert(hash, DirtyEntry { since: entry.since.min(now), due: now, ..entry });
+        }
+        self.loads = self.loads.iter().map(|(_, hash, version)| (now, *hash, *version)).collect();
+    }
+}

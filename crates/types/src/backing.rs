@@ -1,0 +1,258 @@
+//! Keys that are *backed* by a database (`--backed`): their settings, marks, errors, and the work
+//! that a sidecar does for them.
+//!
+//! A write leaves a *dirty* record, which becomes clean when the sidecar reports its commit. Links,
+//! snapshots, logs and persistent memory carry that state in fields that they already have:
+//!
+//! | State | Record |
+//! | --- | --- |
+//! | Dirty value | A string with all marks of [`DIRTY`], and a deadline that is later by [`DIRTY_SHIFT`] |
+//! | Dirty deletion | A [placeholder](crate::placeholder) with all marks of [`DIRTY`] |
+//! | Row being loaded | A placeholder with only the won mark |
+//! | Missing row | A placeholder with only the stale mark |
+//!
+//! Clients cannot set these marks, because backed keys have no leases. No code needs to know that a
+//! dirty record must not expire, because its deadline is decades away.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+pub use crate::backing_errors::{BackingError, BackingResponse};
+use crate::request::{Marks, Response, Value};
+use crate::wire::{Reader, Writer};
+
+/// The stored marks that together make a record dirty.
+pub const DIRTY: u8 = Marks::STALE_BIT | Marks::WON_BIT | Marks::BINARY_KEY_BIT;
+/// How much later than its real deadline a dirty record expires, and the longest TTL of one.
+pub const DIRTY_SHIFT: Duration = Duration::from_secs(30 * 365 * 86_400);
+/// The first link version whose nodes know of backed keys.
+pub const LINK_VERSION: u16 = 18;
+/// The longest prefix in bytes.
+pub const PREFIX_BYTES_MAX: usize = 128;
+/// The most prefixes of a node.
+pub const PREFIXES_MAX: usize = 64;
+/// The longest message of a database that reaches a client.
+pub const REASON_BYTES_MAX: usize = 256;
+
+/// Whether a record with these stored marks awaits its commit to the database.
+#[inline]
+pub const fn is_dirty(marks: u8) -> bool {
+    marks & DIRTY == DIRTY
+}
+
+/// When a write is acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+pub enum WriteMode {
+    /// After the database has committed it.
+    Through = 1,
+    /// Once it is in the cache.
+    Behind = 2,
+}
+
+/// The keys that begin with a prefix, and their mode.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BackedPrefix {
+    /// The prefix, which is not empty.
+    pub prefix: String,
+    /// When writes are acknowledged.
+    pub mode: WriteMode,
+}
+
+impl FromStr for BackedPrefix {
+    type Err = String;
+
+    /// Parses `PREFIX=through` or `PREFIX=behind`.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (prefix, mode) = match text.rsplit_once('=') {
+            Some((prefix, "through")) => (prefix, WriteMode::Through),
+            Some((prefix, "behind")) => (prefix, WriteMode::Behind),
+            _ => return Err("has no mode: use PREFIX=through or PREFIX=behind".into()),
+        };
+        if !(1..=PREFIX_BYTES_MAX).contains(&prefix.len()) {
+            return Err(format!("needs a prefix of 1 to {PREFIX_BYTES_MAX} bytes"));
+        }
+        Ok(Self { prefix: prefix.into(), mode })
+    }
+}
+
+impl fmt::Display for BackedPrefix {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mode = if self.mode == WriteMode::Through { "through" } else { "behind" };
+        write!(f, "{}={mode}", self.prefix)
+    }
+}
+
+/// The mode of the longest prefix that `key` begins with.
+pub fn mode_of(prefixes: &[BackedPrefix], key: &[u8]) -> Option<WriteMode> {
+    let matching = prefixes.iter().filter(|it| key.starts_with(it.prefix.as_bytes()));
+    matching.max_by_key(|it| it.prefix.len()).map(|it| it.mode)
+}
+
+/// What the database must do for a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum WorkKind {
+    /// Store the row, unless it has a newer version.
+    Store = 1,
+    /// Delete the row, unless it has a newer version.
+    Delete = 2,
+    /// Read the row.
+    Load = 3,
+}
+
+/// A dirty record or a load, as it is handed to a sidecar.
+#[derive(Clone, Copy, Debug)]
+pub struct WorkEntry<'b> {
+    /// What to do.
+    pub kind: WorkKind,
+    /// The key.
+    pub key: &'b [u8],
+    /// The client flags of a store.
+    pub flags: u32,
+    /// The version, which the sidecar's report repeats.
+    pub version: u64,
+    /// The value of a store.
+    pub value: Value<'b>,
+}
+
+/// How the work for one version of a key has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum WorkOutcome {
+    /// The row has this version or a newer one.
+    Committed = 1,
+    /// The database has refused the write or the load.
+    Rejected = 2,
+    /// The load has ended.
+    Loaded = 3,
+}
+
+/// A sidecar's report: the arguments of [`KeyCommand::Report`](crate::call::KeyCommand::Report),
+/// and what a node passes on to the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WorkReport<'b> {
+    /// The outcome.
+    pub outcome: WorkOutcome,
+    /// The version of the entry.
+    pub version: u64,
+    /// The database's message for a rejection.
+    pub reason: &'b [u8],
+}
+
+impl<'b> WorkReport<'b> {
+    /// Appends the report, with at most [`REASON_BYTES_MAX`] of its reason.
+    pub fn write(&self, out: &mut Vec<u8>) {
+        out.put_u8(self.outcome as u8);
+        out.put_u64(self.version);
+        out.put(&self.reason[..self.reason.len().min(REASON_BYTES_MAX)]);
+    }
+
+    /// Decodes a report that fills `bytes`.
+    pub fn read(bytes: &'b [u8]) -> Option<Self> {
+        use WorkOutcome::*;
+        let mut reader = Reader::new(bytes);
+        let (code, version) = (reader.u8().ok()?, reader.u64().ok()?);
+        let outcome = [Committed, Rejected, Loaded].into_iter().find(|it| *it as u8 == code)?;
+        Some(Self { outcome, version, reason: reader.rest() })
+    }
+}
+
+/// The result of a load: the arguments of [`KeyCommand::Fill`](crate::call::KeyCommand::Fill).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LoadedRow<'b> {
+    /// The version of the load.
+    pub version: u64,
+    /// The client flags.
+    pub flags: u32,
+    /// Milliseconds for which the result is cached, 0 for no limit; `None` for the default.
+    pub ttl_millis: Option<u64>,
+    /// The value; `None` if there is no such row.
+    pub value: Option<&'b [u8]>,
+}
+
+impl<'b> LoadedRow<'b> {
+    /// Appends the row.
+    pub fn write(&self, out: &mut Vec<u8>) {
+        out.put_u64(self.version);
+        out.put_u32(self.flags);
+        out.put(&[self.ttl_millis.is_some().into(), self.value.is_some().into()]);
+        out.put_u64(self.ttl_millis.unwrap_or(0));
+        out.put(self.value.unwrap_or_default());
+    }
+
+    /// Decodes a row that fills `bytes`.
+    pub fn read(bytes: &'b [u8]) -> Option<Self> {
+        let mut reader = Reader::new(bytes);
+        let (version, flags) = (reader.u64().ok()?, reader.u32().ok()?);
+        let ([has_ttl, is_found], millis) = (reader.array().ok()?, reader.u64().ok()?);
+        let (ttl_millis, value) = ((has_ttl != 0).then_some(millis), reader.rest());
+        Some(Self { version, flags, ttl_millis, value: (is_found != 0).then_some(value) })
+    }
+}
+
+impl BackingError {
+    /// The code with which Redis' protocol begins the message.
+    pub const CODE: &str = "BACKED";
+
+    /// Whether the same command may succeed later.
+    pub const fn is_temporary(self) -> bool {
+        use BackingError::*;
+        matches!(self, BacklogFull | Overloaded | LoadTimeout | CommitUnknown | CommitTimeout)
+            || matches!(self, NotFinalized | Loading | DirtyFlush)
+    }
+
+    /// The message with its code, for Redis' protocol.
+    pub fn coded(self) -> String {
+        format!("{} {}", Self::CODE, self.message())
+    }
+
+    /// The response that reports only this error.
+    pub const fn response(self) -> Response<'static> {
+        Response::Backing(BackingResponse { error: self, version: 0, detail: &[] })
+    }
+}
+
+impl<'s> BackingResponse<'s> {
+    /// The response that holds once the version is committed.
+    pub fn uncommitted(&self) -> Option<Response<'s>> {
+        use BackingError::*;
+        let is_held = matches!(self.error, UncommittedRead | UncommittedWrite);
+        let inner = crate::codec::decode_response(self.detail).ok().filter(|_| is_held)?;
+        (!matches!(inner, Response::Backing(_) | Response::ReplyTooLarge { .. })).then_some(inner)
+    }
+
+    /// The message for clients, as one line of printable ASCII.
+    pub fn text(&self) -> Cow<'static, str> {
+        let has_reason = matches!(self.error, BackingError::Rejected | BackingError::LoadFailed);
+        if !has_reason || self.detail.is_empty() {
+            return self.error.message().into();
+        }
+        let printable = |byte: &u8| if byte.is_ascii_graphic() { char::from(*byte) } else { ' ' };
+        let reason: String = self.detail.iter().take(REASON_BYTES_MAX).map(printable).collect();
+        format!("{}: {reason}", self.error.message()).into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_prefix_decides() {
+        let prefixes = ["a=b=through", "a=behind"].map(|it| it.parse::<BackedPrefix>().unwrap());
+        assert_eq!(prefixes[0].to_string(), "a=b=through");
+        let modes = ["a=bc", "a=", "b"].map(|key| mode_of(&prefixes, key.as_bytes()));
+        assert_eq!(modes, [Some(WriteMode::Through), Some(WriteMode::Behind), None]);
+        assert!(["a", "=behind", "a=aside"].iter().all(|it| it.parse::<BackedPrefix>().is_err()));
+    }
+
+    #[test]
+    fn the_message_of_a_database_stays_on_one_line() {
+        let response =
+            BackingResponse { error: BackingError::Rejected, version: 0, detail: b"a\r\n+OK\xff" };
+        assert_eq!(response.text(), "the database rejected the write: a  +OK ");
+    }
+}
