@@ -177,7 +177,7 @@ impl Connection {
                     self.said.push(format!("{command:?} {reply_context:?}"));
                     if let ReplyForm::Resp(form) = reply_context.form {
                         encode_data(form, &EncodedResp(b"*1\r\n_\r\n"), &mut self.out);
-                    } else {
+                    } else if !matches!(reply_context.form, ReplyForm::Http(_)) {
                         encode_stat(&reply_context, b"name", b"value", &mut self.out);
                         encode_stats_end(&reply_context, &mut self.out);
                     }

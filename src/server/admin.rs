@@ -1,7 +1,8 @@
 //! The HTTP admin port: `/health`, `/metrics` for Prometheus, and each `stats` topic as text.
 //!
 //! [`reports`] has the JSON endpoints, [`console`] the web page that displays them, and
-//! [`steering`] the cluster administration commands.
+//! [`steering`] the cluster administration commands. [`http_port`] serves some of the pages to
+//! clients of `--http-port`.
 //!
 //! The control executor serves the port through sockets of its own, so that a scrape never
 //! delays a client, and queries the cores for their statistics (see [`super::control_mesh`]). The
@@ -42,6 +43,7 @@ mod big_keys;
 mod console;
 mod flush;
 mod history;
+mod http_port;
 mod internal_client;
 mod keys;
 mod login;
@@ -83,8 +85,8 @@ pub(super) fn open(config: &Config) -> Result<Option<Socket>, (String, io::Error
     open().map(Some).map_err(|error| (address.to_string(), error))
 }
 
-/// Samples the statistics forever, and serves the pages if there is a `listener`. `cluster` is empty
-/// on a standalone node, and until it knows its own address.
+/// Serves the pages to the HTTP port and to the `listener`, and samples the statistics, forever.
+/// `cluster` is empty on a standalone node, and until it knows its own address.
 pub(super) async fn serve(
     listener: Option<TcpListener>,
     node: Arc<Node>,
@@ -93,10 +95,14 @@ pub(super) async fn serve(
 ) {
     let (served, last_command_at, history) = Default::default();
     let admin = Rc::new(Admin { node, mesh, cluster, served, last_command_at, history });
-    match listener {
-        Some(listener) => or(admin.keep_history(), accept(listener, &admin)).await,
-        None => admin.keep_history().await,
-    }
+    let own_port = async {
+        match listener {
+            Some(listener) => or(admin.keep_history(), accept(listener, &admin)).await,
+            None if admin.node.config.cluster.is_some() => admin.keep_history().await,
+            None => std::future::pending().await,
+        }
+    };
+    or(own_port, http_port::serve(&admin)).await;
 }
 
 async fn accept(listener: TcpListener, admin: &Rc<Admin>) {
@@ -196,7 +202,7 @@ impl Admin {
                 Ok(None) => return,
                 Ok(Some((request, body))) => {
                     self.record_progress(socket);
-                    let visitor = Visitor { address, is_local, names: &stream.names };
+                    let visitor = Visitor { address, is_local, names: &stream.names, user: None };
                     let reply = async { Some(self.reply(&request, body, &visitor).await) };
                     let Some(reply) = or(reply, self.replaced(socket)).await else { return };
                     let keep_alive = request.keep_alive && !self.node.is_stopping();
@@ -228,6 +234,15 @@ impl Admin {
         if !self.node.config.admin_hosts().allow(request.host) {
             return HttpResponse::text(HttpStatus::Forbidden, FOREIGN_HOST);
         }
+        self.reply_to_known_host(request, body, visitor).await
+    }
+
+    async fn reply_to_known_host(
+        &self,
+        request: &HttpRequest<'_>,
+        body: &[u8],
+        visitor: &Visitor<'_>,
+    ) -> HttpResponse {
         let Some(unmet) = request.unmet else { return self.route(request, body, visitor).await };
         if matches!(request.method, Method::Get | Method::Head) {
             let page = self.route(request, body, visitor).await;
@@ -311,6 +326,7 @@ impl Admin {
         if let sets @ 1.. = self.node.stored.sets().len() {
             body["set_aside"] = sets.into();
         }
+        body["timestamp"] = self.node.clock.now().as_millis().into();
         let status = if is_safe { HttpStatus::Ok } else { HttpStatus::Unavailable };
         HttpResponse { status, ..json_response(body) }
     }

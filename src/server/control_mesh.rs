@@ -14,7 +14,9 @@ use async_lock::Mutex;
 use event_listener::Event;
 use futures_lite::future::or;
 
-use super::core_message::{ClientsQuery, CoreEvent, CoreMessage, CoreQuery, CoreReply, Slice};
+use super::core_message::{
+    ClientsQuery, CoreEvent, CoreMessage, CoreQuery, CoreReply, PageRequest, Slice,
+};
 use super::mesh::MessageLane;
 use super::node::Node;
 use crate::server::tasks;
@@ -35,6 +37,8 @@ pub(super) struct ControlMesh {
     lanes: RefCell<Vec<MessageLane>>,
     /// What the cores have reported for the cluster driver.
     events: RefCell<VecDeque<CoreEvent>>,
+    /// Requests from the HTTP port, each with its core. The admin port's task takes all at once.
+    pages: RefCell<Vec<(usize, PageRequest)>>,
     collection: RefCell<Collection>,
     /// Statistics are collected for one task at a time.
     collecting: Mutex<()>,
@@ -89,6 +93,7 @@ impl ControlMesh {
             node,
             lanes: RefCell::new(lanes),
             events: RefCell::default(),
+            pages: RefCell::default(),
             collection: RefCell::default(),
             collecting: Mutex::new(()),
             news: Event::new(),
@@ -118,6 +123,9 @@ impl ControlMesh {
                     Some(CoreMessage::Reply(number, reply)) => {
                         self.record_reply(core, number, reply)
                     }
+                    Some(CoreMessage::PageRequest(request)) => {
+                        self.pages.borrow_mut().push((core, *request));
+                    }
                     Some(message) => unreachable!("between cores only: {message:?}"),
                     None => break,
                 }
@@ -142,6 +150,12 @@ impl ControlMesh {
     /// The next event that a core has reported for the cluster driver.
     pub(super) fn next_event(&self) -> Option<CoreEvent> {
         self.events.borrow_mut().pop_front()
+    }
+
+    /// Waits for requests for pages, and returns each with its core.
+    pub(super) async fn page_requests(&self) -> Vec<(usize, PageRequest)> {
+        self.until(|| !self.pages.borrow().is_empty()).await;
+        self.pages.take()
     }
 
     /// Wakes the tasks that wait for a condition which has changed here.

@@ -20,8 +20,8 @@ use ringlane_harness::{Server, free_port};
 
 /// Response timeout. A test that reaches it has found a hang.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// What `/health` says of a standalone node.
-const HEALTHY: &str = "{\"schema\":1,\"status\":\"ok\"}\n";
+/// What `/health` says of a standalone node, up to the time.
+const HEALTHY: &str = "{\"schema\":1,\"status\":\"ok\",\"timestamp\":";
 
 /// A server of two cores with admin pages.
 struct Node {
@@ -198,7 +198,8 @@ fn each_topic_is_a_page_of_lines_and_no_page_changes_anything() {
 
 #[test]
 fn health_says_ok() {
-    assert_eq!(Node::start().page("/health"), ("HTTP/1.1 200 OK".into(), HEALTHY.into()));
+    let (status, body) = Node::start().page("/health");
+    assert!(status == "HTTP/1.1 200 OK" && body.starts_with(HEALTHY), "{status}: {body}");
 }
 
 #[test]
@@ -220,7 +221,7 @@ fn requests_that_cannot_be_served_are_told_why() {
     endless.resize(8 << 10, b'x');
     let reply = node.raw(&endless);
     assert!(reply.starts_with("HTTP/1.1 431 "), "{reply}");
-    assert_eq!(node.page("/health").1, HEALTHY);
+    assert!(node.page("/health").1.starts_with(HEALTHY));
 }
 
 #[test]
@@ -248,8 +249,8 @@ fn a_newcomer_takes_the_place_of_the_connection_that_was_idle_for_longest() {
         stream.write_all(b"GET /hea").expect("it takes a part of a request");
     }
     for number in 0..100 {
-        let page = node.page("/health");
-        assert_eq!(page, ("HTTP/1.1 200 OK".into(), HEALTHY.into()), "number {number}");
+        let (status, body) = node.page("/health");
+        assert!(status == "HTTP/1.1 200 OK" && body.starts_with(HEALTHY), "number {number}");
     }
     // One had to go, of those that never got on.
     let mut last = idle.pop().expect("32 of them");

@@ -2,6 +2,7 @@
 
 mod bodies;
 mod description;
+mod pages;
 
 use std::net::TcpStream;
 use std::process::Command;

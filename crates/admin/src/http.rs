@@ -8,7 +8,7 @@ use std::fmt::Write;
 use base64ct::{Base64, Encoding};
 use percent_encoding::percent_decode;
 pub use ringlane_protocol::http::HEAD_BYTES_MAX;
-use ringlane_protocol::http::Head;
+use ringlane_protocol::http::{Head, without_host};
 use zeroize::Zeroizing;
 
 /// Media type of text for people.
@@ -155,7 +155,8 @@ pub fn parse(input: &[u8]) -> Result<Option<HttpRequest<'_>>, HttpStatus> {
         false => HttpStatus::BadRequest,
     });
     let Some(head) = head? else { return Ok(None) };
-    if !head.target.starts_with(b"/") {
+    let target = without_host(head.target);
+    if !target.starts_with(b"/") {
         return Err(HttpStatus::BadRequest);
     }
     let method = match head.method {
@@ -175,7 +176,7 @@ pub fn parse(input: &[u8]) -> Result<Option<HttpRequest<'_>>, HttpStatus> {
     };
     Ok(Some(HttpRequest {
         method,
-        target: head.target,
+        target,
         authorization: head.authorization,
         host: head.host,
         unmet,

@@ -19,8 +19,10 @@ impl Marks {
     pub const BINARY_KEY: Self = Self(1 << 4);
     /// Read without a quorum, and perhaps outdated.
     pub const UNCONFIRMED: Self = Self(1 << 5);
+    /// This read has brought an outdated replica up to date. The codec uses the bit below.
+    pub const REPAIRED: Self = Self(1 << 7);
     /// All marks.
-    pub const ALL: Self = Self((1 << 6) - 1);
+    pub const ALL: Self = Self(0b1011_1111);
 
     /// [`Marks::FETCHED`] as a stored bit, in an item.
     pub const FETCHED_BIT: u8 = 16;

@@ -24,6 +24,8 @@ pub(super) struct Visitor<'c> {
     pub(super) is_local: bool,
     /// The names in the client's verified certificate.
     pub(super) names: &'c [String],
+    /// The user whom a core has authenticated, for a request on the HTTP port.
+    pub(super) user: Option<&'c [u8]>,
 }
 
 impl Admin {
@@ -57,13 +59,16 @@ impl Admin {
         if !self.node.requires_login() {
             return Ok(None);
         }
-        let certified = |name: &String| self.node.logins().users().named(name.as_bytes()).cloned();
+        let named = |name| self.node.logins().users().named(name).cloned();
         let help = "log in as a user of this node, by Basic or by Bearer USER:PASSWORD";
         let user = match request.login() {
             Some(login) => {
                 self.log_in(&login, visitor.address).await.map_err(LoginRefusal::sentence)
             }
-            None => visitor.names.iter().find_map(certified).ok_or(help),
+            None => {
+                let certified = visitor.names.iter().map(String::as_bytes);
+                certified.chain(visitor.user).find_map(named).ok_or(help)
+            }
         };
         // Browsers react to Basic with their own login dialog, and remember the password until they
         // are closed.

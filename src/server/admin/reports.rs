@@ -1,6 +1,6 @@
 //! JSON endpoints for the console and for scripts.
 //!
-//! `docs/reference/metrics.md` lists their fields. The endpoints compute nothing: each reformats
+//! `docs/reference/metrics.md` lists their fields. Most endpoints only reformat
 //! the output of `stats`, `CLIENT LIST` or `ringlane check` under the same names, so a statistic
 //! added there also appears here.
 
@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 use super::Admin;
 use crate::server::control_mesh::StatsRequest;
 use ringlane_admin::http::{self, HttpRequest, HttpResponse, HttpStatus};
+use ringlane_cluster::membership::Health;
 use ringlane_cluster::view::View;
 use ringlane_metrics::stats::health::NodeStatus;
 use ringlane_metrics::stats::json::{self as stats_json, SCHEMA, TOPICS};
@@ -21,6 +22,8 @@ use ringlane_types::users::User;
 
 /// Number of ring positions whose owner `/cluster/distribution` reports, for drawing the ring.
 const OWNER_SAMPLES: u32 = 720;
+/// Number of keys, `key:0` and so on, that `/cluster/distribution` places as a sample.
+const SAMPLE_KEYS: u32 = 10_000;
 /// Fields that remain strings even if their value consists of digits.
 const TEXT_FIELDS: [&str; 8] =
     ["key", "name", "user", "lib-name", "lib-ver", "zone", "node_id", "cluster_name"];
@@ -114,7 +117,12 @@ impl Admin {
         }
         let has_connections = topics.iter().any(|(_, topic)| *topic == Topic::Connections);
         let needs = if has_connections { StatsRequest::Connections } else { StatsRequest::Totals };
-        self.with_snapshot(needs, |it| stats_json::render(&topics, it)).await
+        let render = |snapshot: &Snapshot<'_>| {
+            let mut page = stats_json::render(&topics, snapshot);
+            page["hitRate"] = hit_rate(snapshot).into();
+            page
+        };
+        self.with_snapshot(needs, render).await
     }
 
     fn whoami(&self, user: Option<&User>) -> Value {
@@ -155,7 +163,24 @@ fn hot_keys(snapshot: &Snapshot<'_>) -> Value {
 }
 
 fn members(snapshot: &Snapshot<'_>) -> Value {
-    nested(Topic::Cluster, snapshot, &[("member:", "members")], Some("id"))
+    let mut page = nested(Topic::Cluster, snapshot, &[("member:", "members")], Some("id"));
+    let (total, healthy) = match &snapshot.config.cluster {
+        None => (1, 1),
+        Some(_) => {
+            let nodes = snapshot.cluster.map_or(&[][..], |view| &view.ring_nodes);
+            (nodes.len(), nodes.iter().filter(|node| node.health == Health::Alive).count())
+        }
+    };
+    (page["totalNodes"], page["healthyNodes"]) = (total.into(), healthy.into());
+    page
+}
+
+/// The share of reads that found an item, from 0 to 1; 0 before the first read.
+fn hit_rate(snapshot: &Snapshot<'_>) -> f64 {
+    let counters = || snapshot.cores.iter().map(|core| &core.counters);
+    let hits: u64 = counters().map(|it| it.get_hits).sum();
+    let misses: u64 = counters().map(|it| it.get_misses).sum();
+    hits as f64 / (hits + misses).max(1) as f64
 }
 
 /// Renders a topic as an object. A name of the form `PREFIX ROW:FIELD` goes into the list that
@@ -191,18 +216,29 @@ fn typed(name: &str, value: &str) -> Value {
 }
 
 fn shares(ring: &Ring) -> Value {
-    let shares = ring.nodes().iter().zip(distribution::shares(ring));
-    let nodes = shares.map(|(node, share)| {
+    let mut sampled = vec![0_u32; ring.nodes().len()];
+    for number in 0..SAMPLE_KEYS {
+        let point = ring.point_of(format!("key:{number}").as_bytes());
+        sampled[usize::from(ring.owner(point).0)] += 1;
+    }
+    let shares = ring.nodes().iter().zip(distribution::shares(ring)).zip(sampled);
+    let nodes = shares.map(|((node, share), sampled)| {
         json!({
             "id": node.id,
             "weight": node.weight,
             "fair": share.fair,
             "keys": share.first,
             "copies": share.copies,
+            "sampled": sampled,
         })
     });
     let owners = distribution::evenly_spaced(OWNER_SAMPLES).map(|point| ring.owner(point).0);
-    json!({ "epoch": ring.epoch(), "nodes": nodes.collect::<Value>(), "owners": owners.collect::<Value>() })
+    json!({
+        "epoch": ring.epoch(),
+        "nodes": nodes.collect::<Value>(),
+        "owners": owners.collect::<Value>(),
+        "sampleSize": SAMPLE_KEYS,
+    })
 }
 
 fn place(ring: &Ring, key: &[u8]) -> Value {

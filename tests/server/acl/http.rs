@@ -47,6 +47,39 @@ fn every_request_needs_its_user_its_category_and_its_key() {
 }
 
 #[test]
+fn pages_need_the_rights_of_the_admin_port() {
+    let port = free_port();
+    let scene = Scene::start(&["--http-port", &port.to_string()]);
+    assert_eq!(scene.redis("root", "ACL SETUSER metrics on >se:cret +stats"), "+OK");
+    // One connection, on which no request may inherit the user of the one before.
+    let logins = ["", "root:secret", "", "root:wrong", "shop:secret", "metrics:se:cret", "x"];
+    let expected = [401, 200, 401, 401, 403, 200, 401];
+    for line in ["GET /stats", "HEAD /metrics", "GET /cluster/status"] {
+        assert_eq!(statuses(port, &logins.map(|login| (login, line))), expected, "{line}");
+    }
+    let distribution = logins.map(|login| (login, "GET /cluster/distribution"));
+    assert_eq!(statuses(port, &distribution), expected.map(|it| if it == 200 { 409 } else { it }));
+    let requests = ["GET /health", "GET /cache/a", "GET /openapi.json"].map(|line| ("", line));
+    assert_eq!(statuses(port, &requests), [200, 401, 401]);
+    assert_eq!(statuses(port, &[("metrics:se:cret", "GET /cache/a")]), [403]);
+}
+
+#[test]
+fn only_a_user_with_stats_sees_the_details_of_health() {
+    use ringlane_harness::{Client, http};
+    let port = free_port();
+    let [scene, _other] = Scene::cluster(&["--http-port", &port.to_string()]);
+    assert_eq!(scene.redis("root", "ACL SETUSER metrics on >se:cret +stats"), "+OK");
+    let mut client = Client::new(TcpStream::connect(("127.0.0.1", port)).expect("it listens"));
+    for login in ["", "root:secret", "", "root:wrong", "shop:secret", "metrics:se:cret"] {
+        let field = if login.is_empty() { "X" } else { "Authorization" };
+        let page = http::ask(&mut client, "GET /health", &format!("{field}: Bearer {login}"), b"");
+        let (page, may) = (page.json(), ["root:secret", "metrics:se:cret"].contains(&login));
+        assert!(page["status"].is_string() && page["members"].is_null() != may, "{login}: {page}");
+    }
+}
+
+#[test]
 fn each_operation_of_a_batch_needs_its_own_right() {
     use ringlane_protocol::MemcachedCommand::{Delete, Get, Set};
     use serde_json::{Value, json};

@@ -120,7 +120,7 @@ fn stats_has_the_topics_that_are_asked_for() {
     assert!(node.json("/stats")["conns"].is_object());
     let page = node.json("/stats?topics=cores,general");
     let names: Vec<_> = page.as_object().expect("an object").keys().collect();
-    assert_eq!(names, ["cores", "general", "schema"]);
+    assert_eq!(names, ["cores", "general", "hitRate", "schema"]);
     for wrong in ["", "reset", "general,nothing"] {
         assert_eq!(node.status(&format!("/stats?topics={wrong}")), 400, "{wrong}");
     }

@@ -150,6 +150,9 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         task.set_replied();
+        if task.has_repaired {
+            self.report_repair(task);
+        }
         match task.asked.origin {
             Origin::Client(requester) => match codec::reply_too_large(&task.response) {
                 Some(value_bytes) => self.clients.put_off(requester, task, value_bytes, turn),

@@ -148,6 +148,8 @@ pub(super) struct Task {
     pub needs_decided_keys: bool,
     /// The request may join a batch, or is one. Later writes of its key may wait for it.
     pub is_batchable: bool,
+    /// The operation's read has updated the local replica, or sent the record to an outdated one.
+    pub has_repaired: bool,
     /// The newest version issued for the operation. Replicas may hold a write under it.
     pub version: Version,
     pub versioning: Versioning,
@@ -182,6 +184,7 @@ impl Task {
             is_parked: false,
             needs_decided_keys: false,
             is_batchable: false,
+            has_repaired: false,
             version: Version::NONE,
             versioning: Versioning::Open,
             attempts: 0,

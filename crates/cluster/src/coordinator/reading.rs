@@ -20,7 +20,7 @@ use std::time::Duration;
 use super::ack_count::AckCount;
 use super::catch_up::CatchUpTarget;
 use super::congested::Sent;
-use super::operation::{Ending, Kind, Operation, Step};
+use super::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use super::phase::{Phase, Read};
 use super::replicas::{Replica, Replicas, State};
 use super::shared::shared;
@@ -34,11 +34,25 @@ use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::key::Key;
-use ringlane_types::request::Response;
+use ringlane_types::request::{Marks, Response};
 use ringlane_types::time::Instant;
 
 /// How long a miss waits for a silent replica that could have a copy.
 const SEARCH_PATIENCE: Duration = Duration::from_millis(250);
+/// The first link version that has [`Marks::REPAIRED`].
+const REPAIRED_LINK_VERSION: u16 = 18;
+
+/// Returns an encoded hit with [`Marks::REPAIRED`] set or cleared; `None` if nothing changes.
+pub(super) fn with_repaired_mark(response: &[u8], is_set: bool) -> Option<Vec<u8>> {
+    let Ok(Response::Hit(mut hit)) = codec::decode_response(response) else { return None };
+    if hit.marks.has(Marks::REPAIRED) == is_set {
+        return None;
+    }
+    hit.marks = Marks::from_bits(hit.marks.to_bits() ^ Marks::REPAIRED.to_bits());
+    let mut changed = Vec::new();
+    codec::append_response(&Response::Hit(hit), &mut changed);
+    Some(changed)
+}
 
 impl Coordinator {
     /// Starts reading from `members`, of which `needed` must take part.
@@ -186,7 +200,7 @@ impl Coordinator {
         }
         assert!(!guarded || held < read.promise, "a computed write is newer than its base");
         if transaction.is_none() {
-            self.repair(task.key.get(), read, held, turn);
+            task.has_repaired |= self.repair(task.key.get(), read, held, turn);
         }
         Step::Execute
     }
@@ -232,7 +246,10 @@ impl Coordinator {
             match &mut operation.phase {
                 _ if id != operation.task.round_id() => Step::Wait,
                 Phase::Reading(read) if read.replicas.has_asked(from.node) => {
+                    let is_newer = matches!(outcome, ReadOutcome::Record(record)
+                        if record.version > turn.held_version(key));
                     let state = this.take_over(from, key, read.known, outcome, turn);
+                    operation.task.has_repaired |= is_newer && matches!(state, State::Replied(_));
                     read.replicas.on_reply(from.node, state);
                     // A retry waits for the next check, when the views may agree.
                     match state {
@@ -294,14 +311,15 @@ impl Coordinator {
     }
 
     /// Read repair: sends the local record, which is the newest, to the replicas that returned an
-    /// older record.
+    /// older record. Returns whether any was sent.
     fn repair<S: ReplicaStore, O: Effects>(
         &mut self,
         key: Key<'_>,
         read: &Read,
         newest: Version,
         turn: &mut Turn<'_, S, O>,
-    ) {
+    ) -> bool {
+        let mut has_sent = false;
         for replica in read.replicas.iter() {
             let State::Replied(version) = replica.state else { continue };
             assert!(version <= newest, "the newest is here when a read ends");
@@ -310,7 +328,20 @@ impl Coordinator {
             }
             if shared!(self).send_record(replica.node, key, turn) {
                 self.counters.read_repairs += 1;
+                has_sent = true;
             }
+        }
+        has_sent
+    }
+
+    /// Marks the hit of a read that has repaired a replica, unless its requester is too old for that.
+    #[cold]
+    pub(super) fn report_repair(&self, task: &mut Task) {
+        let is_local = matches!(task.asked.origin, Origin::Client(_));
+        if (is_local || self.topology.has_link_version(REPAIRED_LINK_VERSION))
+            && let Some(marked) = with_repaired_mark(&task.response, true)
+        {
+            task.response = marked;
         }
     }
 

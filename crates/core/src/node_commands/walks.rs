@@ -319,6 +319,15 @@ impl NodeCommands {
         self.deliver_reply(cx, number);
     }
 
+    /// Starts writing a reply that another thread has encoded, to a connection whose pipeline holds
+    /// only this request. The unwritten part counts as the connection's memory.
+    pub(crate) fn deliver_bytes(&mut self, cx: &mut CoreContext<'_>, to: ReplyTo, bytes: &[u8]) {
+        let slices = bytes.chunks(SHARED_AT_ONCE).map(<[u8]>::to_vec).collect();
+        let reply = Delivery::Collected(Collected { slices, bytes: bytes.len(), count: 0 });
+        let number = self.pending.insert(PendingCommand::new(to, Gather::Delivery(reply), 0));
+        self.deliver_reply(cx, number as u32);
+    }
+
     /// Ends a command whose reply is written, or whose client has disconnected.
     pub(super) fn forget_command(&mut self, clients: &mut Clients, number: u32) {
         let PendingCommand { to, .. } = self.pending.remove(number as usize);

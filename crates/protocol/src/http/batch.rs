@@ -27,8 +27,11 @@ const OPERATIONS_MAX: usize = 1000;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct BatchBody<'b> {
-    #[serde(borrow, deserialize_with = "few")]
-    operations: Vec<&'b RawValue>,
+    #[serde(borrow, default, deserialize_with = "few")]
+    operations: Option<Vec<&'b RawValue>>,
+    /// Short for a `get` of each key.
+    #[serde(borrow, default, deserialize_with = "few")]
+    keys: Option<Vec<&'b RawValue>>,
 }
 
 /// An operation as a client describes it.
@@ -76,12 +79,13 @@ impl Batch {
         consistency: Consistency,
         framing: Framing,
     ) -> Result<Self, String> {
-        let entry = |(number, text): (usize, &&RawValue)| {
-            let entry = object(text.get().as_bytes()).and_then(Entry::of);
-            entry.map_err(|why| format!("operations[{number}]: {why}"))
+        let (name, list, parse): (_, _, fn(&RawValue) -> _) = match object(body)? {
+            BatchBody { operations: Some(list), keys: None } => ("operations", list, Entry::read),
+            BatchBody { operations: None, keys: Some(list) } => ("keys", list, Entry::of_key),
+            _ => return Err("a batch has either `operations` or `keys`".into()),
         };
-        let BatchBody { operations } = object(body)?;
-        let entries = operations.iter().enumerate().map(entry).collect::<Result<_, _>>()?;
+        let entry = |(number, text)| parse(text).map_err(|why| format!("{name}[{number}]: {why}"));
+        let entries = list.into_iter().enumerate().map(entry).collect::<Result<_, _>>()?;
         Ok(Self { entries, input_bytes, has_begun: false, consistency, framing })
     }
 
@@ -123,11 +127,17 @@ impl Batch {
 }
 
 impl Entry {
-    fn of(described: Described<'_>) -> Result<Self, String> {
-        let Described { op, key, value, value_base64, ttl, version } = described;
-        if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
-            return Err(format!("a key has 1 to {KEY_BYTES_MAX} bytes"));
-        }
+    /// Parses an element of `keys`.
+    fn of_key(text: &RawValue) -> Result<Self, String> {
+        let key = checked(serde_json::from_str(text.get()).map_err(|_| "a key is a string")?)?;
+        Ok(Self { command: MemcachedCommand::Get, key, content: Content::default(), compare: None })
+    }
+
+    /// Parses an element of `operations`.
+    fn read(text: &RawValue) -> Result<Self, String> {
+        let Described { op, key, value, value_base64, ttl, version } =
+            object(text.get().as_bytes())?;
+        let key = checked(key)?;
         let token = |text: String| digits(text.as_bytes()).filter(|token| *token != 0);
         let compare = version.map(|text| token(text).ok_or("no item has had this version"));
         let compare = compare.transpose()?;
@@ -146,8 +156,15 @@ impl Entry {
     }
 }
 
+fn checked(key: String) -> Result<String, String> {
+    match key.len() {
+        1..=KEY_BYTES_MAX => Ok(key),
+        _ => Err(format!("a key has 1 to {KEY_BYTES_MAX} bytes")),
+    }
+}
+
 /// Deserializes a list, and fails as soon as it is too long.
-fn few<'b, D: Deserializer<'b>>(deserializer: D) -> Result<Vec<&'b RawValue>, D::Error> {
+fn few<'b, D: Deserializer<'b>>(deserializer: D) -> Result<Option<Vec<&'b RawValue>>, D::Error> {
     struct Few;
 
     impl<'b> Visitor<'b> for Few {
@@ -169,5 +186,5 @@ fn few<'b, D: Deserializer<'b>>(deserializer: D) -> Result<Vec<&'b RawValue>, D:
         }
     }
 
-    deserializer.deserialize_seq(Few)
+    deserializer.deserialize_seq(Few).map(Some)
 }

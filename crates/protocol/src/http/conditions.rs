@@ -32,11 +32,28 @@ pub(super) enum Portion {
     Beyond,
 }
 
-/// Serializes the conditional and range headers that can have an effect, one per line.
+/// Serializes the conditional and range headers that can have an effect, one per line. For a JSON
+/// reply, a zero byte and the key follow.
 #[inline]
-pub(super) fn tail<'b>(head: &Head<'b>, scratch: &'b Bump) -> &'b [u8] {
+pub(super) fn tail<'b>(head: &Head<'b>, key: &[u8], scratch: &'b Bump) -> &'b [u8] {
     let is_plain = head.if_match.or(head.if_none_match).or(head.range).is_none();
-    if is_plain || !matches!(head.method, "GET" | "HEAD") { b"" } else { conditions(head, scratch) }
+    let is_plain = is_plain || !matches!(head.method, "GET" | "HEAD");
+    let conditions = if is_plain { b"" } else { conditions(head, scratch) };
+    if head.framing.is_json { with_key(conditions, key, scratch) } else { conditions }
+}
+
+#[inline(never)]
+fn with_key<'b>(conditions: &[u8], key: &[u8], scratch: &'b Bump) -> &'b [u8] {
+    let tail = scratch.alloc_slice_fill_copy(conditions.len() + 1 + key.len(), 0);
+    tail[..conditions.len()].copy_from_slice(conditions);
+    tail[conditions.len() + 1..].copy_from_slice(key);
+    tail
+}
+
+/// Splits the [`tail`] of a request for JSON into its conditions and its key. No header contains a
+/// zero byte.
+pub(super) fn conditions_and_key(tail: &[u8]) -> (&[u8], &[u8]) {
+    split(tail, 0)
 }
 
 #[cold]

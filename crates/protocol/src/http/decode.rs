@@ -8,7 +8,7 @@
 use base64ct::{Base64, Encoding};
 
 use super::head::Head;
-use super::route::{Routed, route};
+use super::route::{Routed, is_admin_page, route};
 use super::{Framing, HttpForm, JSON, Persistence, Refusal, encode};
 use crate::{
     AdminCommand, Context, ImmediateReply, MemcachedCommand, ReplyContext, ReplyForm, Step,
@@ -136,14 +136,19 @@ impl HttpDecoder {
             Ok(None) => return Step::Incomplete,
             Err(refusal) => return self.refuse(&Head::default(), refusal, context),
         };
-        if let Some(step) = self.log_in(&head, context) {
+        if let Some(step) = self.log_in(&head, input, context) {
             return step;
         }
-        self.request(&head, &input[head.bytes..], context)
+        self.request(&head, input, context)
     }
 
     /// Returns the login step or refusal for a request; `None` if its user is already logged in.
-    fn log_in<'b>(&mut self, head: &Head<'b>, context: &Context<'b>) -> Option<Step<'b>> {
+    fn log_in<'b>(
+        &mut self,
+        head: &Head<'b>,
+        input: &'b [u8],
+        context: &Context<'b>,
+    ) -> Option<Step<'b>> {
         let guard = self.guard.as_mut()?;
         let hash = head.authorization.map(blake3::hash);
         if guard.admitted == hash.map_or(Admitted::Certified, Admitted::Field) {
@@ -154,7 +159,7 @@ impl HttpDecoder {
         }
         let offered = head.authorization.filter(|_| self.stage != Stage::LoggingIn);
         let Some(credentials) = offered.and_then(|field| credentials(field, context)) else {
-            return Some(self.refuse(head, UNAUTHORIZED, context));
+            return Some(self.without_login(head, input, context));
         };
         (guard.offered, self.stage) = (hash, Stage::LoggingIn);
         let (command, consistency) = (MemcachedCommand::Noop, Consistency::Configured);
@@ -166,13 +171,48 @@ impl HttpDecoder {
         })
     }
 
-    fn request<'b>(&mut self, head: &Head<'b>, body: &'b [u8], context: &Context<'b>) -> Step<'b> {
+    /// The step of a request without valid credentials. The admin port decides about its pages,
+    /// because anyone may read the bare health status.
+    #[cold]
+    fn without_login<'b>(
+        &mut self,
+        head: &Head<'b>,
+        input: &'b [u8],
+        context: &Context<'b>,
+    ) -> Step<'b> {
+        match is_admin_page(head, context) {
+            true => self.admin_page(head, input, false, context),
+            false => self.refuse(head, UNAUTHORIZED, context),
+        }
+    }
+
+    #[cold]
+    fn admin_page<'b>(
+        &mut self,
+        head: &Head<'b>,
+        input: &'b [u8],
+        is_logged_in: bool,
+        context: &Context<'b>,
+    ) -> Step<'b> {
+        self.end_request(head.framing);
+        let (command, consistency) = (MemcachedCommand::Stats, Consistency::Configured);
+        let form = HttpForm::new(command, consistency, head.framing, context.limits);
+        Step::Admin {
+            consumed: head.bytes,
+            command: AdminCommand::Page { head: &input[..head.bytes], is_logged_in },
+            reply_context: ReplyContext::plain(ReplyForm::Http(form)),
+        }
+    }
+
+    fn request<'b>(&mut self, head: &Head<'b>, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
+        let body = &input[head.bytes..];
         let (mut request, reply_context) = match route(head, context) {
             Ok(Routed::Item(request, reply_context)) => (request, reply_context),
             Ok(Routed::Batch(consistency)) => {
                 return self.begin_batch(consistency, head, body, context);
             }
             Ok(Routed::Description) => return self.send_json(head, DESCRIPTION, context),
+            Ok(Routed::AdminPage) => return self.admin_page(head, input, true, context),
             Err(refusal) => return self.refuse(head, refusal, context),
         };
         let mut consumed = head.bytes;

@@ -7,11 +7,11 @@ use base64ct::{Base64, Encoding};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::conditions::Portion;
+use super::conditions::{Portion, conditions_and_key};
 use super::json_body::{JSON_BYTES_MAX, JSON_FLAGS};
 use super::lines::{Lines, is_missing, not_modified, refusal};
 use super::{Framing, HttpForm, JSON, Persistence, Place, Refusal};
-use crate::Output;
+use crate::{MemcachedCommand, Output};
 use ringlane_types::request::{Hit, Marks, Response, Value};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -39,6 +39,11 @@ pub(super) fn encode(
         object.field("key", &String::from_utf8_lossy(tail));
         object.outcome(form, response, now);
         return result(&object.end(), place, form.framing, out);
+    }
+    let (tail, key) = conditions_and_key(tail);
+    // JSON has no string for other keys.
+    if let Ok(key) = std::str::from_utf8(key) {
+        object.field("key", key);
     }
     let response = match response {
         Response::Hit(hit) if Portion::of(tail, hit) == Portion::Mismatched => &Response::Exists,
@@ -120,6 +125,9 @@ impl Object {
         };
         if let Some(Refusal { status, sentence }) = failure {
             self.error(status, sentence);
+            if form.command == MemcachedCommand::Delete && failure == Some(MISSING) {
+                self.field("deleted", &false);
+            }
             return status;
         }
         self.field("status", &200);
@@ -127,6 +135,7 @@ impl Object {
             Response::Hit(hit) => {
                 self.hit(hit, now);
                 self.field("replicas", &form.replicas_of(hit));
+                self.field("repaired", &hit.marks.has(Marks::REPAIRED));
                 return OK;
             }
             Response::Number(number) => {
@@ -139,6 +148,11 @@ impl Object {
         }
         self.field("replicas", &form.replicas);
         self.field("nodesUpdated", &form.replicas);
+        match response {
+            Response::Stored { .. } => self.field("stored", &true),
+            Response::Deleted => self.field("deleted", &true),
+            _ => {}
+        }
         OK
     }
 

@@ -27,6 +27,7 @@ mod tests;
 pub use decode::HttpDecoder;
 pub(crate) use encode::{encode, encode_admin};
 pub use head::{HEAD_BYTES_MAX, Head};
+pub use route::without_host;
 
 /// Media type of JSON.
 const JSON: &str = "application/json";

@@ -16,6 +16,10 @@ use ringlane_types::request::{
 };
 use ringlane_types::time::Deadline;
 
+/// The pages of the admin port that this port serves too.
+const ADMIN_PAGES: [&[u8]; 5] =
+    [b"/health", b"/stats", b"/metrics", b"/cluster/status", b"/cluster/distribution"];
+
 const NO_PAGE: Refusal =
     Refusal::new("404 Not Found", "no such page: use /cache/KEY, or see /openapi.json");
 const NO_METHOD: Refusal = Refusal::new(
@@ -44,6 +48,8 @@ pub(super) enum Routed<'b> {
     Batch(Consistency),
     /// The OpenAPI description.
     Description,
+    /// A page of the admin port.
+    AdminPage,
 }
 
 /// The parameters of a request.
@@ -60,11 +66,8 @@ struct Parameters {
 /// # Errors
 /// The error reply for a request that maps to no known operation.
 pub(super) fn route<'b>(head: &Head<'b>, context: &Context<'b>) -> Result<Routed<'b>, Refusal> {
-    if head.has_origin || head.is_cross_origin {
-        return Err(FROM_PAGE);
-    } else if !context.limits.hosts.allow(head.host) {
-        return Err(Refusal::new("403 Forbidden", FOREIGN_HOST));
-    } else if head.has_content_range && matches!(head.method, "PUT" | "POST") {
+    check_sender(head, context)?;
+    if head.has_content_range && matches!(head.method, "PUT" | "POST") {
         return Err(Refusal::bad_request("Content-Range is not supported: send the whole value"));
     }
     let (path, query) = split(without_host(head.target), b'?');
@@ -90,20 +93,43 @@ pub(super) fn route<'b>(head: &Head<'b>, context: &Context<'b>) -> Result<Routed
         return Err(BAD_BODY);
     }
     let form = HttpForm::new(command, parameters.consistency, head.framing, context.limits);
-    let (form, tail) = (ReplyForm::Http(form), conditions::tail(head, context.scratch));
+    let (form, tail) = (ReplyForm::Http(form), conditions::tail(head, key, context.scratch));
     let request = Request { key, hash: KeyHash::of(key, context.hash_secret), operation };
     Ok(Routed::Item(request, ReplyContext { form, key: b"", tail }))
+}
+
+/// Whether [`route`] would return [`Routed::AdminPage`].
+pub(super) fn is_admin_page(head: &Head<'_>, context: &Context<'_>) -> bool {
+    let (path, _) = split(without_host(head.target), b'?');
+    matches!(check_sender(head, context).and(page(path, head)), Ok(Routed::AdminPage))
+}
+
+/// Refuses what a web page has made a browser send.
+#[inline(always)]
+fn check_sender(head: &Head<'_>, context: &Context<'_>) -> Result<(), Refusal> {
+    if head.has_origin || head.is_cross_origin {
+        Err(FROM_PAGE)
+    } else if !context.limits.hosts.allow(head.host) {
+        Err(Refusal::new("403 Forbidden", FOREIGN_HOST))
+    } else {
+        Ok(())
+    }
 }
 
 /// Routes a path outside `/cache/`.
 #[cold]
 fn page<'b>(path: &[u8], head: &Head<'_>) -> Result<Routed<'b>, Refusal> {
-    match (path, head.method) {
-        (b"/openapi.json", "GET" | "HEAD") => Ok(Routed::Description),
-        (b"/openapi.json", _) => {
-            Err(Refusal::new("405 Method Not Allowed\r\nAllow: GET, HEAD", "use GET or HEAD"))
-        }
-        _ => Err(NO_PAGE),
+    let is_admin_page = ADMIN_PAGES.contains(&path);
+    if !is_admin_page && path != b"/openapi.json" {
+        Err(NO_PAGE)
+    } else if !matches!(head.method, "GET" | "HEAD") {
+        Err(Refusal::new("405 Method Not Allowed\r\nAllow: GET, HEAD", "use GET or HEAD"))
+    } else if !is_admin_page {
+        Ok(Routed::Description)
+    } else if head.has_body() {
+        Err(BAD_BODY)
+    } else {
+        Ok(Routed::AdminPage)
     }
 }
 
@@ -200,7 +226,8 @@ impl Parameters {
 }
 
 /// The path and query of a target, which a proxy may send as a whole URI.
-fn without_host(target: &[u8]) -> &[u8] {
+#[inline]
+pub fn without_host(target: &[u8]) -> &[u8] {
     let Some(rest) = target.strip_prefix(b"http://").or(target.strip_prefix(b"https://")) else {
         return target;
     };
