@@ -14,9 +14,10 @@ use async_io::Async;
 use futures_lite::AsyncReadExt;
 use socket2::Socket;
 
-use super::cluster::driver::{ClusterDriver, names};
+use super::cluster::driver::{ClusterDriver, discovery, names};
 use super::cluster::sockets::ClusterSockets;
 use super::control_mesh::ControlMesh;
+use super::etcd::Etcd;
 use super::mesh::MessageLane;
 use super::node::Node;
 use super::tasks::{self, TcpListener};
@@ -36,7 +37,11 @@ pub(super) fn start(
 ) -> io::Result<JoinHandle<()>> {
     let bell = Async::new(File::from(node.control_bell().eventfd().try_clone_to_owned()?))?;
     let admin = admin.map(|socket| TcpListener::new(socket.into())).transpose()?;
-    let run = move || tasks::run(run(node, (lanes, bell), admin, others, hash_seed));
+    let etcd = node.config.cluster.as_ref().map_or(Ok(None), Etcd::start)?;
+    let run = move || {
+        tasks::run(run(node, (lanes, bell), admin, others, etcd.clone(), hash_seed));
+        etcd.inspect(Etcd::stop);
+    };
     thread::Builder::new().name("control".into()).spawn(run)
 }
 
@@ -45,12 +50,13 @@ async fn run(
     (lanes, mut bell): (Vec<MessageLane>, Async<File>),
     admin: Option<TcpListener>,
     others: Option<ClusterSockets>,
+    etcd: Option<Etcd>,
     hash_seed: u64,
 ) {
     let mesh = Rc::new(ControlMesh::new(node.clone(), lanes));
     let reports = tasks::spawn(service_manager::report_until_stop(node.clone(), mesh.clone()));
     let cluster = Rc::new(OnceCell::new());
-    let pages = (admin.is_some() || others.is_some())
+    let pages = (admin.is_some() || others.is_some() || node.config.http_port.is_some())
         .then(|| tasks::spawn(admin::serve(admin, node.clone(), mesh.clone(), cluster.clone())));
     if let Some(sockets) = others {
         let started = start_cluster(node.clone(), mesh.clone(), sockets, hash_seed);
@@ -59,7 +65,10 @@ async fn run(
             if let Some(driver) = started.await {
                 // The node may have been asked to leave in the meantime.
                 driver.on_wake();
-                let _ = cluster.set(driver);
+                let _ = cluster.set(driver.clone());
+                if let Some(etcd) = etcd {
+                    discovery::exchange(&driver, &etcd).await;
+                }
             }
         })
         .detach();

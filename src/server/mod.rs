@@ -26,6 +26,7 @@ mod cluster;
 mod consolidation;
 mod control_executor;
 mod control_mesh;
+mod etcd;
 mod executor;
 mod journal;
 #[cfg(test)]

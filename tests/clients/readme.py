@@ -9,6 +9,7 @@
 import itertools
 import re
 import shlex
+import shutil
 import socket
 import subprocess
 import sys
@@ -27,6 +28,7 @@ PAGES = [
     "README.md",
     "docs/tutorial.md",
     "docs/configuration.md",
+    "docs/etcd.md",
     "docs/reference/cli.md",
     "docs/reference/http.md",
     "docs/reference/redis.md",
@@ -61,7 +63,7 @@ class Page:
     def localise(self, text):
         text = text.replace("/var/lib/ringlane", self.directory)
         return re.sub(
-            r"\b(?:1121\d|700\d|6379|8080|9150)\b",
+            r"\b(?:1121\d|700\d|2379|2380|6379|8080|9150)\b",
             lambda found: self.ports.setdefault(found[0], str(free_port())),
             text,
         )
@@ -80,6 +82,9 @@ class Page:
     def sh(self, text):
         ports = []
         for line in text.replace("cargo run --release --", "ringlane &").splitlines():
+            if re.match(r"etcd .*&", line):
+                command = shlex.split(self.localise(line.removesuffix("&")))
+                self.servers.append(subprocess.Popen(command, cwd=self.directory))
             if not re.match(r"ringlane .*&", line):
                 continue
             flags = line.removeprefix("ringlane").replace("&", "")
@@ -113,6 +118,9 @@ class Page:
 
 
 def run_page(name):
+    if name == "docs/etcd.md" and not (shutil.which("etcd") and shutil.which("etcdctl")):
+        print(f"SKIPPED: {name} needs etcd and etcdctl", flush=True)
+        return
     markdown = (ROOT / name).read_text()
     blocks = re.findall(r"^```(\w*)\n(.*?)^```$", markdown, re.MULTILINE | re.DOTALL)
     with tempfile.TemporaryDirectory() as directory:

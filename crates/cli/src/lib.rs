@@ -21,6 +21,7 @@ mod client;
 mod cluster_commands;
 mod dialling;
 mod environment;
+pub mod etcd;
 mod file;
 mod hash_password;
 mod health;

@@ -127,6 +127,8 @@ pub struct ClusterManager {
     seed: Xoshiro256PlusPlus,
     membership: Membership,
     join_names: JoinNames,
+    /// `None` without a discovery service.
+    discovery: Option<names::Discovery>,
     consensus: RosterConsensus,
     view: Option<Arc<View>>,
     /// The latest boot of each other data node reported by gossip.
@@ -184,6 +186,7 @@ impl ClusterManager {
         Self {
             rebalancing: Rebalancing::new(settings.core_count),
             join_names: settings.join_names.iter().map(|name| (name.clone(), vec![])).collect(),
+            discovery: None,
             settings,
             seed: random,
             membership,
@@ -254,6 +257,9 @@ impl ClusterManager {
             ManagerEvent::Message { from, bytes } => self.messages(from, bytes, now, effects),
             ManagerEvent::Resolved { name, addresses } => {
                 self.resolved(name, addresses, now, effects);
+            }
+            ManagerEvent::Discovered { seeds, obstacle } => {
+                self.discovered(seeds, obstacle, now, effects);
             }
             ManagerEvent::LinkLost { node } => {
                 if self.node(node).is_some_and(|known| known.alive) {

@@ -87,11 +87,12 @@ fn unusable_options_are_explained_without_the_password() {
 #[test]
 fn tls_needs_both_certificates_and_picks_up_a_renewed_one() {
     let (authority, other) = (Authority::new(), Authority::new());
-    let etcd = require!(Etcd::start_with_tls(&authority), "etcd");
+    let mut etcd = require!(Etcd::start_with_tls(&authority), "etcd");
+    let plain = options(&etcd);
     let with = |ca: String, cert: Option<String>| Options {
         ca: Some(ca.into()),
         cert: cert.map(Into::into),
-        ..options(&etcd)
+        ..plain.clone()
     };
     let fails = |options| Client::new(&options).unwrap().get("a").is_err();
     assert!(fails(with(other.file(), Some(authority.issue("client")))));
@@ -106,6 +107,9 @@ fn tls_needs_both_certificates_and_picks_up_a_renewed_one() {
     authority.issue("client");
     wait_for("the new certificate", || client.put("a", b"1", None).is_ok());
     assert_eq!(etcd.get("/cache/a"), "1");
+    etcd.require_login("app", "secret", "/cache/");
+    let refusal = client.get("a").unwrap_err().to_string();
+    assert!(refusal.contains("CommonName"), "{refusal}");
 }
 
 #[test]

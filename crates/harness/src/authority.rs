@@ -67,6 +67,16 @@ impl Authority {
         self.write(name, &(certificate.pem() + &key.serialize_pem()))
     }
 
+    /// The same as [`Self::issue`] without a common name, as etcd's gateway demands with logins.
+    pub fn issue_unnamed(&self, name: &str) -> String {
+        let mut facts = CertificateParams::new([name.into()]).unwrap();
+        facts.distinguished_name = rcgen::DistinguishedName::new();
+        facts.distinguished_name.push(DnType::OrganizationName, name);
+        let key = KeyPair::generate().unwrap();
+        let certificate = facts.signed_by(&key, &self.issuer).unwrap();
+        self.write(name, &(certificate.pem() + &key.serialize_pem()))
+    }
+
     /// The file with its revocation list, which has the certificates of these names.
     pub fn revoke(&self, names: &[&str]) -> String {
         let revoked = |name: &&str| RevokedCertParams {

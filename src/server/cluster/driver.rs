@@ -44,6 +44,7 @@ use ringlane_metrics::stats::GossipBytes;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
+pub(crate) mod discovery;
 mod leaving;
 pub(crate) mod names;
 mod steering;
@@ -134,6 +135,9 @@ impl ClusterDriver {
         let listener = TcpListener::new(sockets.listener.into())?;
         tasks::spawn(driver.clone().accept_links(listener)).detach();
         tasks::spawn(driver.clone().run_deadlines(deadline_moves)).detach();
+        if !config.etcd.endpoints.is_empty() {
+            discovery::report(&driver, &Default::default());
+        }
         driver.event(ManagerEvent::Start);
         if !config.join_names().is_empty() {
             tasks::spawn(names::resolve(driver.clone())).detach();

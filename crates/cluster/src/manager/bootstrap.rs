@@ -54,6 +54,8 @@ enum Obstacle {
     Joining(Arc<str>),
     /// An unreachable node belonged to a cluster, or may have.
     Away(Arc<str>),
+    /// The discovery service may not show an existing cluster, for this reason.
+    Discovering(String),
     /// Some of the configured nodes to join have not been reached.
     Missing(Vec<String>),
     /// A seed node has refused this node, with this message.
@@ -77,9 +79,11 @@ impl fmt::Display for Obstacle {
                 write!(text, "waiting for {id} to say whether it belongs to a cluster")
             }
             Obstacle::Router => text.write_str(
-                "this router waits for a member of a cluster: --join must name data nodes",
+                "this router waits for a member of a cluster: --join or etcd must name data nodes",
             ),
-            Obstacle::Refused(sentence) => text.write_str(sentence),
+            Obstacle::Refused(sentence) | Obstacle::Discovering(sentence) => {
+                text.write_str(sentence)
+            }
             Obstacle::Joining(id) => write!(text, "asking to join the cluster of {id}"),
             Obstacle::Away(id) => write!(text, "waiting for {id}, which may belong to a cluster"),
             Obstacle::Missing(nodes) => {
@@ -136,7 +140,12 @@ impl ClusterManager {
         bootstrap.obstacle = bootstrap.obstacle.or_else(clock_behind).or_else(clock_ahead);
         bootstrap.refusal.take_if(|(by, _)| self.living().any(|it| it.identity.gossip == *by));
         if let (
-            Some(Obstacle::Missing(_) | Obstacle::TooFew { .. } | Obstacle::Router),
+            Some(
+                Obstacle::Missing(_)
+                | Obstacle::Discovering(_)
+                | Obstacle::TooFew { .. }
+                | Obstacle::Router,
+            ),
             Some((_, sentence)),
         ) = (&bootstrap.obstacle, &bootstrap.refusal)
         {
@@ -233,6 +242,9 @@ impl ClusterManager {
                 _ => {}
             }
         }
+        if let Some(why) = self.discovery.as_ref().and_then(|it| it.obstacle.clone()) {
+            return Some(Obstacle::Discovering(why));
+        }
         let awaited = self.awaited_members(now, started);
         if !awaited.is_empty() {
             return Some(Obstacle::Unreturned(awaited));
@@ -294,7 +306,7 @@ impl ClusterManager {
     /// cut off, and would reply with misses.
     fn founders_needed(&self) -> usize {
         let replication = self.settings.replication;
-        if self.names_nobody() || !replication.is_strict() {
+        if self.names_nobody() && self.discovery.is_none() || !replication.is_strict() {
             1
         } else {
             replication.write_quorum().into()

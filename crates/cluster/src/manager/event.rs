@@ -17,7 +17,7 @@ use ringlane_types::time::Instant;
 /// An event for the cluster manager.
 #[derive(Clone, Copy, Debug)]
 pub enum ManagerEvent<'b> {
-    /// Starts the manager. Must be the first event, and occur once.
+    /// Starts the manager. Must occur once, and first but for [`ManagerEvent::Discovered`].
     Start,
     /// The next deadline has passed; harmless at any time.
     Tick,
@@ -43,6 +43,14 @@ pub enum ManagerEvent<'b> {
         name: &'b str,
         /// All addresses found; none if the look-up failed.
         addresses: &'b [SocketAddr],
+    },
+    /// What a discovery service currently knows. To keep the node from bootstrapping at once, the
+    /// first such event precedes [`ManagerEvent::Start`], and has no seeds.
+    Discovered {
+        /// The cluster addresses of data nodes.
+        seeds: &'b [SocketAddr],
+        /// Why the node must not bootstrap a cluster, although it may join one.
+        obstacle: Option<&'b str>,
     },
     /// The link with another node's manager was lost.
     LinkLost {

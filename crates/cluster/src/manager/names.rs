@@ -1,4 +1,4 @@
-//! Tracks the DNS resolution of seed nodes that `--join` gives by host name.
+//! Tracks the seed nodes that `--join` gives by host name, and those of a discovery service.
 //!
 //! A name may resolve to several addresses or to none yet, and its addresses may change.
 
@@ -11,6 +11,14 @@ use ringlane_types::time::Instant;
 
 /// The addresses last found for each name; none until it has been resolved.
 pub(super) type JoinNames = BTreeMap<String, Vec<SocketAddr>>;
+
+/// The last report of a discovery service.
+#[derive(Debug, Default)]
+pub(super) struct Discovery {
+    seeds: Vec<SocketAddr>,
+    /// Why the seeds may not show an existing cluster.
+    pub obstacle: Option<String>,
+}
 
 impl ClusterManager {
     /// The names to resolve periodically.
@@ -33,7 +41,26 @@ impl ClusterManager {
     /// Where to look for other nodes.
     pub(super) fn join_addresses(&self) -> Vec<SocketAddr> {
         let named = self.join_names.values().flatten();
-        self.settings.membership.join.iter().chain(named).copied().collect()
+        let discovered = self.discovery.iter().flat_map(|discovery| &discovery.seeds);
+        self.settings.membership.join.iter().chain(named).chain(discovered).copied().collect()
+    }
+
+    /// Records the report of a discovery service.
+    pub(super) fn discovered(
+        &mut self,
+        seeds: &[SocketAddr],
+        obstacle: Option<&str>,
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        let seeds = &seeds[..seeds.len().min(ringlane_ring::NODES_MAX)];
+        let discovery = self.discovery.get_or_insert_default();
+        discovery.obstacle = obstacle.map(Into::into);
+        if discovery.seeds != seeds {
+            discovery.seeds = seeds.to_vec();
+            let join = self.join_addresses();
+            self.gossip(MembershipEvent::Join(&join), now, effects);
+        }
     }
 
     /// Records a name's addresses. A failed look-up keeps the previous addresses.

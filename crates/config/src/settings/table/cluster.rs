@@ -40,6 +40,28 @@ pub(super) static ROWS: &[Setting] = &[
             let join: Vec<_> = cluster(config)?.join.iter().map(NODE_ADDRESSES.format).collect();
             (!join.is_empty()).then(|| join.join(", "))
         }),
+    setting("etcd", Membership, ETCD)
+        .value_name("URL")
+        .help("Comma-separated client URLs of etcd, for discovery and the published map")
+        .line_with("etcd", |config| {
+            let etcd = &cluster(config)?.etcd;
+            let endpoints = Some(etcd.endpoints.join(", ")).filter(|it| !it.is_empty())?;
+            Some(format!("{endpoints}, below {}", etcd.prefix))
+        }),
+    setting("etcd-prefix", Membership, field!(cluster?.etcd.prefix, NAME))
+        .value_name("PATH")
+        .help("Prefix of this cluster's keys in etcd")
+        .default("/cache")
+        .part_of("etcd"),
+    setting("etcd-ca", Membership, field!(cluster?.etcd.ca, FILE))
+        .help("PEM file with etcd's CAs; required for https"),
+    setting("etcd-cert", Membership, field!(cluster?.etcd.cert, FILE))
+        .help("PEM file with a client certificate for etcd"),
+    setting("etcd-key", Membership, field!(cluster?.etcd.key, FILE))
+        .help("PEM file with its private key")
+        .unset_means("`--etcd-cert`"),
+    setting("etcd-login-file", Membership, field!(cluster?.etcd.login_file, FILE))
+        .help("File (mode 600) with `USER:PASSWORD` for etcd"),
     setting("members", Membership, LISTED_MEMBERS)
         .help("Comma-separated static membership, by address or name. Other nodes are refused")
         .unset_means("any node")
@@ -251,6 +273,7 @@ macro_rules! in_cluster {
 
 const JOIN: Storage =
     in_cluster!(NODE_ADDRESSES, |it, values| it.join = NODE_ADDRESSES.all(values));
+const ETCD: Storage = in_cluster!(NAMES, |it, values| it.etcd.endpoints = NAMES.all(values));
 const LISTED_MEMBERS: Storage =
     in_cluster!(MEMBERS, |it, values| it.members = Some(MEMBERS.all(values)));
 const KEY: Storage = in_cluster!(KEY_FILE, |it, values| {

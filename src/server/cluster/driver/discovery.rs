@@ -1,0 +1,63 @@
+//! Connects the cluster manager with the threads that talk to etcd: passes them this node's view,
+//! and takes their seed nodes. Neither direction waits for etcd.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::ClusterDriver;
+use crate::server::etcd::{Discovered, Etcd, LocalView, NodeRecord};
+use crate::server::tasks;
+use ringlane_cluster::identity::Role;
+use ringlane_cluster::link::ClientEndpoint;
+use ringlane_cluster::manager::ManagerEvent;
+use ringlane_cluster::membership::Health;
+
+/// Interval between two exchanges.
+const PERIOD: Duration = Duration::from_millis(250);
+
+/// Exchanges state with `etcd` as long as the node runs.
+pub(crate) async fn exchange(driver: &Rc<ClusterDriver>, etcd: &Etcd) {
+    loop {
+        report(driver, &etcd.exchange(local_view(driver)));
+        tasks::sleep(PERIOD).await;
+    }
+}
+
+pub(super) fn report(driver: &Rc<ClusterDriver>, discovered: &Discovered) {
+    let config = driver.node.config.cluster.as_ref().expect("it has a driver");
+    // A list of nodes decides about a bootstrap by itself, so that etcd is not needed for it.
+    let has_list = !config.join.is_empty() || config.members.is_some();
+    let obstacle = discovered.obstacle.as_deref().filter(|_| !has_list);
+    driver.event(ManagerEvent::Discovered { seeds: &discovered.seeds, obstacle });
+}
+
+fn local_view(driver: &ClusterDriver) -> LocalView {
+    let (state, party) = (driver.state.borrow(), driver.party.borrow());
+    let (identity, view) = (state.manager.identity(), state.manager.view().cloned());
+    let record = |id: &str, key, boot, cluster_address: SocketAddr, role| {
+        let announced = state.handshake_facts.get(&key).filter(|(facts, _)| facts.boot == boot);
+        let clients = match key == identity.key {
+            true => party.clients,
+            false => announced.map_or(ClientEndpoint::default(), |(_, clients)| *clients),
+        };
+        NodeRecord {
+            id: id.into(),
+            role,
+            host: clients.ip.unwrap_or(cluster_address.ip()),
+            port: Some(clients.port).filter(|port| *port != 0),
+            cluster_address,
+            boot: boot.0,
+        }
+    };
+    let role = if state.manager.is_router() { Role::Router } else { Role::Data };
+    let own = record(&identity.id, identity.key, identity.boot, identity.gossip, role);
+    let members = driver.node.members();
+    let alive = || members.iter().flat_map(|it| &it.members).filter(|it| it.health != Health::Dead);
+    let roster = view.iter().flat_map(|view| view.roster().members());
+    let data = roster.map(|it| record(&it.id, it.key, it.boot, it.gossip, Role::Data));
+    let routers = alive().filter(|it| it.role == Role::Router);
+    let routers = routers.map(|it| record(&it.id, it.key, it.boot, it.link, Role::Router));
+    let (nodes, alive) = (data.chain(routers).collect(), alive().map(|it| it.id.clone()).collect());
+    LocalView { own, view, nodes, alive }
+}

@@ -1,0 +1,205 @@
+//! The thread that keeps a node registered, derives its seed nodes, and publishes the map.
+//!
+//! An empty etcd looks the same before a cluster's first start and after the loss of etcd's data.
+//! Running nodes register again within a renewal period, so a node may bootstrap only after it has
+//! been registered without interruption for a whole lease, and no member has appeared.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::map::{self, MAP, PUBLISHER, Published};
+use super::registry::{self, Discovered, LocalView, NodeRecord, Registration};
+use super::shared::Shared;
+use ringlane_etcd::{Client, Election, Entries, Error, LEASE_TTL, Lease, LeaseId};
+
+/// Interval between two rounds. A round of a member that finds no change sends nothing but renewals.
+const ROUND_PERIOD: Duration = Duration::from_millis(500);
+/// Interval at which a persistent problem is logged again.
+const WARNING_PERIOD: Duration = Duration::from_secs(60);
+
+pub(super) struct Agent {
+    client: Client,
+    election: Election,
+    shared: Arc<Shared>,
+    lease: Lease,
+    /// The lease under which the node is registered, and since when no request has failed.
+    registered_since: Option<(LeaseId, Instant)>,
+    /// The keys that `registered` and `mapped` were parsed from.
+    entries: Arc<Entries>,
+    registered: Vec<Registration>,
+    /// The data nodes of the stored map.
+    mapped: Vec<NodeRecord>,
+    /// The newest map seen, which outlives a loss of etcd's data.
+    newest: Published,
+    /// The inputs for which the stored map is known to be current.
+    current: Option<MapInputs>,
+    /// When the ongoing problem was last logged.
+    warned_at: Option<Instant>,
+}
+
+/// The roster's digest, the nodes, and the revision of the stored map.
+type MapInputs = (u64, Vec<NodeRecord>, Option<i64>);
+
+impl Agent {
+    pub(super) fn new(client: Client, election: Election, shared: Arc<Shared>) -> Self {
+        Self {
+            client,
+            election,
+            shared,
+            lease: Lease::default(),
+            registered_since: None,
+            entries: Arc::default(),
+            registered: Vec::new(),
+            mapped: Vec::new(),
+            newest: Published::default(),
+            current: None,
+            warned_at: None,
+        }
+    }
+
+    /// Runs until the node stops, then removes its keys.
+    pub(super) fn run(mut self) {
+        while !self.shared.wait(ROUND_PERIOD, |state| state.is_stopped) {
+            let Some(local) = self.shared.state().local.clone() else { continue };
+            let problem = self.round(&local).unwrap_or_else(|error| {
+                self.lease.doubt();
+                (self.registered_since, self.current) = (None, None);
+                Some(error.to_string())
+            });
+            self.log(problem.as_deref());
+            let seeds = registry::seeds(&self.registered, &self.mapped);
+            let obstacle = problem.or_else(|| self.obstacle());
+            self.shared.state().discovered = Arc::new(Discovered { seeds, obstacle });
+        }
+        drop(self.election);
+        // After a failure the registration expires by itself.
+        let _ = self.lease.revoke(&self.client);
+        self.shared.state().has_ended = true;
+        self.shared.notify();
+    }
+
+    /// Returns a problem other than a failed request, if there is one.
+    fn round(&mut self, local: &LocalView) -> Result<Option<String>, Error> {
+        // A bootstrap must not rest on a watch, which may lag.
+        let entries = match local.view {
+            None => Arc::new(self.client.list("")?.0),
+            Some(_) => self.shared.state().watched.clone(),
+        };
+        self.read(entries);
+        let problem = self.register(local)?;
+        let version = self.newest.next_version(local, &self.registered);
+        let leads = self.election.term(PUBLISHER).is_some();
+        let campaigns = version.is_some() && map::is_candidate(local, &self.registered, leads);
+        self.election.campaign(campaigns.then_some(PUBLISHER));
+        if let Some(term) = self.election.term(PUBLISHER) {
+            self.publish(local, term)?;
+        }
+        Ok(problem.or_else(|| self.foreign_cluster(local)))
+    }
+
+    fn read(&mut self, entries: Arc<Entries>) {
+        if Arc::ptr_eq(&entries, &self.entries) {
+            return;
+        }
+        let stored = entries.get(MAP).map(|it| Published::parse(&it.value)).unwrap_or_default();
+        (self.registered, self.mapped) = (registry::registrations(&entries), stored.nodes.clone());
+        self.newest.remember(stored);
+        self.entries = entries;
+    }
+
+    /// Keeps the node's key current. Returns a sentence if another process holds it.
+    fn register(&mut self, local: &LocalView) -> Result<Option<String>, Error> {
+        let (key, value) = local.registration();
+        let seen = self.entries.get(&key);
+        if seen.is_none() {
+            // etcd may have lost its data.
+            self.lease.doubt();
+            self.registered_since = None;
+        }
+        let lease = self.lease.maintain(&self.client)?;
+        let is_current = |it: &ringlane_etcd::Entry| it.lease == Some(lease) && it.value == value;
+        if !seen.is_some_and(is_current) {
+            let stored = self.client.get(&key)?;
+            let holder = stored.as_ref().filter(|it| it.lease.is_some_and(|other| other != lease));
+            let holder = holder.and_then(|it| registry::cluster_address(&it.value));
+            // A process at this node's address has ended, since the port is this node's now.
+            if let Some(address) = holder.filter(|it| *it != local.own.cluster_address) {
+                self.registered_since = None;
+                let path = self.client.path(&key);
+                return Ok(Some(format!(
+                    "waiting for the registration of {address} at {path} to end"
+                )));
+            }
+            let unchanged = [(&*key, stored.as_ref().map_or(0, |it| it.revision))];
+            if !stored.as_ref().is_some_and(is_current)
+                && !self.client.put_if(&unchanged, &key, &value, Some(lease))?
+            {
+                self.registered_since = None;
+                return Ok(None);
+            }
+        }
+        if self.registered_since.is_none_or(|(former, _)| former != lease) {
+            self.registered_since = Some((lease, Instant::now()));
+        }
+        Ok(None)
+    }
+
+    /// Writes the map if it has changed, provided that this node still leads in `term`.
+    fn publish(&mut self, local: &LocalView, term: i64) -> Result<(), Error> {
+        let Some(view) = &local.view else { return Ok(()) };
+        let seen = self.entries.get(MAP).map(|it| it.revision);
+        let inputs = (view.roster().digest(), local.nodes.clone(), seen);
+        if self.current.as_ref() == Some(&inputs) {
+            return Ok(());
+        }
+        let stored = self.client.get(MAP)?;
+        stored.iter().for_each(|it| self.newest.remember(Published::parse(&it.value)));
+        let Some(version) = self.newest.next_version(local, &self.registered) else {
+            return Ok(());
+        };
+        let value = map::render(local, view.ring(), version);
+        if stored.as_ref().is_none_or(|it| it.value != value) {
+            let unchanged = [(PUBLISHER, term), (MAP, stored.map_or(0, |it| it.revision))];
+            if !self.client.put_if(&unchanged, MAP, &value, None)? {
+                return Ok(());
+            }
+            self.newest.remember(Published::parse(&value));
+            log::info!(kind = "etcd"; "published version {version} of {}", self.client.path(MAP));
+        }
+        self.current = Some(inputs);
+        Ok(())
+    }
+
+    /// Why a node without a cluster must not bootstrap one.
+    fn obstacle(&self) -> Option<String> {
+        if let Some(member) = self.registered.iter().find(|it| it.cluster_id.is_some()) {
+            let NodeRecord { id, cluster_address, .. } = &member.node;
+            return Some(format!(
+                "waiting for {id} at {cluster_address}, a member according to etcd"
+            ));
+        }
+        let has_waited = self.registered_since.is_some_and(|(_, at)| at.elapsed() >= LEASE_TTL);
+        (!has_waited).then(|| format!("waiting {LEASE_TTL:?} for other nodes to register in etcd"))
+    }
+
+    /// A sentence if a node of another cluster uses the same prefix.
+    fn foreign_cluster(&self, local: &LocalView) -> Option<String> {
+        let own = local.cluster_id()?;
+        let is_foreign = |it: &&Registration| it.cluster_id.as_ref().is_some_and(|id| *id != own);
+        let id = &self.registered.iter().find(is_foreign)?.node.id;
+        Some(format!("{id} is registered in etcd with another cluster: check --etcd-prefix"))
+    }
+
+    fn log(&mut self, problem: Option<&str>) {
+        match problem {
+            Some(problem) if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) => {
+                self.warned_at = Some(Instant::now());
+                log::warn!(kind = "etcd"; "{problem}");
+            }
+            None if self.warned_at.take().is_some() => {
+                log::info!(kind = "etcd"; "registered in etcd again");
+            }
+            _ => {}
+        }
+    }
+}

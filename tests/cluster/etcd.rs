@@ -1,0 +1,293 @@
+//! Tests discovery, registration and the published map against a real etcd.
+
+use std::net::Ipv4Addr;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use ringlane_harness::authority::Authority;
+use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
+use ringlane_harness::etcd::Etcd;
+use ringlane_harness::{free_port, judges, loopback, require, ringlane, wait_for};
+use serde_json::{Value, json};
+
+use super::{LONG_TIMEOUTS, THREE_COPIES};
+
+/// Longer than a lease, and than the wait of a node for others to register.
+const BEYOND_A_LEASE: Duration = Duration::from_secs(13);
+const BOOTSTRAP: &str = "bootstrapping a cluster";
+
+fn node_at(ip: Ipv4Addr, url: &str, id: &str, flags: &[&str]) -> Node {
+    Node::new_at(ip, &[], id, None, &[&["-m", "64", "-t", "1", "--etcd", url], flags].concat())
+}
+
+fn node(etcd: &Etcd, id: &str, flags: &[&str]) -> Node {
+    node_at(loopback(), etcd.url(), id, flags)
+}
+
+/// A cluster that forms without the wait: its first node names itself, and the others find it.
+fn quick_cluster(etcd: &Etcd, ids: &[&str], flags: &[&str]) -> Cluster {
+    let ip = loopback();
+    let own = format!("{ip}:{CLUSTER_PORT}");
+    let first = node_at(ip, etcd.url(), ids[0], &[flags, &["--join", &own]].concat());
+    let others = ids[1..].iter().map(|id| node(etcd, id, flags));
+    Cluster::of([first].into_iter().chain(others).collect())
+}
+
+fn read(etcd: &Etcd, key: &str) -> Value {
+    serde_json::from_str(&etcd.get(key)).unwrap_or_default()
+}
+
+fn ids(list: &Value) -> Vec<&str> {
+    let mut ids =
+        Vec::from_iter(list.as_array().into_iter().flatten().flat_map(|it| it["id"].as_str()));
+    ids.sort_unstable();
+    ids
+}
+
+/// Waits for a map of exactly these nodes.
+#[track_caller]
+fn map_of(etcd: &Etcd, key: &str, nodes: &[&str]) -> Value {
+    let mut map = Value::Null;
+    wait_for(&format!("a map of {nodes:?}"), || {
+        map = read(etcd, key);
+        ids(&map["nodes"]) == nodes
+    });
+    map
+}
+
+fn bootstraps(cluster: &Cluster) -> usize {
+    cluster.nodes.iter().map(|node| node.log().matches(BOOTSTRAP).count()).sum()
+}
+
+#[test]
+fn nodes_that_start_together_form_one_cluster_and_publish_its_map() {
+    let etcd = require!(Etcd::start(), "etcd");
+    etcd.ctl(&["put", "/cache/nodes/junk", "{\"role\": \"data\", \"cluster_id\": \"1\"}"]);
+    let flags = [&THREE_COPIES[..], &["--ring-hash", "slots"]].concat();
+    let mut router = node(&etcd, "r", &[&flags[..], &["--role", "router"]].concat());
+    router.start();
+    let mut cluster = Cluster::of(["a", "b", "c"].map(|id| node(&etcd, id, &flags)).into());
+    assert_eq!(bootstraps(&cluster), 1);
+
+    let map = map_of(&etcd, "/cache/config", &["a", "b", "c", "r"]);
+    assert_eq!(map["version"], cluster.nodes[0].stat("epoch"));
+    assert_eq!(ids(&map["partitions"]), ["a", "b", "c"]);
+    let ranges = map["partitions"].as_array().unwrap().iter().flat_map(|it| it["slots"].as_array());
+    let slots = ranges.flatten().map(|it| it[1].as_u64().unwrap() - it[0].as_u64().unwrap() + 1);
+    assert_eq!(slots.sum::<u64>(), 16_384);
+    for (node, role) in cluster.nodes.iter().map(|it| (it, "data")).chain([(&router, "router")]) {
+        let expected = json!([node.address().ip().to_string(), node.address().port(), role]);
+        let shows_it = |it: &Value| json!([it["host"], it["port"], it["role"]]) == expected;
+        wait_for("the node's address", || {
+            let own = read(&etcd, &format!("/cache/nodes/{}", node.id));
+            let is_mapped =
+                read(&etcd, "/cache/config")["nodes"].as_array().unwrap().iter().any(shows_it);
+            is_mapped && shows_it(&own) && own["cluster_id"] == map["cluster_id"]
+        });
+    }
+    cluster.nodes[0].client().store("key", b"value");
+    wait_for("the router", || router.client().ask("mg key v") == "VA 5");
+
+    cluster.nodes.push(node(&etcd, "d", &flags));
+    cluster.nodes[3].start();
+    cluster.wait_ready();
+    assert!(cluster.nodes[0].leave().0.success());
+    let later = map_of(&etcd, "/cache/config", &["b", "c", "d", "r"]);
+    assert!(later["version"].as_u64() > map["version"].as_u64());
+    assert_eq!((&later["cluster_id"], bootstraps(&cluster)), (&map["cluster_id"], 1));
+    wait_for("the key of the stopped node to go", || etcd.get("/cache/nodes/a").is_empty());
+}
+
+#[test]
+fn tls_a_login_and_a_prefix_work_and_no_log_shows_the_password() {
+    let authority = Authority::new();
+    let mut etcd = require!(Etcd::start_with_tls(&authority), "etcd");
+    etcd.require_login("cache", "hunter2", "/shop/");
+    let (ca, cert) = (authority.file(), authority.issue_unnamed("node"));
+    let [right, wrong] = [("right", "cache:hunter2\n"), ("wrong", "cache:hunter3\n")]
+        .map(|(name, login)| authority.write(name, login));
+    let flags = |login| {
+        let tls = ["--etcd-ca", &ca, "--etcd-cert", &cert, "--etcd-prefix", "/shop/"];
+        [&tls[..], &["--etcd-login-file", login, "--log", "trace"]].concat()
+    };
+    let mut cluster = quick_cluster(&etcd, &["a", "b"], &flags(&right));
+    map_of(&etcd, "/shop/config", &["a", "b"]);
+
+    cluster.nodes.push(node(&etcd, "c", &flags(&wrong)));
+    cluster.nodes[2].spawn().wait_for_log("authentication failed");
+    authority.write("wrong", "cache:hunter2\n");
+    map_of(&etcd, "/shop/config", &["a", "b", "c"]);
+    assert!(cluster.nodes.iter().all(|node| !node.log().contains("hunter")));
+    assert_eq!(etcd.keys("/cache"), [""; 0]);
+}
+
+#[test]
+fn unusable_settings_stop_the_start() {
+    let listen = format!("127.0.0.1:{}", free_port());
+    for (flags, complaint) in [
+        (&["--etcd", "http://me:hunter2@127.0.0.1:1"][..], "--etcd-login-file"),
+        (&["--etcd", "127.0.0.1:1"], "is not a URL"),
+        (&["--etcd", "https://127.0.0.1:1"], "needs --etcd-ca"),
+        (&["--etcd", "http://127.0.0.1:1", "--etcd-login-file", "/nonexistent"], "/nonexistent"),
+        (&["--etcd-prefix", "/shop"], "without --etcd URL"),
+    ] {
+        let output = ringlane().args(["check", "--cluster-listen", &listen]).args(flags).output();
+        let output = output.expect("the binary runs");
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(!output.status.success() && text.contains(complaint), "{flags:?}: {text}");
+        assert!(!text.contains("hunter2"), "{text}");
+    }
+}
+
+/// Stops etcd for `outage`, first by a pause and then by a kill, while clients write and read.
+fn requests_outlast(outage: Duration) {
+    let mut etcd = require!(Etcd::start(), "etcd");
+    let flags = [&THREE_COPIES[..], &LONG_TIMEOUTS].concat();
+    let mut cluster = quick_cluster(&etcd, &["a", "b", "c"], &flags);
+    let before = map_of(&etcd, "/cache/config", &["a", "b", "c"]);
+    let mut clients = Vec::from_iter(cluster.nodes.iter().map(Node::client));
+    let mut count = 0;
+    let mut run_requests = |span: Duration| {
+        let begun = Instant::now();
+        while begun.elapsed() < span {
+            count += 1;
+            let (key, value) = (format!("key{}", count % 100), count.to_string().into_bytes());
+            clients[count % 3].store(&key, &value);
+            assert_eq!(clients[(count + 1) % 3].fetch(&key), Some(value));
+            sleep(Duration::from_millis(5));
+        }
+    };
+    let mut newcomer = node(&etcd, "d", &flags);
+    etcd.signal("STOP");
+    newcomer.start();
+    run_requests(outage / 2);
+    etcd.kill();
+    run_requests(outage / 2);
+    assert!(newcomer.view()["awaits"].contains("unreachable"), "{:?}", newcomer.view());
+    assert!(cluster.nodes[0].log().contains("etcd is unreachable"));
+
+    etcd.restart();
+    // etcd restores the leases, so only keys that outlast one show that the nodes are back.
+    run_requests(BEYOND_A_LEASE);
+    cluster.nodes.push(newcomer);
+    cluster.wait_ready();
+    let after = map_of(&etcd, "/cache/config", &["a", "b", "c", "d"]);
+    assert_eq!(
+        etcd.keys("/cache/nodes/"),
+        ["a", "b", "c", "d"].map(|id| format!("/cache/nodes/{id}"))
+    );
+    assert_eq!((&after["cluster_id"], bootstraps(&cluster)), (&before["cluster_id"], 1));
+    println!("{count} writes and reads, none failed");
+}
+
+#[test]
+fn no_request_fails_while_etcd_is_down_for_longer_than_a_lease() {
+    requests_outlast(BEYOND_A_LEASE);
+}
+
+#[test]
+#[ignore = "takes more than a minute"]
+fn no_request_fails_while_etcd_is_down_for_a_minute() {
+    requests_outlast(Duration::from_secs(60));
+}
+
+#[test]
+fn a_wiped_etcd_causes_no_second_bootstrap_and_no_lower_version() {
+    let mut etcd = require!(Etcd::start(), "etcd");
+    etcd.ctl(&["put", "/cache/config", r#"{"cluster_id": "former", "version": 500}"#]);
+    let mut cluster = quick_cluster(&etcd, &["a", "b"], &LONG_TIMEOUTS);
+    let before = map_of(&etcd, "/cache/config", &["a", "b"]);
+    assert!(before["version"].as_u64() > Some(500), "{before}");
+
+    // The newcomer finds etcd empty, because the members are slow to register again.
+    cluster.nodes.iter_mut().for_each(Node::freeze);
+    etcd.wipe();
+    cluster.nodes.push(node(&etcd, "c", &LONG_TIMEOUTS));
+    cluster.nodes[2].spawn().wait_for_log("for other nodes to register");
+    assert_eq!(etcd.keys("/cache/"), ["/cache/nodes/c"]);
+    cluster.nodes[..2].iter_mut().for_each(Node::resume);
+    cluster.wait_ready();
+    let after = map_of(&etcd, "/cache/config", &["a", "b", "c"]);
+    assert_eq!((&after["cluster_id"], bootstraps(&cluster)), (&before["cluster_id"], 1));
+    assert!(after["version"].as_u64() > before["version"].as_u64(), "{after}");
+    wait_for("all registrations", || etcd.keys("/cache/nodes/").len() == 3);
+}
+
+#[test]
+fn a_registered_member_that_is_silent_prevents_a_bootstrap() {
+    let etcd = require!(Etcd::start(), "etcd");
+    let ip = loopback();
+    let member = json!({
+        "id": "far", "role": "data", "host": ip.to_string(), "boot": 1, "cluster_id": "1",
+        "cluster_address": format!("{ip}:{CLUSTER_PORT}"),
+    });
+    etcd.ctl(&["put", "/cache/nodes/far", &member.to_string()]);
+    let mut alone = node(&etcd, "a", &[]);
+    alone.spawn().wait_for_log("waiting for far");
+    sleep(BEYOND_A_LEASE);
+    assert!(!alone.log().contains(BOOTSTRAP));
+    etcd.ctl(&["del", "/cache/nodes/far"]);
+    map_of(&etcd, "/cache/config", &["a"]);
+}
+
+#[test]
+fn a_killed_publisher_has_a_successor_within_12_seconds() {
+    let etcd = require!(Etcd::start(), "etcd");
+    let mut cluster = quick_cluster(&etcd, &["a", "b", "c"], &[]);
+    let before = map_of(&etcd, "/cache/config", &["a", "b", "c"]);
+    let mut first = String::new();
+    wait_for("a publisher", || {
+        first = etcd.get("/cache/publisher");
+        !first.is_empty()
+    });
+    cluster.nodes.iter_mut().find(|node| node.id == first).expect("a node").kill();
+    let killed = Instant::now();
+    let mut waited = Duration::ZERO;
+    wait_for("a successor", || {
+        sleep(Duration::from_millis(100));
+        // The start of `etcdctl` is not part of the time.
+        waited = killed.elapsed();
+        !["", &first].contains(&&*etcd.get("/cache/publisher"))
+    });
+    println!("a successor after {waited:?}");
+    assert!(waited < Duration::from_secs(12) || !judges(), "{waited:?}");
+    etcd.ctl(&["del", "/cache/config"]);
+    let after = map_of(&etcd, "/cache/config", &["a", "b", "c"]);
+    assert!(after["version"].as_u64() >= before["version"].as_u64());
+}
+
+#[test]
+fn a_node_that_lags_behind_the_map_stops_publishing() {
+    let etcd = require!(Etcd::start(), "etcd");
+    let _cluster = quick_cluster(&etcd, &["a"], &[]);
+    let mut map = map_of(&etcd, "/cache/config", &["a"]);
+    (map["epoch"], map["version"]) = (json!(100), json!(100));
+    etcd.ctl(&["put", "/cache/config", &map.to_string()]);
+    wait_for("the publisher to resign", || etcd.get("/cache/publisher").is_empty());
+    assert_eq!(read(&etcd, "/cache/config"), map);
+}
+
+#[test]
+fn a_router_follows_the_map_to_another_cluster() {
+    let etcd = require!(Etcd::start(), "etcd");
+    // These clusters do not use etcd, so only the map leads to them.
+    let [mut first, second] = ["first", "second"].map(|value| {
+        let cluster = Cluster::of(vec![Node::new(value, None, &["-m", "64", "-t", "1"])]);
+        cluster.nodes[0].client().store("key", value.as_bytes());
+        cluster
+    });
+    let publish = |cluster: &Cluster| {
+        let (id, address) = (&cluster.nodes[0].id, cluster.nodes[0].cluster_address());
+        let (host, address) = (address.ip().to_string(), address.to_string());
+        let node = json!({ "id": id, "role": "data", "host": host, "cluster_address": address, "boot": 1 });
+        etcd.ctl(&["put", "/cache/config", &json!({ "nodes": [node] }).to_string()]);
+    };
+    publish(&first);
+    let mut router = node(&etcd, "r", &["--role", "router"]);
+    router.start();
+    wait_for("the first cluster", || router.client().ask("mg key v") == "VA 5");
+
+    first.nodes[0].kill();
+    publish(&second);
+    wait_for("the second cluster", || router.client().ask("mg key v") == "VA 6");
+}
