@@ -93,7 +93,9 @@ fn a_router_pushes_invalidations_and_topologies() {
     let mut is_named = |key: &str| {
         reader.demand(Status::NotFound, on(Opcode::TrackedGet, key));
         writer.demand(Status::Ok, set(key, "new"));
-        reader.push() == Pushed::Key(key.into())
+        let own = Pushed::Key(key.into());
+        let mut pushes = std::iter::repeat_with(|| reader.push());
+        pushes.find(|it| [&own, &Pushed::AllKeys].contains(&it)) == Some(own)
     };
     // The first pushes may name all keys.
     let mut keys = (0..).map(|number| format!("key:{number}"));
