@@ -1,6 +1,7 @@
 //! A private PostgreSQL instance, which a test can crash and restart.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
@@ -47,6 +48,15 @@ impl Postgresql {
     #[track_caller]
     pub fn query(&self, sql: &str) -> String {
         output(self.command("psql").args(["-XAtq", "-d", &self.url(), "-c", sql]))
+    }
+
+    /// Replaces a file of the data directory, such as `pg_hba.conf`, for the next restart.
+    pub fn write_file(&self, name: &str, contents: &str) {
+        let path = self.data.join(name);
+        fs::write(&path, contents).expect("the test owns the directory");
+        fs::set_permissions(&path, Permissions::from_mode(0o600)).expect("the test owns the file");
+        let (user, group) = self.account.unzip();
+        chown(path, user, group).expect("the test owns the file");
     }
 
     /// Ends all server processes without a checkpoint, so that the next start runs crash recovery.

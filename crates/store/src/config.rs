@@ -1,0 +1,323 @@
+//! The sidecar's file: where the nodes and the database are, and what each prefix maps to.
+//!
+//! No error quotes a line of the file or a URL, because either may hold a password.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use ringlane_client::Tls;
+use serde::Deserialize;
+use tokio_postgres::config::SslMode;
+
+use crate::sql::{ColumnType, Name, Table};
+
+/// A node hands out no more records at once.
+const BATCH_SIZE_MAX: u32 = 8192;
+
+/// The validated settings.
+pub struct Config {
+    pub cache: ringlane_client::Config,
+    pub database: tokio_postgres::Config,
+    /// `None` if connections to the database are not encrypted.
+    pub database_tls: Option<Tls>,
+    pub rejects: Name,
+    /// The most records that one core hands out at once.
+    pub batch_size: u32,
+    /// The time between two batches of a core that has no backlog.
+    pub interval: Duration,
+    /// The limit for one statement of a batch.
+    pub timeout: Duration,
+    /// The size of each of the two connection pools.
+    pub connections: usize,
+    pub mappings: Vec<Mapping>,
+}
+
+/// The rows behind the keys of one prefix.
+pub struct Mapping {
+    pub prefix: String,
+    pub strips_prefix: bool,
+    /// How long a loaded row is cached; zero means forever.
+    pub ttl: Duration,
+    pub rows: Rows,
+}
+
+/// How rows are read and written.
+pub enum Rows {
+    Table(Table),
+    /// The operator's statements, each for one key.
+    Statements {
+        store: String,
+        delete: String,
+        load: String,
+    },
+}
+
+/// URLs that replace those of the file.
+#[derive(Default)]
+pub struct Overrides {
+    pub cache: Option<String>,
+    pub database: Option<String>,
+    /// The database's password, if its URL has none.
+    pub password: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct File {
+    cache: Option<String>,
+    cache_ca: Option<PathBuf>,
+    cache_cert: Option<PathBuf>,
+    database: Option<String>,
+    database_ca: Option<PathBuf>,
+    database_cert: Option<PathBuf>,
+    rejects: Option<String>,
+    batch_size: Option<u32>,
+    interval: Option<String>,
+    timeout: Option<String>,
+    connections: Option<u32>,
+    #[serde(default)]
+    prefixes: BTreeMap<String, Section>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct Section {
+    table: Option<String>,
+    key_column: Option<String>,
+    value_column: Option<String>,
+    version_column: Option<String>,
+    key_type: Option<ColumnType>,
+    value_type: Option<ColumnType>,
+    store: Option<String>,
+    delete: Option<String>,
+    load: Option<String>,
+    #[serde(default)]
+    strip_prefix: bool,
+    ttl: Option<String>,
+}
+
+impl Config {
+    /// Reads and validates a file.
+    pub fn read(path: &Path, overrides: Overrides) -> Result<Self, String> {
+        let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
+        let config = text.and_then(|text| Self::parse(&text, overrides));
+        config.map_err(|error| format!("{}: {error}", path.display()))
+    }
+
+    fn parse(text: &str, overrides: Overrides) -> Result<Self, String> {
+        let file: File = toml::from_str(text).map_err(|error| {
+            let before = &text.as_bytes()[..error.span().map_or(0, |span| span.start)];
+            format!("line {}: {}", before.split(|&byte| byte == b'\n').count(), error.message())
+        })?;
+        let mapping = |(prefix, section): (String, Section)| {
+            section.into_mapping(&prefix).map_err(|error| format!("prefix {prefix:?}: {error}"))
+        };
+        let mappings = file.prefixes.into_iter().map(mapping).collect::<Result<Vec<_>, _>>()?;
+        check_mappings(&mappings)?;
+
+        let url = overrides.cache.or(file.cache).unwrap_or_else(|| "127.0.0.1".into());
+        let cache = cache(&url, tls(file.cache_ca.as_deref(), file.cache_cert.as_deref())?);
+        let url = overrides.database.or(file.database);
+        let url =
+            url.ok_or("database is missing: give a URL such as postgresql://USER@HOST/NAME")?;
+        let given_tls = tls(file.database_ca.as_deref(), file.database_cert.as_deref())?;
+        let (mut database, database_tls) = database(&url, given_tls)?;
+        if let Some(password) = overrides.password.filter(|_| database.get_password().is_none()) {
+            database.password(password);
+        }
+        let (milli, hour) = (Duration::from_millis(1), Duration::from_secs(3600));
+        let rejects = Name::qualified(file.rejects.as_deref().unwrap_or("ringlane_rejects"));
+        Ok(Self {
+            cache: cache.map_err(|error| format!("cache: {error}"))?,
+            database,
+            database_tls,
+            rejects: rejects.map_err(|error| format!("rejects: {error}"))?,
+            batch_size: count("batch-size", file.batch_size.unwrap_or(1000), BATCH_SIZE_MAX)?,
+            interval: duration("interval", file.interval.as_deref(), "100ms", milli..=hour)?,
+            timeout: duration("timeout", file.timeout.as_deref(), "30s", milli..=hour)?,
+            connections: count("connections", file.connections.unwrap_or(4), 1000)? as usize,
+            mappings,
+        })
+    }
+
+    /// The position of the mapping with the longest prefix of `key`.
+    pub fn mapping_of(&self, key: &[u8]) -> Option<usize> {
+        // The mappings are sorted, so a longer prefix of the key comes later.
+        self.mappings.iter().rposition(|mapping| key.starts_with(mapping.prefix.as_bytes()))
+    }
+}
+
+impl Mapping {
+    /// The database's form of a key that has this prefix.
+    pub fn row_key<'k>(&self, key: &'k [u8]) -> &'k [u8] {
+        if self.strips_prefix { &key[self.prefix.len()..] } else { key }
+    }
+
+    pub fn table(&self) -> Option<&Table> {
+        match &self.rows {
+            Rows::Table(table) => Some(table),
+            Rows::Statements { .. } => None,
+        }
+    }
+}
+
+impl Section {
+    fn into_mapping(self, prefix: &str) -> Result<Mapping, String> {
+        let columns = [&self.key_column, &self.value_column, &self.version_column];
+        let has_columns = columns.iter().any(|it| it.is_some())
+            || self.key_type.is_some()
+            || self.value_type.is_some();
+        let column = |name: Option<String>, usual| Name::simple(name.as_deref().unwrap_or(usual));
+        let rows = match (self.table, self.store, self.delete, self.load) {
+            (Some(table), None, None, None) => Rows::Table(Table {
+                name: Name::qualified(&table)?,
+                key: column(self.key_column, "key")?,
+                value: column(self.value_column, "value")?,
+                version: column(self.version_column, "version")?,
+                key_type: self.key_type.unwrap_or(ColumnType::Text),
+                value_type: self.value_type.unwrap_or(ColumnType::Bytea),
+            }),
+            (None, Some(store), Some(delete), Some(load)) if !has_columns => {
+                Rows::Statements { store, delete, load }
+            }
+            _ => {
+                return Err("give either a table and its columns, or store, delete and load".into());
+            }
+        };
+        let ttls = Duration::ZERO..=Duration::from_secs(10 * 31_557_600);
+        let ttl = duration("ttl", self.ttl.as_deref(), "1h", ttls)?;
+        Ok(Mapping { prefix: prefix.into(), strips_prefix: self.strip_prefix, ttl, rows })
+    }
+}
+
+/// Refuses mappings that would give two keys one row.
+fn check_mappings(mappings: &[Mapping]) -> Result<(), String> {
+    if mappings.is_empty() {
+        return Err("no prefix is mapped: add a section such as [prefixes.\"user:\"]".into());
+    }
+    for stripped in mappings.iter().filter(|mapping| mapping.strips_prefix) {
+        let Some(Table { name, .. }) = stripped.table() else { continue };
+        if mappings.iter().filter_map(Mapping::table).filter(|it| it.name == *name).count() > 1 {
+            return Err(format!("prefixes that share the table {name} cannot have strip-prefix"));
+        }
+    }
+    Ok(())
+}
+
+/// The TLS settings with these PEM files; `None` without any.
+pub fn tls(authorities: Option<&Path>, identity: Option<&Path>) -> Result<Option<Tls>, String> {
+    let read = |path: &Path| {
+        std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+    };
+    let mut tls = Tls::default();
+    if let Some(path) = authorities {
+        tls = tls.authorities(read(path)?);
+    }
+    if let Some(path) = identity {
+        tls = tls.identity(read(path)?);
+    }
+    Ok(authorities.or(identity).map(|_| tls))
+}
+
+fn cache(url: &str, tls: Option<Tls>) -> ringlane_client::Result<ringlane_client::Config> {
+    let mut config: ringlane_client::Config = url.parse()?;
+    config.check()?;
+    config.tls = tls.or(config.tls);
+    config.tls.iter_mut().try_for_each(Tls::prepare)?;
+    Ok(config)
+}
+
+/// Parses a connection string. Encrypted connections always verify the server's name.
+fn database(url: &str, tls: Option<Tls>) -> Result<(tokio_postgres::Config, Option<Tls>), String> {
+    let url = url.replace("sslmode=verify-full", "sslmode=require");
+    let mut config: tokio_postgres::Config = url.parse().map_err(|_| {
+        "database is not a valid URL: use postgresql://USER:PASSWORD@HOST:PORT/NAME with \
+         percent-encoding, sslmode=disable, prefer, require or verify-full, and database-ca in \
+         place of sslrootcert"
+    })?;
+    if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
+        config.host("/var/run/postgresql");
+    }
+    if config.get_application_name().is_none() {
+        config.application_name("ringlane-store");
+    }
+    if !url.contains("sslmode") {
+        config.ssl_mode(if tls.is_some() { SslMode::Require } else { SslMode::Disable });
+    }
+    let mut tls = (config.get_ssl_mode() != SslMode::Disable).then(|| tls.unwrap_or_default());
+    tls.iter_mut().try_for_each(Tls::prepare).map_err(|error| format!("database: {error}"))?;
+    Ok((config, tls))
+}
+
+fn count(name: &str, value: u32, most: u32) -> Result<u32, String> {
+    (1..=most).contains(&value).then_some(value).ok_or(format!("{name} must be from 1 to {most}"))
+}
+
+fn duration(
+    name: &str,
+    text: Option<&str>,
+    usual: &str,
+    range: RangeInclusive<Duration>,
+) -> Result<Duration, String> {
+    let parsed = humantime::parse_duration(text.unwrap_or(usual)).ok();
+    parsed.filter(|value| range.contains(value)).ok_or_else(|| {
+        let [least, most] = [*range.start(), *range.end()].map(humantime::format_duration);
+        format!("{name} must be a time such as \"{usual}\", from {least} to {most}")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DATABASE: &str = "database = 'postgresql://app:hunter2@db/app'\n";
+    const PREFIX: &str = "[prefixes.a]\ntable = 't'\n";
+
+    fn parse(text: &str) -> Result<Config, String> {
+        Config::parse(text, Overrides::default())
+    }
+
+    #[test]
+    fn a_short_file_has_the_documented_defaults() {
+        let config = parse(&format!("{DATABASE}{PREFIX}")).unwrap();
+        assert_eq!((config.batch_size, config.interval.as_millis()), (1000, 100));
+        assert_eq!(config.mappings[0].ttl.as_secs(), 3600);
+        assert_eq!(config.cache.addresses, ["127.0.0.1:11211"]);
+        assert!(config.database_tls.is_none());
+    }
+
+    #[test]
+    fn the_longest_prefix_wins() {
+        let longer = "[prefixes.ab]\ntable = 'u'\nstrip-prefix = true\n";
+        let config = parse(&format!("{DATABASE}{longer}{PREFIX}")).unwrap();
+        let row_key = |key| config.mapping_of(key).map(|at| config.mappings[at].row_key(key));
+        assert_eq!(row_key(b"abc"), Some(&b"c"[..]));
+        assert_eq!(row_key(b"acb"), Some(&b"acb"[..]));
+        assert_eq!(row_key(b"b"), None);
+    }
+
+    #[test]
+    fn errors_name_the_mistake_and_never_the_password() {
+        let shared = "[prefixes.b]\ntable = 't'\nstrip-prefix = true\n";
+        for (text, expected) in [
+            (PREFIX.into(), "database is missing"),
+            (DATABASE.into(), "no prefix is mapped"),
+            (format!("\ndatabase = 'postgresql://app:hunter2@db\n{PREFIX}"), "line 2"),
+            (format!("database = 'postgresql://app@db?hunter2=1'\n{PREFIX}"), "not a valid URL"),
+            (format!("{DATABASE}cache = 'ringlane://u:hunter2@a:x'\n{PREFIX}"), "cache: "),
+            (format!("{DATABASE}batch = 1\n{PREFIX}"), "line 2: unknown field `batch`"),
+            (format!("{DATABASE}batch-size = 0\n{PREFIX}"), "batch-size must be from 1"),
+            (format!("{DATABASE}interval = '0s'\n{PREFIX}"), "interval must be a time"),
+            (format!("{DATABASE}database-ca = '/absent'\n{PREFIX}"), "cannot read /absent"),
+            (format!("{DATABASE}{PREFIX}load = 'SELECT'"), "prefix \"a\": give either"),
+            (format!("{DATABASE}{PREFIX}key-column = ''"), "is not a name"),
+            (format!("{DATABASE}{PREFIX}value-type = 'xml'"), "line 4: unknown variant"),
+            (format!("{DATABASE}{PREFIX}{shared}"), "share the table"),
+        ] {
+            let error = parse(&text).err().expect(&text);
+            assert!(error.contains(expected) && !error.contains("hunter2"), "{text}: {error}");
+        }
+    }
+}

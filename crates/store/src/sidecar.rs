@@ -1,0 +1,163 @@
+//! Checks the database and the nodes, then keeps two lanes running for each core of each node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ringlane_client::Client;
+use ringlane_client::machine::Target;
+use ringlane_protocol::compact::Opcode;
+use ringlane_protocol::compact::work::WorkQuery;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::config::Config;
+use crate::failure::{Failure, Kind};
+use crate::lane::{Lane, Partition, Shared};
+use crate::link::{Link, unbacked};
+use crate::retry::{Backoff, warn_rarely};
+use crate::session::Session;
+
+/// The interval at which the lanes are compared with the cluster's topology.
+const TOPOLOGY_INTERVAL: Duration = Duration::from_millis(500);
+/// The longest pause between two checks at start.
+const START_BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// The longest wait at a stop for the jobs in progress.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Creates the tables that do not exist, and checks all.
+pub async fn create_tables(config: &Arc<Config>) -> Result<(), Failure> {
+    check_database(config, true).await
+}
+
+/// Checks the file against the database and the nodes. Returns a client that knows the cluster.
+pub async fn check(config: &Arc<Config>) -> Result<Client, Failure> {
+    check_database(config, false).await?;
+    let client = Client::connect(config.cache.clone()).await;
+    let client = client.map_err(|error| Failure::from(error).of("cache"))?;
+    let partitions = partitions(&client);
+    let checks = partitions.iter().map(|partition| async move {
+        let checked = check_node(config, &partition.target).await;
+        checked.map_err(|failure| failure.of(format_args!("node {}", partition.id)))
+    });
+    let (mut backed, mut last_failure) = (Vec::new(), unbacked());
+    for checked in join_all(checks).await {
+        match checked {
+            Ok(prefixes) => backed.extend(prefixes),
+            Err(failure) if failure.kind == Kind::Setup => return Err(failure),
+            // The other nodes need a sidecar all the same.
+            Err(failure) => last_failure = failure,
+        }
+    }
+    if backed.is_empty() {
+        return Err(last_failure);
+    }
+    // No error, because the sidecar must know a new prefix before the nodes restart with it.
+    for mapping in &config.mappings {
+        if !backed.contains(&mapping.prefix) {
+            log::warn!("no node has the prefix {:?} in --backed", mapping.prefix);
+        }
+    }
+    Ok(client)
+}
+
+async fn check_database(config: &Arc<Config>, creates_tables: bool) -> Result<(), Failure> {
+    let checked = async {
+        let mut session = Session::open(config, config.timeout).await?;
+        if creates_tables {
+            session.create_tables().await?;
+        }
+        session.check().await
+    };
+    checked.await.map_err(|failure| match failure.to_string().contains("SQLSTATE 42P01") {
+        true => failure.of("a table is missing (see --create-tables)"),
+        false => failure.of("database"),
+    })
+}
+
+/// Checks the sidecar's rights on a node, and that the file has the prefixes, which it returns.
+async fn check_node(config: &Config, target: &Target) -> Result<Vec<String>, Failure> {
+    let mut link = Link::open(&config.cache, target, 0).await?;
+    for (_, prefix) in &link.backed {
+        if !config.mappings.iter().any(|mapping| mapping.prefix == *prefix) {
+            let message = format!("the file has no section [prefixes.{prefix:?}]");
+            return Err(Failure::new(Kind::Setup, message));
+        }
+    }
+    if !link.backed.is_empty() {
+        link.call(
+            Opcode::WorkTake,
+            &WorkQuery { entries_max: 0, is_urgent: true }.to_bytes(),
+            config.cache.timeout,
+        )
+        .await?;
+    }
+    Ok(link.backed.into_iter().map(|(_, prefix)| prefix).collect())
+}
+
+/// Serves all nodes until the stop. At start it waits for the database and the nodes, and fails if
+/// the file does not fit them.
+pub async fn serve(shared: Arc<Shared>) -> Result<(), Failure> {
+    let (mut stop, mut nodes) = (shared.stop.clone(), Vec::new());
+    tokio::select! {
+        failure = track(&shared, &mut nodes) => return Err(failure),
+        _ = stop.wait_for(|is_stopping| *is_stopping) => {}
+    }
+    let ends = join_all(nodes.into_iter().map(|(_, lanes)| lanes.join_all()));
+    if timeout(STOP_TIMEOUT, ends).await.is_err() {
+        log::warn!("some work is unfinished; the nodes keep it for the next sidecar");
+    }
+    Ok(())
+}
+
+/// Starts and ends lanes as nodes come and go. Returns only if the check at start fails.
+async fn track(shared: &Arc<Shared>, nodes: &mut Vec<(Partition, JoinSet<()>)>) -> Failure {
+    let mut backoff = Backoff::up_to(START_BACKOFF_MAX);
+    let client = loop {
+        match check(&shared.config).await {
+            Ok(client) => break client,
+            Err(failure) if matches!(failure.kind, Kind::Setup | Kind::Refused) => return failure,
+            Err(failure) => warn_rarely!("waiting to start: {failure}"),
+        }
+        sleep(backoff.delay()).await;
+    };
+    loop {
+        let current = partitions(&client);
+        nodes.retain(|(partition, _)| {
+            let stays = current.contains(partition);
+            if !stays {
+                log::info!("no longer serving node {}", partition.id);
+            }
+            stays
+        });
+        for partition in &current {
+            if nodes.iter().all(|(served, _)| served != partition) {
+                nodes.push((partition.clone(), start_lanes(shared, partition)));
+            }
+        }
+        shared.leadership.campaign(&current.iter().map(|it| &it.id[..]).collect::<Vec<_>>());
+        sleep(TOPOLOGY_INTERVAL).await;
+        // The client refreshes its topology only while it has requests.
+        if let Err(error) = client.ping().await {
+            warn_rarely!("cannot refresh the list of nodes: {error}");
+        }
+    }
+}
+
+fn start_lanes(shared: &Arc<Shared>, partition: &Partition) -> JoinSet<()> {
+    let Partition { id, target, cores } = partition;
+    log::info!("serving node {id} (address {}, cores {cores})", target.address);
+    let lane =
+        |core, is_urgent| Lane::new(shared.clone(), partition.clone(), core, is_urgent).run();
+    (0..*cores).flat_map(|core| [lane(core, true), lane(core, false)]).collect()
+}
+
+/// The nodes that are not dead.
+fn partitions(client: &Client) -> Vec<Partition> {
+    let partitions = client.nodes().into_iter().filter_map(|node| {
+        let target = Target { address: node.address?, name: node.tls_name };
+        let id = if node.id.is_empty() { target.address.to_string() } else { node.id };
+        Some(Partition { id, target, cores: node.cores.try_into().ok()? })
+    });
+    partitions.collect()
+}

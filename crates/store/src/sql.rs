@@ -1,0 +1,185 @@
+//! The text of the sidecar's own statements. It consists of fixed words and quoted [`Name`]s.
+
+use std::fmt;
+
+use serde::Deserialize;
+
+/// The column for memcached's client flags, which a table may have.
+pub const FLAGS: &str = "client_flags";
+
+/// Lists the name, the type and the NOT NULL constraint of each column of the table `$1`.
+pub const COLUMNS: &str = "SELECT attname::text, atttypid::regtype::text, attnotnull \
+    FROM pg_attribute WHERE attrelid = $1::text::regclass AND attnum > 0 AND NOT attisdropped";
+
+/// PostgreSQL would truncate a longer name.
+const NAME_BYTES_MAX: usize = 63;
+
+/// An identifier, which is displayed quoted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Name(Vec<String>);
+
+impl Name {
+    /// The name of a column.
+    pub fn simple(text: &str) -> Result<Self, String> {
+        Self::of([text])
+    }
+
+    /// `TABLE` or `SCHEMA.TABLE`.
+    pub fn qualified(text: &str) -> Result<Self, String> {
+        Self::of(text.splitn(2, '.'))
+    }
+
+    fn of<'t>(parts: impl IntoIterator<Item = &'t str>) -> Result<Self, String> {
+        let checked = |part: &str| match part.len() {
+            1..=NAME_BYTES_MAX if !part.contains('\0') => Ok(part.to_owned()),
+            _ => Err(format!("{part:?} is not a name of 1 to {NAME_BYTES_MAX} bytes without NUL")),
+        };
+        parts.into_iter().map(checked).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let parts: Vec<_> = self.0.iter().map(|part| part.replace('"', "\"\"")).collect();
+        write!(f, "\"{}\"", parts.join("\".\""))
+    }
+}
+
+/// The type of a key or value column.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+pub enum ColumnType {
+    Bytea,
+    Text,
+}
+
+impl fmt::Display for ColumnType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == Self::Text { "text" } else { "bytea" })
+    }
+}
+
+/// A table as the file describes it.
+pub struct Table {
+    pub name: Name,
+    pub key: Name,
+    pub value: Name,
+    pub version: Name,
+    /// The types with which the table is created.
+    pub key_type: ColumnType,
+    pub value_type: ColumnType,
+}
+
+/// A row of [`COLUMNS`].
+pub struct Column {
+    pub name: String,
+    pub type_name: String,
+    pub is_not_null: bool,
+}
+
+/// What an existing table has.
+#[derive(Clone, Copy, Debug)]
+pub struct Shape {
+    pub key: ColumnType,
+    value: ColumnType,
+    has_flags: bool,
+}
+
+impl Table {
+    pub fn create(&self) -> String {
+        let Self { name, key, value, version, key_type, value_type } = self;
+        // Comparing bytes is faster than any locale's collation.
+        let collation = if *key_type == ColumnType::Text { " COLLATE \"C\"" } else { "" };
+        format!(
+            "CREATE TABLE IF NOT EXISTS {name} ({key} {key_type}{collation} PRIMARY KEY, \
+             {value} {value_type}, {version} bigint NOT NULL DEFAULT 0, \
+             {FLAGS} bigint NOT NULL DEFAULT 0)"
+        )
+    }
+
+    /// Checks that the columns can hold any record.
+    pub fn shape(&self, columns: &[Column]) -> Result<Shape, String> {
+        let table = &self.name;
+        let find = |name: &Name| {
+            let found = columns.iter().find(|column| column.name == name.0[0]);
+            found.ok_or_else(|| format!("the table {table} has no column {name}"))
+        };
+        let bytes = |name: &Name| match find(name)?.type_name.as_str() {
+            "bytea" => Ok(ColumnType::Bytea),
+            "text" | "character varying" => Ok(ColumnType::Text),
+            other => Err(format!(
+                "the column {name} of {table} is {other}: use bytea or text, or own statements"
+            )),
+        };
+        let flags = columns.iter().find(|column| column.name == FLAGS);
+        for Column { name, type_name, .. } in flags.into_iter().chain([find(&self.version)?]) {
+            if type_name != "bigint" {
+                return Err(format!("the column {name:?} of {table} is {type_name}: use bigint"));
+            }
+        }
+        if find(&self.value)?.is_not_null {
+            let value = &self.value;
+            return Err(format!("the column {value} of {table} must allow NULL, for deletions"));
+        }
+        Ok(Shape { key: bytes(&self.key)?, value: bytes(&self.value)?, has_flags: flags.is_some() })
+    }
+
+    /// Takes arrays of keys, values, versions and flags, and locks the rows in that order. A row is
+    /// replaced only by a newer version. A deletion has the value NULL, and so leaves its version.
+    pub fn upsert(&self, shape: Shape) -> String {
+        let Self { name, key, value, version, .. } = self;
+        let [column, source, update] = match shape.has_flags {
+            true => [format!(", {FLAGS}"), ", f".into(), format!(", {FLAGS} = excluded.{FLAGS}")],
+            false => Default::default(),
+        };
+        format!(
+            "INSERT INTO {name} AS stored ({key}, {value}, {version}{column}) \
+             SELECT k, v, n{source} \
+             FROM unnest($1::{}[], $2::{}[], $3::bigint[], $4::bigint[]) AS batch (k, v, n, f) \
+             ON CONFLICT ({key}) DO UPDATE \
+             SET {value} = excluded.{value}, {version} = excluded.{version}{update} \
+             WHERE stored.{version} < excluded.{version} OR stored.{version} IS NULL",
+            shape.key, shape.value
+        )
+    }
+
+    /// Takes a key, and returns its value and any flags.
+    pub fn select(&self, shape: Shape) -> String {
+        let Self { name, key, value, .. } = self;
+        let flags = if shape.has_flags { format!(", {FLAGS}") } else { String::new() };
+        format!("SELECT {value}{flags} FROM {name} WHERE {key} = $1")
+    }
+}
+
+/// The primary key has a hash of the key, since a key may have been refused for its length.
+pub fn create_rejects(name: &Name) -> String {
+    format!(
+        "CREATE TABLE IF NOT EXISTS {name} (key bytea NOT NULL, value bytea, \
+         version bigint NOT NULL, {FLAGS} bigint NOT NULL, error text NOT NULL, \
+         rejected_at timestamptz NOT NULL DEFAULT now(), \
+         key_hash bytea GENERATED ALWAYS AS (sha256(key)) STORED, PRIMARY KEY (key_hash, version))"
+    )
+}
+
+/// Takes arrays of keys, values, versions, flags and errors.
+pub fn insert_rejects(name: &Name) -> String {
+    format!(
+        "INSERT INTO {name} (key, value, version, {FLAGS}, error) SELECT * FROM \
+         unnest($1::bytea[], $2::bytea[], $3::bigint[], $4::bigint[], $5::text[]) \
+         ON CONFLICT DO NOTHING"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_quoted_whatever_they_hold() {
+        assert_eq!(Name::qualified("a.b\"; --").unwrap().to_string(), r#""a"."b""; --""#);
+        assert_eq!(Name::simple("a.b").unwrap().to_string(), r#""a.b""#);
+        for text in ["", "a.", "a\0", &"a".repeat(64)] {
+            assert!(Name::qualified(text).is_err(), "{text:?}");
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Tests `ringlane-store` with real nodes, a real PostgreSQL and a real etcd.
+
+mod election;
+mod failures;
+mod manual;
+mod modes;
+mod rows;
+mod setup;
+mod startup;
