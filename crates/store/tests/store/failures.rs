@@ -147,7 +147,10 @@ fn a_restarted_node_is_served_again_with_its_new_cores_over_a_unix_socket() {
     sidecar.wait_for_log("waiting to start: cache");
     for cpus in ["{cpu}", "{cpu},{cpu},{cpu}"] {
         let flags = ["-m", "64", "--unix-socket", &socket, "--cpus", cpus];
+        // The harness waits until it is the node's only client.
+        sidecar.signal("STOP");
         let node = Server::start(&[&BACKED[..], &flags].concat());
+        sidecar.signal("CONT");
         set_all(&node, (0..30).map(|number| format!("b:{number}")), cpus);
         drain(&node);
         let rows = database.query("SELECT value, count(*) FROM behind GROUP BY 1");
