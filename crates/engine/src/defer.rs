@@ -203,10 +203,10 @@ impl Engine {
         while let Some(position) = pipeline.next_deferred(from)
             && !out.is_full()
         {
+            from = position + 1;
             let deferred = pipeline.deferred(position);
             let mut request = codec::decode_request(&deferred.request).expect("encoded by a core");
             if pipeline.is_behind(position) || needs_slices(deferred) {
-                from = position + 1;
                 continue;
             }
             let owner = self.router.owner(&request);
@@ -218,11 +218,9 @@ impl Engine {
                 point.take_if(|at| self.storage.is_sole_replica(at));
             }
             let is_read = self.needs_reply_limit(&mut request.operation);
-            let is_due = position == 0 || deferred.form().may_overtake();
             let (is_own, is_backed) = (owner == self.router.core(), self.is_backed(&request));
             let in_place = is_own && point.is_none() && !is_backed;
-            if in_place && !is_due {
-                from = position + 1;
+            if in_place && position > 0 && !deferred.form().may_overtake() {
                 continue;
             }
             if in_place {
@@ -260,7 +258,6 @@ impl Engine {
             let reply_limit = if limited { ReplyLimit(allowed.bytes) } else { ReplyLimit::FULL };
             let request = &request.with_reply_limit(reply_limit);
             let consistency = deferred.form().consistency(pipeline.consistency);
-            from = position + 1;
             match point {
                 _ if is_own && is_backed => {
                     self.begin_backed(outbox.requester(sequence), consistency, request, now);

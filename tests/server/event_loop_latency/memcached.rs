@@ -173,6 +173,16 @@ fn commands_of_the_classic_binary_protocol_are_short_turns_at_their_largest() {
 /// A header of the compact protocol.
 const HEAD: usize = 12;
 
+/// A sidecar's request, which a node without backed keys refuses.
+fn refused_work(opcode: Opcode) -> Frame<'static> {
+    let report = Frame { key: &KEY, version: Some(7), ..Frame::new(opcode, 0) };
+    match opcode {
+        Opcode::WorkTake => Frame { value: &[0; 5], ..Frame::new(opcode, 0) },
+        Opcode::WorkFill => Frame { value: &[0], ..report },
+        _ => report,
+    }
+}
+
 /// Returns the worst-case input for a compact-protocol command, and the length of its replies in
 /// bytes if that is constant.
 fn frames(opcode: Opcode) -> (Vec<u8>, Option<usize>) {
@@ -241,15 +251,8 @@ fn frames(opcode: Opcode) -> (Vec<u8>, Option<usize>) {
             ([set, loud].concat(), Some(HEAD + LONG))
         }
         Opcode::Flush => (flood(encoded(Frame { flags: QUIET, ..Frame::new(opcode, 0) })), Some(0)),
-        // No keys are backed here.
-        Opcode::WorkTake => {
-            (flood(encoded(Frame { value: &[0; 5], ..Frame::new(opcode, 0) })), None)
-        }
-        Opcode::WorkDone | Opcode::WorkReject => {
-            (flood(encoded(Frame { version: Some(7), ..keyed(opcode) })), None)
-        }
-        Opcode::WorkFill => {
-            (encoded(Frame { version: Some(7), value: &value, ..keyed(opcode) }), None)
+        Opcode::WorkTake | Opcode::WorkDone | Opcode::WorkReject | Opcode::WorkFill => {
+            (flood(encoded(refused_work(opcode))), None)
         }
         Opcode::Stats => (encoded(Frame::new(opcode, 0)).repeat(100), None),
     }
