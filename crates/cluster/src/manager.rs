@@ -507,11 +507,10 @@ impl ClusterManager {
     ) {
         match message {
             NodeMessage::Consensus(ConsensusMessage::Chain(_)) if !self.may_learn_roster() => {}
-            NodeMessage::Consensus(message) if self.is_router() => {
-                if let ConsensusMessage::Chain(chain) = message {
-                    self.track_rosters(from, &chain, now, effects);
-                }
+            NodeMessage::Consensus(ConsensusMessage::Chain(chain)) if self.is_router() => {
+                self.track_rosters(from, &chain, now, effects);
             }
+            NodeMessage::Consensus(_) if self.is_router() => {}
             NodeMessage::Consensus(ConsensusMessage::Chain(chain))
                 if chain.last().is_some_and(|last| self.intercept_roster(last, now, effects)) => {}
             NodeMessage::Consensus(ConsensusMessage::Chain(chain))
