@@ -187,6 +187,7 @@ mod tests {
             eviction = "none"
             disable-evictions = true
             default-ttl = 3600
+            backed = ["user:=behind"]
             disable-cas = true
             disable-flush-all = true
             enable-shutdown = true

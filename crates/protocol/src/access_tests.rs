@@ -230,7 +230,7 @@ fn frame(spec: &OpcodeSpec, option: u8) -> Vec<u8> {
         ttl_millis: (fields & TTL != 0).then_some(8),
         version: (fields & VERSION != 0).then_some(8),
         key: if spec.key_bytes_min == 0 { b"" } else { b"k" },
-        value: &[1, 0][..spec.value_bytes_min as usize],
+        value: &[1, 0, 0, 0, 0][..spec.value_bytes_min as usize],
         ..Frame::new(spec.opcode, 0)
     };
     let mut bytes = Vec::new();
@@ -274,7 +274,8 @@ fn rows_of_redis_say_what_their_requests_do() {
 #[test]
 fn who_may_not_write_can_change_nothing() {
     let memcached = MEMCACHED_COMMANDS.iter();
-    let compact = OPCODES.iter().map(|spec| &spec.command);
+    // A sidecar's reports are for administrators only: `+@write` must not grant them.
+    let compact = OPCODES.iter().filter(|it| it.kind != Kind::Report).map(|spec| &spec.command);
     // Each command of a script needs its own right, and libraries are no items.
     let resp = RESP_COMMANDS.iter().map(|row| &row.command);
     let resp = resp.filter(|spec| !spec.categories.contain(Categories::SCRIPTING));
