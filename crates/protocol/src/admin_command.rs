@@ -6,9 +6,9 @@
 //! `stats settings`, so that tools that set them keep working: [`MemcachedKnobs`] stores them.
 //! Rejected alternative: a fixed `OK` reply, since such tools read the settings back.
 
-use ringlane_types::backing::BackingError;
 use crate::node_query::RespQuery;
 use crate::numbers::strict_u32;
+use ringlane_types::backing::BackingError;
 use ringlane_types::key::Databases;
 use ringlane_types::request::Consistency;
 use ringlane_types::time::Instant;
