@@ -1,6 +1,8 @@
 //! A core's side of backed keys: replies to the requests that have waited for the database, hands
 //! work to sidecars, and notifies them of urgent work.
 
+use std::time::Duration;
+
 use crate::connection::Life;
 use crate::context::CoreContext;
 use crate::core_message::ReplyTo;
@@ -15,9 +17,14 @@ use ringlane_protocol::compact::work::WorkQuery;
 use ringlane_protocol::{AdminReply, ReplyForm};
 use ringlane_types::backing::BackingError;
 
-/// The connections of sidecars that have taken work since they were last notified.
+/// How long a stopping core expects further writes from the clients of other cores.
+const LATE_WRITES: Duration = Duration::from_millis(250);
+
+/// The connections of sidecars.
 #[derive(Default)]
 pub(crate) struct Sidecars {
+    connected: Vec<Token>,
+    /// Those that have taken work since they were last notified.
     idle: Vec<Token>,
 }
 
@@ -27,14 +34,22 @@ impl Sidecars {
         if !cx.engine.has_backed_keys() {
             return cx.reply_admin(to, AdminReply::Backing(BackingError::NotBacked));
         }
-        self.idle.retain(|token| *token != to.token && cx.clients.named(*token).is_some());
-        self.idle.push(to.token);
+        for tokens in [&mut self.connected, &mut self.idle] {
+            tokens.retain(|token| *token != to.token && cx.clients.named(*token).is_some());
+            tokens.push(to.token);
+        }
         let entries = cx.engine.take_work(query, cx.now);
         cx.finish(to, &|reply_context, mut out| {
             if let ReplyForm::Compact(form) = reply_context.form {
                 encode_work(form, &entries, &mut out);
             }
         });
+    }
+
+    /// The connections that a stopping core keeps open, so that its dirty records reach the
+    /// database.
+    pub(crate) fn still_needed(&self, dirty_items: u64, stopping_for: Duration) -> &[Token] {
+        if dirty_items > 0 || stopping_for < LATE_WRITES { &self.connected } else { &[] }
     }
 
     /// Continues the requests for backed keys, and announces the work that they leave. Returns

@@ -205,10 +205,13 @@ impl Clients {
         }
     }
 
-    /// Closes all connections, after sending their replies unless `hurry` is set.
-    pub(crate) fn close_all(&mut self, hurry: bool) {
+    /// Closes all connections but the `spared`, after sending their replies. With `hurry`, it closes
+    /// every connection at once.
+    pub(crate) fn close_all(&mut self, hurry: bool, spared: &[Token]) {
         for index in 0..self.table.slots() {
-            if let Some(connection) = self.table.get_mut(index) {
+            if let Some(connection) = self.table.get_mut(index)
+                && (hurry || !spared.contains(&connection.token))
+            {
                 connection.life.advance(if hurry { Life::Aborted } else { Life::Draining });
                 // The core that runs the transaction may have stopped.
                 connection.session.abandon_transaction();

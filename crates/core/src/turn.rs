@@ -313,10 +313,12 @@ impl Core {
     /// Closes connections if the node is stopping. Call it after the end of a turn.
     pub(crate) fn stop_if_due(&mut self) {
         // Clients that never pause must not prevent the node from stopping.
-        self.has_stopped |= (self.outcome == TurnOutcome::Idle
-            || self.node().stopping_for() > PAUSE_MAX)
+        let is_done = (self.outcome == TurnOutcome::Idle || self.node().stopping_for() > PAUSE_MAX)
             && self.wind_down()
             && !self.node().owes_goodbye();
+        if is_done && !std::mem::replace(&mut self.has_stopped, true) {
+            self.core.warn_of_dirty_items();
+        }
     }
 
     /// Whether the node is stopping and this core may end.
@@ -478,7 +480,7 @@ impl Core {
     /// everything is done.
     fn wind_down(&mut self) -> bool {
         let hurry = self.node().stopping_for() > Duration::from_secs(3);
-        self.core.context().clients.close_all(hurry);
+        self.core.close_clients(hurry);
         self.sending.send(&mut self.core.send_context(), &mut self.io);
         self.await_journal();
         let is_late = self.node().stopping_for() > Duration::from_secs(4);

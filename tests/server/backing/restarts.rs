@@ -90,3 +90,25 @@ fn stored_files_with_dirty_records_open() {
         check(&server, &mut sidecar);
     }
 }
+
+#[test]
+fn a_stopping_node_serves_its_sidecar_until_no_record_is_dirty() {
+    let (mut server, mut sidecar) = start(&[]);
+    assert_eq!(sidecar.take(), []);
+    let mut client = super::begin(server.address(), "SET b:1 1");
+    super::assert_lines(&mut client, "+OK");
+    server.signal("TERM");
+    assert_eq!(client.socket().peek(&mut [0]).ok(), Some(0), "other clients are disconnected");
+    let work = sidecar.expect(Store, "b:1", "1");
+    sidecar.commit(&work);
+    assert_eq!(server.wait().code(), Some(0));
+    assert!(!server.log().contains("dirty"), "{}", server.log());
+}
+
+#[test]
+fn a_node_that_stops_without_a_sidecar_counts_its_dirty_items() {
+    let (mut server, _) = start(&[]);
+    converse(&server, &[("SET b:1 1", "+OK"), ("SET b:2 2", "+OK")]);
+    server.signal("TERM");
+    server.wait_for_log("stops with 2 dirty items");
+}

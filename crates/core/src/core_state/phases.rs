@@ -93,6 +93,24 @@ impl CoreState {
         self.sidecars.advance(cx, outbound.mesh, outbound.links)
     }
 
+    /// Closes the connections of a stopping core. Sidecars stay until they have stored its writes.
+    pub(crate) fn close_clients(&mut self, hurry: bool) {
+        let (dirty_items, _) = self.engine.shard().dirty_usage();
+        let spared = self.sidecars.still_needed(dirty_items, self.view.node().stopping_for());
+        self.clients.close_all(hurry, spared);
+    }
+
+    /// Logs the writes that a stopped core has not passed on to the database.
+    pub(crate) fn warn_of_dirty_items(&self) {
+        let (count, _) = self.engine.shard().dirty_usage();
+        if count > 0 {
+            log::warn!(kind = "stop", count;
+                "core {} stops with {count} dirty items: the database never gets them unless a \
+                 replica, the write-ahead log, a snapshot or a warm restart keeps them",
+                self.engine.config().core);
+        }
+    }
+
     /// Handles a message about a blocking pop.
     pub(crate) fn on_wait(&mut self, message: WaitMessage, mesh: &mut Mesh) {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
