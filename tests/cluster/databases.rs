@@ -168,5 +168,5 @@ fn a_pinned_database_is_on_one_node_and_takes_transactions_on_any_keys() {
 
     let mut other = Node::new("other", Some(&cluster.nodes[0]), &["--pinned-databases", "5"]);
     other.start();
-    wait_for("the refusal", || cluster.nodes[0].log().contains("pinned databases differ"));
+    wait_for("the refusal", || cluster.nodes[0].log().contains("pinned databases or backed"));
 }

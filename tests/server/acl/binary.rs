@@ -23,7 +23,8 @@ fn compact_request(spec: &OpcodeSpec, key: &[u8], out: &mut Vec<u8>) {
     let (ttl_millis, version) = (needed(request_flags::TTL), needed(request_flags::VERSION));
     let frame = Frame { ttl_millis, version, ..Frame::new(spec.opcode, 1) };
     if !matches!(spec.kind, Kind::ReadMany | Kind::WriteMany | Kind::StoreMany) {
-        return Frame { key, ..frame }.encode(out);
+        let value = &vec![0; spec.value_bytes_min as usize];
+        return Frame { key, value, ..frame }.encode(out);
     }
     let mut entries = EntryWriter::new(&frame, out);
     match spec.kind {
@@ -47,7 +48,10 @@ fn every_compact_command_needs_its_category_and_its_key() {
             let (reply, _) = ResponseFrame::decode(&reported[welcome_bytes..]).unwrap().unwrap();
             reply.status == Status::NotAllowed
         };
-        if spec.kind != Kind::Node {
+        if spec.kind == Kind::Report {
+            let refused = ["idle", "reader", "shop", "root"].map(|user| is_refused(user, b"own"));
+            assert_eq!(refused, [true, true, true, false], "{}", spec.command.name);
+        } else if spec.kind != Kind::Node {
             check(&spec.command, is_refused);
         } else if !spec.command.categories.contain(Categories::CONNECTION) {
             assert!(is_refused("idle", b"") && !is_refused("root", b""), "{}", spec.command.name);
