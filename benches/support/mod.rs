@@ -326,7 +326,9 @@ impl Node {
         self
     }
 
-    /// Lets the second core execute the requests sent to it, and collects the responses.
+    /// Lets the second core execute the requests sent to it, and collects the responses. As in the
+    /// server, this is not part of the function that parses requests.
+    #[inline(never)]
     fn exchange(&mut self) {
         let second = self.second.as_mut().expect("somebody was asked");
         let mut requests = self.requests.iter();
@@ -336,13 +338,19 @@ impl Node {
                 consistency: Consistency::default(),
                 message,
             });
-            second.serve(asked, NOW, &mut NoPeers, |asked, response| {
-                let response = response.expect("no other node is asked");
-                let bytes = codec::encoded_response_bytes(response);
-                let place = self.replies.add(asked.requester.sequence, bytes);
-                codec::encode_response(response, place);
-                true
-            });
+            second.serve(
+                asked,
+                NOW,
+                &mut NoPeers,
+                #[inline(always)]
+                |asked, response| {
+                    let response = response.expect("no other node is asked");
+                    let bytes = codec::encoded_response_bytes(response);
+                    let place = self.replies.add(asked.requester.sequence, bytes);
+                    codec::encode_response(response, place);
+                    true
+                },
+            );
         }
         self.requests.clear();
         for (sequence, message) in self.replies.iter() {

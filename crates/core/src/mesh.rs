@@ -365,15 +365,21 @@ impl Mesh {
                 let requests = requests_in.messages().map(|(Head { to, consistency }, message)| {
                     CoreRequest { requester: to.requester(core as u32), consistency, message }
                 });
-                let awaits_lock = engine.serve(requests, now, links, |asked, response| {
-                    served += 1;
-                    handled_bytes += HEAD_BYTES + asked.message.len();
-                    let reply_bytes = response.map_or(0, |response| {
-                        stage(replies_out, ReplyTo::of(&asked.requester), response)
-                    });
-                    *left = left.saturating_sub(asked.message.len() + reply_bytes);
-                    *left > 0
-                });
+                let awaits_lock = engine.serve(
+                    requests,
+                    now,
+                    links,
+                    #[inline(always)]
+                    |asked, response| {
+                        served += 1;
+                        handled_bytes += HEAD_BYTES + asked.message.len();
+                        let reply_bytes = response.map_or(0, |response| {
+                            stage(replies_out, ReplyTo::of(&asked.requester), response)
+                        });
+                        *left = left.saturating_sub(asked.message.len() + reply_bytes);
+                        *left > 0
+                    },
+                );
                 requests_in.advance(handled_bytes);
                 if awaits_lock {
                     break;

@@ -27,6 +27,21 @@ pub struct CoreRequest<'b> {
     pub message: &'b [u8],
 }
 
+/// Adds the encoded request to a response that is over the reply limit. `completed` stores that copy.
+#[inline(always)]
+fn with_request<'r, 'b>(
+    response: &'r Response<'b>,
+    request: &'b [u8],
+    completed: &'r mut Option<Response<'b>>,
+) -> &'r Response<'b> {
+    match *response {
+        Response::ReplyTooLarge { value_bytes, .. } => {
+            completed.insert(Response::ReplyTooLarge { value_bytes, request })
+        }
+        _ => response,
+    }
+}
+
 impl Engine {
     /// Executes up to one batch of `requests`. Calls `reply` for each request in order, with the
     /// response, or with `None` if [`Engine::take_replies`] will deliver it; `reply` returns
@@ -75,17 +90,18 @@ impl Engine {
             let recorded = if is_followed { self.storage.shard.changes_recorded() } else { 0 };
             let placed = (points.next(), request);
             let requester = || asked.requester;
-            let outcome =
-                self.execute(requester, asked.consistency, placed, now, links, |response| {
+            let outcome = self.execute(
+                requester,
+                asked.consistency,
+                placed,
+                now,
+                links,
+                #[inline(always)]
+                |response| {
                     is_executed = response.is_executed();
-                    goes_on = match *response {
-                        Response::ReplyTooLarge { value_bytes, .. } => {
-                            let request = asked.message;
-                            reply(asked, Some(&Response::ReplyTooLarge { value_bytes, request }))
-                        }
-                        _ => reply(asked, Some(response)),
-                    };
-                });
+                    goes_on = reply(asked, Some(with_request(response, asked.message, &mut None)));
+                },
+            );
             if outcome == Outcome::Pending {
                 goes_on = reply(asked, None);
             }

@@ -10,7 +10,7 @@ use ringlane_types::time::{Deadline, Instant};
 
 impl Items {
     /// Changes the deadline of an indexed item that has a TTL block.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn change_deadline(&mut self, head: &Head, deadline: Deadline, now: Instant) {
         let old = self.deadline_of(head);
         let linked = item::previous(self.slab.memory(), head.item) != 0;

@@ -25,7 +25,7 @@ mod mark {
 
 /// Length of `response` as a message, in bytes. It grows with the value of a hit: a caller that
 /// does not want to copy a long value must check it first.
-#[inline]
+#[inline(always)]
 pub fn encoded_response_bytes(response: &Response<'_>) -> usize {
     match response {
         Response::Hit(hit) => {
