@@ -54,8 +54,11 @@ fn a_minority_neither_writes_nor_bootstraps_and_the_majority_keeps_its_data() {
     let disks = Disks::new("minority");
     let mut cluster = disks.cluster(5, &strict(&DURABLE));
     cluster.nodes[2..].iter_mut().for_each(Node::freeze);
-    (2..5).for_each(|at| cluster.wait_state(at, "dead"));
-    cluster.up().for_each(|node| wait_until_said(node, "no majority without"));
+    // The list of members may have dropped the first dead node before the last one is noticed.
+    for node in cluster.up() {
+        (2..5).for_each(|at| wait_until_said(node, &format!("node n{at} is dead")));
+        wait_until_said(node, "no majority without");
+    }
     let mut client = cluster.nodes[0].client();
     for key in 0..30 {
         let reply = client.try_store(&format!("minority:{key}"), b"new");
