@@ -17,7 +17,7 @@ use ringlane_types::time::Instant;
 /// An event for the cluster manager.
 #[derive(Clone, Copy, Debug)]
 pub enum ManagerEvent<'b> {
-    /// Starts the manager. Must occur once, and first but for [`ManagerEvent::Discovered`].
+    /// Starts the manager. It occurs once, and only [`ManagerEvent::Discovered`] may precede it.
     Start,
     /// The next deadline has passed; harmless at any time.
     Tick,
