@@ -340,10 +340,23 @@ impl Membership {
         let former = identity.life();
         let identity = foca::Identity::renew(identity).unwrap_or_else(|| identity.clone());
         assert!(identity.life() > former, "nobody returns from the dead as the same");
+        self.reset_swim(identity);
+        effects.push(MembershipEffect::Rejoined);
+    }
+
+    fn reset_swim(&mut self, identity: Identity) {
         let random = Xoshiro256PlusPlus::seed_from_u64(self.random.random());
         self.foca = Foca::new(identity, self.swim.clone(), random, IdentityCodec);
         self.swim_timers.clear();
-        effects.push(MembershipEffect::Rejoined);
+    }
+
+    /// Drops all members without spreading a verdict, and probes for them again later.
+    fn forget_members(&mut self, now: Instant, effects: &mut Vec<MembershipEffect>) {
+        self.reset_swim(self.identity().clone());
+        let mut known = Vec::from_iter(self.known.values().map(|known| known.identity.clone()));
+        known.sort_by_key(|identity| identity.key);
+        known.into_iter().for_each(|identity| self.report(identity, false, effects));
+        self.join_at = Some(now.after(JOIN_PERIOD_ALONE));
     }
 
     fn admits(&self, identity: &Identity) -> bool {
@@ -417,6 +430,10 @@ impl Membership {
             self.malformed += 1;
         }
         assert!(self.identity().life() >= before, "nobody returns as who it was before");
+        let is_suspect = |member: &foca::Member<Identity>| member.state() == foca::State::Suspect;
+        if self.may_be_refused() && self.foca.iter_members().any(is_suspect) {
+            return self.forget_members(now, effects);
+        }
         while let Some((after, timer)) = runtime.to_schedule() {
             self.swim_timers.add(now.after(after), timer);
         }

@@ -52,6 +52,13 @@ impl Membership {
         }
     }
 
+    /// Whether this node is a router without a roster, whose suspicions must not spread. During an
+    /// upgrade a starting node accepts routers, and ignores them once it has a roster of version 17.
+    pub(super) fn may_be_refused(&self) -> bool {
+        self.datagrams.envelope.trailer.role == Role::Router
+            && self.admission.roster_version.is_none()
+    }
+
     /// Whether `--join` or `--members` names the node that was reached at `address`.
     pub(super) fn names(&self, node: &Identity, address: SocketAddr) -> bool {
         self.join.contains(&address) || self.join.contains(&node.gossip)

@@ -49,6 +49,29 @@ fn a_cluster_of_link_version_17_refuses_routers_until_it_is_finalized() {
 }
 
 #[test]
+fn a_refused_router_has_no_member_declared_dead_during_an_upgrade() {
+    let mut world = World::new();
+    world.link_version = 17;
+    world.start("a", 1, &[]);
+    world.run(5);
+    world.start_router("r", 8, &[1, 2, 3, 4]);
+    let mut lives = Vec::new();
+    for (id, number) in [("b", 2), ("c", 3), ("d", 4)] {
+        // Each node accepts the router until it has the roster.
+        world.unlinked = true;
+        let at = world.start(id, number, &[1]);
+        lives.push((at, world.nodes[at].manager.membership.identity().life()));
+        world.run(3);
+        world.unlinked = false;
+        world.run(15);
+    }
+    assert_eq!(world.members(0), ["a", "b", "c", "d"]);
+    for (at, life) in lives {
+        assert_eq!(world.nodes[at].manager.membership.identity().life(), life, "it has rejoined");
+    }
+}
+
+#[test]
 fn a_member_that_restarts_as_a_router_leaves_the_roster_and_can_come_back() {
     let mut world = World::new();
     for (id, number) in [("a", 1), ("b", 2), ("c", 3)] {
