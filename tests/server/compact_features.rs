@@ -39,6 +39,20 @@ fn hello_offers_leases_only_with_versions() {
 }
 
 #[test]
+fn the_flags_of_an_empty_item_are_reported_only_with_outcomes() {
+    let server = Server::listening(&[]);
+    let mut client = connect(server.address());
+    client.demand(Status::Ok, Frame { client_flags: 7, ..set("empty", "") });
+    client.demand(Status::Ok, Frame { client_flags: 7, ..set("full", "v") });
+    for (wanted, expected) in [(None, 0), (Some(features::OUTCOMES), 7)] {
+        client.hello(wanted);
+        let flags = ["empty", "full"]
+            .map(|key| client.demand(Status::Ok, on(Opcode::Exists, key)).client_flags);
+        assert_eq!(flags, [expected, 0]);
+    }
+}
+
+#[test]
 fn one_client_wins_each_lease() {
     let server = Server::listening(&["--cores", "2"]);
     let mut clients = [(); 8].map(|()| connect(server.address()));

@@ -13,6 +13,7 @@ pub struct Reply {
     pub status: Status,
     pub is_won: bool,
     pub is_marked: bool,
+    pub client_flags: u32,
     pub version: Option<u64>,
     pub value: Vec<u8>,
 }
@@ -90,6 +91,7 @@ impl<S: Read + Write> Wire<S> {
                 self.replies.push_back(Reply {
                     status,
                     is_won,
+                    client_flags: response.client_flags,
                     is_marked,
                     version,
                     value: value.into(),

@@ -171,8 +171,10 @@ fn found<'s>(form: CompactForm, hit: &Hit<'s>, now: Instant) -> Facts<'s> {
     let details = form.flags & request_flags::DETAILS != 0;
     let with_value = matches!(form.opcode.spec().kind, Kind::Call(_)) || sends_value(form.opcode);
     let with_ttl = details || form.opcode == Opcode::Ttl;
+    // An empty item may be a marker, whose client flags are its whole meaning.
+    let with_flags = with_value || hit.value_bytes == 0 && form.agreement.has_outcomes();
     Facts {
-        client_flags: if with_value { hit.flags } else { 0 },
+        client_flags: if with_flags { hit.flags } else { 0 },
         ttl_millis: if with_ttl { millis_left(hit.deadline, now) } else { None },
         version: details.then_some(hit.cas),
         value: with_value.then_some(hit.value),

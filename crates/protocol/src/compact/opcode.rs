@@ -81,7 +81,8 @@ pub mod features {
     pub const TOPOLOGY_PUSH: u32 = 4;
     /// CORE.
     pub const CORE: u32 = 8;
-    /// Statuses that say whether a failed request had an effect, for clients that want them.
+    /// For clients that want them: statuses that say whether a failed request had an effect, and
+    /// the client flags of an empty item in every reply that finds it.
     pub const OUTCOMES: u32 = 16;
     /// Host names in HELLO's reply.
     pub const HOST_NAMES: u32 = 32;
