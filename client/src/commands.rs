@@ -124,7 +124,7 @@ impl<D> Cache<D> {
         self.on(Operation::GetAndDelete, key, value)
     }
 
-    /// Returns whether a key exists. A cached absence is an item, and so exists.
+    /// Returns whether a key exists. A cached absence counts as missing.
     pub fn exists(&self, key: impl Key) -> Command<'_, D, bool> {
         self.on(Operation::Exists, key, is_ok)
     }

@@ -4,6 +4,10 @@
 //! load runs, a background thread repeats HELLO: every second in a cluster, and soon after a lost
 //! connection. The result becomes new [`Routes`], which the load threads adopt between two
 //! event-loop iterations. Redis Cluster clients do the same with `CLUSTER SLOTS`.
+//!
+//! [`Directory`] is for programs that own their connections, in any protocol, such as `ringload`.
+//! The clients of this crate never use it: they lay out the same [`Routes`] from the HELLO replies
+//! on their own connections.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -11,6 +11,9 @@ use socket2::{Domain, Socket, Type};
 use crate::address::Address;
 use crate::login::Login;
 
+/// A longer reply is no description of a node.
+const REPLY_BYTES_MAX: usize = 1 << 20;
+
 /// Returns a node's HELLO reply, with `limit` as the timeout. Also logs in if `login` is given.
 pub fn hello(address: &Address, login: Option<&Login>, limit: Duration) -> Result<Vec<u8>, String> {
     let failed = |error: std::io::Error| format!("{address}: {error}");
@@ -37,6 +40,9 @@ pub fn hello(address: &Address, login: Option<&Login>, limit: Duration) -> Resul
             Ok(Some((response, _))) if response.status == Status::Unauthenticated => {
                 let words = String::from_utf8_lossy(response.value);
                 return Err(format!("{address} wants a user and the right password: {words}"));
+            }
+            Ok(None) if input.len() > REPLY_BYTES_MAX => {
+                return Err(format!("{address} sent more than 1 MiB in reply to HELLO"));
             }
             Ok(None) if input.first().is_none_or(|&byte| byte == Opcode::Hello as u8) => {}
             _ => return Err(unspoken(&input)),
@@ -71,18 +77,31 @@ pub(crate) fn shown(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_server_of_another_protocol_is_named_in_a_sentence() {
+    fn error_for(reply: &[u8]) -> String {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string().parse().unwrap();
-        let server = std::thread::spawn(move || {
-            let (mut stream, _) = listener.accept().unwrap();
-            let _ = stream.read(&mut [0; 64]);
-            stream.write_all(b"ERROR\r\n").unwrap();
-        });
-        let error = hello(&address, None, Duration::from_secs(2)).unwrap_err();
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let (mut stream, _) = listener.accept().unwrap();
+                let _ = stream.read(&mut [0; 64]);
+                let _ = stream.write_all(reply);
+            });
+            hello(&address, None, Duration::from_secs(60)).unwrap_err()
+        })
+    }
+
+    #[test]
+    fn a_server_of_another_protocol_is_named_in_a_sentence() {
+        let error = error_for(b"ERROR\r\n");
         assert!(error.contains("does not speak the binary protocol"), "{error}");
         assert!(error.contains("ERROR"), "{error}");
-        server.join().unwrap();
+    }
+
+    #[test]
+    fn an_endless_reply_is_refused() {
+        let mut reply = vec![Opcode::Hello as u8, 0, 0, 0, 255, 255, 255, 255];
+        reply.resize(2 * REPLY_BYTES_MAX, 0);
+        let error = error_for(&reply);
+        assert!(error.contains("more than 1 MiB"), "{error}");
     }
 }

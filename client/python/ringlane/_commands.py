@@ -45,7 +45,7 @@ class Commands(Generic[V, Value, Found, Flag, Nothing, Swapped, Number, Time, St
         return result
 
     def exists(self, key: Key, **options: Unpack[Options]) -> Flag:
-        """Returns whether a key exists. A cached absence is an item, and so exists."""
+        """Returns whether a key exists. A cached absence counts as missing."""
         result: Flag = self._execute(prepare("exists", key, None, options, None))
         return result
 

@@ -104,15 +104,14 @@ def test_loads(connect, url):
     assert cache.get_or_load("a", lambda: 1 / 0, 60, stale_if_error=60) == 1
 
 
-def test_a_cached_absence_is_an_empty_item(connect, url):
+def test_a_cached_absence_is_a_missing_key(connect, url):
     cache = connect(url)
     assert cache.get_or_load("k", lambda: None, ttl=90, absent_ttl=90) is None
     assert (cache.get("k"), cache.get_item("k"), cache.get_many(["k"])) == (None, None, {})
-    assert cache.exists("k") and cache.ttl("k") > 0 and not cache.add("k", "v")
-    pytest.raises(errors.NotNumericError, cache.incr, "k")
-    assert cache.command("GET", "k") == b""
-    cache.set("k", "v")
-    assert cache.get("k") == b"v"
+    assert (cache.exists("k"), cache.ttl("k"), cache.command("GET", "k")) == (False, None, b"")
+    assert cache.add("k", "v") and cache.get("k") == b"v"
+    assert cache.get_or_load("n", lambda: None, ttl=90, absent_ttl=90) is None
+    assert cache.incr("n") == 1
 
 
 def test_a_key_of_another_type(connect, url):

@@ -6,7 +6,6 @@ use super::message::{Operation, Request, Response};
 use super::near::Found;
 use super::slots::Key;
 use super::{Event, Machine, State, StepRef, Ticket, closed, part_of, redis};
-use crate::compression::flags;
 use crate::error::{Error, ErrorKind, Result};
 
 /// How far a failed attempt got.
@@ -160,7 +159,11 @@ impl Machine {
     }
 
     #[inline]
-    pub(super) fn finish(&mut self, at: StepRef, result: Result<Response>) {
+    pub(super) fn finish(&mut self, at: StepRef, mut result: Result<Response>) {
+        if self.step(at).needs_detour(&result) {
+            let Some(last) = self.take_detour(at, result) else { return };
+            result = last;
+        }
         if self.near.is_some() {
             self.invalidate_own(at);
         }
@@ -170,7 +173,7 @@ impl Machine {
         match (&result, step.request.operation) {
             (Err(_), _) => self.counters.errors += 1,
             (Ok(response), Get | GetAndTouch | GetAndDelete | LeaseGet { .. }) => {
-                let is_hit = response.is_ok() && response.flags & flags::ABSENT == 0;
+                let is_hit = response.is_ok() && !response.is_absence();
                 self.counters.hits += u64::from(is_hit);
                 self.counters.misses += u64::from(!is_hit);
             }

@@ -5,7 +5,8 @@
 //! a key leads a *flight*, and later callers follow it instead of polling the server.
 //!
 //! An item is stored for its TTL plus a *grace* period, in which it counts as expired but can still
-//! be served during a refresh or after a failed load.
+//! be served during a refresh or after a failed load. The server does not time the lease of a
+//! refresh, so a caller that finds it expired releases it in its holder's place.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use ringlane_types::request::Consistency;
 
 use super::message::{Operation, Request, Response};
+use super::refreshes::Refreshes;
 use super::slots::Key;
 use super::{Event, Machine, Progress, Sharing, State, Step, Ticket, closed, part_of};
 use crate::compression::flags;
@@ -24,7 +26,7 @@ use crate::error::{Error, ErrorKind, Result};
 pub struct LoadOptions {
     /// The time for which a loaded value is fresh. Zero means forever.
     pub ttl: Duration,
-    /// The duration of the lease. Default: 10 s.
+    /// The time after which another caller may take over a load or a refresh. Default: 10 s.
     pub lease: Duration,
     /// The first wait for another process' load. It doubles up to 16 times this. Default: 100 ms.
     pub retry: Duration,
@@ -101,10 +103,11 @@ impl From<Duration> for LoadOptions {
 pub(super) struct Loads {
     pub(super) runnable: VecDeque<Key>,
     flights: BTreeMap<Vec<u8>, Flight>,
+    refreshes: Refreshes,
     /// Orders the beginnings of calls, reads and loaders.
     clock: u64,
     fallbacks: usize,
-    fallback_queue: VecDeque<Key>,
+    pub(super) fallback_queue: VecDeque<Key>,
 }
 
 /// A call and the position of one of its keys.
@@ -152,6 +155,8 @@ enum Phase {
     Ask(Duration),
     /// Waits for a flight until this time.
     Follow(Duration),
+    /// Releases another caller's expired lease, and then asks again.
+    Revoke(Option<Box<Request>>),
     /// Holds the lease.
     Won,
     /// Waits until this time for a turn among the fallback loads.
@@ -172,9 +177,14 @@ impl Load {
 }
 
 impl Entry {
-    /// Gives up the lease, so that the next caller wins it at once.
+    /// Gives up the lease if the entry holds it.
     fn release(&self, now: Duration) -> Option<Box<Request>> {
-        let version = self.version.filter(|_| matches!(self.phase, Phase::Won))?;
+        matches!(self.phase, Phase::Won).then(|| self.end_lease(now))?
+    }
+
+    /// The request after which the next caller wins the lease at once.
+    fn end_lease(&self, now: Duration) -> Option<Box<Request>> {
+        let version = self.version?;
         let mut request = Request::new(Operation::Delete, &self.key);
         match &self.old {
             None => {}
@@ -321,7 +331,7 @@ impl Machine {
         let (round, steps) = (std::mem::take(&mut load.round), std::mem::take(&mut running.steps));
         for (at, step) in round.into_iter().zip(steps) {
             if let State::Done(result) = step.state {
-                self.read_result((call, at), result);
+                self.read_result((call, at), step.request.operation, result);
             }
         }
         for at in 0..self.load_of(call).entries.len() {
@@ -349,7 +359,9 @@ impl Machine {
         let entry = self.entry(member);
         match entry.phase {
             Phase::Done(_) => {}
-            Phase::Store(None, _) => self.read_result(member, Ok(Response::default())),
+            Phase::Store(None, _) => {
+                self.read_result(member, Operation::Noop, Ok(Response::default()))
+            }
             Phase::Store(..) => {}
             _ if is_over => {
                 entry.phase = Phase::Store(entry.release(now), Err(closed()));
@@ -392,14 +404,36 @@ impl Machine {
         (flight.leader, flight.expires) = (leader, expires);
     }
 
-    fn read_result(&mut self, member: Member, result: Result<Response>) {
-        let (now, load) = (self.now, self.load_of(member.0));
-        let (options, gives_up, entry) = (load.options, load.gives_up, &mut load.entries[member.1]);
-        if let Phase::Store(_, own) = std::mem::replace(&mut entry.phase, Phase::Ask(now)) {
-            // A rejected store means that the key was written or deleted during the load.
-            let is_current = result.is_err() || result.is_ok_and(|response| response.is_ok());
-            return self.resolve(member, own, is_current);
+    /// Applies the result of a member's request.
+    fn read_result(&mut self, member: Member, operation: Operation, result: Result<Response>) {
+        let now = self.now;
+        let entry = self.entry(member);
+        let is_unstorable =
+            |error: &Error| matches!(error.kind(), ErrorKind::TooLarge | ErrorKind::OutOfMemory);
+        match (std::mem::replace(&mut entry.phase, Phase::Ask(now)), operation) {
+            // Other callers must not wait at the placeholder of a value that will not arrive.
+            (Phase::Store(_, own), Operation::Set)
+                if entry.old.is_none() && result.as_ref().is_err_and(is_unstorable) =>
+            {
+                entry.phase = Phase::Store(entry.end_lease(now), own);
+            }
+            (Phase::Store(_, own), _) => {
+                // A rejected store means that the key was written or deleted during the load.
+                let is_current = result.is_err() || result.is_ok_and(|response| response.is_ok());
+                self.resolve(member, own, is_current);
+            }
+            (_, Operation::LeaseGet { refresh_below }) => {
+                self.read_lease(member, refresh_below, result);
+            }
+            // After a revocation, the next LEASE_GET shows who has the lease.
+            _ => {}
         }
+    }
+
+    fn read_lease(&mut self, member: Member, refresh_below: Duration, result: Result<Response>) {
+        let load = self.calls[member.0].load.as_deref_mut().expect("the call is a load");
+        let (now, options, gives_up) = (self.now, load.options, load.gives_up);
+        let entry = &mut load.entries[member.1];
         let fallback = Phase::Fallback(now.saturating_add(options.wait));
         let response = match result {
             Ok(response) => response,
@@ -414,6 +448,16 @@ impl Machine {
         };
         entry.version = response.version;
         let (has_won, overdue) = (response.has_won, options.overdue(&response));
+        // This request would have won a free lease.
+        let is_due = response.is_marked || response.ttl.is_some_and(|ttl| ttl < refresh_below);
+        let is_leased = response.is_ok() && is_due && !has_won && !response.is_stale;
+        let item = (&entry.key[..], response.version.unwrap_or(0));
+        if self.loads.refreshes.has_expired(item, is_leased, options.lease, now) {
+            entry.old = Some((response, now));
+            entry.phase =
+                entry.end_lease(now).map_or(Phase::Ask(now), |it| Phase::Revoke(Some(it)));
+            return;
+        }
         let is_servable = response.is_ok()
             && (response.is_stale || overdue.is_none_or(|it| it <= options.stale_while_refresh));
         if is_servable && !has_won {
@@ -477,10 +521,11 @@ impl Machine {
 
     fn send_stores(&mut self, call: Key) -> bool {
         let load = self.load_of(call);
-        load.round = load.positions(|phase| matches!(phase, Phase::Store(Some(_), _)));
+        load.round = load
+            .positions(|phase| matches!(phase, Phase::Store(Some(_), _) | Phase::Revoke(Some(_))));
         let consistency = load.options.consistency;
         let requests = load.entries.iter_mut().filter_map(|entry| match &mut entry.phase {
-            Phase::Store(request, _) => request.take(),
+            Phase::Store(request, _) | Phase::Revoke(request) => request.take(),
             _ => None,
         });
         let mut requests: Vec<Request> = requests.map(|request| *request).collect();
@@ -519,7 +564,12 @@ impl Machine {
         if !load.entries.iter().any(|entry| matches!(entry.phase, Phase::Fallback(_))) {
             self.return_permit(call);
         } else if !load.has_permit && !std::mem::replace(&mut load.is_queued, true) {
-            self.loads.fallback_queue.push_back(call);
+            // While all loaders hang, nothing else removes the calls that have given up.
+            let queue = &mut self.loads.fallback_queue;
+            while queue.front().is_some_and(|&first| self.calls.get(first).is_none()) {
+                queue.pop_front();
+            }
+            queue.push_back(call);
             self.grant_permits();
         }
         let (clock, load) = (self.loads.clock, self.load_of(call));

@@ -253,12 +253,18 @@ impl Response {
         self.value[..].try_into().ok().map(u64::from_le_bytes)
     }
 
+    /// Whether the item records that a loader found nothing. Appending to it makes it a value.
+    #[inline]
+    pub(super) fn is_absence(&self) -> bool {
+        self.flags & flags::ABSENT != 0 && self.value.is_empty()
+    }
+
     /// Applies and removes the reserved flags.
     #[cold]
     pub(super) fn expand(mut self, bytes_max: usize) -> Result<Self> {
-        if self.flags & flags::ABSENT != 0 {
+        if self.is_absence() {
             self.outcome = Outcome::NotFound;
-        } else if !self.value.is_empty() {
+        } else if self.flags & (flags::LZ4 | flags::ZSTD) != 0 && !self.value.is_empty() {
             self.value = compression::expand(&self.value, self.flags, bytes_max)?;
         }
         self.flags &= !flags::RESERVED;

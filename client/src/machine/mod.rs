@@ -10,6 +10,7 @@
 //! Timeouts cost no timer per request: the machine asks for one [`Event::Alarm`] at a time, and
 //! [`Machine::tick`] scans calls and connections for whatever is due.
 
+mod absences;
 mod connections;
 mod dispatch;
 mod health;
@@ -18,6 +19,7 @@ mod message;
 mod near;
 mod nodes;
 mod redis;
+mod refreshes;
 mod replies;
 mod slots;
 #[cfg(test)]
@@ -205,6 +207,9 @@ struct Step {
     /// Whether a later step conflicts with it, so that a repeat would reorder the two.
     is_pinned: bool,
     near_mark: Option<NonZeroU64>,
+    detour: Option<Box<absences::Detour>>,
+    /// Whether a detour has ended with a repeat of the request.
+    is_repeated: bool,
 }
 
 #[derive(Debug)]
@@ -238,6 +243,8 @@ impl Step {
             is_uncertain: false,
             is_pinned: false,
             near_mark: None,
+            detour: None,
+            is_repeated: false,
         }
     }
 }

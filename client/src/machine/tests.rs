@@ -277,3 +277,51 @@ fn loaders_are_bounded_while_the_cache_is_down() {
     assert_eq!(bench.result(tickets[0]).unwrap().value, b"v");
     assert_eq!(bench.machine.progress(tickets[2]), loading);
 }
+
+#[test]
+fn calls_that_give_up_leave_the_queue_behind_a_hung_loader() {
+    let mut bench = Bench::new(1, Sharing::Multiplexed, |config| {
+        (config.fallback_loads_max, config.retries) = (1, 0);
+    });
+    bench.refuses = true;
+    for key in 0..10 {
+        let options = LoadOptions::new(MS).wait(MS);
+        let ticket = bench.machine.load(vec![vec![key]], options, bench.now).unwrap();
+        bench.pass(5);
+        assert!(key == 0 || bench.error(ticket) == ErrorKind::Overloaded);
+    }
+    assert_eq!(bench.machine.loads.fallback_queue.len(), 1);
+}
+
+#[test]
+fn a_refresh_is_taken_over_after_a_lease_at_one_version() {
+    const VERSION: u8 = 0x04;
+    const MARKED: u8 = 0x80;
+    const WON: u8 = 0x40;
+    let mut bench = Bench::new(1, Sharing::Multiplexed, |_| {});
+    let mut load = |wait, version| {
+        bench.pass(wait);
+        let ticket = bench.machine.load(vec![b"k".into()], MS.into(), bench.now).unwrap();
+        bench.run();
+        bench.reply_with(MARKED | VERSION, Status::Ok, &[version; 8], b"old");
+        (ticket, bench.machine.progress(ticket))
+    };
+    for (wait, version) in [(0, 1), (10_000, 2), (9_999, 2)] {
+        assert_eq!(load(wait, version).1, Progress::Done);
+    }
+    let (ticket, _) = load(1, 2);
+    assert_eq!(bench.sent[0].1, Opcode::MarkStale);
+    bench.reply(Status::Ok, b"");
+    bench.reply_with(MARKED | VERSION | WON, Status::Ok, &[3; 8], b"old");
+    assert_eq!(bench.machine.progress(ticket), Progress::Load(vec![0]));
+}
+
+#[test]
+fn a_failed_detour_leaves_the_first_result() {
+    let mut bench = Bench::new(1, Sharing::Multiplexed, |_| {});
+    let ticket = bench.submit(Request::new(Operation::Add, b"k"));
+    bench.reply(Status::NotStored, b"");
+    assert_eq!(bench.sent[0].1, Opcode::Exists);
+    bench.reply(Status::NotAllowed, b"");
+    assert_eq!(bench.result(ticket).unwrap().outcome, Outcome::NotStored);
+}

@@ -3,13 +3,21 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-use ringlane_client::{Client, ErrorKind, LoadOptions, NearCache};
+use ringlane_client::machine::{Operation, Request};
+use ringlane_client::{Client, ErrorKind, LoadOptions, NearCache, Reply, Ttl};
 use ringlane_harness::cluster::Cluster;
 use ringlane_harness::wait_for;
 
-use crate::{HOUR, connect, patient, server};
+use crate::{HOUR, both, connect, patient, server};
 
 type Loaded<T = u32> = Result<T, &'static str>;
+
+const QUORUMS: [&str; 6] = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];
+
+/// Options under which no caller gives up on a slow one.
+fn unhurried() -> LoadOptions {
+    LoadOptions::new(HOUR).lease(HOUR).wait(HOUR / 60)
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_callers_of_eight_clients_load_once() {
@@ -22,10 +30,10 @@ async fn a_thousand_callers_of_eight_clients_load_once() {
                     tokio::time::sleep(HOUR / 18_000).await;
                     Loaded::Ok(loads.fetch_add(1, Relaxed) + 7)
                 };
-                assert_eq!(cache.get_or_load("k", HOUR, loader).await.unwrap(), 7);
+                assert_eq!(cache.get_or_load("k", unhurried(), loader).await.unwrap(), 7);
                 let bulk =
                     |keys: Vec<&'static str>| async { Loaded::Ok(keys.into_iter().zip([1; 2])) };
-                let values = cache.get_or_load_many(&["k", "l"], HOUR, bulk).await.unwrap();
+                let values = cache.get_or_load_many(&["k", "l"], unhurried(), bulk).await.unwrap();
                 assert_eq!(values, [Some(7), Some(1)]);
             }));
         }
@@ -46,7 +54,7 @@ fn threads_load_once_and_a_deletion_during_a_load_wins() {
     };
     std::thread::scope(|scope| {
         for _ in 0..32 {
-            scope.spawn(|| assert_eq!(cache.get_or_load("k", HOUR, loader).unwrap(), 0));
+            scope.spawn(|| assert_eq!(cache.get_or_load("k", unhurried(), loader).unwrap(), 0));
         }
     });
     let deleting = || cache.delete("gone").execute().map(|_| 1);
@@ -82,8 +90,7 @@ fn old_values_and_absences_are_served_as_the_options_say() {
 
 #[test]
 fn loaded_values_are_near_cached_until_they_are_marked_stale_in_a_cluster() {
-    let flags = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];
-    let cluster = Cluster::form(3, &flags);
+    let cluster = Cluster::form(3, &QUORUMS);
     let (mut config, mut near) = (patient(cluster.nodes[0].address()), NearCache::default());
     let other = connect(config.clone());
     (near.reads_per_second, near.tracked_ttl) = (0, HOUR);
@@ -127,4 +134,71 @@ fn jitter_shortens_ttls_by_at_most_its_fraction() {
     }));
     minutes.sort_unstable();
     assert!((29..35).contains(&minutes[0]) && (55..=60).contains(&minutes[199]), "{minutes:?}");
+}
+
+both!(a_cached_absence_is_a_missing_key, |open, run| {
+    let (server, cluster) = (server(&[]), Cluster::form(3, &QUORUMS));
+    for address in [server.address(), cluster.nodes[0].address()] {
+        let (cache, other) = (open!(patient(address)).unwrap(), connect(patient(address)));
+        let is_stored =
+            |key| other.command(&["EXISTS", key]).execute().unwrap() == Reply::Integer(1);
+        let absent = |key| {
+            let options = unhurried().absent_ttl(HOUR);
+            other.get_or_load_optional(key, options, || Loaded::<Option<u8>>::Ok(None)).unwrap();
+            assert!(is_stored(key));
+            key
+        };
+        assert!(!run!(cache.exists(absent("a"))).unwrap());
+        assert_eq!(run!(cache.ttl("a")).unwrap(), Ttl::Missing);
+        // A new TTL must not prolong the absence.
+        assert!(!run!(cache.persist("a")).unwrap() && !is_stored("a"));
+        assert!(!run!(cache.touch(absent("a"), HOUR)).unwrap() && !is_stored("a"));
+        assert!(!run!(cache.expire(absent("a"), HOUR)).unwrap() && !is_stored("a"));
+        assert_eq!(run!(cache.get_and_touch::<u8>(absent("a"), HOUR)).unwrap(), None);
+        assert!(!is_stored("a"));
+        assert_eq!(run!(cache.get_and_delete::<u8>(absent("a"))).unwrap(), None);
+        assert!(run!(cache.add(absent("b"), 1)).unwrap() && !run!(cache.add("b", 2)).unwrap());
+        assert_eq!(run!(cache.incr(absent("c"), 2)).unwrap(), 2);
+        assert_eq!(run!(cache.decr(absent("d"), 2)).unwrap(), 0);
+        assert!(run!(cache.append(absent("e"), 3)).unwrap() && run!(cache.exists("e")).unwrap());
+        let values = run!(cache.get_many(["b", "c", "d", "e"])).unwrap();
+        assert_eq!(values, [1, 2, 0, 3].map(Some));
+        let (key, counter) = (absent("f"), &other);
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(move || counter.incr(key, 1).execute().unwrap());
+            }
+        });
+        assert_eq!(run!(cache.get(key)).unwrap(), Some(8));
+    }
+});
+
+#[test]
+fn the_refresh_of_a_dead_caller_is_taken_over() {
+    let (server, cluster) = (server(&[]), Cluster::form(3, &QUORUMS));
+    for address in [server.address(), cluster.nodes[0].address()] {
+        let cache = connect(patient(address));
+        let options = LoadOptions::new(HOUR).stale_while_refresh(HOUR).lease(HOUR / 360_000);
+        cache.set("marked", 1).execute().unwrap();
+        cache.mark_stale("marked").execute().unwrap();
+        cache.set("expired", 1).ttl(HOUR / 2).execute().unwrap();
+        for key in ["marked", "expired"] {
+            let lease = Request::new(Operation::LeaseGet { refresh_below: HOUR }, key.as_bytes());
+            assert!(cache.request(lease.with_ttl(HOUR)).execute().unwrap().has_won);
+            let get = || cache.get_or_load(key, options, || Loaded::Ok(2)).unwrap();
+            assert_eq!(get(), 1);
+            wait_for("the takeover", || get() == 2);
+            assert_eq!(cache.get(key).execute().unwrap(), Some(2));
+        }
+    }
+}
+
+#[test]
+fn a_value_that_is_too_large_to_store_releases_its_lease() {
+    let server = server(&[]);
+    let cache = connect(patient(server.address()));
+    let value = cache.get_or_load("k", unhurried(), || Loaded::Ok(vec![0_u8; 2 << 20])).unwrap();
+    assert_eq!(value.len(), 2 << 20);
+    let lease = Request::new(Operation::LeaseGet { refresh_below: HOUR }, b"k");
+    assert!(cache.request(lease.with_ttl(HOUR)).execute().unwrap().has_won);
 }
