@@ -56,7 +56,7 @@ mod stream;
 use big_keys::BigKeysPage;
 use keys::KeyPage;
 use login::Visitor;
-use reports::{JsonPage, json_response};
+use reports::{DistributionPage, JsonPage, json_response};
 use stream::AdminStream;
 
 /// Connections waiting to be accepted.
@@ -93,8 +93,9 @@ pub(super) async fn serve(
     mesh: Rc<ControlMesh>,
     cluster: Rc<OnceCell<Rc<ClusterDriver>>>,
 ) {
-    let (served, last_command_at, history) = Default::default();
-    let admin = Rc::new(Admin { node, mesh, cluster, served, last_command_at, history });
+    let (served, last_command_at, history, distribution) = Default::default();
+    let admin =
+        Rc::new(Admin { node, mesh, cluster, served, last_command_at, history, distribution });
     let own_port = async {
         match listener {
             Some(listener) => or(admin.keep_history(), accept(listener, &admin)).await,
@@ -135,6 +136,7 @@ struct Admin {
     /// Open connections in order of arrival; at most [`ADMIN_CONNECTIONS_MAX`].
     served: RefCell<Vec<Served>>,
     history: RefCell<History>,
+    distribution: RefCell<DistributionPage>,
 }
 
 /// An open admin connection, as other tasks see it.

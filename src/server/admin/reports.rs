@@ -4,7 +4,7 @@
 //! the output of `stats`, `CLIENT LIST` or `ringlane check` under the same names, so a statistic
 //! added there also appears here.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use serde_json::{Map, Value, json};
 
@@ -64,6 +64,22 @@ impl JsonPage {
     }
 }
 
+/// The page `/cluster/distribution`, which is computed once for each ring.
+#[derive(Default)]
+pub(super) struct DistributionPage {
+    view: Weak<View>,
+    page: Value,
+}
+
+impl DistributionPage {
+    fn of(&mut self, view: &Arc<View>) -> Value {
+        if self.view.as_ptr() != Arc::as_ptr(view) {
+            *self = Self { view: Arc::downgrade(view), page: shares(view.ring()) };
+        }
+        self.page.clone()
+    }
+}
+
 impl Admin {
     /// Renders a page for a `user` who may run `stats` (`None` on a node without users).
     ///
@@ -85,7 +101,7 @@ impl Admin {
             JsonPage::History => self.history.borrow().page(self.node.clock.uptime()),
             JsonPage::Clients => self.clients(user).await?,
             JsonPage::ClusterStatus => self.with_snapshot(StatsRequest::Totals, members).await?,
-            JsonPage::ClusterDistribution => shares(self.view()?.ring()),
+            JsonPage::ClusterDistribution => self.distribution.borrow_mut().of(&self.view()?),
             JsonPage::ClusterRing => place(self.view()?.ring(), &wanted_key(request)?),
         }))
     }
