@@ -31,7 +31,7 @@ const STOP_WAIT: Duration = Duration::from_secs(1);
 pub(super) struct Etcd(Arc<Shared>);
 
 impl Etcd {
-    /// Starts the threads, if the node uses etcd. It registers after the first [`Self::exchange`].
+    /// Starts the threads, if the node uses etcd. It registers after the first [`Self::set_local`].
     ///
     /// # Errors
     /// If a file has become unusable, or a thread cannot be started.
@@ -48,11 +48,14 @@ impl Etcd {
         Ok(Some(Self(shared)))
     }
 
-    /// Hands over the node's current view, and returns what is known of other nodes.
-    pub(super) fn exchange(&self, local: LocalView) -> Arc<Discovered> {
-        let mut state = self.0.state();
-        state.local = Some(Arc::new(local));
-        state.discovered.clone()
+    /// Hands over the node's current view.
+    pub(super) fn set_local(&self, local: LocalView) {
+        self.0.state().local = Some(Arc::new(local));
+    }
+
+    /// What is known of other nodes.
+    pub(super) fn discovered(&self) -> Arc<Discovered> {
+        self.0.state().discovered.clone()
     }
 
     /// Removes the node's keys and ends the threads. If etcd is slow, the keys expire instead.
@@ -63,17 +66,20 @@ impl Etcd {
     }
 }
 
-/// Keeps the copy of the cluster's keys current. The agent reports outages.
+/// Keeps the copy of the cluster's keys current. The agent reports its failures.
 fn watch(client: Client, shared: &Shared) {
-    let mut watch = Watch::new(client, "");
+    let (mut watch, mut has_failed) = (Watch::new(client, ""), false);
     while !shared.state().is_stopped {
-        match watch.wait() {
+        match watch.wait().map(|entries| Arc::new(entries.clone())) {
             Ok(entries) => {
-                let entries = Arc::new(entries.clone());
-                shared.state().watched = entries;
+                let mut state = shared.state();
+                (state.watched, state.watch_error, has_failed) = (entries, None, false);
             }
             Err(error) => {
                 log::debug!(kind = "etcd"; "the watch starts again: {error}");
+                // A broken stream is routine. The next error is that of the full read.
+                shared.state().watch_error = has_failed.then_some(error);
+                has_failed = true;
                 shared.wait(WATCH_PAUSE, |state| state.is_stopped);
             }
         }

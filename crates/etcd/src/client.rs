@@ -8,7 +8,7 @@ use base64ct::{Base64, Encoding};
 use serde_json::{Value, json};
 
 use crate::gateway::Gateway;
-use crate::{Error, Options};
+use crate::{Error, Options, REQUEST_TIMEOUT};
 
 /// Most operations in one transaction; etcd's default limit is 128.
 const TRANSACTION_OPERATIONS_MAX: usize = 64;
@@ -48,8 +48,13 @@ impl Client {
     /// # Errors
     /// [`Error::Options`].
     pub fn new(options: &Options) -> Result<Self, Error> {
+        Self::with_timeout(options, REQUEST_TIMEOUT)
+    }
+
+    /// Like [`Self::new`], with another time than [`REQUEST_TIMEOUT`] for an endpoint to reply.
+    pub fn with_timeout(options: &Options, timeout: Duration) -> Result<Self, Error> {
         let prefix = format!("{}/", options.prefix.trim_end_matches('/')).into();
-        Ok(Self { gateway: Arc::new(Gateway::new(options)?), prefix })
+        Ok(Self { gateway: Arc::new(Gateway::new(options, timeout)?), prefix })
     }
 
     /// The full name of a key in etcd.

@@ -1,7 +1,7 @@
 //! Elects one leader for each of any number of keys: the candidate whose put-if-absent wins.
 //!
 //! All keys of a candidate share one lease and one thread. A killed leader's keys expire within
-//! [`LEASE_TTL`](crate::LEASE_TTL), and the followers notice within [`POLL_PERIOD`]. A paused
+//! [`LEASE_TTL`], and the followers notice within [`POLL_PERIOD`]. A paused
 //! leader may act after its lease has ended, so leadership saves duplicate work but is no lock.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,12 +9,18 @@ use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use crate::{Client, Error, Lease};
+use crate::{Client, Error, LEASE_TTL, Lease};
 
 /// Interval at which a candidate reads its keys.
 const POLL_PERIOD: Duration = Duration::from_millis(500);
 /// Longest wait of a dropped election for its lease to be revoked.
 const RESIGN_WAIT: Duration = Duration::from_secs(1);
+
+const _: () = {
+    // etcd checks for expired leases twice a second.
+    let millis = LEASE_TTL.as_millis() + 500 + POLL_PERIOD.as_millis();
+    assert!(millis + 1000 <= 12_000, "a killed leader has a successor within 12 s, with requests");
+};
 
 /// A candidate's position in the election for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use ureq::{Agent, BodyReader};
 use zeroize::Zeroizing;
 
-use crate::{Error, Options, REQUEST_TIMEOUT};
+use crate::{Error, Options};
 
 /// Longest message in bytes: several times what the largest cluster stores.
 const MESSAGE_BYTES_MAX: u64 = 16 << 20;
@@ -20,8 +20,9 @@ const UNAVAILABLE: [i64; 3] = [1, 4, 14];
 
 /// The connection to an etcd cluster. No lock is held during a request.
 pub(crate) struct Gateway {
-    pub options: Options,
+    options: Options,
     urls: Vec<String>,
+    timeout: Duration,
     state: Mutex<State>,
 }
 
@@ -42,16 +43,16 @@ pub(crate) struct Messages {
 }
 
 impl Gateway {
-    pub fn new(options: &Options) -> Result<Self, Error> {
+    pub fn new(options: &Options, timeout: Duration) -> Result<Self, Error> {
         let (urls, stamps) = (options.urls()?, options.tls_stamps());
         options.login()?;
         let state = State { agent: agent(options)?, stamps, preferred: 0, token: None };
-        Ok(Self { options: options.clone(), urls, state: Mutex::new(state) })
+        Ok(Self { options: options.clone(), urls, timeout, state: Mutex::new(state) })
     }
 
     /// Sends a request to `/v3/{path}` and returns its reply.
     pub fn call(&self, path: &str, request: &Value) -> Result<Value, Error> {
-        self.open(path, request, REQUEST_TIMEOUT).map(|(reply, _)| reply)
+        self.open(path, request, self.timeout).map(|(reply, _)| reply)
     }
 
     /// Returns the first message of a reply and the stream of the others, which ends after `span`.
@@ -100,7 +101,7 @@ impl Gateway {
         let help = "etcd requires a login: give --etcd-login-file FILE";
         let login = self.options.login()?.ok_or_else(|| Error::Options(help.into()))?;
         let body = json!({ "name": login.name, "password": *login.password }).to_string();
-        match self.post(url, "auth/authenticate", &Zeroizing::new(body), None, REQUEST_TIMEOUT) {
+        match self.post(url, "auth/authenticate", &Zeroizing::new(body), None, self.timeout) {
             Ok((reply, _)) => match reply["token"].as_str() {
                 Some(token) => Ok(Some(Zeroizing::new(token.into()))),
                 None => Err(Error::Malformed(format!("{url}: a login has returned no token"))),

@@ -88,6 +88,8 @@ struct State {
     handshake_facts: HashMap<NodeKey, (PeerFacts, ClientEndpoint)>,
     gossip: GossipBytes,
     leaving: bool,
+    /// The roster, a node's liveness or its client address has changed since [`discovery`] looked.
+    have_nodes_changed: bool,
 }
 
 impl ClusterDriver {
@@ -124,6 +126,7 @@ impl ClusterDriver {
                 handshake_facts: HashMap::new(),
                 gossip: GossipBytes::default(),
                 leaving: false,
+                have_nodes_changed: true,
             }),
             deadline_moved_sender,
             dialling: Cell::new(0),
@@ -257,6 +260,7 @@ impl ClusterDriver {
                 if let ManagerNotice::ViewChanged(view) = &notice {
                     self.node.record_quorums(view.roster().quorums);
                 }
+                self.state.borrow_mut().have_nodes_changed |= discovery::is_affected_by(&notice);
                 self.send_to_cores(|| CoreCommand::Notice(notice.clone()));
                 self.mesh.notify();
             }
@@ -476,6 +480,7 @@ impl ClusterDriver {
         }
         let handshake_facts = (session.facts, session.clients);
         self.state.borrow_mut().handshake_facts.insert(peer.node, handshake_facts);
+        self.state.borrow_mut().have_nodes_changed = true;
         // Tasks of the link hold the driver only weakly, else neither would ever be freed.
         let (deliver_to, lose_from) = (Rc::downgrade(self), Rc::downgrade(self));
         let link = NodeLink::start(

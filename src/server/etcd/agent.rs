@@ -10,12 +10,14 @@ use std::time::{Duration, Instant};
 use super::map::{self, MAP, PUBLISHER, Published};
 use super::registry::{self, Discovered, LocalView, NodeRecord, Registration};
 use super::shared::Shared;
-use ringlane_etcd::{Client, Election, Entries, Error, LEASE_TTL, Lease, LeaseId};
+use ringlane_etcd::{Client, Election, Entries, Entry, Error, LEASE_TTL, Lease, LeaseId};
 
 /// Interval between two rounds. A round of a member that finds no change sends nothing but renewals.
 const ROUND_PERIOD: Duration = Duration::from_millis(500);
 /// Interval at which a persistent problem is logged again.
 const WARNING_PERIOD: Duration = Duration::from_secs(60);
+/// Shortest interval between the warnings about two different problems.
+const WARNING_PAUSE: Duration = Duration::from_secs(5);
 
 pub(super) struct Agent {
     client: Client,
@@ -33,8 +35,8 @@ pub(super) struct Agent {
     newest: Published,
     /// The inputs for which the stored map is known to be current.
     current: Option<MapInputs>,
-    /// When the ongoing problem was last logged.
-    warned_at: Option<Instant>,
+    /// The ongoing problem as it was last logged, and when.
+    warned: Option<(String, Instant)>,
 }
 
 /// The roster's digest, the nodes, and the revision of the stored map.
@@ -53,7 +55,7 @@ impl Agent {
             mapped: Vec::new(),
             newest: Published::default(),
             current: None,
-            warned_at: None,
+            warned: None,
         }
     }
 
@@ -61,6 +63,7 @@ impl Agent {
     pub(super) fn run(mut self) {
         while !self.shared.wait(ROUND_PERIOD, |state| state.is_stopped) {
             let Some(local) = self.shared.state().local.clone() else { continue };
+            let begun = Instant::now();
             let problem = self.round(&local).unwrap_or_else(|error| {
                 self.lease.doubt();
                 (self.registered_since, self.current) = (None, None);
@@ -68,7 +71,9 @@ impl Agent {
             });
             self.log(problem.as_deref());
             let seeds = registry::seeds(&self.registered, &self.mapped);
-            let obstacle = problem.or_else(|| self.obstacle());
+            let obstacle = problem.or_else(|| {
+                obstacle(&self.registered, self.registered_since.map(|(_, at)| at), begun)
+            });
             self.shared.state().discovered = Arc::new(Discovered { seeds, obstacle });
         }
         drop(self.election);
@@ -94,7 +99,9 @@ impl Agent {
         if let Some(term) = self.election.term(PUBLISHER) {
             self.publish(local, term)?;
         }
-        Ok(problem.or_else(|| self.foreign_cluster(local)))
+        Ok(problem
+            .or_else(|| self.background_failure(local))
+            .or_else(|| self.foreign_cluster(local)))
     }
 
     fn read(&mut self, entries: Arc<Entries>) {
@@ -117,7 +124,7 @@ impl Agent {
             self.registered_since = None;
         }
         let lease = self.lease.maintain(&self.client)?;
-        let is_current = |it: &ringlane_etcd::Entry| it.lease == Some(lease) && it.value == value;
+        let is_current = |it: &Entry| it.lease == Some(lease) && it.value == value;
         if !seen.is_some_and(is_current) {
             let stored = self.client.get(&key)?;
             let holder = stored.as_ref().filter(|it| it.lease.is_some_and(|other| other != lease));
@@ -170,16 +177,14 @@ impl Agent {
         Ok(())
     }
 
-    /// Why a node without a cluster must not bootstrap one.
-    fn obstacle(&self) -> Option<String> {
-        if let Some(member) = self.registered.iter().find(|it| it.cluster_id.is_some()) {
-            let NodeRecord { id, cluster_address, .. } = &member.node;
-            return Some(format!(
-                "waiting for {id} at {cluster_address}, a member according to etcd"
-            ));
+    /// A sentence if the watch or the election is failing. Only a member depends on them.
+    fn background_failure(&self, local: &LocalView) -> Option<String> {
+        local.view.as_ref()?;
+        if let Some(error) = self.shared.state().watch_error.clone() {
+            return Some(format!("cannot read the keys below {}: {error}", self.client.path("")));
         }
-        let has_waited = self.registered_since.is_some_and(|(_, at)| at.elapsed() >= LEASE_TTL);
-        (!has_waited).then(|| format!("waiting {LEASE_TTL:?} for other nodes to register in etcd"))
+        let error = self.election.error()?;
+        Some(format!("cannot campaign for {}: {error}", self.client.path(PUBLISHER)))
     }
 
     /// A sentence if a node of another cluster uses the same prefix.
@@ -191,15 +196,46 @@ impl Agent {
     }
 
     fn log(&mut self, problem: Option<&str>) {
-        match problem {
-            Some(problem) if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) => {
-                self.warned_at = Some(Instant::now());
-                log::warn!(kind = "etcd"; "{problem}");
+        let Some(problem) = problem else {
+            if self.warned.take().is_some() {
+                log::info!(kind = "etcd"; "etcd works again");
             }
-            None if self.warned_at.take().is_some() => {
-                log::info!(kind = "etcd"; "registered in etcd again");
-            }
-            _ => {}
+            return;
+        };
+        let is_due = |(former, at): &(String, Instant)| {
+            at.elapsed() >= if former == problem { WARNING_PERIOD } else { WARNING_PAUSE }
+        };
+        if self.warned.as_ref().is_none_or(is_due) {
+            self.warned = Some((problem.into(), Instant::now()));
+            log::warn!(kind = "etcd"; "{problem}");
         }
+    }
+}
+
+/// Why a node without a cluster must not bootstrap one. `registered` was read after `read_at`; the
+/// time since then does not count, because a member may have registered during a pause.
+fn obstacle(
+    registered: &[Registration],
+    registered_since: Option<Instant>,
+    read_at: Instant,
+) -> Option<String> {
+    if let Some(member) = registered.iter().find(|it| it.cluster_id.is_some()) {
+        let NodeRecord { id, cluster_address, .. } = &member.node;
+        return Some(format!("waiting for {id} at {cluster_address}, a member according to etcd"));
+    }
+    let has_waited = registered_since.is_some_and(|since| read_at >= since + LEASE_TTL);
+    (!has_waited).then(|| format!("waiting {LEASE_TTL:?} for other nodes to register in etcd"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_read_after_a_whole_lease_allows_a_bootstrap() {
+        let since = Instant::now();
+        assert!(obstacle(&[], Some(since), since + LEASE_TTL - ROUND_PERIOD).is_some());
+        assert!(obstacle(&[], None, since + LEASE_TTL).is_some());
+        assert_eq!(obstacle(&[], Some(since), since + LEASE_TTL), None);
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::registry::{LocalView, NodeRecord, Registration};
-use ringlane_ring::{Ring, RingHash, SLOTS, slot_point};
+use ringlane_ring::{Point, Ring, RingHash, RingNode, SLOTS, slot_point};
 
 /// The map's key.
 pub(super) const MAP: &str = "config";
@@ -86,7 +86,10 @@ pub(super) fn render(local: &LocalView, ring: &Ring, version: u64) -> Vec<u8> {
         RingHash::Slots => ("slots", Some(slots(ring))),
         _ => ("ranges", (ring.point_count() <= POINTS_MAX).then(|| positions(ring))),
     };
-    let partition = |(at, node): (usize, &ringlane_ring::RingNode)| json!({ "id": node.id, "weight": node.weight, name: ranges.as_ref().map(|all| &all[at]) });
+    let partition = |(at, node): (usize, &RingNode)| {
+        let own = ranges.as_ref().map(|all| &all[at]);
+        json!({ "id": node.id, "weight": node.weight, name: own })
+    };
     let map = json!({
         "cluster_id": local.cluster_id(),
         "version": version,
@@ -109,7 +112,7 @@ fn slots(ring: &Ring) -> Ranges {
 fn positions(ring: &Ring) -> Ranges {
     let points = (0..ring.point_count()).map(|row| ring.point(row).0);
     // The positions after the last point belong to the first.
-    let points = points.chain([ringlane_ring::Point(u32::MAX)]);
+    let points = points.chain([Point(u32::MAX)]);
     ranges(ring, points.map(|point| (point.0, ring.owner(point).0)))
 }
 
@@ -133,7 +136,7 @@ fn ranges(ring: &Ring, pieces: impl Iterator<Item = (u32, u16)>) -> Ranges {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlane_ring::{Point, RingNode, RingParameters};
+    use ringlane_ring::RingParameters;
 
     #[test]
     fn ranges_cover_the_ring_once_and_name_its_owners() {

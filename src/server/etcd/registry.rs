@@ -12,7 +12,7 @@ use ringlane_config::cluster::is_node_id;
 use ringlane_etcd::Entries;
 
 /// The start of the key of each registration.
-pub(super) const NODES: &str = "nodes/";
+const NODES: &str = "nodes/";
 
 /// A node, as its registration and the map describe it.
 #[derive(Clone, Debug, PartialEq, Eq)]

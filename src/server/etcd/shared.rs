@@ -4,7 +4,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::registry::{Discovered, LocalView};
-use ringlane_etcd::Entries;
+use ringlane_etcd::{Entries, Error};
 
 #[derive(Default)]
 pub(super) struct Shared {
@@ -19,6 +19,8 @@ pub(super) struct State {
     pub discovered: Arc<Discovered>,
     /// The keys below the prefix, as last seen by the watch.
     pub watched: Arc<Entries>,
+    /// Why the watch cannot read the keys, so that `watched` is stale.
+    pub watch_error: Option<Error>,
     pub is_stopped: bool,
     /// The agent has removed the node's keys, or failed to.
     pub has_ended: bool,

@@ -1,6 +1,7 @@
 //! Connects the cluster manager with the threads that talk to etcd: passes them this node's view,
 //! and takes their seed nodes. Neither direction waits for etcd.
 
+use std::mem;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,17 +12,32 @@ use crate::server::tasks;
 use ringlane_cluster::identity::Role;
 use ringlane_cluster::link::ClientEndpoint;
 use ringlane_cluster::manager::ManagerEvent;
+use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::membership::Health;
 
-/// Interval between two exchanges.
+/// Interval between two checks for changes.
 const PERIOD: Duration = Duration::from_millis(250);
 
-/// Exchanges state with `etcd` as long as the node runs.
+/// Exchanges changes with `etcd` as long as the node runs.
 pub(crate) async fn exchange(driver: &Rc<ClusterDriver>, etcd: &Etcd) {
+    let mut reported = None;
     loop {
-        report(driver, &etcd.exchange(local_view(driver)));
+        if mem::take(&mut driver.state.borrow_mut().have_nodes_changed) {
+            etcd.set_local(local_view(driver));
+        }
+        let discovered = etcd.discovered();
+        if reported.as_ref() != Some(&discovered) {
+            report(driver, &discovered);
+        }
+        reported = Some(discovered);
         tasks::sleep(PERIOD).await;
     }
+}
+
+/// Whether the notice can change this node's [`LocalView`].
+pub(super) fn is_affected_by(notice: &ManagerNotice) -> bool {
+    use ManagerNotice::{Liveness, Restarted, ViewChanged};
+    matches!(notice, ViewChanged(_) | Liveness { .. } | Restarted { .. })
 }
 
 pub(super) fn report(driver: &Rc<ClusterDriver>, discovered: &Discovered) {
@@ -52,8 +68,8 @@ fn local_view(driver: &ClusterDriver) -> LocalView {
     };
     let role = if state.manager.is_router() { Role::Router } else { Role::Data };
     let own = record(&identity.id, identity.key, identity.boot, identity.gossip, role);
-    let members = driver.node.members();
-    let alive = || members.iter().flat_map(|it| &it.members).filter(|it| it.health != Health::Dead);
+    let members = state.manager.members();
+    let alive = || members.iter().filter(|it| it.health != Health::Dead);
     let roster = view.iter().flat_map(|view| view.roster().members());
     let data = roster.map(|it| record(&it.id, it.key, it.boot, it.gossip, Role::Data));
     let routers = alive().filter(|it| it.role == Role::Router);
