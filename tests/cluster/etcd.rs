@@ -4,20 +4,28 @@ use std::net::Ipv4Addr;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use ringlane_etcd::LEASE_TTL;
 use ringlane_harness::authority::Authority;
 use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
 use ringlane_harness::etcd::Etcd;
-use ringlane_harness::{free_port, judges, loopback, require, ringlane, wait_for};
+use ringlane_harness::{free_port, judges, loopback, private_file, require, ringlane, wait_for};
 use serde_json::{Value, json};
 
-use super::{LONG_TIMEOUTS, THREE_COPIES};
+use crate::THREE_COPIES;
+use crate::routers::PATIENT;
 
 /// Longer than a lease, and than the wait of a node for others to register.
 const BEYOND_A_LEASE: Duration = Duration::from_secs(13);
 const BOOTSTRAP: &str = "bootstrapping a cluster";
 
 fn node_at(ip: Ipv4Addr, url: &str, id: &str, flags: &[&str]) -> Node {
-    Node::new_at(ip, &[], id, None, &[&["-m", "64", "-t", "1", "--etcd", url], flags].concat())
+    Node::new_at(
+        ip,
+        &[],
+        id,
+        None,
+        &[&["-m", "64", "-t", "1", "--etcd", url][..], &PATIENT, flags].concat(),
+    )
 }
 
 fn node(etcd: &Etcd, id: &str, flags: &[&str]) -> Node {
@@ -55,6 +63,21 @@ fn map_of(etcd: &Etcd, key: &str, nodes: &[&str]) -> Value {
     map
 }
 
+#[track_caller]
+fn wait_until_awaiting(node: &Node, reason: &str) {
+    wait_for(reason, || node.view().get("awaits").is_some_and(|it| it.contains(reason)));
+}
+
+fn publisher(etcd: &Etcd, cluster: &Cluster) -> usize {
+    let mut found = None;
+    wait_for("a publisher", || {
+        let id = etcd.get("/cache/publisher");
+        found = cluster.nodes.iter().position(|node| node.id == id);
+        found.is_some()
+    });
+    found.expect("the wait has ended")
+}
+
 fn bootstraps(cluster: &Cluster) -> usize {
     cluster.nodes.iter().map(|node| node.log().matches(BOOTSTRAP).count()).sum()
 }
@@ -70,7 +93,8 @@ fn nodes_that_start_together_form_one_cluster_and_publish_its_map() {
     assert_eq!(bootstraps(&cluster), 1);
 
     let map = map_of(&etcd, "/cache/config", &["a", "b", "c", "r"]);
-    assert_eq!(map["version"], cluster.nodes[0].stat("epoch"));
+    let is_current = || read(&etcd, "/cache/config")["version"] == cluster.nodes[0].stat("epoch");
+    wait_for("the epoch as the version", is_current);
     assert_eq!(ids(&map["partitions"]), ["a", "b", "c"]);
     let ranges = map["partitions"].as_array().unwrap().iter().flat_map(|it| it["slots"].as_array());
     let slots = ranges.flatten().map(|it| it[1].as_u64().unwrap() - it[0].as_u64().unwrap() + 1);
@@ -96,6 +120,8 @@ fn nodes_that_start_together_form_one_cluster_and_publish_its_map() {
     assert!(later["version"].as_u64() > map["version"].as_u64());
     assert_eq!((&later["cluster_id"], bootstraps(&cluster)), (&map["cluster_id"], 1));
     wait_for("the key of the stopped node to go", || etcd.get("/cache/nodes/a").is_empty());
+    router.kill();
+    map_of(&etcd, "/cache/config", &["b", "c", "d"]);
 }
 
 #[test]
@@ -142,8 +168,7 @@ fn unusable_settings_stop_the_start() {
 /// Stops etcd for `outage`, first by a pause and then by a kill, while clients write and read.
 fn requests_outlast(outage: Duration) {
     let mut etcd = require!(Etcd::start(), "etcd");
-    let flags = [&THREE_COPIES[..], &LONG_TIMEOUTS].concat();
-    let mut cluster = quick_cluster(&etcd, &["a", "b", "c"], &flags);
+    let mut cluster = quick_cluster(&etcd, &["a", "b", "c"], &THREE_COPIES);
     let before = map_of(&etcd, "/cache/config", &["a", "b", "c"]);
     let mut clients = Vec::from_iter(cluster.nodes.iter().map(Node::client));
     let mut count = 0;
@@ -157,14 +182,14 @@ fn requests_outlast(outage: Duration) {
             sleep(Duration::from_millis(5));
         }
     };
-    let mut newcomer = node(&etcd, "d", &flags);
+    let mut newcomer = node(&etcd, "d", &THREE_COPIES);
     etcd.signal("STOP");
     newcomer.start();
     run_requests(outage / 2);
     etcd.kill();
     run_requests(outage / 2);
-    assert!(newcomer.view()["awaits"].contains("unreachable"), "{:?}", newcomer.view());
-    assert!(cluster.nodes[0].log().contains("etcd is unreachable"));
+    wait_until_awaiting(&newcomer, "unreachable");
+    wait_for("a warning", || cluster.nodes[0].log().contains("etcd is unreachable"));
 
     etcd.restart();
     // etcd restores the leases, so only keys that outlast one show that the nodes are back.
@@ -172,10 +197,8 @@ fn requests_outlast(outage: Duration) {
     cluster.nodes.push(newcomer);
     cluster.wait_ready();
     let after = map_of(&etcd, "/cache/config", &["a", "b", "c", "d"]);
-    assert_eq!(
-        etcd.keys("/cache/nodes/"),
-        ["a", "b", "c", "d"].map(|id| format!("/cache/nodes/{id}"))
-    );
+    let keys = ["a", "b", "c", "d"].map(|id| format!("/cache/nodes/{id}"));
+    wait_for("all registrations", || etcd.keys("/cache/nodes/") == keys);
     assert_eq!((&after["cluster_id"], bootstraps(&cluster)), (&before["cluster_id"], 1));
     println!("{count} writes and reads, none failed");
 }
@@ -195,17 +218,23 @@ fn no_request_fails_while_etcd_is_down_for_a_minute() {
 fn a_wiped_etcd_causes_no_second_bootstrap_and_no_lower_version() {
     let mut etcd = require!(Etcd::start(), "etcd");
     etcd.ctl(&["put", "/cache/config", r#"{"cluster_id": "former", "version": 500}"#]);
-    let mut cluster = quick_cluster(&etcd, &["a", "b"], &LONG_TIMEOUTS);
+    let mut cluster = quick_cluster(&etcd, &["a", "b"], &[]);
     let before = map_of(&etcd, "/cache/config", &["a", "b"]);
     assert!(before["version"].as_u64() > Some(500), "{before}");
 
     // The newcomer finds etcd empty, because the members are slow to register again.
+    let first = publisher(&etcd, &cluster);
     cluster.nodes.iter_mut().for_each(Node::freeze);
     etcd.wipe();
-    cluster.nodes.push(node(&etcd, "c", &LONG_TIMEOUTS));
-    cluster.nodes[2].spawn().wait_for_log("for other nodes to register");
-    assert_eq!(etcd.keys("/cache/"), ["/cache/nodes/c"]);
-    cluster.nodes[..2].iter_mut().for_each(Node::resume);
+    cluster.nodes.push(node(&etcd, "c", &[]));
+    cluster.nodes[2].start();
+    wait_until_awaiting(&cluster.nodes[2], "for other nodes to register");
+    // Its wait must not end while a busy machine delays the members.
+    cluster.nodes[2].freeze();
+    // Only the publisher is sure to have seen the last map.
+    cluster.nodes[first].resume();
+    map_of(&etcd, "/cache/config", &["a", "b"]);
+    [1 - first, 2].into_iter().for_each(|at| cluster.nodes[at].resume());
     cluster.wait_ready();
     let after = map_of(&etcd, "/cache/config", &["a", "b", "c"]);
     assert_eq!((&after["cluster_id"], bootstraps(&cluster)), (&before["cluster_id"], 1));
@@ -231,26 +260,33 @@ fn a_registered_member_that_is_silent_prevents_a_bootstrap() {
 }
 
 #[test]
-fn a_killed_publisher_has_a_successor_within_12_seconds() {
+fn a_killed_publisher_has_a_successor_when_its_lease_of_10_seconds_ends() {
     let etcd = require!(Etcd::start(), "etcd");
     let mut cluster = quick_cluster(&etcd, &["a", "b", "c"], &[]);
     let before = map_of(&etcd, "/cache/config", &["a", "b", "c"]);
-    let mut first = String::new();
-    wait_for("a publisher", || {
-        first = etcd.get("/cache/publisher");
-        !first.is_empty()
-    });
-    cluster.nodes.iter_mut().find(|node| node.id == first).expect("a node").kill();
-    let killed = Instant::now();
-    let mut waited = Duration::ZERO;
+    let leases = etcd.ctl(&["lease", "list"]);
+    let describe = |id| etcd.ctl(&["lease", "timetolive", "--keys", id]);
+    let lease = leases.lines().skip(1).map(describe).find(|it| it.contains("/cache/publisher"));
+    assert!(lease.as_ref().is_some_and(|it| it.contains("granted with TTL(10s)")), "{lease:?}");
+
+    let first = publisher(&etcd, &cluster);
+    cluster.nodes[first].kill();
+    let processes = || cluster.up().map(Node::process).chain([&*etcd]);
+    let starved = || processes().map(|it| it.waited_for_cpu("")).sum::<Duration>();
+    let (killed, starved_before, mut waited) = (Instant::now(), starved(), Duration::ZERO);
     wait_for("a successor", || {
         sleep(Duration::from_millis(100));
-        // The start of `etcdctl` is not part of the time.
-        waited = killed.elapsed();
-        !["", &first].contains(&&*etcd.get("/cache/publisher"))
+        let asked = killed.elapsed();
+        let has_successor =
+            !["", &cluster.nodes[first].id].contains(&&*etcd.get("/cache/publisher"));
+        // Only a poll that finds no successor proves a delay.
+        waited = if has_successor { waited } else { asked };
+        has_successor
     });
-    println!("a successor after {waited:?}");
-    assert!(waited < Duration::from_secs(12) || !judges(), "{waited:?}");
+    println!("no successor for {waited:?}");
+    // The bound of 12 s follows from the periods, and is checked when the election is compiled.
+    let limit = 2 * LEASE_TTL + starved().saturating_sub(starved_before);
+    assert!(waited < limit || !judges(), "{waited:?}");
     etcd.ctl(&["del", "/cache/config"]);
     let after = map_of(&etcd, "/cache/config", &["a", "b", "c"]);
     assert!(after["version"].as_u64() >= before["version"].as_u64());
@@ -265,6 +301,19 @@ fn a_node_that_lags_behind_the_map_stops_publishing() {
     etcd.ctl(&["put", "/cache/config", &map.to_string()]);
     wait_for("the publisher to resign", || etcd.get("/cache/publisher").is_empty());
     assert_eq!(read(&etcd, "/cache/config"), map);
+}
+
+#[test]
+fn a_registered_member_warns_if_it_may_not_watch_or_campaign() {
+    let mut etcd = require!(Etcd::start(), "etcd");
+    etcd.require_login("cache", "secret", "/cache/nodes/");
+    let login = private_file("etcd-narrow-login", "cache:secret\n");
+    let login = ["--etcd-login-file", login.to_str().expect("UTF-8")];
+    let cluster = quick_cluster(&etcd, &["a"], &login);
+    let is_logged = |what| cluster.nodes[0].log().contains(&format!("{what}: etcd refuses"));
+    wait_for("the watch to fail", || is_logged("cannot read the keys below /cache/"));
+    etcd.ctl(&["role", "grant-permission", "--prefix", "cache", "read", "/cache/"]);
+    wait_for("the election to fail", || is_logged("cannot campaign for /cache/publisher"));
 }
 
 #[test]

@@ -7,7 +7,8 @@ use ringlane_harness::http::ask;
 use ringlane_harness::{Client, wait_for};
 use serde_json::{Value, json};
 
-use super::LONG_TIMEOUTS;
+use crate::LONG_TIMEOUTS;
+use crate::routers::form;
 
 const HTTP_PORT: u16 = 8312;
 
@@ -21,10 +22,14 @@ fn get(client: &mut Client, target: &str) -> Value {
 
 #[test]
 fn the_pages_count_nodes_and_sample_keys() {
-    let mut cluster = Cluster::form(3, &["--http-port", &HTTP_PORT.to_string()]);
+    let mut cluster = form(2, &["--http-port", &HTTP_PORT.to_string()]);
     let mut http = connect(&cluster.nodes[0]);
+    assert_eq!(get(&mut http, "/cluster/distribution")["nodes"].as_array().map(Vec::len), Some(2));
+    cluster.grow();
+    cluster.wait_ready();
     let page = get(&mut http, "/cluster/distribution");
     let nodes = page["nodes"].as_array().expect("a list");
+    assert_eq!(nodes.len(), 3, "the page follows the ring");
     let sampled = |node: &Value| node["sampled"].as_u64().expect("a count");
     assert_eq!(
         (&page["sampleSize"], nodes.iter().map(sampled).sum()),

@@ -15,11 +15,27 @@ use crate::transactions::say;
 use crate::{THREE_COPIES, compact_protocol};
 
 const KEYS: usize = 60;
+/// Flags with which a busy machine causes no timeout and no false death. A killed node is still
+/// detected at once, by its closed port.
+pub const PATIENT: [&str; 6] = [
+    "--operation-timeout=60s",
+    "--health-timeout=60s",
+    "--dead-after",
+    "60s",
+    "--probe-period",
+    "250ms",
+];
 
-/// Starts a router that joins `seed`.
+/// Starts `count` data nodes with the flags [`PATIENT`].
+pub fn form(count: usize, flags: &[&str]) -> Cluster {
+    Cluster::form(count, &[&PATIENT, flags].concat())
+}
+
+/// Starts a router that joins `seed`. It is [`PATIENT`] unless the flags set timers.
 fn start(id: &str, seed: &Node, flags: &[&str]) -> Node {
     let cores: &[&str] = if flags.contains(&"--cpus") { &[] } else { &["-t", "1"] };
-    let flags = [&["--role", "router", "-m", "64"], cores, flags].concat();
+    let timers: &[&str] = if flags.contains(&"--dead-after") { &[] } else { &PATIENT };
+    let flags = [&["--role", "router", "-m", "64"], cores, timers, flags].concat();
     let mut router = Node::new(id, Some(seed), &flags);
     router.start();
     router
@@ -97,7 +113,7 @@ fn the_example_of_the_manual_works() {
 
 #[test]
 fn a_router_forwards_every_protocol_and_holds_nothing() {
-    let cluster = Cluster::form(4, &THREE_COPIES);
+    let cluster = form(4, &THREE_COPIES);
     let epoch = cluster.nodes[0].stat("epoch");
     let more = ["--cpus", "{cpu},{cpu}", "--http-port", "8312"];
     let router = router_of(&cluster, "r", &[&THREE_COPIES[..], &more].concat());
@@ -146,7 +162,7 @@ fn a_router_forwards_every_protocol_and_holds_nothing() {
 fn messages_wake_ups_and_invalidations_reach_the_clients_of_routers() {
     let key = key_file("routers", "a secret of routers and members");
     let flags = ["--cluster-key-file", &key];
-    let cluster = Cluster::form(2, &flags);
+    let cluster = form(2, &flags);
     let routers = ["r0", "r1"].map(|id| router_of(&cluster, id, &flags));
     let mut subscriber = routers[0].client();
     say(&mut subscriber, &["SUBSCRIBE news"]);
@@ -175,16 +191,18 @@ fn messages_wake_ups_and_invalidations_reach_the_clients_of_routers() {
     });
 
     let near = format!("ringlane://{}?near_cache=true", routers[0].address());
-    let cache = blocking::Client::connect(near.as_str()).expect("one address is enough");
-    cache.set("smart", "value").execute().expect("a write");
-    assert_eq!(cache.get("smart").execute().expect("a read"), Some("value".to_owned()));
+    wait_for("a client that needs only this address", || {
+        let Ok(cache) = blocking::Client::connect(near.as_str()) else { return false };
+        cache.set("smart", "value").execute().is_ok()
+            && cache.get("smart").execute().ok() == Some(Some("value".to_owned()))
+            && cache.nodes().len() == 2
+    });
     assert_eq!(say(writer, &["GET smart"]), ["value"]);
-    assert_eq!(cache.nodes().len(), 2);
 }
 
 #[test]
 fn a_router_follows_joins_failures_and_a_restart_of_the_cluster() {
-    let mut cluster = Cluster::form(3, &THREE_COPIES);
+    let mut cluster = form(3, &THREE_COPIES);
     let router = router_of(&cluster, "r", &THREE_COPIES);
     let client = &mut router.client();
     store_all(client, "first");
@@ -197,7 +215,7 @@ fn a_router_follows_joins_failures_and_a_restart_of_the_cluster() {
     cluster.wait_state(1, "dead");
     expect_all(client, "first");
     store_all(client, "second");
-    assert_eq!(health(&router).as_deref(), Some("ok"), "a load balancer keeps the router");
+    wait_for("a load balancer to keep the router", || health(&router).as_deref() == Some("ok"));
 
     [0, 2, 3].into_iter().for_each(|at| cluster.nodes[at].kill());
     wait_for("no quorum", || health(&router).as_deref() == Some("no quorum"));
@@ -210,7 +228,7 @@ fn a_router_follows_joins_failures_and_a_restart_of_the_cluster() {
 
 #[test]
 fn routers_neither_bootstrap_nor_count_for_the_members() {
-    let seed = Node::new("n0", None, &["-m", "64", "-t", "1"]);
+    let seed = Node::new("n0", None, &[&["-m", "64", "-t", "1"][..], &PATIENT].concat());
     let mut routers = ["r0", "r1"].map(|id| start(id, &seed, &[]));
     wait_for("the log", || routers[0].log().contains("this router waits for a member"));
     assert_eq!(health(&routers[0]).as_deref(), Some("forming"));
@@ -218,9 +236,10 @@ fn routers_neither_bootstrap_nor_count_for_the_members() {
     routers.iter().for_each(|router| wait_until_current(router, &cluster));
     let member = &cluster.nodes[0];
     wait_for("the member's health", || health(member).as_deref() == Some("ok"));
-    let status = shown(member, &["status"]);
-    assert!(status.starts_with("healthy: 1 of 1 alive"), "{status}");
-    assert_eq!(status.matches(" router ").count(), 2, "{status}");
+    wait_for("both routers in the status", || {
+        let status = shown(member, &["status"]);
+        status.starts_with("healthy: 1 of 1 alive") && status.matches(" router ").count() == 2
+    });
     assert!(refused(member, &["forget", "r0", "--yes"]).contains("it is a router"));
     assert!(refused(member, &["drain", "n0", "--yes"]).contains("no other member"));
     assert!(refused(&routers[0], &["reweight", "r0", "2"]).contains("r0 is a router"));
@@ -240,15 +259,18 @@ fn routers_neither_bootstrap_nor_count_for_the_members() {
 
 #[test]
 fn a_router_copies_hot_keys() {
-    let cluster = Cluster::form(1, &[]);
-    let router = router_of(&cluster, "r", &[]);
+    let cluster = form(1, &[]);
+    let router = router_of(&cluster, "r", &["--hot-key-threshold=50", "--hot-key-window=30m"]);
     let client = &mut router.client();
     client.store("hot", b"old");
     let before = router.stat("forwarded");
-    (0..999).for_each(|_| assert!(client.fetch("hot").is_some()));
-    assert_eq!(router.stat("forwarded") - before, 999, "the key is not hot yet");
-    (0..1000).for_each(|_| assert!(client.fetch("hot").is_some()));
-    assert!(router.stat("forwarded") - before < 1500);
+    (0..49).for_each(|_| assert!(client.fetch("hot").is_some()));
+    assert_eq!(router.stat("forwarded") - before, 49, "the key is not hot yet");
+    wait_for("reads of the copy", || {
+        let before = router.stat("forwarded");
+        (0..10).for_each(|_| assert!(client.fetch("hot").is_some()));
+        router.stat("forwarded") - before < 5
+    });
     cluster.nodes[0].client().store("hot", b"new");
     wait_for("the copy to expire", || client.fetch("hot").as_deref() == Some(b"new"));
 }
@@ -257,7 +279,7 @@ fn a_router_copies_hot_keys() {
 fn a_router_leases_hot_keys_of_a_strict_cluster() {
     let flags =
         [&THREE_COPIES[..], &["--hot-key-threshold", "10", "--hot-key-lease", "1s"]].concat();
-    let cluster = Cluster::form(3, &flags);
+    let cluster = form(3, &flags);
     let router = router_of(&cluster, "r", &flags);
     let (client, direct) = (&mut router.client(), &mut cluster.nodes[0].client());
     direct.store("hot", b"old");
@@ -278,7 +300,7 @@ fn a_router_leases_hot_keys_of_a_strict_cluster() {
 #[test]
 fn a_router_gives_redis_cluster_clients_the_slots_of_the_members() {
     let flags = ["--redis-port", "6312", "--redis-cluster"];
-    let cluster = Cluster::form(2, &flags);
+    let cluster = form(2, &flags);
     let router = router_of(&cluster, "r", &flags);
     let connect =
         |node: &Node| Client::new(TcpStream::connect((node.address().ip(), 6312)).expect("Redis"));

@@ -5,13 +5,14 @@ use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::wait_for;
 
 use crate::admin::shown;
+use crate::routers::{PATIENT, form};
 use crate::transactions::say;
 
 const TWO_COPIES: [&str; 6] = ["--replicas", "2", "--write-quorum", "2", "--read-quorum", "1"];
 const KEYS: usize = 300;
 
-fn with_stand_ins() -> Cluster {
-    let cluster = Cluster::form(3, &[&TWO_COPIES[..], &["--stand-ins"]].concat());
+fn with_stand_ins(timers: &[&str]) -> Cluster {
+    let cluster = Cluster::form(3, &[&TWO_COPIES[..], &["--stand-ins"], timers].concat());
     assert_eq!(failed_writes(&cluster.nodes[0], "first"), 0);
     cluster
 }
@@ -30,7 +31,7 @@ fn all_have(node: &Node, value: &str) -> bool {
 
 #[test]
 fn without_stand_ins_a_dead_node_blocks_writes_until_it_is_forgotten() {
-    let mut cluster = Cluster::form(3, &TWO_COPIES);
+    let mut cluster = form(3, &TWO_COPIES);
     assert_eq!(failed_writes(&cluster.nodes[0], "first"), 0);
     cluster.nodes[2].kill();
     cluster.wait_state(2, "dead");
@@ -46,7 +47,7 @@ fn without_stand_ins_a_dead_node_blocks_writes_until_it_is_forgotten() {
 
 #[test]
 fn the_next_node_stands_in_for_a_killed_one_until_it_returns() {
-    let mut cluster = with_stand_ins();
+    let mut cluster = with_stand_ins(&PATIENT);
     cluster.nodes[2].kill();
     cluster.wait_state(2, "dead");
     assert!(cluster.up().all(|node| all_have(node, "first")), "an empty stand-in causes no miss");
@@ -61,7 +62,8 @@ fn the_next_node_stands_in_for_a_killed_one_until_it_returns() {
 
 #[test]
 fn a_paused_node_returns_to_the_writes_of_its_stand_ins() {
-    let mut cluster = with_stand_ins();
+    let timers = "--operation-timeout 60s --probe-period 250ms --dead-after 10s";
+    let mut cluster = with_stand_ins(&Vec::from_iter(timers.split(' ')));
     let increment_all = |node: &Node, expected: u32| {
         let client = &mut node.client();
         for key in 0..30 {

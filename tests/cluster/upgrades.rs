@@ -280,6 +280,31 @@ fn only_an_upgraded_cluster_is_finalized_and_then_refuses_old_nodes() {
 
 #[test]
 #[ignore = "needs the previous release"]
+fn a_router_waits_for_the_end_of_an_upgrade_in_which_no_request_fails() {
+    let Some(previous) = previous() else { return };
+    let mut deployment = Deployment::start("router", previous, "");
+    let seeds = deployment.cluster.up().map(|node| node.cluster_address().to_string());
+    let flags = format!("--role router -t 1 -m 10 --join {}", Vec::from_iter(seeds).join(","));
+    let mut router = Node::new("r", None, &Vec::from_iter(flags.split(' ').chain(THREE_COPIES)));
+    router.start();
+    let is_refused = || {
+        let view = router.view();
+        let is_alive = |at| view.get(&format!("member:n{at}:state")).is_some_and(|it| it != "dead");
+        view.get("awaits").is_some_and(|it| it.contains("ringlane cluster finalize"))
+            && !(0..3).any(is_alive)
+    };
+    wait_for("the refusal by the previous release", is_refused);
+    for at in 0..3 {
+        deployment.replace(at, true);
+        wait_for("the refusal during the upgrade", is_refused);
+    }
+    deployment.finalize();
+    let counter = deployment.rounds.to_string();
+    wait_for("the router", || call(&mut router.client(), "GET counter") == counter);
+}
+
+#[test]
+#[ignore = "needs the previous release"]
 fn the_fd_store_keeps_the_items_of_the_previous_release() {
     let Some(previous) = previous() else { return };
     let mut script = Command::new("python3");
