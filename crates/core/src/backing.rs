@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::cluster_io::distribute_replies;
 use crate::connection::Life;
 use crate::context::CoreContext;
 use crate::core_message::ReplyTo;
@@ -10,7 +11,6 @@ use crate::links::LinkTable;
 use crate::mesh::Mesh;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_io::Token;
-use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::compact::encode_work;
 use ringlane_protocol::compact::push::encode_urgent_work;
 use ringlane_protocol::compact::work::WorkQuery;
@@ -20,13 +20,16 @@ use ringlane_types::backing::BackingError;
 /// How long a stopping core expects further writes from the clients of other cores.
 const LATE_WRITES: Duration = Duration::from_millis(250);
 
+/// A sidecar's connection.
+struct Sidecar {
+    token: Token,
+    /// Whether it has taken work since it was last notified.
+    is_idle: bool,
+}
+
 /// The connections of sidecars.
 #[derive(Default)]
-pub(crate) struct Sidecars {
-    connected: Vec<Token>,
-    /// Those that have taken work since they were last notified.
-    idle: Vec<Token>,
-}
+pub(crate) struct Sidecars(Vec<Sidecar>);
 
 impl Sidecars {
     /// Replies to WORK_TAKE.
@@ -34,10 +37,8 @@ impl Sidecars {
         if !cx.engine.has_backed_keys() {
             return cx.reply_admin(to, AdminReply::Backing(BackingError::NotBacked));
         }
-        for tokens in [&mut self.connected, &mut self.idle] {
-            tokens.retain(|token| *token != to.token && cx.clients.named(*token).is_some());
-            tokens.push(to.token);
-        }
+        self.0.retain(|it| it.token != to.token && cx.clients.named(it.token).is_some());
+        self.0.push(Sidecar { token: to.token, is_idle: true });
         let entries = cx.engine.take_work(query, cx.now);
         cx.finish(to, &|reply_context, mut out| {
             if let ReplyForm::Compact(form) = reply_context.form {
@@ -46,10 +47,10 @@ impl Sidecars {
         });
     }
 
-    /// The connections that a stopping core keeps open, so that its dirty records reach the
+    /// Whether a stopping core keeps a connection open, so that its dirty records reach the
     /// database.
-    pub(crate) fn still_needed(&self, dirty_items: u64, stopping_for: Duration) -> &[Token] {
-        if dirty_items > 0 || stopping_for < LATE_WRITES { &self.connected } else { &[] }
+    pub(crate) fn is_needed(&self, token: Token, dirty_items: u64, stopping_for: Duration) -> bool {
+        (dirty_items > 0 || stopping_for < LATE_WRITES) && self.0.iter().any(|it| it.token == token)
     }
 
     /// Continues the requests for backed keys, and announces the work that they leave. Returns
@@ -64,31 +65,16 @@ impl Sidecars {
             Some(links) => cx.engine.advance_backed(cx.now, links),
             None => cx.engine.advance_backed(cx.now, &mut NoPeers),
         };
-        distribute_replies(cx, mesh);
-        if !self.idle.is_empty() && cx.engine.has_urgent_work(cx.now) {
+        distribute_replies::<true>(cx, mesh, &mut Vec::new());
+        if self.0.iter().any(|it| it.is_idle) && cx.engine.has_urgent_work(cx.now) {
             let mut push = Vec::new();
             encode_urgent_work(&mut push);
-            self.idle.retain(|token| !notify(cx, *token, &push));
+            for sidecar in self.0.iter_mut().filter(|it| it.is_idle) {
+                sidecar.is_idle = !notify(cx, sidecar.token, &push);
+            }
         }
         has_more
     }
-}
-
-fn distribute_replies(cx: &mut CoreContext<'_>, mesh: &mut Mesh) {
-    let CoreContext { engine, clients, now, .. } = cx;
-    let (own, mut failures) = (engine.config().core, Vec::new());
-    let mut monitor = engine.response_hooks_mut().monitor.take();
-    engine.take_backed_replies(|requester, response| {
-        let to = ReplyTo::of(&requester);
-        if requester.core == own {
-            let failure = clients.complete(to, response, monitor.as_deref_mut(), *now);
-            failures.extend((failure != Failure::default()).then_some(failure));
-        } else {
-            mesh.reply(requester.core, to, response);
-        }
-    });
-    engine.response_hooks_mut().monitor = monitor;
-    failures.into_iter().for_each(|failure| engine.commands_mut().end(failure));
 }
 
 /// Writes a push, if the connection is still open. Returns false if the push has to wait.

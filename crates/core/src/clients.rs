@@ -207,10 +207,10 @@ impl Clients {
 
     /// Closes all connections but the `spared`, after sending their replies. With `hurry`, it closes
     /// every connection at once.
-    pub(crate) fn close_all(&mut self, hurry: bool, spared: &[Token]) {
+    pub(crate) fn close_all(&mut self, hurry: bool, is_spared: impl Fn(Token) -> bool) {
         for index in 0..self.table.slots() {
             if let Some(connection) = self.table.get_mut(index)
-                && (hurry || !spared.contains(&connection.token))
+                && (hurry || !is_spared(connection.token))
             {
                 connection.life.advance(if hurry { Life::Aborted } else { Life::Draining });
                 // The core that runs the transaction may have stopped.

@@ -21,6 +21,7 @@ use crate::node::SharedNode;
 use crate::node_view::NodeView;
 use crate::pubsub::release_publishers;
 use crate::setup::frame_bytes_max;
+use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::link::{LinkEvent, Peer};
 use ringlane_cluster::manager::{HOT_KEYS_REPORTED, HOT_POINTS_MAX};
@@ -32,6 +33,7 @@ use ringlane_engine::{Engine, LoadingState};
 use ringlane_io::IoQueue;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_types::log_limiter::LogKind;
+use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
 /// A key with this multiple of the hot-key threshold is worth serving from more nodes.
@@ -156,38 +158,17 @@ impl CoreCluster {
         if !cx.engine.has_replies() {
             return false;
         }
-        if let Some(epoch) = self.distribute_replies(cx, mesh) {
-            report(CoreEvent::Settled { core: self.core, epoch }, mesh);
-        }
-        true
-    }
-
-    /// Distributes responses from other nodes to the cores of the requesting clients. Returns an
-    /// epoch if all data assigned to this core in that epoch has just arrived.
-    fn distribute_replies(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) -> Option<u64> {
-        let CoreContext { engine, clients, now, .. } = cx;
-        let own = engine.config().core;
-        let mut monitor = engine.response_hooks_mut().monitor.take();
-
-        let settled = engine.take_replies(|requester, response| {
-            let to = ReplyTo::of(&requester);
-            if requester.core == own {
-                let failure = clients.complete(to, response, monitor.as_deref_mut(), *now);
-                self.failures.extend((failure != Failure::default()).then_some(failure));
-            } else {
-                mesh.reply(requester.core, to, response);
-            }
-        });
-        engine.response_hooks_mut().monitor = monitor;
-        for (requester, ack_count) in engine.take_ack_counts() {
+        let settled = distribute_replies::<false>(cx, mesh, &mut self.failures);
+        for (requester, ack_count) in cx.engine.take_ack_counts() {
             mesh.send(
                 requester.core.into(),
                 CoreMessage::Census(CensusMessage::Counted(requester, ack_count)),
             );
         }
-        self.failures.drain(..).for_each(|failure| engine.commands_mut().end(failure));
-
-        settled
+        if let Some(epoch) = settled {
+            report(CoreEvent::Settled { core: self.core, epoch }, mesh);
+        }
+        true
     }
 
     /// Logs the nodes whose circuit breaker has changed.
@@ -272,6 +253,38 @@ impl CoreCluster {
         let line = format_args!("core {core} {what} node {:016x}", of.0);
         self.node.log(level, LogKind::Breaker, of, line);
     }
+}
+
+/// Distributes the responses from other nodes, or those for backed keys, to the cores of the
+/// requesting clients. Returns an epoch if all data assigned to this core in that epoch has just
+/// arrived. `failures` is a buffer, and is left empty.
+#[inline]
+pub(crate) fn distribute_replies<const ARE_BACKED: bool>(
+    cx: &mut CoreContext<'_>,
+    mesh: &mut Mesh,
+    failures: &mut Vec<Failure>,
+) -> Option<u64> {
+    let CoreContext { engine, clients, now, .. } = cx;
+    let own = engine.config().core;
+    let mut monitor = engine.response_hooks_mut().monitor.take();
+    let give = |requester: ClientRef, response: &Response<'_>| {
+        let to = ReplyTo::of(&requester);
+        if requester.core == own {
+            let failure = clients.complete(to, response, monitor.as_deref_mut(), *now);
+            failures.extend((failure != Failure::default()).then_some(failure));
+        } else {
+            mesh.reply(requester.core, to, response);
+        }
+    };
+    let settled = if ARE_BACKED {
+        engine.take_backed_replies(give);
+        None
+    } else {
+        engine.take_replies(give)
+    };
+    engine.response_hooks_mut().monitor = monitor;
+    failures.drain(..).for_each(|failure| engine.commands_mut().end(failure));
+    settled
 }
 
 /// Reports to the control executor.

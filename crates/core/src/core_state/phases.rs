@@ -96,8 +96,9 @@ impl CoreState {
     /// Closes the connections of a stopping core. Sidecars stay until they have stored its writes.
     pub(crate) fn close_clients(&mut self, hurry: bool) {
         let (dirty_items, _) = self.engine.shard().dirty_usage();
-        let spared = self.sidecars.still_needed(dirty_items, self.view.node().stopping_for());
-        self.clients.close_all(hurry, spared);
+        let stopping_for = self.view.node().stopping_for();
+        let is_spared = |token| self.sidecars.is_needed(token, dirty_items, stopping_for);
+        self.clients.close_all(hurry, is_spared);
     }
 
     /// Logs the writes that a stopped core has not passed on to the database.
