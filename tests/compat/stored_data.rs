@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use crate::inventory;
 use crate::node::{Node, RECORDED_AT, ShiftedClock, scratch, word};
 use crate::release::{Facts, Release, assert_subset, write_new};
-use crate::script::{call, execute};
+use crate::script::{call, execute, try_call};
 
 const FIVE_MINUTES: u64 = 300;
 const TEN_YEARS: u64 = 3653 * 86_400;
@@ -213,4 +213,29 @@ fn the_snapshots_of_a_cluster_open_whole() {
 #[test]
 fn the_snapshots_and_logs_of_a_replicated_cluster_open_whole() {
     CLUSTER_LOGS.check();
+}
+
+#[test]
+fn backed_keys_are_refused_until_the_upgrade_is_finalized() {
+    let release = Release::all().into_iter().find(|it| it.name == "180dc55").unwrap();
+    let (data, key) = (DataDirectory(scratch()), scratch().join("key"));
+    release.unpack(&format!("stored/{}", CLUSTER_SNAPSHOTS.name), &data.0);
+    write_new(&key, release.text("input/cluster.key").as_bytes());
+    let clock = ShiftedClock::at(RECORDED_AT + FIVE_MINUTES);
+    let flags = format!("--backed b:=behind --cluster-key-file {}", word(&key));
+    let nodes = Node::cluster(&clock, |id| {
+        format!("-m 16 {flags} {} {}/{id}", CLUSTER_SNAPSHOTS.flags, word(&data.0))
+    });
+    let ask = |node: &Node, words: &[&str]| try_call(&mut node.server.connect(), words);
+    for node in &nodes {
+        for words in [&["SET", "b:1", "1"][..], &["GET", "b:1"], &["DEL", "b:1"]] {
+            let reply = ask(node, words).to_string();
+            assert!(reply.contains("finalize"), "{words:?}: {reply}");
+        }
+        assert!(!ask(node, &["SET", "plain", "1"]).is_error());
+    }
+    Node::finalize(&nodes, &clock, &key);
+    for node in &nodes {
+        node.server.wait_for("a backed write", |_| !ask(node, &["SET", "b:1", "1"]).is_error());
+    }
 }

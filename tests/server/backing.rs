@@ -64,7 +64,9 @@ fn check_write_behind([first, second]: [SocketAddr; 2], sidecar: &mut Sidecar) {
     assert_eq!(sidecar.commit(&newer), Status::Ok);
     assert_eq!(redis(&mut reader, "GET b:1"), "new");
 
-    redis(&mut writer, "DEL b:uncached");
+    let mut deleter = begin(first, "DEL b:uncached");
+    sidecar.load("b:uncached", Some("row"));
+    assert_lines(&mut deleter, ":1");
     assert_eq!(redis(&mut reader, "GET b:uncached"), "$-1");
     let deletion = sidecar.expect(Delete, "b:uncached", "");
     assert_eq!(sidecar.commit(&deletion), Status::Ok);
@@ -133,6 +135,38 @@ fn a_write_through_and_its_readers_wait_for_the_database() {
 fn a_row_is_loaded_once() {
     let (server, mut sidecar) = start(&[]);
     check_read_through(&[server.address(); 2], &mut sidecar);
+}
+
+#[test]
+fn a_deletion_counts_rows_and_is_accepted_although_their_load_fails() {
+    let (server, mut sidecar) = start(&[]);
+    let mut client = begin(server.address(), "DEL b:1 b:2 b:3 t:4");
+    let loads = sidecar.take_all(4);
+    assert!(loads.iter().all(|work| work.kind == Load));
+    sidecar.fill(&loads[0], Some("row"));
+    sidecar.fill(&loads[1], None);
+    sidecar.reject(&loads[2], "the database is unavailable");
+    sidecar.fill(&loads[3], Some("row"));
+    for work in sidecar.take_all(4) {
+        assert_eq!((work.kind, sidecar.commit(&work)), (Delete, Status::Ok));
+    }
+    assert_lines(&mut client, ":2");
+}
+
+#[test]
+fn deletions_stop_waiting_for_a_silent_sidecar_until_it_reports() {
+    let (server, mut sidecar) = start(&["--cores", "1"]);
+    converse(&server, &[("DEL b:1", ":0")]);
+    let first = sidecar.expect(Delete, "b:1", "");
+    // Only a load counts as a miss.
+    converse(&server, &[("DEL b:2", ":0")]);
+    assert_eq!(server.stat("get_misses"), 1);
+    sidecar.commit(&first);
+    let second = sidecar.expect(Delete, "b:2", "");
+    sidecar.commit(&second);
+    let mut client = begin(server.address(), "DEL b:3");
+    sidecar.load("b:3", Some("row"));
+    assert_lines(&mut client, ":1");
 }
 
 #[test]

@@ -20,10 +20,8 @@ fn write(server: &Server, sidecar: &mut Sidecar) {
     converse(server, &[("SET b:clean 1", "+OK")]);
     let work = sidecar.expect(Store, "b:clean", "1");
     sidecar.commit(&work);
-    converse(
-        server,
-        &[("SET b:brief 2 PX 1", "+OK"), ("DEL b:gone", ":0"), ("SET b:kept 3", "+OK")],
-    );
+    converse(server, &[("SET b:gone 0", "+OK"), ("DEL b:gone", ":1")]);
+    converse(server, &[("SET b:brief 2 PX 1", "+OK"), ("SET b:kept 3", "+OK")]);
 }
 
 /// Checks what [`write`] has left.

@@ -1,4 +1,7 @@
 //! The requests for backed keys that one core has in progress, and what each of them waits for.
+//!
+//! A plain deletion needs the row only for its reply. Its waiter first asks for the key's lease
+//! until the row is cached, and executes the deletion even if that load fails.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -33,6 +36,8 @@ struct Waiter {
     hash: KeyHash,
     /// The encoded request.
     message: Vec<u8>,
+    /// The encoded deletion that follows, while `message` loads its row.
+    deletion: Option<Vec<u8>>,
     bytes: usize,
     stage: Stage,
     until: Instant,
@@ -77,6 +82,8 @@ pub(crate) struct Waiters {
     /// Those whose key a transaction had locked.
     locked: Vec<u64>,
     timers: BTreeSet<(Instant, u64)>,
+    /// Whether a load has timed out since the last report. Deletions then do not wait for rows.
+    is_sidecar_silent: bool,
     /// The encoded responses of the coordinator.
     pub(crate) arrived: VecDeque<(u64, Vec<u8>)>,
     /// The encoded responses for clients, and each one's requester and length.
@@ -116,13 +123,18 @@ impl Waiters {
                 codec::append_response(&BackingError::Overloaded.response(), &mut self.reply_bytes);
             return self.replies.push((requester, bytes));
         }
-        let (message, hash) = (encoded(request), request.hash);
+        let (mut message, hash) = (encoded(request), request.hash);
+        let is_deletion =
+            matches!(request.operation, Operation::Delete(it) if it.compare.is_none());
+        let deletion = (is_deletion && !self.is_sidecar_silent)
+            .then(|| mem::replace(&mut message, encoded(&lease_of(request))));
         let waiter = Waiter {
             requester,
             consistency,
             hash,
-            bytes: WAITER_BYTES + message.len(),
+            bytes: WAITER_BYTES + message.len() + deletion.as_ref().map_or(0, Vec::len),
             message,
+            deletion,
             stage: Stage::Running,
             until: now.after(WAIT_MAX),
             due: None,
@@ -150,7 +162,12 @@ impl Waiters {
             let (waiter, key) = self.waiter(id);
             if now < waiter.until {
                 waiter.reports = key.reports;
-                return Some((id, waiter.consistency, mem::take(&mut waiter.message)));
+                // A deletion has the whole time again after its load.
+                waiter.until = waiter.until.min(now.after(WAIT_MAX));
+                let is_lease = waiter.deletion.is_some();
+                let consistency =
+                    if is_lease { Consistency::Configured } else { waiter.consistency };
+                return Some((id, consistency, mem::take(&mut waiter.message)));
             }
             self.fail(id, BackingError::LoadTimeout, b"");
         }
@@ -213,6 +230,14 @@ impl Waiters {
         self.ready.push_back(id);
     }
 
+    /// Queues the deletion that has waited for its row.
+    fn resume_deletion(&mut self, id: u64) {
+        let waiter = self.waiter(id).0;
+        waiter.message = waiter.deletion.take().expect("the caller has checked");
+        waiter.until = waiter.until.after(WAIT_MAX);
+        self.repeat(id);
+    }
+
     /// Handles the encoded response to a request. Returns the request if that has ended.
     pub(super) fn on_response(
         &mut self,
@@ -229,6 +254,10 @@ impl Waiters {
         let stage = match decoded {
             Response::Backing(it) if it.error == BackingError::NotCached => {
                 Stage::Loading(it.version)
+            }
+            _ if waiter.deletion.is_some() => {
+                self.resume_deletion(id);
+                return None;
             }
             Response::Backing(it) if it.uncommitted().is_some() => Stage::Committing {
                 version: it.version,
@@ -254,8 +283,7 @@ impl Waiters {
         let (waiter, key) = self.waiter(id);
         if matches!(waiter.stage, Stage::Loading(0)) && !mem::replace(&mut key.is_leasing, true) {
             let message = mem::take(&mut waiter.message);
-            let operation = Operation::Call(Call::new(KeyCommand::Lease, Arguments::default()));
-            let request = Request { operation, ..codec::decode_request(&message).expect(OWN) };
+            let request = lease_of(&codec::decode_request(&message).expect(OWN));
             self.add(None, Consistency::Configured, &request, now);
             self.give_back(id, message);
         }
@@ -289,6 +317,7 @@ impl Waiters {
 
     /// Ends or repeats the requests that have waited for a report on the key with this hash.
     pub(super) fn apply_report(&mut self, hash: KeyHash, report: &WorkReport<'_>) {
+        self.is_sidecar_silent = false;
         let Some(key) = self.by_key.get_mut(&hash.to_bits()) else { return };
         key.reports += 1;
         match report.outcome {
@@ -336,6 +365,10 @@ impl Waiters {
     }
 
     fn fail(&mut self, id: u64, error: BackingError, detail: &[u8]) {
+        self.is_sidecar_silent |= error == BackingError::LoadTimeout;
+        if self.waiter(id).0.deletion.is_some() {
+            return self.resume_deletion(id);
+        }
         let (response, mut bytes) = (BackingResponse { error, version: 0, detail }, Vec::new());
         codec::append_response(&Response::Backing(response), &mut bytes);
         self.end(id, &bytes);
@@ -371,4 +404,10 @@ impl Waiters {
         self.reply_bytes.clear();
         self.reply_bytes.shrink_to(BYTES_KEPT);
     }
+}
+
+/// The request for the lease of the same key.
+fn lease_of<'r>(request: &Request<'r>) -> Request<'r> {
+    let operation = Operation::Call(Call::new(KeyCommand::Lease, Arguments::default()));
+    Request { operation, ..*request }
 }

@@ -55,6 +55,7 @@ impl Steps {
         self.limit_error = match reason {
             Response::OutOfMemory => return Refusal::NoMemory,
             Response::TooLarge => format!("-{LONG_VALUE}\r\n").into_bytes(),
+            Response::Backing(it) => format!("-{}\r\n", it.error.coded()).into_bytes(),
             Response::Data(EncodedResp(reply @ [b'-', error @ ..]))
                 if !error.starts_with(LONG_REPLY.as_bytes()) =>
             {

@@ -29,10 +29,9 @@ impl Engine {
         command: RespCommand,
         keys: Arguments<'_>,
     ) -> bool {
-        let is_blind =
-            matches!(command, RespCommand::MSet | RespCommand::Del | RespCommand::Unlink);
+        let is_blind = command == RespCommand::MSet;
         let database = session.decoder.database();
-        keys.step_by(if command == RespCommand::MSet { 2 } else { 1 }).any(|bytes| {
+        keys.step_by(if is_blind { 2 } else { 1 }).any(|bytes| {
             let mode = self.write_mode(bytes, self.stored_hash(Key { database, bytes }));
             mode.is_some_and(|mode| !is_blind || mode == WriteMode::Through)
         })
