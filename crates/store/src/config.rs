@@ -51,6 +51,8 @@ pub enum Rows {
         store: String,
         delete: String,
         load: String,
+        /// Without it, a write that changes no row counts as committed.
+        version: Option<String>,
     },
 }
 
@@ -93,6 +95,7 @@ struct Section {
     store: Option<String>,
     delete: Option<String>,
     load: Option<String>,
+    version: Option<String>,
     #[serde(default)]
     strip_prefix: bool,
     ttl: Option<String>,
@@ -171,7 +174,7 @@ impl Section {
             || self.value_type.is_some();
         let column = |name: Option<String>, usual| Name::simple(name.as_deref().unwrap_or(usual));
         let rows = match (self.table, self.store, self.delete, self.load) {
-            (Some(table), None, None, None) => Rows::Table(Table {
+            (Some(table), None, None, None) if self.version.is_none() => Rows::Table(Table {
                 name: Name::qualified(&table)?,
                 key: column(self.key_column, "key")?,
                 value: column(self.value_column, "value")?,
@@ -180,7 +183,7 @@ impl Section {
                 value_type: self.value_type.unwrap_or(ColumnType::Bytea),
             }),
             (None, Some(store), Some(delete), Some(load)) if !has_columns => {
-                Rows::Statements { store, delete, load }
+                Rows::Statements { store, delete, load, version: self.version }
             }
             _ => {
                 return Err("give either a table and its columns, or store, delete and load".into());

@@ -1,7 +1,7 @@
 //! Executes jobs on two pools of connections, so that batches cannot delay what clients wait for.
 
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tokio::sync::{Semaphore, watch};
 
@@ -9,7 +9,7 @@ use crate::config::Config;
 use crate::failure::{Failure, Kind};
 use crate::retry::warn_rarely;
 use crate::session::Session;
-use crate::work::{Outcome, Record, printable};
+use crate::work::{Outcome, Record, Verdict, printable};
 
 /// Nodes let a client wait this long, so an urgent statement gains nothing from more.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -122,9 +122,17 @@ async fn write(
     let (mut ranges, mut refused) = (vec![(0, records.len())], Vec::new());
     while let Some((start, end)) = ranges.pop() {
         let part = &records[start..end];
-        let Err(failure) = session.commit(part).await else {
-            outcomes[start..end].fill(Outcome::Written);
-            continue;
+        let failure = match session.commit(part).await {
+            Ok(versions) => {
+                for (at, version) in (start..end).zip(versions) {
+                    match judge(&records[at], version) {
+                        Ok(outcome) => outcomes[at] = outcome,
+                        Err(error) => refused.push((at, error)),
+                    }
+                }
+                continue;
+            }
+            Err(failure) => failure,
         };
         let split = match failure.kind {
             Kind::Outage => return Err(failure),
@@ -153,6 +161,20 @@ async fn write(
         Err(failure) => warn_rarely!("refused rows stay dirty: {failure}"),
     }
     Ok(())
+}
+
+/// The outcome of a write that has left its row at `version`, or why it belongs among the rejects.
+fn judge(record: &Record, version: u64) -> Result<Outcome, String> {
+    let conflict = |how| format!("the row's version {version} {how}: check it and the clocks");
+    match Verdict::of(record.version, version, UNIX_EPOCH.elapsed().unwrap_or_default()) {
+        Verdict::Current => Ok(Outcome::Written(version)),
+        Verdict::Outdated => {
+            let message = conflict("is over a minute newer than the write");
+            warn_rarely!("a write of {} is superseded: {message}", printable(&record.key));
+            Ok(Outcome::Rejected(message))
+        }
+        Verdict::Blocked => Err(conflict("lies in the future")),
+    }
 }
 
 /// Returns an error only for an outage.

@@ -109,7 +109,7 @@ impl Link {
         let frame = |opcode| keyed(opcode, &record.key, record.version);
         match outcome {
             Outcome::Pending => {}
-            Outcome::Written => self.send(frame(Opcode::WorkDone)),
+            Outcome::Written(version) => self.send(keyed(Opcode::WorkDone, &record.key, version)),
             Outcome::Rejected(message) => self.reject(&record.key, record.version, &message),
             Outcome::Loaded(None) => self.send(Frame { value: &[0], ..frame(Opcode::WorkFill) }),
             Outcome::Loaded(Some((value, client_flags))) => {

@@ -27,8 +27,8 @@ const CREATION_LOCK: i64 = i64::from_be_bytes(*b"ringlane");
 pub type Found = Option<(Vec<u8>, u32)>;
 
 enum Prepared {
-    Table { upsert: Statement, load: Statement, key: ColumnType },
-    Statements { store: Statement, delete: Statement, load: Statement },
+    Table { upsert: Statement, load: Statement, version: Statement, key: ColumnType },
+    Statements { store: Statement, delete: Statement, load: Statement, version: Option<Statement> },
 }
 
 /// Dropping it closes the connection, even during a statement.
@@ -113,8 +113,8 @@ impl Session {
         self.reject(&[]).await
     }
 
-    /// Writes all records or none.
-    pub async fn commit(&mut self, records: &[Record]) -> Result<(), Failure> {
+    /// Writes all records or none. Returns the version of each row, which is at least its record's.
+    pub async fn commit(&mut self, records: &[Record]) -> Result<Vec<u64>, Failure> {
         let runs: Vec<_> = records.chunk_by(|a, b| a.mapping == b.mapping).collect();
         within(self.limit, async {
             for run in &runs {
@@ -130,12 +130,13 @@ impl Session {
             {
                 return write(&self.client, mapping, prepared, run).await;
             }
-            let transaction = self.client.transaction().await?;
+            let (transaction, mut versions) = (self.client.transaction().await?, Vec::new());
             for run in &runs {
                 let (mapping, prepared) = of(run);
-                write(&transaction, mapping, prepared, run).await?;
+                versions.extend(write(&transaction, mapping, prepared, run).await?);
             }
-            Ok(transaction.commit().await?)
+            transaction.commit().await?;
+            Ok(versions)
         })
         .await
     }
@@ -213,9 +214,10 @@ async fn prepare(client: &Client, rows: &Rows) -> Result<Prepared, Failure> {
             let shape = shape.map_err(|message| Failure::new(Kind::Setup, message))?;
             let upsert = statement("upsert", &table.upsert(shape), 4).await?;
             let load = statement("select", &table.select(shape), 1).await?;
-            Ok(Prepared::Table { upsert, load, key: shape.key })
+            let version = statement("select", &table.select_version(), 1).await?;
+            Ok(Prepared::Table { upsert, load, version, key: shape.key })
         }
-        Rows::Statements { store, delete, load } => {
+        Rows::Statements { store, delete, load, version } => {
             let load = statement("load", load, 1).await?;
             let types: Vec<_> = load.columns().iter().map(|column| column.type_()).collect();
             let is_bytes = <Raw as FromSql>::accepts;
@@ -224,7 +226,17 @@ async fn prepare(client: &Client, rows: &Rows) -> Result<Prepared, Failure> {
                 return Err(Failure::new(Kind::Setup, message));
             }
             let store = statement("store", store, 4).await?;
-            Ok(Prepared::Statements { store, delete: statement("delete", delete, 2).await?, load })
+            let delete = statement("delete", delete, 2).await?;
+            let version = match version {
+                Some(text) => Some(statement("version", text, 1).await?),
+                None => None,
+            };
+            let is_bigint =
+                |it: &Statement| matches!(it.columns(), [column] if *column.type_() == Type::INT8);
+            if !version.iter().all(is_bigint) {
+                return Err(Failure::new(Kind::Setup, "version must return one bigint"));
+            }
+            Ok(Prepared::Statements { store, delete, load, version })
         }
     }
 }
@@ -255,19 +267,47 @@ impl<'r> Arrays<'r> {
     }
 }
 
-/// Writes records of one mapping, in their order.
+/// Writes records of one mapping, and returns the versions of their rows. Those are read only if
+/// a row has stayed as it was.
 async fn write(
     client: &(impl GenericClient + Sync),
     mapping: &Mapping,
     prepared: &Prepared,
     records: &[Record],
-) -> Result<(), Failure> {
+) -> Result<Vec<u64>, Failure> {
+    let has_changed_all = change_rows(client, mapping, prepared, records).await?;
+    let statement = match prepared {
+        Prepared::Table { version, .. } | Prepared::Statements { version: Some(version), .. }
+            if !has_changed_all =>
+        {
+            version
+        }
+        _ => return Ok(records.iter().map(|record| record.version).collect()),
+    };
+    let versions = join_all(records.iter().map(|record| async move {
+        let rows = client.query(statement, &[&Raw(mapping.row_key(&record.key))]).await?;
+        let found = rows.iter().filter_map(|row| row.get::<_, Option<i64>>(0)?.try_into().ok());
+        Ok(found.fold(record.version, u64::max))
+    }));
+    versions.await.into_iter().collect::<Result<_, Failure>>().map_err(|failure| {
+        // The rows may have been committed, so none of them is refused.
+        let kind = if failure.kind == Kind::Refused { Kind::Setup } else { failure.kind };
+        Failure::new(kind, failure).of("version")
+    })
+}
+
+/// Executes the writes in their order. Returns whether each has changed a row.
+async fn change_rows(
+    client: &(impl GenericClient + Sync),
+    mapping: &Mapping,
+    prepared: &Prepared,
+    records: &[Record],
+) -> Result<bool, Failure> {
     let (store, delete) = match prepared {
         Prepared::Statements { store, delete, .. } => (store, delete),
         Prepared::Table { upsert, .. } => {
             let arrays = Arrays::of(records.iter().map(|it| (mapping.row_key(&it.key), it)));
-            client.execute(upsert, &arrays.parameters()).await?;
-            return Ok(());
+            return Ok(client.execute(upsert, &arrays.parameters()).await? == records.len() as u64);
         }
     };
     // The statements are pipelined. The first error is the cause of the later ones.
@@ -281,7 +321,7 @@ async fn write(
         let used: Vec<_> = parameters.into_iter().take(statement.params().len()).map(Raw).collect();
         client.execute_raw(statement, used).await
     }));
-    Ok(results.await.into_iter().try_for_each(|result| result.map(drop))?)
+    Ok(!results.await.into_iter().collect::<Result<Vec<_>, _>>()?.contains(&0))
 }
 
 async fn load(client: &Client, prepared: &Prepared, key: &[u8]) -> Result<Found, Failure> {

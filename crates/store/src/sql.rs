@@ -149,6 +149,12 @@ impl Table {
         let flags = if shape.has_flags { format!(", {FLAGS}") } else { String::new() };
         format!("SELECT {value}{flags} FROM {name} WHERE {key} = $1")
     }
+
+    /// Takes a key, and returns its version.
+    pub fn select_version(&self) -> String {
+        let Self { name, key, version, .. } = self;
+        format!("SELECT {version} FROM {name} WHERE {key} = $1")
+    }
 }
 
 /// The primary key has a hash of the key, since a key may have been refused for its length.

@@ -1,5 +1,12 @@
 //! The work that a core hands out, and what becomes of it.
 
+use std::time::Duration;
+
+/// A version is the Unix time in milliseconds, shifted left by this many bits.
+const VERSION_SHIFT: u32 = 20;
+/// The nodes' clocks differ by at most 30 s, and a client waits for at most 5 s.
+const SKEW_MAX: Duration = Duration::from_secs(60);
+
 /// What the database must do with a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -34,12 +41,38 @@ impl Record {
 pub enum Outcome {
     /// The record stays dirty, and the node hands it out again.
     Pending,
-    /// The row has this version or a newer one.
-    Written,
-    /// The row is among the rejects, or the load has failed, with this message.
+    /// The row has this version: the record's or a newer one. Nodes drop older items.
+    Written(u64),
+    /// The write or the load has failed with this message. Nodes drop the item.
     Rejected(String),
     /// The row's value and client flags, if it exists.
     Loaded(Option<(Vec<u8>, u32)>),
+}
+
+/// What the version of a row says about a write to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The row holds the write, or one that may have followed it at once.
+    Current,
+    /// The row is much newer. Either the write is late, and no client waits for it any more, or
+    /// the clock of its node is behind.
+    Outdated,
+    /// The row's version lies in the future, so no later write can have set it.
+    Blocked,
+}
+
+impl Verdict {
+    /// Judges a write with the version `written` at the Unix time `now`.
+    pub fn of(written: u64, row: u64, now: Duration) -> Self {
+        let time = |version: u64| Duration::from_millis(version >> VERSION_SHIFT);
+        if time(row) <= time(written) + SKEW_MAX {
+            Self::Current
+        } else if time(row) <= now + SKEW_MAX {
+            Self::Outdated
+        } else {
+            Self::Blocked
+        }
+    }
 }
 
 /// Sorts writes by key, and keeps the newest of each. All transactions of all sidecars lock their
@@ -59,6 +92,27 @@ pub fn printable(key: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_row_from_the_future_blocks_a_write() {
+        let version = |seconds: u64| (seconds * 1000) << VERSION_SHIFT;
+        for (written, row, verdict) in [
+            (1000, 1000, Verdict::Current),
+            (1000, 1060, Verdict::Current),
+            (1000, 1061, Verdict::Blocked),
+            (100, 1060, Verdict::Outdated),
+            (100, 1061, Verdict::Blocked),
+            // The sidecar's own clock is behind.
+            (5000, 5030, Verdict::Current),
+        ] {
+            let now = Duration::from_secs(1000);
+            assert_eq!(
+                Verdict::of(version(written), version(row), now),
+                verdict,
+                "{written} {row}"
+            );
+        }
+    }
 
     #[test]
     fn writes_are_sorted_and_only_the_newest_of_a_key_stays() {

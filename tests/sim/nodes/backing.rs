@@ -179,8 +179,9 @@ impl Backing {
         } else if row.0 < *version && self.sabotage != Some(Sabotage::SkipCommits) {
             *row = (*version, (*kind == WorkKind::Store).then(|| value.clone()));
         }
-        let report =
-            Frame { key: key.as_bytes(), version: Some(*version), value: &loaded, ..report };
+        // A superseded write is reported with the version of its row.
+        let version = Some(if *kind == WorkKind::Load { *version } else { row.0.max(*version) });
+        let report = Frame { key: key.as_bytes(), version, value: &loaded, ..report };
         if !self.is_faulty() {
             self.lanes.get(&job.lane).into_iter().for_each(|lane| send(world, lane, report));
         }

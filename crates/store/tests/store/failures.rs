@@ -19,10 +19,12 @@ const KEYS_MAX: usize = 50_000;
 fn writes_outlast_an_outage_of_the_database_during_which_loads_fail() {
     let mut setup = require!(Setup::start("outage", "", TABLES, &[]), "PostgreSQL");
     assert_eq!(setup.redis(&["SET", "t:before", "v"]), "+OK");
+    setup.query("INSERT INTO behind VALUES ('b:row', 'v')");
     setup.database.kill();
     set_all(&setup.node, (0..100).map(|number| format!("b:{number}")), "v");
     setup.sidecar.wait_for_log("the database is unavailable");
     assert!(setup.redis(&["GET", "b:cold"]).starts_with('-'), "a failed load is no miss");
+    assert_eq!(setup.redis(&["DEL", "b:row"]), ":0", "the row is unknown, but will be deleted");
     // A sidecar that starts now waits for the database.
     let mut late = setup.file.spawn(&[]);
     late.wait_for_log("waiting to start");
@@ -30,7 +32,7 @@ fn writes_outlast_an_outage_of_the_database_during_which_loads_fail() {
     assert!(late.wait().success());
     setup.database.restart();
     setup.drain();
-    assert_eq!(setup.query("SELECT count(*) FROM behind"), "100");
+    assert_eq!(setup.query("SELECT count(*), count(value) FROM behind"), "101|100");
     assert_eq!(setup.query("SELECT count(*) FROM ringlane_rejects"), "0");
 }
 

@@ -83,4 +83,8 @@ fn the_operators_statements_store_load_and_delete_typed_rows() {
     assert_eq!(setup.query("SELECT count(*) FROM behind"), "100");
     assert_eq!(setup.query("SELECT count(*) FROM ringlane_rejects WHERE error ~ '22P02'"), "2");
     assert_eq!(setup.redis(&["GET", "stock:2"]), "$-1");
+    setup.query("UPDATE stock SET version = 9e18 WHERE id = 1");
+    assert_eq!(setup.redis(&["SET", "stock:1", "5"]), "+OK");
+    wait_for("the row's value", || setup.redis(&["GET", "stock:1"]) == "9");
+    assert_eq!(setup.query("SELECT count(*) FROM ringlane_rejects WHERE error ~ 'future'"), "1");
 }

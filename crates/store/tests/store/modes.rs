@@ -64,6 +64,8 @@ fn every_protocol_writes_loads_and_deletes_rows_in_both_modes() {
             assert_eq!(row(), "second|t", "{key}");
             setup.drain();
             assert_eq!(client.get(&key).as_deref(), Some("second"), "{key}");
+            // The reply depends on the row, which is no longer cached.
+            setup.drain();
             client.delete(&key);
             assert_eq!(row(), "|t", "{key}");
             setup.drain();

@@ -1,8 +1,11 @@
 //! What reaches the tables: versions, rejects, and keys and values of any bytes.
 
-use ringlane_harness::{Noise, require};
+use std::time::UNIX_EPOCH;
 
-use crate::setup::{File, Setup, TABLES, drain, node, redis, set_all, wait_for_rows};
+use ringlane_harness::postgresql::Postgresql;
+use ringlane_harness::{Noise, Server, ShiftedClock, free_port, require, ringlane_by};
+
+use crate::setup::{BACKED, File, Setup, TABLES, drain, node, redis, set_all, wait_for_rows};
 
 #[test]
 fn a_refused_row_goes_to_the_rejects_and_blocks_no_other() {
@@ -96,10 +99,12 @@ fn a_row_that_is_too_large_for_the_cache_fails_its_readers_only() {
     let error = setup.redis(&["GET", "b:large"]);
     assert!(error.contains("could not be loaded"), "{error}");
     assert_eq!(setup.redis(&["GET", "b:small"]), "x");
+    assert!(setup.redis(&["DEL", "b:large"]).starts_with(':'));
+    wait_for_rows(&setup, "SELECT value IS NULL FROM behind WHERE key = 'b:large'", "t");
 }
 
 #[test]
-fn only_a_newer_version_replaces_a_row_or_a_deletion() {
+fn a_row_with_a_version_from_the_future_refuses_writes() {
     // An existing table of three columns, with rows that have no version yet.
     let schema = "CREATE TABLE items (id varchar(20) PRIMARY KEY, body text, stamp bigint);
         INSERT INTO items VALUES ('kept', 'newer', 9e18), ('deleted', NULL, 9e18),
@@ -111,9 +116,62 @@ fn only_a_newer_version_replaces_a_row_or_a_deletion() {
     let keys = ["b:kept", "b:deleted", "b:undeleted", "b:replaced"];
     set_all(&setup.node, keys.map(String::from), "ours");
     assert_eq!(setup.redis(&["DEL", "b:undeleted"]), ":1");
+    setup.node.wait_for("the row's value", |_| setup.redis(&["GET", "b:kept"]) == "newer");
     setup.drain();
     let rows = setup.query("SELECT id, body FROM items ORDER BY id");
     assert_eq!(rows, "deleted|\nkept|newer\nreplaced|ours\nundeleted|newer");
+
+    setup.query("INSERT INTO through VALUES ('t:kept', 'newer', 9e18)");
+    let error = setup.redis(&["SET", "t:kept", "ours"]);
+    assert!(error.starts_with("-BACKED") && error.contains("in the future"), "{error}");
+    assert_eq!(setup.redis(&["GET", "t:kept"]), "newer");
+    let rejects = "SELECT DISTINCT encode(key, 'escape') FROM ringlane_rejects ORDER BY 1";
+    assert_eq!(setup.query(rejects), "b:deleted\nb:kept\nb:undeleted\nt:kept");
+}
+
+#[test]
+fn a_repeated_or_superseded_write_is_no_reject_and_the_cache_follows_the_row() {
+    let setup = require!(Setup::start("superseded", "", TABLES, &[]), "PostgreSQL");
+    // Another sidecar has just stored the same version, or the next one.
+    setup.query(
+        "CREATE FUNCTION overtake() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+           IF NEW.value = 'ours' THEN
+             EXECUTE format('INSERT INTO %I VALUES ($1, $2, $3) ON CONFLICT DO NOTHING', TG_TABLE_NAME)
+               USING NEW.key, 'theirs', NEW.version + (NEW.key ~ 'late')::int;
+             RETURN NULL;
+           END IF;
+           RETURN NEW;
+         END $$;
+         CREATE TRIGGER overtake BEFORE INSERT ON behind FOR EACH ROW EXECUTE FUNCTION overtake();
+         CREATE TRIGGER overtake BEFORE INSERT ON through FOR EACH ROW EXECUTE FUNCTION overtake()",
+    );
+    set_all(&setup.node, ["t:late", "t:again", "b:late"].map(String::from), "ours");
+    assert_eq!(setup.redis(&["GET", "t:late"]), "theirs");
+    assert_eq!(setup.redis(&["GET", "t:again"]), "ours", "the item stays cached");
+    setup.node.wait_for("the row's value", |_| setup.redis(&["GET", "b:late"]) == "theirs");
+    setup.drain();
+    assert_eq!(setup.query("SELECT count(*) FROM ringlane_rejects"), "0");
+}
+
+#[test]
+fn a_write_through_fails_if_the_clock_of_its_node_is_far_behind_the_row() {
+    let database = require!(Postgresql::start(), "PostgreSQL");
+    let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let (clock, port) = (ShiftedClock::at(now - 3600), free_port());
+    let mut command = ringlane_by(&clock.prefix());
+    command.args(["-l", "127.0.0.1", "-p", &port.to_string(), "-t", "1", "-m", "64"]).args(BACKED);
+    let node = Server::spawn(&mut command, port);
+    let file = File::new("behind-the-row", node.address(), &database.url(), TABLES);
+    let mut sidecar = file.create_tables().serve(&[]);
+    let version = (now * 1000) << 20;
+    database.query(&format!("INSERT INTO through VALUES ('t:1', 'newer', {version})"));
+    let client = &mut node.connect();
+    let error = client.ask("SET t:1 ours");
+    assert!(error.contains("newer than the write"), "{error}");
+    assert_eq!(redis(client, &[b"GET", b"t:1"]), b"newer");
+    sidecar.wait_for_log("is superseded");
+    // The sidecar cannot tell it from a late write.
+    assert_eq!(database.query("SELECT count(*) FROM ringlane_rejects"), "0");
 }
 
 #[test]

@@ -3,8 +3,9 @@
 use std::fs;
 
 use ringlane_harness::authority::Authority;
+use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::postgresql::Postgresql;
-use ringlane_harness::{Server, require};
+use ringlane_harness::{Server, loopback, require};
 
 use crate::setup::{BACKED, File, TABLES, node, wait_for_rows};
 
@@ -30,6 +31,7 @@ fn a_file_that_does_not_fit_the_database_or_the_nodes_is_refused() {
         (&own("load = 'SELEKT $1'"), "load: syntax error"),
         (&own("load = 'SELECT length($1)'"), "load must return a bytea or text value"),
         (&own("load = 'SELECT $1 || $2'"), "no parameter above $1"),
+        (&own("load = 'SELECT $1'\nversion = 'SELECT $1'"), "version must return one bigint"),
     ] {
         let error = file(&format!("[prefixes.'t:']\n{section}")).error(&[]);
         assert!(error.contains(expected), "{section}: {error}");
@@ -98,4 +100,30 @@ fn both_connections_use_tls_and_logins_whose_passwords_are_never_logged() {
     client.set("t:key", "value").execute().unwrap();
     let error = file("shop").error(&[]);
     assert!(error.contains("has refused WORK_TAKE"), "{error}");
+}
+
+#[test]
+fn every_node_of_a_cluster_is_served_over_tls() {
+    let (database, authority) = (require!(Postgresql::start(), "PostgreSQL"), Authority::new());
+    let mut nodes = Vec::new();
+    for id in ["n0", "n1", "n2"] {
+        let ip = loopback();
+        let pem = authority.issue(&ip.to_string());
+        let flags = ["-m", "64", "-t", "1", "--tls-port", "11411", "--tls-cert", &pem];
+        nodes.push(Node::new_at(ip, &[], id, nodes.first(), &[&BACKED[..], &flags].concat()));
+    }
+    let cluster = Cluster::of(nodes);
+    let url = format!("ringlanes://{}:11411", cluster.nodes[0].address().ip());
+    let rest = format!("cache-ca = '{}'\n{TABLES}", authority.file());
+    let mut sidecar = File::new("tls", url, &database.url(), &rest).create_tables().serve(&[]);
+    for node in &cluster.nodes {
+        sidecar.wait_for_log(&format!("{} (address {}:11411", node.id, node.address().ip()));
+    }
+    // With one replica, a key reaches the database only through its own node.
+    let mut client = cluster.nodes[0].client();
+    for (number, prefix) in (0..60).zip(["t:", "b:"].iter().cycle()) {
+        client.store(&format!("{prefix}{number}"), b"v");
+    }
+    assert_eq!(database.query("SELECT count(*) FROM through"), "30");
+    wait_for_rows(&database, "SELECT count(*) FROM behind", "30");
 }
