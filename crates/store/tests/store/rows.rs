@@ -170,7 +170,7 @@ fn a_write_through_fails_if_the_clock_of_its_node_is_far_behind_the_row() {
     assert!(error.contains("newer than the write"), "{error}");
     assert_eq!(redis(client, &[b"GET", b"t:1"]), b"newer");
     sidecar.wait_for_log("is superseded");
-    // The sidecar cannot tell it from a late write.
+    // To the sidecar it looks like a late write.
     assert_eq!(database.query("SELECT count(*) FROM ringlane_rejects"), "0");
 }
 
