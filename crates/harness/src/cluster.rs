@@ -203,12 +203,6 @@ impl Node {
     pub fn freeze(&mut self) {
         self.process().signal("STOP");
         self.stopped = true;
-        // On a busy machine a thread may run on for a while.
-        wait_for("all threads to stop", || {
-            let state =
-                |stat: &String| stat.rsplit(") ").next().is_some_and(|s| s.starts_with('T'));
-            self.tasks().iter().all(state)
-        });
     }
 
     /// Lets it run again.
@@ -228,17 +222,10 @@ impl Node {
                 return (status, begun.elapsed());
             }
             if begun.elapsed() > PATIENCE / 8 {
-                panic!("{} does not end: {:#?}", self.id, self.tasks());
+                panic!("{} does not end: {:#?}", self.id, self.process().thread_states());
             }
             std::thread::sleep(Duration::from_millis(10));
         }
-    }
-
-    /// Returns the kernel's state of each thread, to distinguish a hung thread from a busy one.
-    fn tasks(&self) -> Vec<String> {
-        let directory = format!("/proc/{}/task", self.pid());
-        let tasks = std::fs::read_dir(directory).into_iter().flatten().flatten();
-        tasks.filter_map(|task| std::fs::read_to_string(task.path().join("stat")).ok()).collect()
     }
 }
 

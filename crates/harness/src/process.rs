@@ -126,9 +126,23 @@ impl Process {
         stream.expect("the wait has ended")
     }
 
-    /// Sends a signal, named without `SIG`.
+    /// Sends a signal, named without `SIG`. `STOP` returns once every thread has stopped, because a
+    /// thread on a busy machine may run on for a while.
     pub fn signal(&self, name: &str) {
         signal(self.pid(), name);
+        if name == "STOP" {
+            let has_stopped = |stat: &String| {
+                stat.rsplit(") ").next().is_some_and(|it| it.starts_with(['T', 't', 'Z']))
+            };
+            wait_for("all threads to stop", || self.thread_states().iter().all(has_stopped));
+        }
+    }
+
+    /// Returns the kernel's state of each thread, to distinguish a hung thread from a busy one.
+    pub(crate) fn thread_states(&self) -> Vec<String> {
+        let directory = format!("/proc/{}/task", self.pid());
+        let tasks = std::fs::read_dir(directory).into_iter().flatten().flatten();
+        tasks.filter_map(|task| std::fs::read_to_string(task.path().join("stat")).ok()).collect()
     }
 
     /// The exit status, or `None` while the process runs.
