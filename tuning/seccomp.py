@@ -13,6 +13,7 @@ import contextlib
 import ctypes
 import ctypes.util
 import errno
+import itertools
 import json
 import os
 import pty
@@ -120,35 +121,25 @@ def load_profile():
 # The exercise ----------------------------------------------------------------------------------
 
 
-PORTS_GIVEN = set()
+# These ports lie below the ephemeral range, where any outgoing connection may take a port before the
+# server binds it. Concurrent runs start at different ports.
+PORTS = itertools.count(12_000 + os.getpid() % 61 * 64)
 
 
 def free_port():
-    """A free port, each time another one: the kernel may name the same twice."""
-    while True:
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            port = probe.getsockname()[1]
-        if port not in PORTS_GIVEN:
-            PORTS_GIVEN.add(port)
-            return port
+    """A free port, each time another one."""
+    return free_ports(1)
 
 
 def free_ports(count):
     """The first of several free ports in a row."""
     while True:
-        base = free_port()
-        with contextlib.ExitStack() as stack:
-            try:
-                for port in range(base, base + count):
-                    probe = stack.enter_context(socket.socket())
+        ports = list(itertools.islice(PORTS, count))
+        with contextlib.suppress(OSError):
+            for port in ports:
+                with socket.socket() as probe:
                     probe.bind(("127.0.0.1", port))
-            except (OSError, OverflowError):
-                continue
-        if PORTS_GIVEN.intersection(range(base + 1, base + count)):
-            continue
-        PORTS_GIVEN.update(range(base, base + count))
-        return base
+            return ports[0]
 
 
 class Client:
@@ -169,12 +160,13 @@ class Client:
     def ask(self, line, end=b"END\r\n"):
         self.stream.write(line)
         self.stream.flush()
-        answer = b""
+        # Appending to `bytes` copies the whole reply, which can outlast the server's idle timeout.
+        answer = bytearray()
         while not answer.endswith(end):
             more = self.stream.readline()
             assert more, f"the connection ended after {answer[-80:]!r}"
             answer += more
-        return answer
+        return bytes(answer)
 
     def await_items(self):
         """A node that takes long to load its items refuses requests meanwhile."""
