@@ -32,7 +32,8 @@ const WAITING_BYTES_MAX: u64 = 128 << 20;
 const UNSTATED_BYTES_MAX: u64 = 24 << 20;
 /// Most bytes that one attack may add to the log.
 const LOG_BYTES_MAX: u64 = 32 << 10;
-/// The longest wait of the bystander, whatever else the machine has to do: beyond it the server hangs.
+/// The longest wait of the bystander, apart from the time in which the cores wait for a CPU. Beyond
+/// it the server hangs.
 const HANG: Duration = Duration::from_secs(10);
 /// How often the bystander asks.
 const TICK: Duration = Duration::from_millis(2);
@@ -390,7 +391,7 @@ impl Scene {
             let peak = stats.peak_bytes;
             assert!(peak <= stated, "{} MiB at most; {stats}", stated >> 20);
         }
-        assert!(stats.max <= HANG, "the server hangs; {stats}");
+        assert!(stats.max <= HANG + stats.starved, "the server hangs; {stats}");
         if let Some(p99_max) = p99_max() {
             assert!(stats.p99 <= p99_max, "{p99_max:?} at most; {stats}");
         }
