@@ -233,6 +233,25 @@ fn files(kind: Kind) -> Vec<PathBuf> {
     files
 }
 
+/// Returns the expected reply in place of `replied` if the time that has `passed` explains their
+/// difference: a TTL falls, and an idle time rises whenever a second of the clock begins.
+fn without_drift(line: &Line, replied: Vec<String>, passed: Duration) -> Vec<String> {
+    let Line::Asks { command, reply, ours } = line else { return replied };
+    // A TTL is rounded to the nearest second.
+    let seconds = (passed + Duration::from_millis(500)).as_secs().cast_signed();
+    let drift = match command.split_once("> ").map_or("", |(_, command)| command) {
+        command if command.starts_with("TTL ") => -seconds..=0,
+        command if command.starts_with("OBJECT IDLETIME ") => 0..=seconds + 1,
+        _ => return replied,
+    };
+    let number = |lines: &[String]| lines.first()?.strip_prefix(':')?.parse::<u32>().ok();
+    let explains = |expected: &&Vec<String>| {
+        let numbers = number(&replied).zip(number(expected));
+        numbers.is_some_and(|(got, wanted)| drift.contains(&(i64::from(got) - i64::from(wanted))))
+    };
+    [reply, ours].into_iter().find(explains).cloned().unwrap_or(replied)
+}
+
 /// Replays all files for this kind of server. `hear` receives each reply together with the file's
 /// expectation.
 fn play(
@@ -247,6 +266,7 @@ fn play(
         let open = || Connection::open(address, form);
         let (mut connection, mut other) = (open(), open());
         connection.ask("FLUSHALL");
+        let begun = Instant::now();
         for line in &mut lines {
             match line {
                 Line::Comment(text) if text.is_empty() => connection = open(),
@@ -260,6 +280,7 @@ fn play(
                         Some((_, command)) => other.ask(command),
                         None => connection.next(),
                     };
+                    let reply = without_drift(line, reply, begun.elapsed());
                     hear(&name, line, reply);
                 }
             }
