@@ -67,6 +67,10 @@ impl Scene {
         call(&mut client, &["GET", "hot:missing"]);
         assert!(try_call(&mut client, &["LLEN", "hot:key"]).is_error());
         (0..50).for_each(|_| drop(call(&mut client, &["GET", "hot:key"])));
+        // The shortest window of the rates names a protocol only for ten seconds after a read.
+        if self.name == "standalone" {
+            self.query("http", "GET /cache/hot:key");
+        }
     }
 
     /// The names in the reply to one line of `input/queries.txt`.
