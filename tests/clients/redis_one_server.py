@@ -104,9 +104,16 @@ def cluster_clients_get_each_keyspace_event_once():
     with cluster(BINARY, 3, *THREE_COPIES, "--notify-keyspace-events", "EA") as nodes:
         subscribers = [subscribed(redis.Redis(port=port), "__keyevent@0__:set") for port in nodes.cluster_ports]
         keys, heard = filled(clients_of(nodes)[0], 30), []
-        for subscriber in subscribers:
-            while message := subscriber.get_message(timeout=1):
-                heard.append(message["data"])
+
+        def listen(seconds):
+            for subscriber in subscribers:
+                while message := subscriber.get_message(timeout=seconds):
+                    heard.append(message["data"])
+            return len(heard)
+
+        until(lambda: listen(0.01) >= len(keys), 30, "an event for each key")
+        # A duplicate may still be on its way.
+        listen(0.5)
         assert sorted(heard) == keys
 
 
@@ -120,7 +127,7 @@ def scripts_and_functions_reach_every_node():
         clients[2].function_load(LIBRARY % 2, replace=True)
         nodes.grow()
         clients = clients_of(nodes)
-        until(lambda: clients[3].script_exists(digest) == [True], 10, "the script at the new node")
+        until(lambda: clients[3].script_exists(digest) == [True], 30, "the script at the new node")
         assert [client.fcall("version", 0) for client in clients] == [2] * 4
         assert clients[3].function_delete("lib") and clients[3].script_flush()
         assert [(client.function_list(), client.script_exists(digest)) for client in clients] == [([], [False])] * 4

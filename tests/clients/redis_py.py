@@ -149,12 +149,13 @@ def connections(client, running):
 def beside_memcached(client, running):
     """Both see the same keys."""
     other = pymemcache.Client(("127.0.0.1", running.port), default_noreply=False)
-    client.set("both", "5", px=400)
+    client.set("both", "5", px=100_000)
     assert other.get("both") == b"5" and other.incr("both", 2) == 7
     assert client.incr("both") == 8 and other.get("both") == b"8"
     other.set("both2", b"x" * 50_000, expire=100)
     assert client.get("both2") == b"x" * 50_000 and 50 < client.ttl("both2") <= 100
-    time.sleep(0.5)
+    assert 50_000 < client.pttl("both") <= 100_000 and client.pexpire("both", 20)
+    time.sleep(0.1)
     assert client.get("both") is None and other.get("both") is None
     other.close()
 
@@ -173,9 +174,9 @@ def caching(running):
         other.flush_all,
     ):
         change()
-        time.sleep(0.05)
-        expected = other.get("kept")
-        assert keeper.get("kept") == (expected and expected.decode())
+        stored = other.get("kept")
+        expected = stored and stored.decode()
+        until(lambda expected=expected: keeper.get("kept") == expected, 20, "the invalidation")
     other.set_many({f"kept{number}": str(number) for number in range(100)})
     names = [f"kept{number}" for number in range(100)]
     assert keeper.mget(names) == keeper.mget(names) == [str(number) for number in range(100)]

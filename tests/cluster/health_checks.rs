@@ -59,16 +59,13 @@ fn a_breaker_follows_its_settings() {
     );
     routers.iter().for_each(|router| wait_for("a reply", || is_served(router)));
     cluster.nodes[0].freeze();
-    // The requests fail as far apart as they are sent, so that no short window has ten failures.
-    let mut clients = Vec::new();
-    for _ in 0..14 {
-        for mut client in routers.iter().map(Node::client) {
-            client.send(b"EXISTS key\r\n");
-            clients.push(client);
-        }
-        std::thread::sleep(std::time::Duration::from_millis(100));
+    // A timeout lies between the two batches of failures, so that no short window has ten of them.
+    for _ in 0..2 {
+        let senders = routers.iter().flat_map(|router| std::iter::repeat_n(router, 7));
+        let mut clients = Vec::from_iter(senders.map(Node::client));
+        clients.iter_mut().for_each(|client| client.send(b"EXISTS key\r\n"));
+        clients.iter_mut().for_each(|client| assert!(client.line().starts_with('-')));
     }
-    clients.iter_mut().for_each(|client| assert!(client.line().starts_with('-')));
     let state = |at: usize| routers[at].view()["member:n0:breaker"].clone();
     wait_for("the end of the pause", || state(1) == "half-open");
     assert_eq!([0, 2, 3].map(state), ["open", "closed", "closed"]);

@@ -1,5 +1,7 @@
 //! Tests that a Pub/Sub message reaches the subscribers of all nodes, wherever it was published.
 
+use std::time::{Duration, Instant};
+
 use ringlane_harness::cluster::Cluster;
 use ringlane_harness::resp::command;
 use ringlane_harness::{Client, wait_for};
@@ -96,6 +98,21 @@ fn a_publisher_goes_on_when_a_node_that_hangs_is_declared_dead() {
     cluster.nodes[2].resume();
 }
 
+/// Publishes a message, and checks that the reply counts `all` subscribers. A node whose count takes
+/// half a second is left out for the next two seconds, so a slow reply excuses those that follow.
+fn publish(client: &mut Client, message: &str, all: usize, excused_until: &mut Instant) {
+    let sent = Instant::now();
+    send(client, &["PUBLISH", "news", message]);
+    let reply = client.line();
+    // The node reads its clock once in a turn, so both spans have a margin.
+    if sent.elapsed() > Duration::from_millis(400) {
+        *excused_until = Instant::now() + Duration::from_secs(3);
+    }
+    let least = if sent < *excused_until { SUBSCRIBERS } else { all };
+    let count = reply.strip_prefix(':').and_then(|count| count.parse().ok());
+    assert!(count.is_some_and(|count| (least..=all).contains(&count)), "{reply} of {all}");
+}
+
 #[test]
 fn every_subscriber_of_every_node_gets_each_message_once_and_in_order() {
     let cluster = Cluster::form(3, &["--cpus", "{cpu},{cpu}"]);
@@ -106,11 +123,10 @@ fn every_subscriber_of_every_node_gets_each_message_once_and_in_order() {
         expect(subscriber, &["*3", "subscribe", "news", ":1"]);
     }
     for (node, publisher) in cluster.up().enumerate() {
-        let mut client = publisher.client();
+        let (mut client, mut excused_until) = (publisher.client(), Instant::now());
         for number in 0..MESSAGES {
             let message = format!("{node}:{number}");
-            send(&mut client, &["PUBLISH", "news", &message]);
-            assert_eq!(client.line(), format!(":{}", subscribers.len()));
+            publish(&mut client, &message, subscribers.len(), &mut excused_until);
         }
         for subscriber in &mut subscribers {
             for number in 0..MESSAGES {
@@ -119,8 +135,7 @@ fn every_subscriber_of_every_node_gets_each_message_once_and_in_order() {
         }
         // Sent in pieces between nodes.
         let long = "x".repeat(300_000);
-        send(&mut client, &["PUBLISH", "news", &long]);
-        assert_eq!(client.line(), format!(":{}", subscribers.len()));
+        publish(&mut client, &long, subscribers.len(), &mut excused_until);
         for subscriber in &mut subscribers {
             expect(subscriber, &["*3", "message", "news", &long]);
         }

@@ -25,7 +25,11 @@ fn check(prefix: &[&str], flags: &[&str]) -> (bool, String) {
 #[test]
 fn a_node_that_is_denied_io_uring_serves_with_epoll() {
     let Some(filter) = without_io_uring() else { return };
-    let server = Server::start_by(&[&filter], &["--cpus", "0,0", "--log", "info"], Stdio::piped());
+    let flags = ["--cpus", "0,0", "--log", "info"];
+    let mut server = Server::start_by(&[&filter], &flags, Stdio::piped());
+    // Another thread collects the log.
+    server.wait_for_log("using epoll");
+    server.wait_for_log("ready on");
     assert_eq!(server.log().matches("using epoll, because io_uring is forbidden").count(), 1);
     let client = &mut server.connect();
     assert!(ask(client, &["INFO", "server"]).contains("multiplexing_api:epoll"));

@@ -112,7 +112,8 @@ fn a_router_pushes_invalidations_and_topologies() {
 
 #[test]
 fn outcomes_say_whether_a_write_may_have_been_applied() {
-    let timeouts = ["--operation-timeout", "500ms", "--dead-after", "60s"];
+    // The requests that must succeed have the same timeout.
+    let timeouts = ["--operation-timeout", "2s", "--dead-after", "60s"];
     let mut cluster = Cluster::form(3, &[&THREE_COPIES[..], &timeouts].concat());
     let [mut client, mut old] = [(); 2].map(|()| connect(cluster.nodes[0].address()));
     client.hello(Some(features::OUTCOMES));
