@@ -107,7 +107,8 @@ impl World {
     }
 
     /// Stops a node. Reads through all other nodes must find every key as soon as a hedged request
-    /// returns, both before and after gossip declares the node dead.
+    /// returns, both before and after gossip declares the node dead. Few reads may need a hedge,
+    /// because a stalled node is asked last.
     pub fn read_past_a_stopped_node(seed: u64) -> Result<(), String> {
         let quorums = [(3, 2, 2), (2, 1, 1)][seed as usize % 2];
         let replication = Replication::new(quorums.0, quorums.1, quorums.2).expect("valid");
@@ -131,9 +132,13 @@ impl World {
             reads += 1;
             late += u32::from(waited > HEDGED_WITHIN);
         }
-        match late * 20 < reads {
-            true => Ok(()),
-            false => Err(format!("{late} of {reads} reads took longer than {HEDGED_WITHIN:?}")),
+        if late * 20 >= reads {
+            return Err(format!("{late} of {reads} reads took longer than {HEDGED_WITHIN:?}"));
+        }
+        world.gather();
+        match world.stats.hedged {
+            hedged if hedged * 5 < u64::from(reads) => Ok(()),
+            hedged => Err(format!("{hedged} of {reads} reads were hedged")),
         }
     }
 
