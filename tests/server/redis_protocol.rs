@@ -252,6 +252,16 @@ fn without_drift(line: &Line, replied: Vec<String>, passed: Duration) -> Vec<Str
     [reply, ours].into_iter().find(explains).cloned().unwrap_or(replied)
 }
 
+/// Waits until earlier changes have reached the tracking clients. A read that overtakes a change
+/// gets an extra invalidation, which is harmless but not in the conversation.
+fn await_invalidations(barrier: &mut Connection) {
+    // DBSIZE visits every core. After the first visit a core has sent its changes, and after the
+    // second it has received those of all others.
+    for _ in 0..2 {
+        assert!(barrier.ask("DBSIZE")[0].starts_with(':'));
+    }
+}
+
 /// Replays all files for this kind of server. `hear` receives each reply together with the file's
 /// expectation.
 fn play(
@@ -265,6 +275,7 @@ fn play(
         let mut lines = read(&std::fs::read_to_string(&file).expect("text"));
         let open = || Connection::open(address, form);
         let (mut connection, mut other) = (open(), open());
+        let mut barrier = file.ends_with("tracking.txt").then(open);
         connection.ask("FLUSHALL");
         let begun = Instant::now();
         for line in &mut lines {
@@ -282,6 +293,7 @@ fn play(
                     };
                     let reply = without_drift(line, reply, begun.elapsed());
                     hear(&name, line, reply);
+                    barrier.iter_mut().for_each(await_invalidations);
                 }
             }
         }

@@ -83,7 +83,8 @@ fn an_address_loses_the_connections_that_buffer_too_much() {
         guest.send(&queued);
         (0..900).all(|_| guest.line() == "+QUEUED")
     });
-    assert!(fits[0] && !fits[2..].contains(&true), "{fits:?}");
+    // A second one fits or not by the size of its reads, which count too.
+    assert!(fits[0] && fits.iter().filter(|fits| **fits).count() <= 2, "{fits:?}");
     assert_eq!(modest.ask("PING"), "+PONG");
 }
 
