@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// A version is the Unix time in milliseconds, shifted left by this many bits.
-const VERSION_SHIFT: u32 = 20;
+use ringlane_cluster::version::Version;
+
 /// The nodes' clocks differ by at most 30 s, and a client waits for at most 5 s.
 const SKEW_MAX: Duration = Duration::from_secs(60);
 
@@ -64,7 +64,7 @@ pub enum Verdict {
 impl Verdict {
     /// Judges a write with the version `written` at the Unix time `now`.
     pub fn of(written: u64, row: u64, now: Duration) -> Self {
-        let time = |version: u64| Duration::from_millis(version >> VERSION_SHIFT);
+        let time = |version: u64| Duration::from_millis(Version(version).millis());
         if time(row) <= time(written) + SKEW_MAX {
             Self::Current
         } else if time(row) <= now + SKEW_MAX {
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn only_a_row_from_the_future_blocks_a_write() {
-        let version = |seconds: u64| (seconds * 1000) << VERSION_SHIFT;
+        let version = |seconds: u64| (seconds * 1000) << 20;
         for (written, row, verdict) in [
             (1000, 1000, Verdict::Current),
             (1000, 1060, Verdict::Current),
