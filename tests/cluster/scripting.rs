@@ -2,7 +2,9 @@
 //! their effects.
 
 use ringlane_harness::cluster::{Cluster, Node};
-use ringlane_harness::{Client, wait_for};
+use ringlane_harness::{Client, resp, wait_for};
+use ringlane_protocol::resp::RespCommand;
+use ringlane_types::command::Categories;
 
 use crate::THREE_COPIES;
 use crate::transactions::say;
@@ -88,4 +90,37 @@ fn a_command_without_valid_keys_fails_alone_in_a_transaction() {
     let client = &mut cluster.up().next().expect("three are up").client();
     let replies = say(client, &["MULTI", "ZDIFF 1.5 a b", "INCR a", "EXEC"]);
     assert!(replies[0].starts_with("-ERR") && replies[1] == ":1", "{replies:?}");
+}
+
+/// A subcommand that waits for the other nodes must not keep a lock on its core.
+#[test]
+fn every_scripting_subcommand_leaves_its_core_serving() {
+    let cluster = Cluster::form(3, &THREE_COPIES);
+    let library = "#!lua\tname=one\nredis.register_function('one',function()end)";
+    let subcommands = RespCommand::ALL.iter().map(|command| &command.spec().command);
+    let names: Vec<_> = subcommands
+        .filter(|it| it.categories.contain(Categories::SCRIPTING) && it.name.contains('|'))
+        .map(|it| it.name.replace('|', " "))
+        .collect();
+    assert!(names.contains(&"SCRIPT FLUSH".into()), "{names:?}");
+    for name in &names {
+        let (arguments, must_succeed) = match &name[..] {
+            "SCRIPT LOAD" => ("return\t1".into(), true),
+            "SCRIPT EXISTS" | "SCRIPT SHOW" | "FUNCTION RESTORE" => ("unknown".into(), false),
+            "FUNCTION LOAD" => (format!("REPLACE {library}"), true),
+            "FUNCTION DELETE" => ("one".into(), false),
+            _ => (String::new(), name.ends_with("FLUSH")),
+        };
+        let line = format!("{name} {arguments}");
+        let words: Vec<_> = line.trim_end().split(' ').collect();
+        // Each node has one core, so all of its connections meet there.
+        for _ in 0..2 {
+            let mut client = cluster.nodes[0].client();
+            client.send(&resp::command(&words));
+            let reply = client.line();
+            assert!(!(must_succeed && reply.starts_with('-')), "{name}: {reply}");
+        }
+        let mut client = cluster.nodes[0].client();
+        assert_eq!(say(&mut client, &["SET key value"]), ["+OK"], "after {name}");
+    }
 }

@@ -157,15 +157,15 @@ impl Engine {
         use RespCommand::*;
         let here = self.router.core();
         match call.command {
-            // Commands that need an interpreter are queued, so that few are in use. So are those
-            // that may wait for the disk.
-            ScriptLoad | FunctionLoad | FunctionRestore | FunctionDelete | FunctionFlush => {
-                return Err(Obstacle::Other);
-            }
-            command if !command.runs_script() => {
+            // These reply in their first step, so they never need the locks of `take_over`.
+            ScriptExists | ScriptShow | ScriptKill | FunctionList | FunctionStats
+            | FunctionKill | FunctionDump => {
                 cores.push((here, UndoLog::default()));
                 return Ok(());
             }
+            // The other subcommands are queued. They need an interpreter, of which few may be in
+            // use, or wait for the disk or for other nodes.
+            command if !command.runs_script() => return Err(Obstacle::Other),
             _ if self.storage.cluster.is_some() => return Err(Obstacle::Other),
             _ if self.router.config().core_count == 1 => cores.push((here, UndoLog::default())),
             _ => self.list_cores(call, cores).ok_or(Obstacle::Other)?,
@@ -298,6 +298,7 @@ impl Engine {
         cores: InlineCores,
         outbox: &mut impl Outbox,
     ) {
+        assert!(call.command.runs_script(), "only a script releases the locks that it is given");
         let (planner, database) = (self.planner(), call.database);
         let keys = planner.script_keys(call).map(|bytes| Key { database, bytes });
         let needs = needs_of(call);
