@@ -7,6 +7,7 @@ mod console;
 mod http;
 mod monitor;
 mod quotas;
+mod reset;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};

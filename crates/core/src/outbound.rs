@@ -5,6 +5,7 @@ use super::connection::memory::{Charge, ConnectionMemory, UNCOUNTED_BYTES};
 use super::core_message::{CoreMessage, ReplyTo};
 use super::links::LinkTable;
 use super::mesh::Mesh;
+use super::node::SharedNode;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::flow::Class;
 use ringlane_cluster::link::{Peer, PeerBuffer};
@@ -71,6 +72,7 @@ impl PeerOutbox for Outbound<'_> {
 /// Sends a connection's requests to other cores.
 pub(super) struct ConnectionOutbox<'s, 'w> {
     pub(super) outbound: &'s mut Outbound<'w>,
+    pub(super) node: &'s SharedNode,
     pub(super) token: Token,
     pub(super) core: u32,
     pub(super) memory: &'s ConnectionMemory,
@@ -110,6 +112,10 @@ impl Outbox for ConnectionOutbox<'_, '_> {
     fn send(&mut self, core: u32, sequence: u32, consistency: Consistency, request: &Request<'_>) {
         let to = ReplyTo { token: self.token, sequence };
         self.outbound.mesh.request(core, to, consistency, request);
+    }
+
+    fn requires_login(&self) -> bool {
+        self.node.requires_login()
     }
 
     #[inline]

@@ -141,9 +141,7 @@ impl Engine {
             }
             ChannelCommand::Forget => {
                 self.forget_subscriber(session);
-                if let Decoder::Resp(decoder) = &mut session.decoder {
-                    decoder.reset();
-                }
+                session.reset(outbox.requires_login());
                 session.reply(out, |out| out.bytes(b"+RESET\r\n"));
             }
         }

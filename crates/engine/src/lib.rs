@@ -149,6 +149,11 @@ pub trait Outbox: PeerOutbox {
         unreachable!("nobody asked for one");
     }
 
+    /// Whether a client that connected now would have to log in.
+    fn requires_login(&self) -> bool {
+        false
+    }
+
     /// Whether the connection may hold this many bytes more.
     fn admits(&self, _bytes: usize) -> bool {
         true

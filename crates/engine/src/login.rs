@@ -25,6 +25,15 @@ impl Session {
         self.user = Some(user);
     }
 
+    /// Resets a Redis client. One that is served as the default user again loses its former user.
+    pub(crate) fn reset(&mut self, requires_login: bool) {
+        let Decoder::Resp(decoder) = &mut self.decoder else { unreachable!("RESET is Redis'") };
+        decoder.reset(requires_login);
+        if decoder.is_anonymous() {
+            self.user = None;
+        }
+    }
+
     /// Takes the user that logged in last, for a connection that leaves its core.
     pub fn take_user(&mut self) -> Option<Arc<User>> {
         self.user.take()
@@ -35,9 +44,10 @@ impl Session {
         Self { decoder, user, ..Self::default() }
     }
 
-    /// Whether the client has ever logged in, even if it has logged out since.
+    /// Whether the client is logged in or has logged out. False for one that has yet to log in for
+    /// the first time, or needs no login.
     pub fn has_ever_logged_in(&self) -> bool {
-        self.user.is_some()
+        self.user.is_some() || matches!(&self.decoder, Decoder::Resp(it) if it.has_logged_out())
     }
 
     /// Returns the user that is currently logged in.

@@ -247,7 +247,9 @@ impl CoreState {
         assert_item_free(&self.engine, session);
         let quantum = session.quantum;
         let stopwatch = self.request_timer.stopwatch();
-        let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge, stopwatch };
+        let node = self.view.node();
+        let mut outbox =
+            ConnectionOutbox { outbound, node, token, core, memory, charge, stopwatch };
         let sample = self.statistics.begin_sample(&self.engine, &self.view);
         let recorded = self.engine.shard().changes_recorded();
         let mut fed = self.engine.feed(session, shown, context, out, &mut outbox);
@@ -285,7 +287,9 @@ impl CoreState {
         let (token, core) = (connection.token, self.engine.config().core);
         let Connection { session, out, charge, .. } = connection;
         let stopwatch = self.request_timer.stopwatch();
-        let mut outbox = ConnectionOutbox { outbound, token, core, memory, charge, stopwatch };
+        let node = self.view.node();
+        let mut outbox =
+            ConnectionOutbox { outbound, node, token, core, memory, charge, stopwatch };
         let outcome = act(&mut self.engine, session, out, &mut outbox);
         attribute_to(&mut self.engine, &mut self.clients, None);
         outcome

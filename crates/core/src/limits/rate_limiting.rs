@@ -110,6 +110,10 @@ impl RateLimiters {
             connection.lists.leave(List::Throttled);
             meter.due = share.spend(made, *rate, now);
         }
+        if !connection.session.has_ever_logged_in() {
+            // After RESET on an open node, the connection no longer counts for its former user.
+            meter.user = None;
+        }
         let is_early = meter.due > now;
         let is_exempt = connection.session.has_transaction();
         if !matches!(stop, Stop::QuantumUsed) || is_exempt || !(is_early || capacity == 0) {

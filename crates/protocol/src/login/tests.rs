@@ -156,6 +156,12 @@ fn let_in(decoder: &mut Decoder, input: &[u8]) -> Vec<String> {
                 seen.push(bytes.escape_ascii().to_string());
                 at += consumed;
             }
+            Step::Channel { consumed, command: crate::resp::ChannelCommand::Forget, .. } => {
+                let Decoder::Resp(decoder) = decoder else { panic!("RESET is Redis'") };
+                decoder.reset(true);
+                seen.push(b"+RESET\r\n".escape_ascii().to_string());
+                at += consumed;
+            }
             Step::Request { consumed, reply_context: ReplyContext { form, .. }, .. } => {
                 assert!(!decoder.is_unauthenticated(), "a request of a stranger");
                 let protocol = match form {

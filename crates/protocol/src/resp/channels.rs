@@ -17,7 +17,7 @@ pub enum ChannelCommand<'b> {
     Unsubscribe(ChannelKind, &'b [u8]),
     /// End all subscriptions of a kind.
     UnsubscribeAll(ChannelKind),
-    /// RESET: end all subscriptions without confirmations, and stop client tracking.
+    /// RESET: end all subscriptions without confirmations, stop client tracking, and log out.
     Forget,
     /// CLIENT TRACKING: notify the client when keys change.
     Track(Tracking<'b>),

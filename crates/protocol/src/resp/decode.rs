@@ -134,8 +134,11 @@ impl Facts {
 /// A client's optional state, such as its name, user and tracking options.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct About {
-    /// The client must log in, also after RESET. Stored here, as most such clients set more state.
+    /// The node required a login at the client's start or last RESET. Stored here, as most such
+    /// clients set more state.
     guarded: bool,
+    /// RESET has taken away the access that the client had, by a login or on an open node.
+    has_logged_out: bool,
     /// The client was logged in before its first byte.
     is_certified: bool,
     /// The authenticated user.
@@ -239,14 +242,32 @@ impl RespDecoder {
         self.keys.is_some_and(|keys| keys.are_listed())
     }
 
-    /// Resets the connection's state, for RESET.
-    pub fn reset(&mut self) {
-        let fresh = match self.about.take() {
-            Some(about) if about.guarded => Self::guarded(),
-            // A client that did not have to log in keeps its user.
-            about => about.and_then(|about| about.user).map_or_else(Self::default, Self::of_user),
+    /// Resets the connection's state, for RESET. The client becomes what a new one would be now: the
+    /// user of its certificate, unauthenticated if the node `requires_login`, or else the default
+    /// user.
+    pub fn reset(&mut self, requires_login: bool) {
+        let has_logged_out = self.has_logged_out() || !self.is_unauthenticated();
+        let certified = self.about.take().filter(|about| about.is_certified);
+        let fresh = match certified.and_then(|about| about.user) {
+            Some(user) => Self::of_user(user),
+            None if requires_login => {
+                let mut fresh = Self::guarded();
+                fresh.about.get_or_insert_default().has_logged_out = has_logged_out;
+                fresh
+            }
+            None => Self::default(),
         };
         *self = Self { command: self.command, ..fresh };
+    }
+
+    /// Whether RESET has taken away the client's access, even if it has logged in since.
+    pub fn has_logged_out(&self) -> bool {
+        self.about.as_ref().is_some_and(|about| about.has_logged_out)
+    }
+
+    /// Whether the client is served without a login or a certificate.
+    pub fn is_anonymous(&self) -> bool {
+        self.about.as_ref().is_none_or(|about| !about.guarded && about.user.is_none())
     }
 
     /// Records whether the connection has any subscriptions.

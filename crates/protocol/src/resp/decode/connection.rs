@@ -70,17 +70,9 @@ impl RespDecoder {
                 let reply = ImmediateReply::Bytes(b"+OK\r\n");
                 Ok(Step::Reply { consumed: consumed - 1, reply, skip: 0 })
             }
-            Reset => {
-                let reset = Invocation { version3: false, ..call };
-                let has_subscribed =
-                    matches!(self.persistent_mode(), Mode::Pushes | Mode::Subscriptions);
-                if has_subscribed || self.is_tracking() {
-                    // Resets later: this step may have to wait for the client to read.
-                    return Ok(reset.channel(ChannelCommand::Forget));
-                }
-                self.reset();
-                Ok(reset.word("RESET"))
-            }
+            // The engine resets: it knows whether the node requires a login by now, and a
+            // subscriber may have to read its messages first.
+            Reset => Ok(Invocation { version3: false, ..call }.channel(ChannelCommand::Forget)),
             ClientId | ClientInfo | ClientList | ClientKill | ClientGetName | ClientSetName
             | ClientSetInfo | ClientReply | ClientNoTouch | ClientNoEvict | ClientGetRedir
             | ClientTracking | ClientCaching | ClientTrackingInfo | ClientPause | ClientUnpause
