@@ -273,7 +273,7 @@ impl Admin {
             return self.change(request, body, visitor).await.unwrap_or_else(|refusal| refusal);
         }
         let Some(page) = Page::at(request.path()) else {
-            let help = "no such page: use / in a browser, /health, /ready, /live, /metrics, /latency, /slowlog, /memory, /bigkeys, /prefixes, /hotkeys, /rates, /config, /stats or /stats/TOPIC";
+            let help = "no such page: use / in a browser, /health, /ready, /live, /safe-to-stop, /metrics, /latency, /slowlog, /memory, /bigkeys, /prefixes, /hotkeys, /rates, /config, /stats or /stats/TOPIC";
             return HttpResponse::text(HttpStatus::NotFound, help);
         };
         self.page(page, request, visitor).await.unwrap_or_else(|refusal| refusal)
@@ -289,7 +289,7 @@ impl Admin {
         let user = || self.authorize(request, visitor, MemcachedCommand::Stats);
         match page {
             Page::Console(file) => Ok(file.response()),
-            Page::Health => Ok(self.health(user().await.is_ok())),
+            Page::Health(check) => Ok(self.health(check, user().await.is_ok())),
             Page::Live => Ok(json_response(NodeStatus::Ok.page())),
             Page::Ready => Ok(self.ready()),
             Page::Flush => self.flush(request, visitor).await,
@@ -307,16 +307,18 @@ impl Admin {
         }
     }
 
-    /// Returns 200 if it is safe to stop a node. The status alone needs no password.
-    fn health(&self, in_detail: bool) -> HttpResponse {
+    /// Describes the node and its cluster, with 200 if they pass the `check`. The status alone needs
+    /// no password.
+    fn health(&self, check: HealthCheck, in_detail: bool) -> HttpResponse {
         let (status, mut body) = self.status();
-        let mut is_safe = status == NodeStatus::Ok;
-        if is_safe
+        let mut passes = status == NodeStatus::Ok;
+        if passes
             && let (Some(view), Some(cluster)) = (self.node.members(), &self.node.config.cluster)
             && !cluster.is_router()
             && let Some((name, reason)) = health::stop_hazard(&view, cluster.replication)
         {
-            (body["status"], body["reason"], is_safe) = (name.into(), reason.into(), false);
+            (body["status"], body["reason"]) = (name.into(), reason.into());
+            passes = check == HealthCheck::Serving && view.is_filled;
         }
         if let (Some(view), Some(cluster)) = (self.node.members(), &self.node.settings().cluster)
             && let Some(summary) = view.summary(cluster.replication)
@@ -329,7 +331,7 @@ impl Admin {
             body["set_aside"] = sets.into();
         }
         body["timestamp"] = self.node.clock.now().as_millis().into();
-        let status = if is_safe { HttpStatus::Ok } else { HttpStatus::Unavailable };
+        let status = if passes { HttpStatus::Ok } else { HttpStatus::Unavailable };
         HttpResponse { status, ..json_response(body) }
     }
 
@@ -384,12 +386,22 @@ impl Admin {
     }
 }
 
+/// What a health check asks. Both have the same body.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum HealthCheck {
+    /// `/health`: this node serves requests, and has caught up since its start. Load balancers use
+    /// it, so the loss of another member must not fail it while a quorum is left.
+    Serving,
+    /// `/safe-to-stop`: in addition, all members are alive and have their data.
+    SafeToStop,
+}
+
 /// An endpoint of the admin port.
 #[derive(Clone, Copy)]
 enum Page {
     /// A console file. It holds no data, so it is served before login.
     Console(&'static console::File),
-    Health,
+    Health(HealthCheck),
     Ready,
     Live,
     Flush,
@@ -403,7 +415,8 @@ impl Page {
     /// The page at `path`, if there is one.
     fn at(path: &[u8]) -> Option<Self> {
         match path {
-            b"/health" => Some(Page::Health),
+            b"/health" => Some(Page::Health(HealthCheck::Serving)),
+            b"/safe-to-stop" => Some(Page::Health(HealthCheck::SafeToStop)),
             b"/ready" => Some(Page::Ready),
             b"/live" => Some(Page::Live),
             b"/flush" => Some(Page::Flush),

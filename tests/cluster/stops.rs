@@ -1,10 +1,10 @@
 //! Tests graceful shutdown while key ranges move between nodes, `ringlane cluster forget`, and the
-//! replies of `/health`, `/ready` and `/live` while nodes are down.
+//! replies of `/safe-to-stop`, `/health`, `/ready` and `/live` while nodes are down.
 
 use std::net::TcpStream;
 
 use ringlane_harness::cluster::{Cluster, Node};
-use ringlane_harness::{Client, http, wait_for};
+use ringlane_harness::{Client, http, ringlane, wait_for};
 
 use crate::THREE_COPIES;
 use crate::admin::shown;
@@ -17,9 +17,9 @@ fn request(node: &Node, line: &str, body: &str) -> (u16, String) {
     (reply.status, String::from_utf8(reply.body).expect("JSON"))
 }
 
-fn wait_for_health(node: &Node, code: u16, status: &str) {
+fn wait_for_safety(node: &Node, code: u16, status: &str) {
     wait_for(status, || {
-        let (found, body) = request(node, "GET /health", "");
+        let (found, body) = request(node, "GET /safe-to-stop", "");
         found == code && body.contains(&format!("\"status\":\"{status}\""))
     });
 }
@@ -48,11 +48,11 @@ fn five_nodes_become_three_and_five_again_with_every_key_readable() {
         println!("{} stopped after {took:?}", node.id);
         assert!(status.success() && node.log().contains("keep copying"), "{}", node.log());
     }
-    wait_for_health(&cluster.nodes[0], 503, "rebalancing");
+    wait_for_safety(&cluster.nodes[0], 503, "rebalancing");
     read_every_key();
     cluster.nodes[3..].iter_mut().for_each(Node::start);
     cluster.nodes.iter().for_each(raise_rate);
-    cluster.nodes.iter().for_each(|node| wait_for_health(node, 200, "ok"));
+    cluster.nodes.iter().for_each(|node| wait_for_safety(node, 200, "ok"));
     read_every_key();
     let outcome = load.stop();
     println!("errors: {:?}", outcome.errors);
@@ -63,16 +63,39 @@ fn five_nodes_become_three_and_five_again_with_every_key_readable() {
 }
 
 #[test]
-fn health_fails_until_a_stopped_replica_is_back() {
+fn no_node_is_safe_to_stop_until_a_stopped_replica_is_back() {
     let mut cluster = Cluster::form(3, &THREE_COPIES);
-    wait_for_health(&cluster.nodes[0], 200, "ok");
+    wait_for_safety(&cluster.nodes[0], 200, "ok");
     cluster.nodes[2].leave();
-    wait_for_health(&cluster.nodes[0], 503, "degraded");
+    wait_for_safety(&cluster.nodes[0], 503, "degraded");
     for line in ["GET /ready", "GET /live"] {
         assert_eq!(request(&cluster.nodes[0], line, "").0, 200, "{line}");
     }
     cluster.nodes[2].start();
-    cluster.nodes.iter().for_each(|node| wait_for_health(node, 200, "ok"));
+    cluster.nodes.iter().for_each(|node| wait_for_safety(node, 200, "ok"));
+}
+
+/// Load balancers that were set up for 0.1.0 ask `/health`.
+#[test]
+fn health_passes_with_a_dead_member_and_fails_without_a_quorum() {
+    let mut cluster = Cluster::form(3, &THREE_COPIES);
+    cluster.nodes.iter().for_each(|node| wait_for_safety(node, 200, "ok"));
+    let may_stop = |node: &Node| {
+        let arguments = ["health", "cluster", "--admin", &node.admin_address().to_string()];
+        ringlane().args(arguments).output().expect("it runs").status.success()
+    };
+    assert!(may_stop(&cluster.nodes[0]));
+    cluster.nodes[2].kill();
+    cluster.wait_state(2, "dead");
+    for node in &cluster.nodes[..2] {
+        wait_for_safety(node, 503, "degraded");
+        let (code, body) = request(node, "GET /health", "");
+        assert!(code == 200 && body.contains(r#""status":"degraded""#), "{code} {body}");
+        assert!(!may_stop(node));
+    }
+    cluster.nodes[1].kill();
+    wait_for_safety(&cluster.nodes[0], 503, "no quorum");
+    assert_eq!(request(&cluster.nodes[0], "GET /health", "").0, 503);
 }
 
 #[test]
@@ -83,11 +106,11 @@ fn reads_work_after_forget_with_a_read_quorum_of_one() {
     (0..30).for_each(|number| client.store(&format!("key-{number}"), b"value"));
     cluster.nodes[2].kill();
     cluster.wait_state(2, "dead");
-    wait_for_health(&cluster.nodes[1], 503, "degraded");
+    wait_for_safety(&cluster.nodes[1], 503, "degraded");
     shown(&cluster.nodes[0], &["forget", "n2", "--yes"]);
     wait_for("the transfers", || {
-        let is_healthy = request(&cluster.nodes[1], "GET /health", "").0 == 200;
+        let is_safe = request(&cluster.nodes[1], "GET /safe-to-stop", "").0 == 200;
         assert!((0..30).all(|number| client.fetch(&format!("key-{number}")).is_some()));
-        is_healthy
+        is_safe
     });
 }

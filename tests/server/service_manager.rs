@@ -84,6 +84,36 @@ fn health_succeeds_only_for_a_node_that_passes_the_check() {
     assert!(String::from_utf8_lossy(&unready.stderr).contains("forming"), "{unready:?}");
 }
 
+/// An admin port that has these routes, with their status codes, and serves one client.
+fn admin_port_with(routes: &'static [(&str, u16)]) -> String {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    std::thread::spawn(move || {
+        use std::io::{BufRead, BufReader, Write};
+        let (stream, _) = listener.accept().expect("a client");
+        for line in BufReader::new(&stream).lines().map_while(Result::ok) {
+            let Some(path) = line.strip_prefix("GET ").and_then(|it| it.split(' ').next()) else {
+                continue;
+            };
+            let code = routes.iter().find(|route| route.0 == path).map_or(404, |route| route.1);
+            let reply = format!("HTTP/1.1 {code} Status\r\nContent-Length: 2\r\n\r\n{{}}");
+            (&stream).write_all(reply.as_bytes()).expect("the client reads");
+        }
+    });
+    address
+}
+
+#[test]
+fn the_cluster_check_trusts_health_only_in_the_release_where_it_meant_safe_to_stop() {
+    let check = |routes| health(&admin_port_with(routes), "cluster");
+    assert!(check(&[("/live", 200), ("/health", 200)]).status.success());
+    assert!(!check(&[("/live", 200), ("/health", 503)]).status.success());
+    assert!(!check(&[("/live", 200), ("/health", 200), ("/safe-to-stop", 503)]).status.success());
+    let first_release = check(&[("/health", 200)]);
+    assert_eq!(first_release.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&first_release.stderr).contains("cannot tell"));
+}
+
 #[test]
 fn man_writes_a_page_for_the_server_and_for_each_command() {
     let directory = scratch_dir("man-pages").join("man1");

@@ -184,18 +184,27 @@ impl<'a> NodeClient<'a> {
             .ok_or_else(|| self.port.complaint(&ErrorKind::InvalidData.into()))
     }
 
+    /// Whether the admin port knows a route. Nodes of earlier releases lack some.
+    pub(super) fn has_route(&mut self, target: &str) -> Result<bool, CliError> {
+        Ok(self.status_and_text("GET", target, "")?.0 != 404)
+    }
+
     fn request(&mut self, method: &str, target: &str, body: &str) -> Result<String, CliError> {
-        let (port, patience) = (self.port, self.patience);
-        let request = http::AdminRequest { method, target, body, proof: None };
-        match exchange(
-            port,
-            &mut self.main,
-            || port.connect(patience),
-            |wire| request.ask(port, wire),
-        )? {
+        match self.status_and_text(method, target, body)? {
             (200, text) => Ok(text),
             (_, text) => Err(self.refusal(&text)),
         }
+    }
+
+    fn status_and_text(
+        &mut self,
+        method: &str,
+        target: &str,
+        body: &str,
+    ) -> Result<(u16, String), CliError> {
+        let (port, patience) = (self.port, self.patience);
+        let request = http::AdminRequest { method, target, body, proof: None };
+        exchange(port, &mut self.main, || port.connect(patience), |wire| request.ask(port, wire))
     }
 
     /// Sends a Redis command to the client port and returns the reply. An error reply becomes an

@@ -13,7 +13,7 @@ enum Check {
     Live,
     /// The node serves requests
     Ready,
-    /// The node is ready, and all members are alive and have their data
+    /// It is safe to stop a node: all members are alive and have their data
     Cluster,
 }
 
@@ -32,11 +32,25 @@ pub(crate) struct HealthArguments {
 
 /// The line to print if the node passes the check.
 pub(crate) fn check(arguments: &HealthArguments) -> Result<String, CliError> {
+    let mut node = NodeClient::new(Port::Admin(&arguments.admin, &arguments.dialling), 0);
     let route = match arguments.check {
         Check::Live => "/live",
         Check::Ready => "/ready",
-        Check::Cluster => "/health",
+        Check::Cluster => safe_to_stop_route(&mut node)?,
     };
-    let port = Port::Admin(&arguments.admin, &arguments.dialling);
-    NodeClient::new(port, 0).page("GET", route, "").map(|_| "ok\n".into())
+    node.page("GET", route, "").map(|_| "ok\n".into())
+}
+
+/// The route at which this node's release reports whether a node may be stopped.
+fn safe_to_stop_route(node: &mut NodeClient<'_>) -> Result<&'static str, CliError> {
+    if node.has_route("/safe-to-stop")? {
+        return Ok("/safe-to-stop");
+    }
+    // `/health` had this meaning only in 0.2.0, which also added `/live`.
+    if node.has_route("/live")? {
+        return Ok("/health");
+    }
+    let why = "this node cannot tell whether a node may be stopped: ask one that is newer than \
+        0.1.0, or read `ringlane cluster status`";
+    Err(CliError(why.into()))
 }

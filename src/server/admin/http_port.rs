@@ -7,8 +7,8 @@ use std::cell::Cell;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 
-use super::Admin;
 use super::login::Visitor;
+use super::{Admin, Page};
 use crate::server::core_message::{CoreMessage, PageRequest};
 use crate::server::tasks;
 use ringlane_admin::http::{self, HttpRequest, HttpResponse, HttpStatus, Method};
@@ -42,7 +42,8 @@ impl Admin {
         let (address, user) = (Ipv4Addr::UNSPECIFIED.into(), page.user.as_deref());
         let visitor = Visitor { address, is_local: false, names: &[], user };
         // A health check waits for nothing, and must not fail because of scrapes.
-        let response = if in_progress.get() < PAGES_MAX || request.path() == b"/health" {
+        let is_health_check = matches!(Page::at(request.path()), Some(Page::Health(_)));
+        let response = if in_progress.get() < PAGES_MAX || is_health_check {
             in_progress.update(|count| count + 1);
             let response = self.reply_to_known_host(&request, b"", &visitor).await;
             in_progress.update(|count| count - 1);

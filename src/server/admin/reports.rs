@@ -107,8 +107,7 @@ impl Admin {
     }
 
     /// Reports whether the node is healthy and, in a cluster, has at some point held all its
-    /// assigned data. This is meant for rolling restarts. Later ring changes are ignored, since
-    /// they affect all nodes at once.
+    /// assigned data. Later ring changes are ignored, since they affect all nodes at once.
     pub(super) fn ready(&self) -> HttpResponse {
         let has_data = self.node.config.cluster.is_none()
             || self.node.members().is_some_and(|view| view.is_filled);

@@ -237,8 +237,10 @@ fn a_node_that_is_being_filled_is_not_ready_until_a_higher_rate_has_ended_that()
     let (status, body) = second.page("/ready");
     assert!(status.contains("503") && body.contains("copying"), "{status} {body}");
     assert_eq!(first.status("/ready"), 200);
-    assert_eq!(["/health", "/live"].map(|path| second.status(path)), [503, 200]);
+    let checks = ["/safe-to-stop", "/health", "/live"];
+    assert_eq!(checks.map(|path| second.status(path)), [503, 503, 200]);
     first.server.wait_for("the status", |_| first.page("/health").1.contains("rebalancing"));
+    assert_eq!(checks.map(|path| first.status(path)), [503, 200, 200]);
 
     let (raised, left) = (Instant::now(), 18_000_000 - filled().expect("a number"));
     second.patch(json!({ "rebalance-rate": "1GiB" }));
@@ -246,5 +248,5 @@ fn a_node_that_is_being_filled_is_not_ready_until_a_higher_rate_has_ended_that()
     assert!(raised.elapsed().as_secs() < left >> 20, "no faster than at the old rate");
     first
         .server
-        .wait_for("health", |_| [&first, &second].map(|it| it.status("/health")) == [200; 2]);
+        .wait_for("health", |_| [&first, &second].map(|it| it.status("/safe-to-stop")) == [200; 2]);
 }

@@ -56,6 +56,7 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("POST /cache/batch", JSON, r#"{"keys": ["known", "absent"]}"#),
     ("GET /openapi.json", "", ""),
     ("GET /health", "", ""),
+    ("GET /safe-to-stop", "", ""),
     ("GET /stats", "", ""),
     ("GET /metrics", "", ""),
     ("GET /cluster/status", "", ""),

@@ -104,7 +104,7 @@ fn judge(
     (NodeStatus::Ok, None)
 }
 
-/// Why no node of a serving cluster should be stopped now: a status for `/health`, and a reason.
+/// Why no node of a serving cluster should be stopped now: a status, and a reason.
 pub fn stop_hazard(view: &ClusterView, replication: Replication) -> Option<(&'static str, String)> {
     if let Some(node) = view.ring_nodes.iter().find(|node| node.health != Health::Alive) {
         return Some(("degraded", format!("node {} is {}", node.id, health(node.health))));

@@ -17,8 +17,14 @@ use ringlane_types::request::{
 use ringlane_types::time::Deadline;
 
 /// The pages of the admin port that this port serves too.
-const ADMIN_PAGES: [&[u8]; 5] =
-    [b"/health", b"/stats", b"/metrics", b"/cluster/status", b"/cluster/distribution"];
+const ADMIN_PAGES: [&[u8]; 6] = [
+    b"/health",
+    b"/safe-to-stop",
+    b"/stats",
+    b"/metrics",
+    b"/cluster/status",
+    b"/cluster/distribution",
+];
 
 const NO_PAGE: Refusal =
     Refusal::new("404 Not Found", "no such page: use /cache/KEY, or see /openapi.json");
