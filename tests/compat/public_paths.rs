@@ -8,9 +8,9 @@
 /// The types of internal crates that occur in recorded signatures. Their paths are not promised:
 /// when one of them moves or is renamed, update its line here.
 mod internal {
-    pub use ringlane_cluster::breaker::BreakerState;
+    pub use ringlane_cluster::breaker::{BreakerSettings, BreakerState};
     pub use ringlane_cluster::coordinator::{
-        AckCount as Census, ClientRef, CoordinatorCounters, CoordinatorSettings,
+        AckCount, AckCount as Census, ClientRef, CoordinatorCounters, CoordinatorSettings, Listers,
     };
     pub use ringlane_cluster::dialler::LinkId;
     pub use ringlane_cluster::flushed::Flushed;
@@ -19,22 +19,34 @@ mod internal {
     pub use ringlane_cluster::identity::{Boot, NodeKey};
     pub use ringlane_cluster::keys::{AuthKey, RotationRound};
     pub use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
-    pub use ringlane_cluster::manager::{Departure, KeyRates, MemberStatus};
-    pub use ringlane_cluster::manager_notice::{ManagerNotice as GovernorNotice, Replicated};
+    pub use ringlane_cluster::manager::{Departure, KeyRates, ManagerEvent, MemberStatus};
+    pub use ringlane_cluster::manager_notice::{
+        ManagerNotice, ManagerNotice as GovernorNotice, Replicated,
+    };
     pub use ringlane_cluster::membership::{
-        ClusterFingerprint as Terms, Health, MembershipSettings,
+        ClusterFingerprint, ClusterFingerprint as Terms, Health, HealthCheckSettings,
+        MembershipSettings,
     };
     pub use ringlane_cluster::message::{WaitNote, Waiter};
+    pub use ringlane_cluster::node_usage::NodeUsage;
     pub use ringlane_cluster::peers::BreakerCounters;
     pub use ringlane_cluster::quorum::Replication;
     pub use ringlane_cluster::record::RetentionTimes;
-    pub use ringlane_engine::cluster::{AckCountRequester as CensusAsker, PeerOutbox};
-    pub use ringlane_engine::{
-        BigKeysReport as Survey, Engine, PrefixCounters, TimedCalls, Transaction,
+    pub use ringlane_cluster::version::Version;
+    pub use ringlane_config::settings::Setting;
+    pub use ringlane_core::NewLink;
+    pub use ringlane_engine::cluster::{
+        AckCountRequester, AckCountRequester as CensusAsker, PeerOutbox,
     };
+    pub use ringlane_engine::{
+        BigKeysReport, BigKeysReport as Survey, Engine, PrefixCounters, TimedCalls, Transaction,
+    };
+    pub use ringlane_io::PinnedValues;
+    pub use ringlane_io::layer::{LayerAcceptor, Reload};
     pub use ringlane_protocol::admin_command::{Classes, MemcachedKnobs};
     pub use ringlane_protocol::command_stats::{CommandId, CommandStats};
     pub use ringlane_protocol::compact::topology::HotRoute;
+    pub use ringlane_protocol::hosts::AllowedHosts;
     pub use ringlane_protocol::resp::{ClientAction, ClientFilter, StallQuery};
     pub use ringlane_protocol::text::Dump;
     pub use ringlane_protocol::{Limits, Protocols};
@@ -43,19 +55,21 @@ mod internal {
     pub use ringlane_scripts::ScriptCounts;
     pub use ringlane_shard::counters::Counters;
     pub use ringlane_shard::{
-        ClassStats, Eviction, Gauges, LfuConfig, ReassignOutcome, ScanCursor, ShardConfig,
+        ClassStats, Eviction, Gauges, LfuConfig, ReassignOutcome, ScanCursor, Shard, ShardConfig,
         Thresholds, UsageByType,
     };
     pub use ringlane_snapshot::{SavedRecord, SnapshotCompression, SnapshotManifest};
+    pub use ringlane_tls::TlsSession;
     pub use ringlane_types::ValueType;
-    pub use ringlane_types::call::{Arguments, KeyCommand as Function};
+    pub use ringlane_types::backing::BackedPrefix;
+    pub use ringlane_types::call::{Arguments, KeyCommand, KeyCommand as Function};
     pub use ringlane_types::channel::{ChannelKind, Publication};
     pub use ringlane_types::data::DataWriter;
     pub use ringlane_types::hash::HashSecret;
     pub use ringlane_types::key::{Database, Databases, KeyBuf};
     pub use ringlane_types::key_event::KeyspaceEvents;
     pub use ringlane_types::request::{
-        Consistency, ItemRef, ReplyLimit as Allowance, Request, Response,
+        Consistency, ItemRef, ReplyLimit, ReplyLimit as Allowance, Request, Response,
     };
     pub use ringlane_types::time::Instant;
     pub use ringlane_types::users::{Credentials, Users};
@@ -68,3 +82,5 @@ fn any<T>() -> T {
 
 include!("../data/compat/180dc55/ringlane.rs.in");
 include!("../data/compat/180dc55/ringlane_client.rs.in");
+include!("../data/compat/28ad6141/ringlane.rs.in");
+include!("../data/compat/28ad6141/ringlane_client.rs.in");

@@ -2,6 +2,8 @@
 
 Usage: record_public_paths.py CRATE.json > CRATE.rs.in
 
+CRATE.json comes from `inline_reexports.py`.
+
 The output compiles only while every recorded path, signature, field, variant and trait
 implementation exists. `public_paths.rs` includes it. Types of the internal crates are written as
 `internal::NAME`, and types of third-party crates are left to inference.
@@ -24,6 +26,8 @@ PRELUDE = {
     "PartialOrd", "Send", "Sync", "From", "Into", "Iterator", "IntoIterator", "Fn", "FnMut",
     "FnOnce", "AsRef", "Sized",
 }  # fmt: skip
+# Types in public signatures that even their own crate does not export.
+UNEXPORTED = [["net_ring", "queue", "Queue"]]
 UNRECORDED_TRAITS = {"StructuralPartialEq", "Drop", "TrivialClone"}
 
 
@@ -55,13 +59,15 @@ class Recorder:
 
     def members(self, module):
         for item in map(self.item, module["inner"]["module"]["items"]):
+            if "doc(hidden)" in str(item["attrs"]):
+                continue
             use = item["inner"].get("use")
             if use and use["is_glob"]:
                 yield from self.members(self.item(use["id"]))
             elif use:
                 target = self.item(use["id"])
                 yield use["name"], target if target and target["crate_id"] == 0 else None
-            else:
+            elif item["name"] != "setting_types":
                 yield item["name"], item
 
     def name(self, key):
@@ -74,7 +80,7 @@ class Recorder:
             modules = [it for it in rest[1:-1] if it in STANDARD_SUBMODULES]
             if rest[0] in STANDARD_MODULES or modules:
                 return "::".join(["std", rest[0], *modules[:1], rest[-1]])
-        if crate.startswith("ringlane_") and crate != "ringlane_client":
+        if crate.startswith("ringlane_") and crate != "ringlane_client" and rest not in UNEXPORTED:
             return f"internal::{rest[-1]}"
         raise UnnameableError
 
@@ -93,8 +99,10 @@ class Recorder:
             else:
                 words.append(self.type(argument["type"]) if "type" in argument else "_")
         for constraint in angled.get("constraints", []):
-            equal = constraint["binding"]["equality"]["type"]
-            words.append(f"{constraint['name']} = {self.type(equal)}")
+            if equal := constraint["binding"].get("equality"):
+                words.append(f"{constraint['name']} = {self.type(equal['type'])}")
+            else:
+                words.append(f"{constraint['name']}: {self.bounds(constraint['binding']['constraint'])}")
         return f"{name}<{', '.join(words)}>" if words else name
 
     def bounds(self, bounds):
@@ -150,13 +158,15 @@ class Recorder:
         where = ", ".join(f"{self.type(p['type'])}: {self.bounds(p['bounds'])}" for p in predicates)
         is_generic, self.keeps_lifetimes = self.keeps_lifetimes, False
         output = self.type(signature["output"]) if signature["output"] else "()"
-        if function["header"]["is_unsafe"] or function["header"]["is_async"]:
+        if function["header"]["is_unsafe"]:
             return check(f"let _ = {callee};")
         opaque = [f"a{at}: {it}" for at, it in enumerate(inputs) if "impl " in it]
         arguments = [
             f"a{at}" if "impl " in it else f"any::<{it}>()" for at, it in enumerate(inputs)
         ]
         body = f"let _: {output} = {callee}({', '.join(arguments)});"
+        if function["header"]["is_async"]:
+            body = f"let _ = async move {{ {body[:-1]}.await; }};"
         if not is_generic:
             return check(body)
         head = f"fn call<{', '.join(declared)}>({', '.join(opaque)})"
@@ -167,7 +177,8 @@ class Recorder:
         named = kind.get("plain") or kind.get("struct") if isinstance(kind, dict) else None
         keys = named["fields"] if named else kind["tuple"] if isinstance(kind, dict) else []
         items = [self.item(key) for key in keys if key is not None]
-        return [(it["name"], self.type(it["inner"]["struct_field"])) for it in items]
+        nodes = [(it["name"], it["inner"]["struct_field"]) for it in items]
+        return [(name, "_" if "generic" in node else self.type(node)) for name, node in nodes]
 
     def data_type(self, path, inner):
         parameters = inner["generics"]["params"]
@@ -193,7 +204,7 @@ class Recorder:
 
     def implemented(self, block, path):
         """The trait of an `impl` block for the type at `path`, if it is worth recording."""
-        if block["blanket_impl"] or block["is_negative"]:
+        if block["blanket_impl"] or block["is_negative"] or is_for_one_argument(block):
             return None
         if self.names[block["for"]["resolved_path"]["id"]] != path:
             return None
@@ -211,6 +222,9 @@ class Recorder:
 
     def inherent(self, path, block):
         self.self_type = self.type(block["for"])
+        # `Cache<A>` and `Cache<B>` may each have a function of the same name.
+        if is_for_one_argument(block):
+            path = f"<{self.self_type}>"
         for member in map(self.item, block["items"]):
             inner, name = member["inner"], f"{path}::{member['name']}"
             if "function" in inner:
@@ -242,6 +256,12 @@ class Recorder:
                 yield self.call(path, inner)
             elif kind in ("constant", "static"):
                 yield check(f"let _: *const {self.type(inner['type'])} = &{path};")
+
+
+def is_for_one_argument(block):
+    """Whether an `impl` block is for `Type<Other>`, and not for every `Type<T>`."""
+    arguments = (block["for"]["resolved_path"]["args"] or {}).get("angle_bracketed", {})
+    return any("resolved_path" in it.get("type", {}) for it in arguments.get("args", []))
 
 
 def check(statements):

@@ -1,5 +1,6 @@
 //! Tests `ringlane-store` with real nodes, a real PostgreSQL and a real etcd.
 
+mod compatibility;
 mod election;
 mod failures;
 mod manual;

@@ -30,7 +30,8 @@ impl File {
     }
 
     pub fn spawn(&self, flags: &[&str]) -> Process {
-        Process::spawn(Command::new(SIDECAR).env_clear().arg("--config").arg(&self.0).args(flags))
+        let program = std::env::var_os("RINGLANE_STORE_BINARY").unwrap_or(SIDECAR.into());
+        Process::spawn(Command::new(program).env_clear().arg("--config").arg(&self.0).args(flags))
     }
 
     /// Starts a sidecar, and waits until it has passed its checks.
