@@ -58,7 +58,7 @@ fn clock_steps_change_no_total() {
 
 #[test]
 fn graceful_stops_change_no_total() {
-    audit(60, with_graceful_stops);
+    audit(120, with_graceful_stops);
 }
 
 #[test]

@@ -19,9 +19,11 @@
 //! - A node that became a replica in a new view serves a key only after it has copied the key from
 //!   enough former holders, all of which have permanently left the old view by then
 //!   (`RangeTransfer`).
-//! - A replica acknowledges a write only if it holds nothing newer. A write that meets a newer
-//!   record is retried with a newer version, so an acknowledged write is newer than every write
-//!   acknowledged before it, regardless of clock skew.
+//! - A replica acknowledges a write only if it holds nothing newer, so an acknowledged write is
+//!   newer than every write acknowledged before it, regardless of clock skew.
+//! - A refused write is executed again only if no other request can have read it, so it takes
+//!   effect at most once. Otherwise its outcome is unknown. To keep that rare, all writes of a key
+//!   in a strict cluster are forwarded to its first replica.
 //! - A write computed from the current record (`incr`, `cas`, `append`, `delete`) is *guarded*: a
 //!   replica refuses the write if it holds a record that the coordinator had not seen.
 //!
@@ -96,6 +98,7 @@ mod ack_count;
 mod anti_entropy;
 mod backing;
 mod batching;
+mod blind_writes;
 mod catch_up;
 mod client_ref;
 mod clients;

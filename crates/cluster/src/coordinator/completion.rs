@@ -69,7 +69,7 @@ impl Coordinator {
         ending: Ending,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let Operation { task, phase } = operation;
+        let task = &mut operation.task;
         assert!(!matches!(ending, Ending::Replied) || task.replied);
         assert!(!task.replied || !matches!(ending, Ending::Executed | Ending::Busy));
         let ending = match ending {
@@ -88,12 +88,8 @@ impl Coordinator {
             Ending::Busy if matches!(task.versioning, Versioning::Repeated(_)) => Ending::Uncertain,
             ending => ending,
         };
-        if let Phase::Writing(write) = phase {
-            self.handoff.record_missed_replicas(task, write, &mut shared!(self), turn);
-            if matches!(ending, Ending::Short { .. } | Ending::Uncertain) {
-                self.replica.end_attempt(task, write);
-            }
-        }
+        self.end_write(operation, ending, turn);
+        let task = &mut operation.task;
         if task.replied {
             return;
         }
@@ -141,6 +137,24 @@ impl Coordinator {
             },
         }
         assert!(task.replied, "whoever waits for an operation is answered when it ends");
+    }
+
+    /// Records what the write of an ending operation leaves behind, if it has one.
+    fn end_write<S: ReplicaStore, O: Effects>(
+        &mut self,
+        Operation { task, phase }: &mut Operation,
+        ending: Ending,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        if let Phase::Writing(write) = phase {
+            self.handoff.record_missed_replicas(task, write, &mut shared!(self), turn);
+            if matches!(ending, Ending::Short { .. } | Ending::Uncertain) {
+                self.replica.end_attempt(task, write);
+            }
+        }
+        if task.is_blind_write {
+            self.replica.end_blind_write(task);
+        }
     }
 
     /// Replies with the operation's response.

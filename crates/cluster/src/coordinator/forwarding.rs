@@ -281,18 +281,11 @@ impl Coordinator {
                 // A read concurrent with the write may have left a copy of the former value.
                 task.keys().for_each(|key| this.read_cache.record_written(key, turn.now));
             }
-            if outcome == ForwardOutcome::NotBegun && task.asked.kind.may_change() {
-                // A blind write that a new view interrupted has left a record there. The next
-                // attempt must be newer, or that record would outlive later writes.
-                if !is_observed {
-                    return Step::End(Ending::Uncertain);
-                }
-                task.version = task.version.max(version);
-                if matches!(task.versioning, Versioning::Fixed(fixed) if fixed < version) {
-                    task.versioning = Versioning::ByCoordinator;
-                }
+            if outcome == ForwardOutcome::NotBegun && task.asked.kind.may_change() && !is_observed {
+                return Step::End(Ending::Uncertain);
             }
             if outcome != ForwardOutcome::Replied {
+                this.record_attempt(task, outcome, version);
                 // A node that has applied a write reports its version.
                 if version == Version::NONE && outcome != ForwardOutcome::Unknown {
                     task.attempts = task.attempts.saturating_sub(1);
@@ -327,6 +320,24 @@ impl Coordinator {
                 }
             }
         });
+    }
+
+    /// Decides the version of a write's next attempt, after a coordinator has sent the write back
+    /// with the `version` that it has used.
+    fn record_attempt(&self, task: &mut Task, outcome: ForwardOutcome, version: Version) {
+        if !task.asked.kind.may_change() || version == Version::NONE {
+            return;
+        }
+        if task.asked.kind == Kind::Overwrite && self.settings.replication.is_strict() {
+            // The write has left a record there, which may have been read.
+            task.versioning = Versioning::Repeated(version);
+        } else if outcome == ForwardOutcome::NotBegun {
+            // The next attempt must be newer, or a record of this one would outlive later writes.
+            task.version = task.version.max(version);
+            if matches!(task.versioning, Versioning::Fixed(fixed) if fixed < version) {
+                task.versioning = Versioning::ByCoordinator;
+            }
+        }
     }
 
     /// Handles a reply that a forwarded request was not executed, or has an unknown outcome.

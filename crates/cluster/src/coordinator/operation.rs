@@ -108,7 +108,8 @@ pub(super) enum Versioning {
     Open,
     /// The forwarding node has assigned this version, and no other may be used.
     Fixed(Version),
-    /// Like `Fixed`, after the forwarding node gave up on a coordinator that may have executed it.
+    /// Like `Fixed`, after an attempt that may have taken effect: its coordinator went silent, or
+    /// a view change interrupted it.
     Repeated(Version),
     /// The coordinator assigns the version, since the fixed one was too old.
     ByCoordinator,
@@ -150,6 +151,8 @@ pub(super) struct Task {
     pub is_batchable: bool,
     /// The operation's read has updated the local replica, or sent the record to an outdated one.
     pub has_repaired: bool,
+    /// The operation has executed a blind write in a strict cluster, and counts in `blind_writes`.
+    pub is_blind_write: bool,
     /// The newest version issued for the operation. Replicas may hold a write under it.
     pub version: Version,
     pub versioning: Versioning,
@@ -164,7 +167,7 @@ pub(super) struct Task {
     pub request: Vec<u8>,
     /// The response as encoded by the codec.
     pub response: Vec<u8>,
-    /// The record that a guarded write replaced here.
+    /// The record that the write replaced here, if the write may have to be undone.
     pub prior: RecordBuf,
     /// All keys, if the request is a transaction.
     pub transaction: Option<Box<Transaction>>,
@@ -185,6 +188,7 @@ impl Task {
             needs_decided_keys: false,
             is_batchable: false,
             has_repaired: false,
+            is_blind_write: false,
             version: Version::NONE,
             versioning: Versioning::Open,
             attempts: 0,

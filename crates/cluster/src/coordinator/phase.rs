@@ -172,7 +172,7 @@ pub(super) enum Ack {
     Superseded,
     /// The replica holds a write that this one was not computed from.
     Conflict,
-    /// The replica was unreachable for a guarded write. It gets a hint unless the write is undone.
+    /// The replica was unreachable. It gets a hint unless the write is undone or repeated.
     Unreached,
 }
 
@@ -200,7 +200,7 @@ pub(super) enum Verdict {
     Wait,
     /// All replicas have replied or are unreachable, and the requester already has its reply.
     Done,
-    /// A blind write met a newer one: it is repeated under a newer version.
+    /// A blind write met a newer one. It is repeated under a newer version if that is safe.
     Retry,
     /// Every other replica that was sent the guarded write refused it. The write is undone if it
     /// has not been observed.
@@ -220,6 +220,16 @@ impl Write {
         self.count(Ack::Conflict) > 0
     }
 
+    /// The number of replicas that may still reply.
+    pub(super) fn open(&self) -> usize {
+        self.replicas.count(|state| !matches!(state, State::Replied(_) | State::Failed))
+    }
+
+    /// Whether it is certain that no other replica has stored the write.
+    pub(super) fn is_only_here(&self) -> bool {
+        self.replicas.replied() == self.replicas.len() && self.applied() == 1 && !self.sent_again
+    }
+
     fn count(&self, ack: Ack) -> usize {
         self.replicas.count(|state| *state == State::Replied(ack))
     }
@@ -228,8 +238,7 @@ impl Write {
     /// waiting.
     pub(super) fn verdict(&self, replied: bool) -> Verdict {
         let (applied, needed) = (self.applied(), self.needed as usize);
-        let open = |state: &State<Ack>| !matches!(state, State::Replied(_) | State::Failed);
-        let open = self.replicas.count(open);
+        let open = self.open();
         if open > 0 && (replied || applied + open >= needed) {
             return Verdict::Wait;
         }
@@ -241,10 +250,7 @@ impl Write {
         if superseded > 0 && self.base.is_none() {
             return Verdict::Retry;
         }
-        let conflicts = superseded + self.count(Ack::Conflict);
-        let alone =
-            conflicts + self.count(Ack::Unreached) + 1 == self.replicas.len() && applied == 1;
-        if conflicts > 0 && alone && !self.sent_again {
+        if superseded + self.count(Ack::Conflict) > 0 && self.is_only_here() {
             Verdict::Undo
         } else if open > 0 {
             // Some replicas may still apply the write; the requester should not wait for that.

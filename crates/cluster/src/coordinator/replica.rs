@@ -303,6 +303,10 @@ impl Coordinator {
             return refusal;
         }
         let merged = turn.store.merge(key, record, turn.now);
+        if merged == Merged::Same {
+            // A second coordinator of the write counts this copy, so it must not be undone.
+            self.replica.attempts().expose(key);
+        }
         self.replica.announce_memory(&self.topology, &mut self.timers, turn);
         self.catch_ups.outcome_of_merge(merged, from, key, record, &mut shared!(self), turn.now)
     }

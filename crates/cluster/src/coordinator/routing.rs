@@ -111,11 +111,16 @@ impl Coordinator {
             let members = self.replica_selector.order(members, task.asked.point, turn.now);
             return self.begin_read(operation, &members, reads, turn);
         }
-        // A retried delete has already been sent to the first replica.
+        // A repeated set or delete has already been sent to the first replica.
         let may_forward = matches!(task.asked.origin, Origin::Client(_))
             && !matches!(task.versioning, Versioning::Repeated(_));
-        let is_guarded = self.settings.is_guarded(kind);
-        if is_guarded && may_forward && self.topology.is_first_elsewhere(members) {
+        // Writes from one coordinator do not refuse each other. That matters for blind writes too,
+        // since a strict cluster cannot repeat one that has been read.
+        let has_one_coordinator = self.settings.is_guarded(kind) || replication.is_strict();
+        if has_one_coordinator
+            && may_forward
+            && self.topology.is_writer_elsewhere(members, task.key.get(), turn.now)
+        {
             return self.forward(operation, members, turn);
         }
         let writes = replication.writes_for(consistency);

@@ -19,6 +19,7 @@ use ringlane_types::request::{
 use ringlane_types::time::Deadline;
 use std::rc::Rc;
 
+mod blind;
 mod clocks;
 mod computed;
 mod congested;

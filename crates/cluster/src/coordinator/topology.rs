@@ -194,14 +194,29 @@ impl Topology {
         members.contains(&(self.me, self.boot))
     }
 
-    /// Whether another node is the first reachable one of `members`. If two nodes compute a write
-    /// from the same record, one is refused and must retry, so all such requests go to the same
-    /// node.
+    /// Whether another node is the first reachable one of `members`. A scan's cursor is valid only
+    /// there.
     pub(super) fn is_first_elsewhere(&self, members: &Members) -> bool {
         let me = (self.me, self.boot);
         let here =
             |member: &&(NodeKey, Boot)| **member == me || self.is_present(member.0, member.1);
         members.iter().find(here).is_some_and(|first| *first != me)
+    }
+
+    /// Whether another node is the first of `members` that responds, and so coordinates the writes
+    /// of `key`. If two nodes write a key at once, one write is refused.
+    pub(super) fn is_writer_elsewhere(
+        &self,
+        members: &Members,
+        key: Key<'_>,
+        now: Instant,
+    ) -> bool {
+        let mut earlier = members.iter().take_while(|member| **member != (self.me, self.boot));
+        earlier.any(|&(node, boot)| {
+            self.is_present(node, boot)
+                && self.peers.may_be_asked(node, now)
+                && !self.is_stalled(node, key, now)
+        })
     }
 
     /// How many of `members` can be asked, this node included.

@@ -14,6 +14,7 @@ use super::super::record::{Content, Record};
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
 use super::Turn;
+use super::blind_writes::BlindWrites;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::Key;
 use ringlane_types::request::Marks;
@@ -34,13 +35,15 @@ struct Attempt {
 pub(super) struct UnconfirmedWrites {
     secret: Rc<HashSecret>,
     by_hash: HashMap<u64, Attempt, ahash::RandomState>,
+    /// The blind writes in progress, for which the same observations count.
+    pub blind_writes: BlindWrites,
 }
 
 impl UnconfirmedWrites {
     /// No attempts.
     pub(super) fn new(secret: Rc<HashSecret>) -> Self {
         let by_hash = HashMap::with_hasher(secret.table_hasher());
-        Self { secret, by_hash }
+        Self { by_hash, blind_writes: BlindWrites::new(secret.table_hasher()), secret }
     }
 
     fn hash(&self, key: Key<'_>) -> u64 {
@@ -49,7 +52,7 @@ impl UnconfirmedWrites {
 
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.by_hash.is_empty()
+        self.by_hash.is_empty() && self.blind_writes.is_empty()
     }
 
     /// Records a guarded write of `key`, computed from `base`, that is now in progress.
@@ -61,6 +64,7 @@ impl UnconfirmedWrites {
         let since = before.map_or(version, |before| before.since);
         assert!(since <= version, "a chain begins with its oldest write");
         self.by_hash.insert(hash, Attempt { version, since, exposed: false });
+        self.blind_writes.record_computed(hash, base, version);
     }
 
     /// Whether the record of `key` with version `held` includes the attempt `version`: it was
@@ -104,11 +108,13 @@ impl UnconfirmedWrites {
         if let Some(attempt) = self.by_hash.get_mut(&hash) {
             attempt.exposed = true;
         }
+        self.blind_writes.expose(hash);
     }
 
     /// Marks all records as observed.
     pub(super) fn expose_all(&mut self) {
         self.by_hash.values_mut().for_each(|attempt| attempt.exposed = true);
+        self.blind_writes.expose_all();
     }
 
     /// Records that the write `version` of `key` is decided. Returns whether the write was an

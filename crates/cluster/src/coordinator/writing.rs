@@ -1,7 +1,7 @@
 //! Quorum writes: executes a request locally and sends the result to the other replicas.
 //!
 //! An unreachable replica gets a hint. If a replica holds a newer record than a blind write (a
-//! plain set), the write is retried under a newer version. That record may have been acknowledged
+//! plain set), the write needs a newer version (`blind`). That record may have been acknowledged
 //! long ago by a node whose clock is ahead, and an acknowledged write must be newer than all writes
 //! acknowledged before it.
 //!
@@ -14,7 +14,7 @@
 //! a round trip ago, so in that case the outcome is unknown.
 
 use super::congested::{Sent, check_replicas, reply_must_wait};
-use super::operation::{Ending, Kind, Operation, Origin, Step, Task};
+use super::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use super::phase::{Ack, Phase, Verdict, Write};
 use super::replicas::{Replica, Replicas, State};
 use super::shared::shared;
@@ -31,6 +31,8 @@ use arrayvec::ArrayVec;
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::codec;
 use ringlane_types::time::Instant;
+
+mod blind;
 
 /// What replicas are sent.
 enum Payload<'p> {
@@ -121,6 +123,8 @@ impl Coordinator {
             "a write is newer than all before"
         );
         assert!(version >= task.version, "a repeated write has a newer version");
+        let is_blind = !guarded && self.settings.replication.is_strict();
+        let is_undoable = !is_blind || self.keep_overwritten(task, turn);
         if base.is_some_and(|base| self.intents.is_undecided(task.asked.point, base)) {
             if !self.chain_write(task, members, turn) {
                 return Step::Route;
@@ -129,6 +133,9 @@ impl Coordinator {
             return Step::End(Ending::Executed);
         }
         task.version = version;
+        if is_blind {
+            self.replica.begin_blind_write(task, is_undoable);
+        }
         let Self { read_cache, clock, counters, .. } = self;
         read_cache.revoke_leases(task.id, task.key.get(), clock, counters, turn);
         self.begin_write(operation, base, members, turn)
@@ -203,7 +210,10 @@ impl Coordinator {
                     match self.send_write(task, write, replica, payload, *now, *effects) {
                         Sent::Yes => State::Asked(*now),
                         Sent::Later => State::Congested,
-                        Sent::No if write.base.is_some() => State::Replied(Ack::Unreached),
+                        // A hint would expose a write that may yet be undone or repeated.
+                        Sent::No if write.base.is_some() || task.is_blind_write => {
+                            State::Replied(Ack::Unreached)
+                        }
                         Sent::No => {
                             unreached.push(replica.node);
                             State::Failed
@@ -322,6 +332,7 @@ impl Coordinator {
             Decision::Aborted | Decision::Unknown => return self.write(operation, turn),
             _ => {}
         }
+        self.share_acks(task, write);
         if !task.replied && write.applied() >= write.needed as usize {
             if task.written_keys().any(|key| self.read_cache.delay_write(key, turn.now)) {
                 return Step::Wait;
@@ -340,10 +351,7 @@ impl Coordinator {
                 self.handoff.hint_refusers(task, write, &mut shared!(self), turn);
                 Step::End(Ending::Replied)
             }
-            Verdict::Retry => {
-                self.counters.write_retries += 1;
-                Step::Execute
-            }
+            Verdict::Retry => self.blind_write_refused(operation, turn),
             Verdict::Short if task.decision() == Decision::Pending => {
                 self.intents.await_recovery(task, write, &mut self.timers)
             }
@@ -466,6 +474,10 @@ impl Coordinator {
         if !here || self.must_fetch(task, turn) {
             self.handoff.hint_refusers(task, write, &mut shared!(self), turn);
             // The new replicas now decide the write's outcome; only a blind write can restart.
+            // It may have been read, so it keeps its version.
+            if task.is_blind_write {
+                task.versioning = Versioning::Repeated(write.version);
+            }
             return match (task.replied, write.base) {
                 (true, _) => Step::End(Ending::Replied),
                 (false, Some(_)) => Step::End(Ending::Uncertain),
@@ -555,7 +567,7 @@ fn roll_back<S: ReplicaStore, O: Effects>(task: &Task, write: &Write, turn: &mut
         return transaction.roll_back(write.version, turn);
     }
     let prior = task.prior.get();
-    assert!(write.base == Some(prior.version), "what was there is restored");
+    assert!(write.base.is_none_or(|base| base == prior.version), "what was there is restored");
     let prior = (prior.version != Version::NONE).then_some(&prior);
     turn.store.roll_back(task.key.get(), write.version, prior, turn.now);
     debug_assert!(turn.held_version(task.key.get()) != write.version, "it is undone");

@@ -155,8 +155,25 @@ impl LocalReplica {
         }
     }
 
-    /// Whether a blind write can be made under a fixed version, and this operation has not tried
-    /// it. If the record has that version, it is this very write, made by another coordinator.
+    /// Records the blind write that `task` has just executed in a strict cluster. One that cannot be
+    /// undone when it must counts as observed.
+    pub(crate) fn begin_blind_write(&mut self, task: &mut Task, is_undoable: bool) {
+        let hash = self.hash(task.key.get()).to_bits();
+        let is_first = !std::mem::replace(&mut task.is_blind_write, true);
+        self.attempts.blind_writes.begin(hash, task.version, is_first);
+        if !is_undoable {
+            self.attempts.blind_writes.expose(hash);
+        }
+    }
+
+    /// Records that the operation of a blind write has ended.
+    pub(crate) fn end_blind_write(&mut self, task: &Task) {
+        let hash = self.hash(task.key.get()).to_bits();
+        self.attempts.blind_writes.end(hash);
+    }
+
+    /// Whether a blind write can be made under a fixed version, which no replica has refused. If
+    /// the record has that version, it is this very write, made by an earlier attempt.
     fn is_newest<S: ReplicaStore, O: Effects>(
         &self,
         version: Version,
@@ -164,7 +181,8 @@ impl LocalReplica {
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
         let key = task.key.get();
-        version > task.version.max(self.flushed)
+        (version > task.version || task.versioning == Versioning::Repeated(task.version))
+            && version > self.flushed
             && version >= turn.held_version(key)
             && self.promise_against(key, version).is_none()
     }
@@ -189,6 +207,12 @@ impl LocalReplica {
     /// Records that the write is decided. Returns whether the write was an attempt that had not
     /// been observed.
     pub(crate) fn end_attempt(&mut self, task: &Task, write: &Write) -> bool {
+        if write.applied() < write.needed as usize {
+            for key in task.written_keys() {
+                let hash = self.hash(key).to_bits();
+                self.attempts.blind_writes.record_failed(hash, write.version);
+            }
+        }
         let is_seen = |key: &Key<'_>| !self.attempts.end(*key, write.version);
         write.base.is_some() && task.written_keys().filter(is_seen).count() == 0
     }

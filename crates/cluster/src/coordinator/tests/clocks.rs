@@ -22,19 +22,23 @@ fn hear_of_flush(bench: &mut Bench, version: Version) {
 #[test]
 fn a_flush_of_a_time_to_come_is_refused_until_it_is_near() {
     let mut bench = three();
-    bench.ask(1, 0, "key", set(b"v"));
+    let key = bench.own_key();
+    bench.ask(1, 0, &key, set(b"v"));
     let near = Version::at(NOW.after(CLOCKS_DIFFER_MAX));
     let century = Duration::from_secs(100 * 365 * 24 * 3600);
     let next = near.instant().after(Duration::from_millis(1));
     for absurd in [Version::at(next), Version::at(NOW.after(century)), Version(u64::MAX)] {
         hear_of_flush(&mut bench, absurd);
-        assert!(bench.store.read(b"key".into(), NOW).is_some(), "{absurd:?}");
+        assert!(bench.store.read(key.as_bytes().into(), NOW).is_some(), "{absurd:?}");
     }
     assert_eq!(bench.coordinator.counters().versions_refused, 3);
     hear_of_flush(&mut bench, near);
-    assert!(bench.store.read(b"key".into(), NOW).is_none());
-    bench.ask(1, 1, "other", set(b"v"));
-    assert!(bench.store.read(b"other".into(), NOW).is_some(), "what is written later is newer");
+    assert!(bench.store.read(key.as_bytes().into(), NOW).is_none());
+    bench.ask(2, 0, &key, set(b"v"));
+    assert!(
+        bench.store.read(key.as_bytes().into(), NOW).is_some(),
+        "what is written later is newer"
+    );
 }
 
 /// Whatever a node asks with a version beyond all clocks, this one's versions stay at its own time.

@@ -220,8 +220,12 @@ fn a_replica_that_is_slow_is_waited_for_until_the_operation_timeout() {
     let mut bench = Bench::with_replication(2, Replication::new(2, 2, 1).expect("valid"));
     let node = bench.others[0];
     let mut asked = 0;
-    for connection in 0..30 {
-        let said = bench.ask(connection, 0, &format!("key{connection}"), set(b"v"));
+    let view = bench.view.clone();
+    let owner = |key: &str| view.ring().owner(view.ring().point_of(key.as_bytes()));
+    let keys = (0..).map(|number: u32| format!("key{number}"));
+    let own_keys = keys.filter(|key| view.member(owner(key)).key != node);
+    for (connection, key) in (0..30).zip(own_keys) {
+        let said = bench.ask(connection, 0, &key, set(b"v"));
         assert!(said.replies.is_empty());
         asked += Messages::new(&said.messages).count();
     }
