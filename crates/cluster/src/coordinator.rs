@@ -113,6 +113,7 @@ mod listers;
 mod local_replica;
 mod long_calls;
 mod minority;
+mod not_stored;
 mod notices;
 mod on_demand_transfer;
 mod operation;
@@ -150,6 +151,7 @@ mod writing;
 pub use ack_count::AckCount;
 pub use client_ref::ClientRef;
 pub use listers::Listers;
+pub use not_stored::NotStored;
 pub use queries::{PeerTicket, ReachableMember};
 pub use read_cache::LEASE_MAX;
 pub use settings::{CoordinatorCounters, CoordinatorSettings, LeaseSettings};
@@ -227,6 +229,9 @@ pub trait Effects {
 
     /// Handles a sidecar's report that another node has passed on.
     fn apply_report(&mut self, _key: Key<'_>, _report: &[u8]) {}
+
+    /// Reports a record that this core needs and could not store.
+    fn report_not_stored(&mut self, _what: NotStored) {}
 
     /// Reports that this core has copied all ranges that it gained up to the roster of `epoch`.
     fn ranges_complete(&mut self, epoch: u64);

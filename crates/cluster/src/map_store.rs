@@ -23,6 +23,10 @@ mod act;
 pub struct MapStore {
     records: BTreeMap<u64, Vec<Stored>>,
     flushed: Flushed,
+    /// Merging a longer value fails for lack of memory.
+    pub(crate) value_bytes_max: Option<usize>,
+    /// The result of [`ReplicaStore::evicts_any_key`]. Nothing is ever evicted.
+    pub(crate) evicts_any_key: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -88,6 +92,10 @@ impl ReplicaStore for MapStore {
         self.records.len() as u64
     }
 
+    fn evicts_any_key(&self) -> bool {
+        self.evicts_any_key
+    }
+
     fn read(&mut self, key: Key<'_>, now: Instant) -> Option<Record<'_>> {
         let flushed = self.flushed.upto(key.database);
         let record = self.find(key)?.record.get().at(now);
@@ -109,6 +117,10 @@ impl ReplicaStore for MapStore {
         }
         if record.is_large() {
             return Merged::Behind;
+        }
+        if self.value_bytes_max.is_some_and(|max| record.value_bytes() > max) {
+            self.remove(key);
+            return Merged::NoMemory;
         }
         assert!(record.version > flushed, "what was flushed does not return");
         self.put(key, record, now);
@@ -221,7 +233,7 @@ mod tests {
     #[test]
     fn a_change_takes_the_given_version_and_a_refusal_changes_nothing() {
         let mut store = MapStore::default();
-        store.merge(Key::from(b"k"), &live(5, b"7"), NOW);
+        _ = store.merge(Key::from(b"k"), &live(5, b"7"), NOW);
         run(&mut store, Operation::Arithmetic(Arithmetic::by(3, false)), 6);
         assert_eq!(value(&mut store).unwrap(), b"10");
         assert_eq!(store.read(Key::from(b"k"), NOW).unwrap().version, Version(6));
@@ -239,8 +251,8 @@ mod tests {
     #[test]
     fn only_the_attempt_itself_can_be_taken_back() {
         let mut store = MapStore::default();
-        store.merge(Key::from(b"k"), &live(5, b"base"), NOW);
-        store.merge(Key::from(b"k"), &live(9, b"attempt"), NOW);
+        _ = store.merge(Key::from(b"k"), &live(5, b"base"), NOW);
+        _ = store.merge(Key::from(b"k"), &live(9, b"attempt"), NOW);
         store.roll_back(Key::from(b"k"), Version(8), Some(&live(5, b"base")), NOW);
         assert_eq!(value(&mut store).unwrap(), b"attempt");
         store.roll_back(Key::from(b"k"), Version(9), Some(&live(5, b"base")), NOW);
@@ -250,7 +262,7 @@ mod tests {
     #[test]
     fn a_flush_keeps_older_records_away_for_good() {
         let mut store = MapStore::default();
-        store.merge(Key::from(b"k"), &live(5, b"old"), NOW);
+        _ = store.merge(Key::from(b"k"), &live(5, b"old"), NOW);
         store.flush(Databases::FIRST, Version(7));
         assert_eq!(value(&mut store), None);
         assert_eq!(store.merge(Key::from(b"k"), &live(7, b"late"), NOW), Merged::Older(Version(7)));
@@ -261,7 +273,7 @@ mod tests {
     fn a_scan_in_pieces_shows_every_record_once() {
         let mut store = MapStore::default();
         for n in 1..=100u64 {
-            store.merge((&n.to_le_bytes()).into(), &live(n, b"x"), NOW);
+            _ = store.merge((&n.to_le_bytes()).into(), &live(n, b"x"), NOW);
         }
         let (mut seen, mut cursor) = (Vec::new(), Some(0));
         while let Some(from) = cursor {

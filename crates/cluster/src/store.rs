@@ -16,6 +16,7 @@ use ringlane_types::time::Instant;
 
 /// The outcome of offering a record to a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "the record may not have been stored"]
 pub enum Merged {
     /// The record is the newest and was stored.
     Stored,
@@ -29,6 +30,27 @@ pub enum Merged {
     NoMemory,
     /// The record is the newest, but is a placeholder or a delta without its base. Nothing changed.
     Behind,
+}
+
+/// Why a store cannot hold a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The record exceeds the size limit.
+    TooLarge,
+    /// There is no memory for the record.
+    NoMemory,
+}
+
+impl Merged {
+    /// Why the store cannot hold the record, if that is the outcome.
+    #[must_use]
+    pub fn refusal(self) -> Option<Refusal> {
+        match self {
+            Self::TooLarge => Some(Refusal::TooLarge),
+            Self::NoMemory => Some(Refusal::NoMemory),
+            Self::Stored | Self::Same | Self::Older(_) | Self::Behind => None,
+        }
+    }
 }
 
 /// The progress of a transaction that may take several turns.
@@ -73,6 +95,11 @@ pub trait ReplicaStore {
 
     /// Lets [`ReplicaStore::execute`] exceed the memory limit slightly, so that a transaction can end.
     fn allow_overdraft(&mut self, _is_allowed: bool) {}
+
+    /// Whether the store may drop any record to free memory, so that a missing key is no data loss.
+    fn evicts_any_key(&self) -> bool {
+        false
+    }
 
     /// Which writes coordinators should refuse for this store's keys.
     fn memory_pressure(&self) -> MemoryPressure {

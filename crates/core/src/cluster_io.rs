@@ -21,12 +21,13 @@ use crate::node::SharedNode;
 use crate::node_view::NodeView;
 use crate::pubsub::release_publishers;
 use crate::setup::frame_bytes_max;
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_cluster::coordinator::{ClientRef, NotStored};
 use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::link::{LinkEvent, Peer};
 use ringlane_cluster::manager::{HOT_KEYS_REPORTED, HOT_POINTS_MAX};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::peers::BreakerChange;
+use ringlane_cluster::store::Refusal;
 use ringlane_config::cluster::HotKeyConfig;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_engine::{Engine, LoadingState};
@@ -178,6 +179,24 @@ impl CoreCluster {
                 self.log_breaker_change(change);
             }
         });
+    }
+
+    /// Logs the records that replication could not store.
+    pub(crate) fn log_not_stored(&self, engine: &mut Engine, now: Instant) {
+        let cause = |refusal| match refusal {
+            Refusal::NoMemory => "it does not fit into this core's share of --memory",
+            Refusal::TooLarge => "it exceeds this node's --max-item-size",
+        };
+        let waits = "rebalancing waits and retries";
+        for what in engine.take_not_stored(now) {
+            let (cause, effect) = match what {
+                NotStored::Transfer(refusal) => (cause(refusal), waits),
+                NotStored::TransferAheadOfClock => ("it is newer than this node's clock", waits),
+                NotStored::Dropped(refusal) => (cause(refusal), "this replica lacks it"),
+            };
+            log::warn!(kind = "not-stored";
+                "core {} cannot store a record, because {cause}: {effect}", self.core);
+        }
     }
 
     /// Reports the state of this core's keys to the cluster manager, once a second.

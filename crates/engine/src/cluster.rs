@@ -16,7 +16,7 @@ use ringlane_types::data::{DataWriter, EncodedResp};
 use super::store::{ShardStore, enable_tombstones};
 use super::{BATCH, Engine, Session};
 use crate::tracking::Invalidated;
-use ringlane_cluster::coordinator::{AckCount, ClientRef, Coordinator, Effects, Turn};
+use ringlane_cluster::coordinator::{AckCount, ClientRef, Coordinator, Effects, NotStored, Turn};
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::link::{Peer, PeerBuffer};
 use ringlane_cluster::message::Messages;
@@ -139,6 +139,10 @@ struct Replies {
     bytes: Vec<u8>,
     list: Vec<(ClientRef, usize)>,
     settled: Option<u64>,
+    /// The kinds of records that could not be stored and have not been logged, each once.
+    not_stored: Vec<NotStored>,
+    /// When they may be logged again.
+    not_stored_due: Instant,
     /// Messages published by clients of other nodes.
     publications: Vec<(Publication, Option<PeerTicket>)>,
     queries: Vec<QueryEvent>,
@@ -236,6 +240,12 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
 
     fn apply_report(&mut self, key: Key<'_>, report: &[u8]) {
         self.replies.reports.push((key.into(), report.to_vec()));
+    }
+
+    fn report_not_stored(&mut self, what: NotStored) {
+        if !self.replies.not_stored.contains(&what) {
+            self.replies.not_stored.push(what);
+        }
     }
 
     fn ranges_complete(&mut self, epoch: u64) {
@@ -556,6 +566,17 @@ impl Engine {
             }
             visit(change);
         });
+    }
+
+    /// Returns the kinds of records that replication could not store, at most every 30 s.
+    pub fn take_not_stored(&mut self, now: Instant) -> Vec<NotStored> {
+        let Some(cluster_part) = self.storage.cluster.as_mut() else { return Vec::new() };
+        let replies = &mut cluster_part.replies;
+        if replies.not_stored.is_empty() || now < replies.not_stored_due {
+            return Vec::new();
+        }
+        replies.not_stored_due = now.after(Duration::from_secs(30));
+        std::mem::take(&mut replies.not_stored)
     }
 
     /// Whether there are buffered responses.

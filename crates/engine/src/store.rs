@@ -253,6 +253,10 @@ impl ReplicaStore for ShardStore<'_> {
         self.shard.work()
     }
 
+    fn evicts_any_key(&self) -> bool {
+        self.shard.evicts_any_key()
+    }
+
     fn has_capacity(&self) -> bool {
         self.shard.has_free_pages()
     }

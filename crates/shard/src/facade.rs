@@ -630,6 +630,11 @@ impl Shard {
         self.collections.set_thresholds(thresholds);
     }
 
+    /// Whether the eviction policy may drop any key.
+    pub fn evicts_any_key(&self) -> bool {
+        self.allocator.evicts_any_key()
+    }
+
     /// Whether this many new strings, of `bytes` in all, certainly find memory.
     pub fn can_store(&self, count: usize, bytes: usize) -> bool {
         let slab = self.items.slab();

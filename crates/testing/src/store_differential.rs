@@ -305,7 +305,7 @@ impl Pair {
             let key = [FILLER, &self.filler.to_le_bytes()].concat();
             let record = Record::live(version, &value, Deadline::NEVER);
             let now = self.now;
-            self.shard_store().merge(key[..].into(), &record, now);
+            _ = self.shard_store().merge(key[..].into(), &record, now);
         }
     }
 

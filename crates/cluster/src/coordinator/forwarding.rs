@@ -108,6 +108,7 @@ impl Coordinator {
             for &(node, boot) in members {
                 if node == self.topology.me
                     || first.is_some_and(|first| first.node == node)
+                    || task.declined_by == Some(node)
                     || !self.topology.is_present(node, boot)
                     || self.topology.is_stalled(node, task.key.get(), turn.now) != stalled
                     || !self.topology.peers.admits(node, turn.now)
@@ -362,6 +363,18 @@ impl Coordinator {
         }
         match outcome {
             ForwardOutcome::Replied => unreachable!("it was performed"),
+            // The coordinator cannot store the key, and has changed nothing.
+            ForwardOutcome::QuorumNotReached { reached: 0, .. }
+                if task.is_unapplied()
+                    && !forwarded.is_hedged
+                    && task.declined_by.is_none()
+                    && task.asked.kind != Kind::ContinueReply
+                    && self.settings.replication.replicas() > 1 =>
+            {
+                task.declined_by = Some(from.node);
+                task.begin_round();
+                Step::Route
+            }
             ForwardOutcome::QuorumNotReached { needed, reached } => {
                 Step::End(Ending::Short { needed, reached })
             }

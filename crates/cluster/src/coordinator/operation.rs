@@ -158,6 +158,8 @@ pub(super) struct Task {
     pub versioning: Versioning,
     /// The attempts, here or on other nodes, that may have applied the write.
     pub attempts: u32,
+    /// A replica, perhaps this node, that cannot store the key and so cannot coordinate the request.
+    pub declined_by: Option<NodeKey>,
     /// The node in whose load the operation is counted.
     pub counted: Option<NodeKey>,
     /// The key has been fetched for all range transfers up to this epoch.
@@ -192,6 +194,7 @@ impl Task {
             version: Version::NONE,
             versioning: Versioning::Open,
             attempts: 0,
+            declined_by: None,
             counted: None,
             fetched_epoch: 0,
             key,

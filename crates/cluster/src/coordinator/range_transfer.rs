@@ -6,6 +6,9 @@
 //! view and has completed its own earlier transfers, so that it sends every write it has
 //! acknowledged. A transfer is complete when every point of its ranges has been copied from enough
 //! holders; the remaining holders are not needed.
+//!
+//! A part counts only once all its records are stored, unless the store may evict them anyway.
+//! Otherwise it is requested again, and the core serves only the keys that it can fetch and store.
 
 use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
@@ -15,12 +18,13 @@ use std::time::Duration;
 use super::catch_up::{ASK_AGAIN_AFTER, CatchUpTarget, CatchUps};
 use super::shared::Shared;
 use super::topology::Topology;
-use super::{Effects, Timer, Turn};
+use super::{Effects, NotStored, Timer, Turn};
 use crate::identity::{Boot, NodeKey};
 use crate::link::Peer;
 use crate::message::{Message, Messages, NodeMessage};
+use crate::record::Record;
 use crate::roster::RosterMember;
-use crate::store::{Merged, ReplicaStore, Scanned};
+use crate::store::{Merged, Refusal, ReplicaStore, Scanned};
 use crate::view::{RangeTransfer, Source};
 use leaving::Leaving;
 use newest::Divisions;
@@ -47,6 +51,8 @@ const PASS_SHIFT: u32 = 49;
 const AHEAD_MAX: Duration = Duration::from_millis(50);
 /// A part that has not arrived after this is requested again.
 const PULL_AGAIN_AFTER: Duration = Duration::from_secs(1);
+/// The pause doubles with every further request for the same part, up to this.
+const PULL_AGAIN_AFTER_MAX: Duration = Duration::from_secs(8);
 /// Gossip reports a live member within this time of the view that adds it.
 const SHOWN_WITHIN: Duration = Duration::from_secs(3);
 /// Keys remembered as fetched while a range is being copied; beyond that they are fetched again.
@@ -99,6 +105,13 @@ struct Pull {
     /// When to request the next part, or this one again.
     due: Instant,
     under_way: bool,
+    /// How long to wait for a part. It is reset only by a part that was requested once: a holder
+    /// that is merely slow serves every request.
+    patience: Duration,
+    /// Whether the current part has been requested more than once.
+    is_repeated: bool,
+    /// Whether a record of the current part could not be stored.
+    is_stalled: bool,
     /// About how many bytes are still to come.
     bytes_left: u64,
     /// The collections still missing from the last part, and the cursor of the next part.
@@ -110,6 +123,13 @@ impl Pull {
     /// The epoch field of its messages. A late reply from an earlier pass does not match it.
     fn tag(&self) -> u64 {
         self.epoch | u64::from(self.pass) << PASS_SHIFT
+    }
+
+    /// Doubles the pause before the current part is requested again.
+    fn back_off(&mut self, now: Instant) {
+        self.patience = (self.patience * 2).min(PULL_AGAIN_AFTER_MAX);
+        self.is_repeated = true;
+        self.due = now.after(self.patience);
     }
 
     /// Whether `transfer` still waits for the holder that this pull copies from.
@@ -179,6 +199,11 @@ impl RangeTransfers {
     pub(super) fn left(&self) -> (usize, u64) {
         let bytes = self.pulls.iter().map(|pull| pull.bytes_left);
         (self.pulls.len(), bytes.fold(0, u64::saturating_add))
+    }
+
+    /// Whether a transfer waits because a record could not be stored.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.pulls.iter().any(|pull| pull.is_stalled)
     }
 
     /// Whether gossip reports this boot of a node as dead, or should have reported it alive by now.
@@ -393,6 +418,9 @@ impl RangeTransfers {
                     cursor,
                     due,
                     under_way,
+                    patience: PULL_AGAIN_AFTER,
+                    is_repeated: false,
+                    is_stalled: false,
                     bytes_left,
                     awaited: Vec::new(),
                     next: None,
@@ -425,7 +453,11 @@ impl RangeTransfers {
             let Some(out) = turn.effects.request_buffer(to, 0).open() else { continue };
             let (epoch, cursor) = (pull.tag(), pull.cursor);
             NodeMessage::Pull { epoch, cursor, bytes_max: PULL_BYTES }.write(out);
-            pull.under_way = true;
+            if std::mem::replace(&mut pull.under_way, true) {
+                pull.back_off(now);
+            } else {
+                pull.due = now.after(pull.patience);
+            }
         }
         self.set_timer(shared);
     }
@@ -479,26 +511,34 @@ impl RangeTransfers {
         if shared.topology.has_outlived(epoch, from.node, turn.store.tombstone_horizon()) {
             return;
         }
-        let mut awaited = Vec::new();
+        let (mut awaited, mut not_stored, mut records) = (Vec::new(), None, 0);
         for message in Messages::new(merges) {
             let Ok(Ok(Message::Merge { key, record, .. })) = message.map(Message::read) else {
                 shared.counters.malformed += 1;
                 return;
             };
-            let lead = CatchUpTarget::of(from, record.version);
-            if catch_ups.merge(key, &record, lead, shared, turn) == Some(Merged::Behind) {
-                awaited.push((key.into(), record.version));
-            }
-            shared.counters.filled_records += 1;
+            let taken = take_record(from, key, &record, &mut awaited, catch_ups, shared, turn);
+            not_stored = not_stored.or(taken.err());
+            records += 1;
         }
-        shared.counters.filled_bytes += merges.len() as u64;
         let rate = shared.settings.fill_bytes_per_second;
         let due = self.bucket.arrived(merges.len(), rate, turn.now);
         assert!(due >= turn.now, "the next part is not requested in the past");
         let pull = &mut self.pulls[at];
         assert!(pull.under_way && pull.node == from.node);
         pull.under_way = false;
+        pull.is_stalled = not_stored.is_some();
+        if let Some(what) = not_stored {
+            turn.effects.report_not_stored(what);
+            pull.back_off(turn.now);
+            return self.set_timer(shared);
+        }
+        if !std::mem::take(&mut pull.is_repeated) {
+            pull.patience = PULL_AGAIN_AFTER;
+        }
         pull.due = due;
+        shared.counters.filled_records += records;
+        shared.counters.filled_bytes += merges.len() as u64;
         let cores = shared.topology.facts(from.node).map_or(0, |facts| facts.core_count);
         if cursor == 0 {
             pull.bytes_left = expected_bytes.saturating_mul(cores.saturating_sub(pull.core).into());
@@ -521,7 +561,7 @@ impl RangeTransfers {
         turn: &mut Turn<'_, S, O>,
     ) {
         let pull = &mut self.pulls[at];
-        pull.cursor = pull.next.unwrap_or(0);
+        (pull.cursor, pull.is_stalled) = (pull.next.unwrap_or(0), false);
         if pull.next.is_none() {
             pull.core += 1;
             if pull.core >= shared.topology.facts(pull.node).map_or(0, |facts| facts.core_count) {
@@ -551,6 +591,31 @@ impl RangeTransfers {
         }
         self.finish(shared, turn);
     }
+}
+
+/// Stores a record of a part, or adds it to `awaited` if it arrives separately.
+fn take_record<S: ReplicaStore, O: Effects>(
+    from: Peer,
+    key: Key<'_>,
+    record: &Record<'_>,
+    awaited: &mut large::Awaited,
+    catch_ups: &mut CatchUps,
+    shared: &mut Shared<'_>,
+    turn: &mut Turn<'_, S, O>,
+) -> Result<(), NotStored> {
+    let lead = CatchUpTarget::of(from, record.version);
+    let refusal = match catch_ups.merge(key, record, lead, shared, turn) {
+        None => return Err(NotStored::TransferAheadOfClock),
+        Some(Merged::Stored | Merged::Same | Merged::Older(_)) => return Ok(()),
+        Some(Merged::Behind) => {
+            awaited.push((key.into(), record.version));
+            return Ok(());
+        }
+        Some(Merged::TooLarge) => Refusal::TooLarge,
+        Some(Merged::NoMemory) => Refusal::NoMemory,
+    };
+    let is_evicted = turn.count_as_evicted(key, record.version);
+    if is_evicted { Ok(()) } else { Err(NotStored::Transfer(refusal)) }
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@
 //! is the newest, and the request is executed on it. Replicas that returned an older record are
 //! sent the newest (read repair); the request does not wait for that.
 //!
+//! A core that cannot store the newest record leaves the request to another replica.
+//!
 //! If read and write quorums need not intersect, a key that the read quorum lacks may still exist
 //! on a replica that was not asked, while this node substitutes for a dead node or has just
 //! returned. All other replicas are therefore asked before such a read ends without a record.
@@ -41,6 +43,9 @@ use ringlane_types::time::Instant;
 const SEARCH_PATIENCE: Duration = Duration::from_millis(250);
 /// The first link version that has [`Marks::REPAIRED`].
 const REPAIRED_LINK_VERSION: u16 = 18;
+
+/// This core cannot store another node's record of this version.
+struct DoesNotFit(Version);
 
 /// Returns an encoded hit with [`Marks::REPAIRED`] set or cleared; `None` if nothing changes.
 pub(super) fn with_repaired_mark(response: &[u8], is_set: bool) -> Option<Vec<u8>> {
@@ -248,7 +253,9 @@ impl Coordinator {
                 Phase::Reading(read) if read.replicas.has_asked(from.node) => {
                     let is_newer = matches!(outcome, ReadOutcome::Record(record)
                         if record.version > turn.held_version(key));
-                    let state = this.take_over(from, key, read.known, outcome, turn);
+                    let Ok(state) = this.take_over(from, key, read.known, outcome, turn) else {
+                        return this.decline(&mut operation.task);
+                    };
                     operation.task.has_repaired |= is_newer && matches!(state, State::Replied(_));
                     read.replicas.on_reply(from.node, state);
                     // A retry waits for the next check, when the views may agree.
@@ -258,7 +265,13 @@ impl Coordinator {
                     }
                 }
                 Phase::Fetching(fetch) if fetch.holders.has_asked(from.node) => {
-                    let state = this.take_over(from, key, Version::NONE, outcome, turn);
+                    let state = match this.take_over(from, key, Version::NONE, outcome, turn) {
+                        Ok(state) => state,
+                        Err(DoesNotFit(version)) if turn.count_as_evicted(key, version) => {
+                            State::Replied(version)
+                        }
+                        Err(DoesNotFit(_)) => return this.decline(&mut operation.task),
+                    };
                     fetch.holders.on_reply(from.node, state);
                     match state {
                         State::Unasked => Step::Wait,
@@ -279,20 +292,23 @@ impl Coordinator {
         known: Version,
         outcome: &ReadOutcome<'_>,
         turn: &mut Turn<'_, S, O>,
-    ) -> State<Version> {
-        match *outcome {
+    ) -> Result<State<Version>, DoesNotFit> {
+        Ok(match *outcome {
             ReadOutcome::Record(record) => {
                 let lead = CatchUpTarget::urgent(from, record.version);
                 let shared = &mut shared!(self);
                 let Some(merged) = self.catch_ups.merge(key, &record, lead, shared, turn) else {
-                    return State::Failed;
+                    return Ok(State::Failed);
                 };
                 self.intents.record_sighting(key, record.version, from);
                 match merged {
                     Merged::Stored | Merged::Same | Merged::Older(_) => {
                         State::Replied(record.version)
                     }
-                    Merged::TooLarge | Merged::NoMemory => State::Failed,
+                    Merged::TooLarge | Merged::NoMemory => return Err(DoesNotFit(record.version)),
+                    Merged::Behind if self.catch_ups.is_resting(key, turn.now) => {
+                        return Err(DoesNotFit(record.version));
+                    }
                     Merged::Behind => {
                         self.catch_ups.await_arrival(key, lead, &mut self.timers, turn.now)
                     }
@@ -307,7 +323,7 @@ impl Coordinator {
                     Err(_) => State::Failed,
                 }
             }
-        }
+        })
     }
 
     /// Read repair: sends the local record, which is the newest, to the replicas that returned an

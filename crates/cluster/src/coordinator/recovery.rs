@@ -250,7 +250,7 @@ impl Recovery<'_> {
         false
     }
 
-    fn replace<S: ReplicaStore, O>(
+    fn replace<S: ReplicaStore, O: Effects>(
         &mut self,
         point: Point,
         key: &KeyBuf,
@@ -260,7 +260,9 @@ impl Recovery<'_> {
         let aborted = turn.held_version(key.get());
         turn.store.abort(key.get(), aborted);
         if let Replacement::Undo(place) = replacement {
-            self.shared.intents.undo_mut(point, place).restore(key.get(), turn.store, turn.now);
+            let undo = self.shared.intents.undo_mut(point, place);
+            let merged = undo.restore(key.get(), turn.store, turn.now);
+            turn.report_if_refused(merged);
         }
         self.catch_ups.merge_base(key, turn);
     }
@@ -301,7 +303,7 @@ impl Recovery<'_> {
 
     /// Gives a restored record the version after `aborted`, so that it wins against a copy of the
     /// aborted transaction on the disk of an absent node.
-    fn supersede<S: ReplicaStore, O>(
+    fn supersede<S: ReplicaStore, O: Effects>(
         &mut self,
         key: Key<'_>,
         aborted: Version,
@@ -312,7 +314,9 @@ impl Recovery<'_> {
         let unchanged = Draft::new(stored.version());
         let record = Record { version: Version(aborted.0 + 1), ..stored.get() };
         if stored.version() < aborted {
-            turn.store.merge(key, &unchanged.in_place_of(record), turn.now);
+            let record = unchanged.in_place_of(record);
+            let merged = turn.store.merge_beyond_limit(key, &record, turn.now);
+            turn.report_if_refused(merged);
         }
     }
 }

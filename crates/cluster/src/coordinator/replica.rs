@@ -6,6 +6,7 @@ use super::catch_up::CatchUpTarget;
 use super::congested::is_long_here;
 use super::handoff::is_outdated_hint;
 use super::intents::Clearance;
+use super::not_stored::may_drop;
 use super::operation::{Kind, Operation, Origin, RequestInfo, Step};
 use super::phase::Phase;
 use super::range_transfer::{Arrival, Part};
@@ -420,6 +421,9 @@ impl Coordinator {
             }
             if merged == Merged::Behind {
                 // The catch-up acknowledges the hint when it ends.
+                return;
+            }
+            if merged.refusal().is_some_and(|refusal| !may_drop(ticket, refusal, turn)) {
                 return;
             }
         }

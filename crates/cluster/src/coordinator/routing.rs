@@ -1,6 +1,6 @@
 //! Routes a request: decides whether this core executes it or forwards it to another node.
 
-use super::operation::{Ending, Kind, Operation, Origin, Step, Versioning};
+use super::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use super::phase::Phase;
 use super::shared::shared;
 use super::{Coordinator, Effects, Members, Turn};
@@ -50,7 +50,8 @@ impl Coordinator {
             return Step::End(Ending::NotBegun);
         }
         let members = self.topology.members(operation.task.asked.point);
-        if !self.topology.is_among(&members) {
+        if !self.topology.is_among(&members) || operation.task.declined_by == Some(self.topology.me)
+        {
             return self.forward(operation, &members, turn);
         }
         let task = &operation.task;
@@ -62,9 +63,23 @@ impl Coordinator {
                 return Step::Fetch;
             }
             self.fetch_ahead(operation.task.keys(), turn);
-            return Step::Wait;
+            let may_never_fit = self.transfers.is_stalled() && members.len() > 1;
+            return if may_never_fit { self.decline(&mut operation.task) } else { Step::Wait };
         }
         self.coordinate(operation, &members, turn)
+    }
+
+    /// Leaves a request to another replica, because this core cannot store its key's record. For a
+    /// forwarded request, the reply says that not even this replica has taken part.
+    #[cold]
+    pub(super) fn decline(&self, task: &mut Task) -> Step {
+        if matches!(task.asked.origin, Origin::Client(_)) && task.declined_by.is_none() {
+            task.declined_by = Some(self.topology.me);
+            task.begin_round();
+            return Step::Route;
+        }
+        let needed = self.needed(task.asked.kind, task.asked.consistency);
+        Step::End(Ending::Short { needed, reached: 0 })
     }
 
     /// Coordinates an operation that this core may execute, because nothing remains to be fetched
@@ -119,7 +134,7 @@ impl Coordinator {
         let has_one_coordinator = self.settings.is_guarded(kind) || replication.is_strict();
         if has_one_coordinator
             && may_forward
-            && self.topology.is_writer_elsewhere(members, task.key.get(), turn.now)
+            && self.topology.is_writer_elsewhere(members, task, turn.now)
         {
             return self.forward(operation, members, turn);
         }

@@ -23,6 +23,7 @@ mod blind;
 mod clocks;
 mod computed;
 mod congested;
+mod full_stores;
 mod hedging;
 mod put_off;
 mod searches;
@@ -39,6 +40,7 @@ struct Said {
     short: Vec<(u8, u8)>,
     /// Reads that came back: how long the value is, and the request.
     put_off: Vec<(u32, Vec<u8>)>,
+    not_stored: Vec<NotStored>,
     /// Whether every link is full; otherwise `request_buffer` is the number of requests that fit.
     full: bool,
     request_buffer: Option<u32>,
@@ -73,6 +75,10 @@ impl Effects for Said {
             other => format!("{other:?}").split(' ').next().unwrap_or_default().to_owned(),
         };
         self.replies.push((requester, shown));
+    }
+
+    fn report_not_stored(&mut self, what: NotStored) {
+        self.not_stored.push(what);
     }
 
     fn ranges_complete(&mut self, _epoch: u64) {}

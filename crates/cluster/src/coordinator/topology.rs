@@ -5,6 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use super::minority::Minority;
+use super::operation::Task;
 use super::{HISTORY_MAX, Members};
 use crate::identity::{Boot, NodeKey};
 use crate::link::{Peer, PeerFacts};
@@ -204,18 +205,14 @@ impl Topology {
     }
 
     /// Whether another node is the first of `members` that responds, and so coordinates the writes
-    /// of `key`. If two nodes write a key at once, one write is refused.
-    pub(super) fn is_writer_elsewhere(
-        &self,
-        members: &Members,
-        key: Key<'_>,
-        now: Instant,
-    ) -> bool {
+    /// of the task's key. If two nodes write a key at once, one write is refused.
+    pub(super) fn is_writer_elsewhere(&self, members: &Members, task: &Task, now: Instant) -> bool {
         let mut earlier = members.iter().take_while(|member| **member != (self.me, self.boot));
         earlier.any(|&(node, boot)| {
             self.is_present(node, boot)
                 && self.peers.may_be_asked(node, now)
-                && !self.is_stalled(node, key, now)
+                && !self.is_stalled(node, task.key.get(), now)
+                && task.declined_by != Some(node)
         })
     }
 

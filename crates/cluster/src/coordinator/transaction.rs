@@ -57,6 +57,16 @@ struct StepRunner<'c> {
     read_cache: &'c mut ReadCache,
 }
 
+/// The state of a replica that has promised `promise`, and sent all or some of its newer records.
+fn state_after(are_taken: bool, is_complete: bool, promise: Version) -> State<Version> {
+    match (are_taken, is_complete) {
+        (false, _) => State::Failed,
+        (true, true) => State::Replied(Version::NONE),
+        // A version newer than any here makes the read repeat, to request the rest.
+        (true, false) => State::Replied(promise),
+    }
+}
+
 impl Coordinator {
     /// Handles a replica's promise, which comes with the records that are newer than those here.
     fn records_arrived<S: ReplicaStore, O: Effects>(
@@ -77,7 +87,7 @@ impl Coordinator {
             let Some(transaction) = task.transaction.as_mut().filter(|_| is_awaited) else {
                 return Step::Wait;
             };
-            let (mut is_behind, mut is_stale) = (false, false);
+            let (mut is_behind, mut is_stale, mut is_refused) = (false, false, false);
             let is_patient = transaction.repairs < REPAIRS_MAX;
             let are_taken = Entry::all(entries).all(|Entry { key, known, record }| {
                 let Some(state) = transaction.state_of(key) else { return false };
@@ -97,12 +107,21 @@ impl Coordinator {
                 this.intents.record_sighting(key, record.version, from);
                 let lead = CatchUpTarget::urgent(from, record.version);
                 match this.catch_ups.merge(key, &record, lead, &mut shared!(this), turn) {
-                    None | Some(Merged::TooLarge | Merged::NoMemory) => return false,
+                    None => return false,
+                    Some(Merged::TooLarge | Merged::NoMemory) => is_refused = true,
+                    Some(Merged::Behind) if this.catch_ups.is_resting(key, turn.now) => {
+                        is_refused = true;
+                    }
                     Some(Merged::Behind) => is_behind = true,
-                    Some(_) => state.known = state.known.max(record.version),
+                    Some(Merged::Stored | Merged::Same | Merged::Older(_)) => {
+                        state.known = state.known.max(record.version);
+                    }
                 }
-                true
+                !is_refused
             });
+            if is_refused {
+                return this.decline(task);
+            }
             if are_taken && is_behind {
                 // The replica is asked again after the catch-up or the intent's decision.
                 read.replicas.on_reply(from.node, State::Unasked);
@@ -120,13 +139,7 @@ impl Coordinator {
                     Step::Wait
                 };
             }
-            let state = match (are_taken, is_complete) {
-                (false, _) => State::Failed,
-                (true, true) => State::Replied(Version::NONE),
-                // A version newer than any here makes the read repeat, to request the rest.
-                (true, false) => State::Replied(read.promise),
-            };
-            read.replicas.on_reply(from.node, state);
+            read.replicas.on_reply(from.node, state_after(are_taken, is_complete, read.promise));
             this.read(operation, 0, turn)
         });
     }

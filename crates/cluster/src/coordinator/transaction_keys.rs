@@ -6,9 +6,9 @@ use super::super::message::{CommitState, Entry, OperationId, TransactionMessage}
 use super::super::record::{Record, RecordBuf};
 use super::super::store::ReplicaStore;
 use super::super::version::Version;
-use super::Turn;
 use super::phase::Write;
 use super::undo::UndoRecord;
+use super::{Effects, Turn};
 use ringlane_types::key::{Databases, KEY_BYTES_MAX, Key, KeyBuf};
 use ringlane_types::limit_errors::INVALID_KEY;
 use ringlane_types::program::ProgramCall;
@@ -111,9 +111,10 @@ impl KeyState {
     }
 
     /// Restores the record that the steps have replaced.
-    pub(super) fn restore<S: ReplicaStore, O>(&self, turn: &mut Turn<'_, S, O>) {
+    pub(super) fn restore<S: ReplicaStore, O: Effects>(&self, turn: &mut Turn<'_, S, O>) {
         if let Some(prior) = self.prior.as_ref().filter(|prior| prior.version() != Version::NONE) {
-            turn.store.merge_beyond_limit(self.key.get(), &prior.get(), turn.now);
+            let merged = turn.store.merge_beyond_limit(self.key.get(), &prior.get(), turn.now);
+            turn.report_if_refused(merged);
         }
     }
 }
@@ -316,7 +317,7 @@ impl Transaction {
 
     /// Restores the records that the steps executed under `version` have replaced. All new records
     /// are removed first, since the former records may need their memory.
-    pub(super) fn roll_back<S: ReplicaStore, O>(
+    pub(super) fn roll_back<S: ReplicaStore, O: Effects>(
         &self,
         version: Version,
         turn: &mut Turn<'_, S, O>,

@@ -5,7 +5,7 @@
 //! imports again in slices. A transaction thus pays only for the blocks that it changes.
 
 use crate::record::{Record, RecordBuf};
-use crate::store::ReplicaStore;
+use crate::store::{Merged, ReplicaStore};
 use crate::version::Version;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
@@ -69,12 +69,19 @@ impl UndoRecord {
     }
 
     /// Stores the prepared record under `key`, whose aborted record has been removed.
-    pub(super) fn restore(&mut self, key: Key<'_>, store: &mut impl ReplicaStore, now: Instant) {
+    pub(super) fn restore(
+        &mut self,
+        key: Key<'_>,
+        store: &mut impl ReplicaStore,
+        now: Instant,
+    ) -> Merged {
         assert!(self.export.is_none(), "a collection is restored whole");
         if let Some(import) = self.import.take() {
-            store.merge_imported(key, import, &self.record.get(), now);
+            store.merge_imported(key, import, &self.record.get(), now)
         } else if self.record.version() != Version::NONE {
-            store.merge_beyond_limit(key, &self.record.get(), now);
+            store.merge_beyond_limit(key, &self.record.get(), now)
+        } else {
+            Merged::Same
         }
     }
 

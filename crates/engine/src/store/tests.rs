@@ -293,9 +293,9 @@ fn a_tombstone_is_remembered_from_its_arrival_if_it_was_written_before() {
     let retention = RetentionTimes::default();
     let mut bench = Bench::new();
     bench.now = START.after(seconds(500));
-    bench.merge("late", &Record::deleted(v(1)));
+    _ = bench.merge("late", &Record::deleted(v(1)));
     let ahead = Version(START.after(seconds(520)).as_millis() << 20);
-    bench.merge("ahead", &Record::deleted(ahead));
+    _ = bench.merge("ahead", &Record::deleted(ahead));
     let now = bench.now;
     let mut received = Vec::new();
     bench.store().scan(0, 10, now, &mut |found| received.push((found.key[0], found.used)));
@@ -331,12 +331,12 @@ fn values_of_any_length_pass_from_shard_to_shard() {
 fn a_record_that_finds_no_room_takes_what_was_there_with_it() {
     let large = vec![b'x'; 70_000];
     let mut bench = Bench::new();
-    bench.merge("k", &live(1, b"old"));
+    _ = bench.merge("k", &live(1, b"old"));
     assert_eq!(bench.merge("k", &live(2, &large)), Merged::TooLarge);
     assert_eq!(bench.version("k"), None);
 
     let mut bench = Bench::of(&ShardConfig { eviction: Eviction::None, ..ShardConfig::tiny() });
-    bench.merge("k", &live(1, b"old"));
+    _ = bench.merge("k", &live(1, b"old"));
     let mut filled = 0;
     while bench.merge(&format!("filler {filled}"), &live(1, &large[..60_000])) == Merged::Stored {
         filled += 1;
@@ -369,8 +369,8 @@ fn a_full_shard_that_evicts_nothing_still_keeps_deletions() {
 #[test]
 fn only_the_attempt_itself_can_be_taken_back() {
     let mut bench = Bench::new();
-    bench.merge("k", &live(5, b"base"));
-    bench.merge("k", &live(9, b"attempt"));
+    _ = bench.merge("k", &live(5, b"base"));
+    _ = bench.merge("k", &live(9, b"attempt"));
     let now = bench.now;
     bench.store().roll_back(b"k".into(), v(8), Some(&live(5, b"base")), now);
     assert_eq!(bench.value("k").unwrap(), b"attempt");
@@ -386,7 +386,7 @@ fn a_flush_takes_old_versions_for_good_and_leaves_newer_ones() {
     let mut bench = Bench::new();
     for n in 0..200u64 {
         let (key, record) = (format!("key {n}"), live(n + 1, b"value"));
-        match n % 3 {
+        _ = match n % 3 {
             0 => bench.merge(&key, &Record::deleted(v(n + 1))),
             _ => bench.merge(&key, &record),
         };
@@ -427,7 +427,7 @@ fn flushes_faster_than_the_sweep_are_as_exact_as_slow_ones() {
         for n in written..written + 10 {
             let record = live(1000 * (round + 1) + n, b"value");
             let deleted = Record::deleted(v(1000 * (round + 1) + n));
-            bench.merge(&key(n), if n % 4 == 3 { &deleted } else { &record });
+            _ = bench.merge(&key(n), if n % 4 == 3 { &deleted } else { &record });
         }
         written += 10;
         bench.store().flush(Databases::ALL, v(1000 * (round + 1) + written - 6));
@@ -455,8 +455,8 @@ fn flushes_faster_than_the_sweep_are_as_exact_as_slow_ones() {
 fn a_cleared_store_takes_old_versions_again() {
     let mut bench = Bench::new();
     for round in 0..20 {
-        bench.merge("value", &live(5, b"x"));
-        bench.merge("deleted", &Record::deleted(v(5)));
+        _ = bench.merge("value", &live(5, b"x"));
+        _ = bench.merge("deleted", &Record::deleted(v(5)));
         bench.store().flush(Databases::ALL, v(4));
         bench.store().clear();
         assert_eq!((bench.version("value"), bench.version("deleted")), (None, None), "{round}");
@@ -506,7 +506,7 @@ fn there_is_room_until_a_record_would_evict_another() {
 #[test]
 fn forgetting_names_a_version() {
     let mut bench = Bench::new();
-    bench.merge("k", &Record::deleted(v(5)));
+    _ = bench.merge("k", &Record::deleted(v(5)));
     bench.store().forget(b"k".into(), v(4));
     assert_eq!(bench.version("k"), Some(v(5)));
     bench.store().forget(b"k".into(), v(5));

@@ -6,12 +6,13 @@ use std::time::Duration;
 use super::{
     ASK_AGAIN_AFTER, CatchUp, CatchUpTarget, CatchUps, PATIENCE, RUNNING_MAX, Staging, URGENT_MAX,
 };
+use crate::coordinator::not_stored::may_drop;
 use crate::coordinator::shared::Shared;
 use crate::coordinator::{CHECK_EVERY, Effects, Timer, Turn};
 use crate::link::Peer;
 use crate::message::{CollectionMessage, IntentMessage, Message};
 use crate::record::Record;
-use crate::store::{Merged, ReplicaStore};
+use crate::store::{Merged, Refusal, ReplicaStore};
 use crate::version::{Version, VersionClock};
 use ringlane_types::key::KeyBuf;
 
@@ -25,7 +26,7 @@ const REST: Duration = Duration::from_secs(10);
 /// The effect of a reply on the work that waits for its collection.
 pub(crate) struct Received {
     pub key: KeyBuf,
-    /// The target of the catch-up, if that has ended.
+    /// The target of the catch-up, if that has ended and stored what it received.
     pub ended: Option<CatchUpTarget>,
     /// Whether requests wait for the key and may be able to continue.
     pub resumes_requests: bool,
@@ -189,7 +190,9 @@ impl CatchUps {
         }
         let is_over = matches!(next, Next::Done | Next::Rest);
         // A staged copy is not stored yet, so it completes no hint and no range transfer.
-        let is_stored = is_over && catch_up.stages.is_none();
+        let is_merged = is_over && catch_up.stages.is_none();
+        let is_stored = is_merged && matches!(next, Next::Done);
+        let is_confirmed = is_stored || is_merged && may_drop(lead.hint, Refusal::NoMemory, turn);
         if !matches!(next, Next::Piece) {
             shared.intents.wake_recovery(key.get(), shared.timers);
         }
@@ -199,7 +202,7 @@ impl CatchUps {
                 _ => ask_source(&mut catch_up, shared.clock, turn),
             }
             self.running.push(catch_up);
-        } else if is_stored
+        } else if is_confirmed
             && lead.hint != 0
             && let Some(out) = turn.effects.buffer_for(lead.source)
         {

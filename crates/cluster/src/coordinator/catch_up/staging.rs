@@ -97,7 +97,7 @@ impl CatchUps {
     }
 
     /// Unstages the copies of a transaction that has committed without this replica.
-    pub(crate) fn commit_staged<S: ReplicaStore, O>(
+    pub(crate) fn commit_staged<S: ReplicaStore, O: Effects>(
         &mut self,
         point: Point,
         version: Version,
@@ -108,7 +108,9 @@ impl CatchUps {
         let keys = running.chain(self.staged.iter().map(|it| &it.key));
         for key in Vec::from_iter(keys.filter(|key| topology.point_of(key.get()) == point).cloned())
         {
-            self.merge_staged(key.get(), version, turn);
+            if let Some(merged) = self.merge_staged(key.get(), version, turn) {
+                turn.report_if_refused(merged);
+            }
             for catch_up in self.running.iter_mut().filter(|it| it.key == key) {
                 catch_up.stages.take_if(|staged| *staged == Staging::Result(version));
             }
@@ -140,13 +142,14 @@ impl CatchUps {
     }
 
     /// Stores the staged replacement of an aborted record of `key`, if there is one.
-    pub(crate) fn merge_base<S: ReplicaStore, O>(
+    pub(crate) fn merge_base<S: ReplicaStore, O: Effects>(
         &mut self,
         key: &KeyBuf,
         turn: &mut Turn<'_, S, O>,
     ) {
         if let Some(copy) = self.bases.remove(key) {
-            copy.merge(turn);
+            let merged = copy.merge(turn);
+            turn.report_if_refused(merged);
         }
     }
 

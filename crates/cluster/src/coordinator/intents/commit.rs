@@ -19,7 +19,7 @@ use crate::coordinator::phase::{Ack, Write};
 
 use crate::coordinator::topology::Topology;
 use crate::coordinator::transaction_keys::{Decision, Transaction};
-use crate::coordinator::{CoordinatorSettings, Effects, Members, Timers, Turn};
+use crate::coordinator::{CoordinatorSettings, Effects, Members, NotStored, Timers, Turn};
 use crate::identity::NodeKey;
 use crate::link::Peer;
 use crate::message::{Entry, IntentMessage, WriteOutcome};
@@ -149,7 +149,7 @@ impl Intents {
     }
 
     /// Opens the intent of a transaction that has just been executed here, if it needs one.
-    pub(crate) fn open_own<S: ReplicaStore, O>(
+    pub(crate) fn open_own<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &Task,
         transaction: &mut Transaction,
@@ -191,7 +191,7 @@ impl Intents {
     }
 
     /// Adds an intent to the table, and to the store if that survives a restart.
-    pub(crate) fn open<S: ReplicaStore, O>(
+    pub(crate) fn open<S: ReplicaStore, O: Effects>(
         &mut self,
         point: Point,
         mut intent: Intent,
@@ -199,8 +199,10 @@ impl Intents {
         turn: &mut Turn<'_, S, O>,
     ) {
         intent.witnesses.retain(|(node, _)| *node != self.me);
-        if replica.is_persistent() {
-            intent.persist(turn.store, self.pinned, turn.now);
+        if replica.is_persistent()
+            && let Err(refusal) = intent.persist(turn.store, self.pinned, turn.now)
+        {
+            turn.effects.report_not_stored(NotStored::Dropped(refusal));
         }
         // A sliced transaction can end after its tag has come into doubt.
         self.inquiries.remove(&point);

@@ -16,7 +16,7 @@ use crate::coordinator::undo::UndoRecord;
 use crate::identity::{Boot, NodeKey};
 use crate::message::{CollectionMessage, put_rows, read_record, read_rows};
 use crate::record::Record;
-use crate::store::{ReplicaStore, Scanned};
+use crate::store::{Refusal, ReplicaStore, Scanned};
 use crate::version::Version;
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::key::{Databases, INTENT_SUFFIX, KEY_BYTES_MAX, KeyBuf, is_intent};
@@ -73,20 +73,21 @@ impl Intent {
         (key.bytes.len() <= KEY_BYTES_MAX && key.get().tag(pinned) == tag).then_some(key)
     }
 
-    /// Writes the intent to `store`.
+    /// Writes the intent to `store`, up to the first part that the store refuses.
     pub(super) fn persist(
         &mut self,
         store: &mut impl ReplicaStore,
         pinned: Databases,
         now: Instant,
-    ) {
+    ) -> Result<(), Refusal> {
         assert!(self.stored_parts == 0, "an intent is stored once");
         for part in self.encode().chunks(PART_BYTES) {
-            let Some(key) = self.part_key(self.stored_parts, pinned) else { return };
+            let Some(key) = self.part_key(self.stored_parts, pinned) else { break };
             let record = Record::live(self.version, part, Deadline::NEVER);
-            store.merge_beyond_limit(key.get(), &record, now);
+            store.merge_beyond_limit(key.get(), &record, now).refusal().map_or(Ok(()), Err)?;
             self.stored_parts += 1;
         }
+        Ok(())
     }
 
     /// Removes the intent from `store`.
@@ -203,7 +204,7 @@ mod tests {
             let (store, pinned) = (&mut MapStore::default(), Databases::NONE);
             let mut moved = intent(7, 1);
             moved.keys[0].0 = Key::from(name).into();
-            moved.persist(store, pinned, NOW);
+            moved.persist(store, pinned, NOW).unwrap();
             assert_eq!(moved.part_key(0, pinned).unwrap().get().tag(pinned), name);
             assert_eq!(load_all(store)[0].keys, moved.keys);
         }
@@ -213,7 +214,7 @@ mod tests {
     fn whole_intents_are_loaded_and_incomplete_ones_removed() {
         let (store, pinned) = (&mut MapStore::default(), Databases::NONE);
         let mut intents = [intent(7, 2), intent(8, 10_000), intent(9, 200)];
-        intents.iter_mut().for_each(|intent| intent.persist(store, pinned, NOW));
+        intents.iter_mut().for_each(|intent| intent.persist(store, pinned, NOW).unwrap());
         store.forget(intents[2].part_key(1, pinned).unwrap().get(), Version(9));
         let loaded = load_all(store);
         assert!(format!("{loaded:?}") == format!("{:?}", &intents[..2]));

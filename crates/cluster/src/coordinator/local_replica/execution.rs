@@ -131,7 +131,8 @@ impl LocalReplica {
         if version != Version::NONE && is_refused_set(&request.operation, &responses[start..]) {
             // The old value is gone here, so the other replicas must not keep it.
             let gone = Record::deleted(version);
-            turn.store.merge(request.full_key(), &gone, turn.now);
+            let merged = turn.store.merge(request.full_key(), &gone, turn.now);
+            turn.report_if_refused(merged);
         }
     }
 

@@ -6,9 +6,9 @@
 use super::{Pull, RangeTransfers};
 use crate::coordinator::catch_up::{CatchUpTarget, CatchUps};
 use crate::coordinator::shared::Shared;
-use crate::coordinator::{Effects, Turn};
+use crate::coordinator::{Effects, NotStored, Turn};
 use crate::link::Peer;
-use crate::store::ReplicaStore;
+use crate::store::{Refusal, ReplicaStore};
 use crate::version::Version;
 use ringlane_types::key::{Key, KeyBuf};
 
@@ -20,7 +20,7 @@ pub(super) type Awaited = Vec<(KeyBuf, Version)>;
 pub(crate) struct Arrival<'k> {
     pub key: Key<'k>,
     pub bytes: usize,
-    /// The target of the catch-up, if the catch-up has ended.
+    /// The target of the catch-up, if the catch-up has ended and stored what it received.
     pub ended: Option<CatchUpTarget>,
 }
 
@@ -67,12 +67,24 @@ impl RangeTransfers {
                 catch_ups.request(key.get(), lead, shared.timers, now);
             }
         }
-        let resting: Vec<KeyBuf> = (self.pulls.iter().flat_map(|pull| &pull.awaited))
-            .filter(|(key, _)| catch_ups.is_resting(key.get(), now))
-            .map(|(key, _)| key.clone())
-            .collect();
+        let mut evicted = Vec::new();
+        for pull in &mut self.pulls {
+            for (key, version) in &pull.awaited {
+                if !catch_ups.is_resting(key.get(), now) || turn.held_version(key.get()) >= *version
+                {
+                    continue;
+                }
+                if turn.count_as_evicted(key.get(), *version) {
+                    evicted.push(key.clone());
+                } else {
+                    // The catch-up starts again after its pause.
+                    pull.is_stalled = true;
+                    turn.effects.report_not_stored(NotStored::Transfer(Refusal::NoMemory));
+                }
+            }
+        }
         self.stop_awaiting(shared, turn, |_, key, version, turn| {
-            turn.held_version(key) >= version || resting.iter().any(|other| other.get() == key)
+            turn.held_version(key) >= version || evicted.iter().any(|other| other.get() == key)
         });
     }
 

@@ -93,7 +93,7 @@ fn a_meta_get_is_a_read_until_there_is_a_lease_to_win() {
         value: Value::Whole(b"old"),
         token: None,
     };
-    bench.store.merge(
+    _ = bench.store.merge(
         key.as_bytes().into(),
         &Record { version, content: Content::Live(stale) },
         NOW,

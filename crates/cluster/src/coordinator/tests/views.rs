@@ -97,7 +97,7 @@ fn a_sweep_spares_the_ranges_of_a_node_that_was_dead_when_it_began() {
             |key: &String| !view.holds(me, Boot(1), view.ring().point_of(key.as_bytes()));
         let key = (0..).map(|number: u32| format!("key{number}")).find(is_elsewhere).expect("one");
         let key = key.as_bytes().into();
-        bench.store.merge(key, &Record::live(Version::at(NOW), b"v", Deadline::NEVER), NOW);
+        _ = bench.store.merge(key, &Record::live(Version::at(NOW), b"v", Deadline::NEVER), NOW);
         bench.with(|coordinator, turn| {
             coordinator.liveness(other, Boot(1), was_alive, turn);
             coordinator.notice(ManagerNotice::Rebalanced(view.epoch()), turn);

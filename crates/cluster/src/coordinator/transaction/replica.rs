@@ -285,7 +285,7 @@ impl Participant<'_> {
     }
 
     /// Opens the intent of another coordinator's transaction, which is about to be applied here.
-    fn open_replica_intent<S: ReplicaStore, O>(
+    fn open_replica_intent<S: ReplicaStore, O: Effects>(
         &mut self,
         coordinator: NodeKey,
         version: Version,
@@ -412,7 +412,15 @@ impl Participant<'_> {
                 turn.store.forget(key, record.version);
                 Some(WriteOutcome::NoMemory)
             }
-            _ => {
+            (
+                Merged::Stored
+                | Merged::Same
+                | Merged::Older(_)
+                | Merged::Behind
+                | Merged::TooLarge
+                | Merged::NoMemory,
+                _,
+            ) => {
                 let shared = &mut self.shared;
                 Some(self.catch_ups.outcome_of_merge(merged, from, key, record, shared, turn.now))
             }

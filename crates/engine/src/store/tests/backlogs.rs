@@ -131,7 +131,7 @@ fn an_insertion_that_finds_no_memory_leaves_the_version_before() {
     let value = "v".repeat(20_000);
     for number in 0..MEMORY_BYTES / 10_000 {
         let record = Record::live(nth(1), value.as_bytes(), Deadline::NEVER);
-        ShardStore::new(&mut bench.shard).merge(
+        _ = ShardStore::new(&mut bench.shard).merge(
             number.to_string().as_bytes().into(),
             &record,
             START,

@@ -22,7 +22,7 @@ fn a_token_of_the_client_is_shown_and_compared_on_every_replica() {
     let chained =
         |compare, cas| Operation::Store(Write { compare, cas: Some(cas), ..Write::set(b"x") });
     assert!(matches!(one.run("k", v(1), chained(None, 1000)), Response::Stored { cas: 1000, .. }));
-    other.merge("k", &one.read("k").unwrap().get());
+    _ = other.merge("k", &one.read("k").unwrap().get());
     let touch = Operation::Get(Get { touch: Some(in_seconds(9)), ..Get::default() });
     assert!(matches!(other.run("k", v(2), touch), Response::Hit(hit) if hit.cas == 1000));
     assert!(matches!(other.run("k", v(3), chained(Some(v(2).0), 5)), Response::Exists));

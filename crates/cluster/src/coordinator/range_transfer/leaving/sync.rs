@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::RETRY_AFTER;
+use crate::coordinator::not_stored::SYNC_TICKET;
 use crate::coordinator::shared::Shared;
 use crate::coordinator::topology::Topology;
 use crate::coordinator::unconfirmed_writes::UnconfirmedWrites;
@@ -71,7 +72,7 @@ impl FinalSync {
             views: views.cloned().collect(),
             cursor: (settled < epoch).then_some(0),
             // Distinct from the tickets of hints, and of the syncs under recent views.
-            last_ticket: 1 << 63 | (epoch & 0xffff) << 40,
+            last_ticket: SYNC_TICKET | (epoch & 0xffff) << 40,
             offers: BTreeMap::new(),
             records: BTreeMap::new(),
         }

@@ -1,0 +1,58 @@
+//! Reports records from other nodes, and restored records, that this core could not store.
+
+use super::{Effects, Turn};
+use crate::record::Record;
+use crate::store::{Merged, Refusal, ReplicaStore};
+use crate::version::Version;
+use ringlane_types::key::Key;
+
+/// Set in the tickets of a stopping node's sync, and in none of a hint.
+pub(super) const SYNC_TICKET: u64 = 1 << 63;
+
+/// A record that was not stored, and what follows from that. It is meant for the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NotStored {
+    /// A record of a range transfer. The transfer stays incomplete, and is retried.
+    Transfer(Refusal),
+    /// A record of a range transfer whose version is too far ahead of this node's clock. The
+    /// transfer stays incomplete, and is retried.
+    TransferAheadOfClock,
+    /// A record that was to be restored, or that belongs to a transaction. This replica lacks it
+    /// until a repair.
+    Dropped(Refusal),
+}
+
+impl<S: ReplicaStore, O: Effects> Turn<'_, S, O> {
+    /// Reports a record that cannot be requested again, if the store has refused it.
+    pub(super) fn report_if_refused(&mut self, merged: Merged) {
+        if let Some(refusal) = merged.refusal() {
+            self.effects.report_not_stored(NotStored::Dropped(refusal));
+        }
+    }
+
+    /// Treats a record of `version` that does not fit as evicted, if the store may evict. Returns
+    /// whether it may.
+    ///
+    /// A tombstone just below `version` keeps out the older values that other nodes may hold, and
+    /// loses against the record itself.
+    pub(super) fn count_as_evicted(&mut self, key: Key<'_>, version: Version) -> bool {
+        self.store.evicts_any_key() && {
+            let older = Record::deleted(Version(version.0.saturating_sub(1)));
+            self.store.merge(key, &older, self.now).refusal().is_none()
+        }
+    }
+}
+
+/// Whether a refused record that came with `ticket` may be acknowledged. A hint may: its sender
+/// remains a replica, and later hints may free memory. The sync of a stopping node has to wait.
+pub(super) fn may_drop<S: ReplicaStore, O: Effects>(
+    ticket: u64,
+    refusal: Refusal,
+    turn: &mut Turn<'_, S, O>,
+) -> bool {
+    let is_needed = ticket & SYNC_TICKET != 0 && !turn.store.evicts_any_key();
+    if is_needed {
+        turn.effects.report_not_stored(NotStored::Transfer(refusal));
+    }
+    !is_needed
+}
