@@ -18,7 +18,6 @@ use ringlane_types::hash::{HashSecret, KeyHash, core_of};
 use ringlane_types::request::{Consistency, Get, ItemRef, Operation, Request, Store, Value};
 use ringlane_types::time::Instant;
 use ringlane_types::{Budget, codec};
-use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -224,7 +223,7 @@ impl Node {
                 core,
                 core_count,
                 hash_seed: HASH_SEED,
-                hash_secret: Rc::new(SECRET.clone()),
+                hash_secret: Arc::new(SECRET.clone()),
                 shard: shard.clone(),
                 default_ttl: None,
                 pipeline_requests_max: 1024,

@@ -2,7 +2,6 @@
 //! get exactly one reply, the shard must stay consistent, and no operation may remain in flight.
 
 use std::collections::HashSet;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -125,7 +124,7 @@ impl Core {
         let (replicas, write, read) =
             [(1, 1, 1), (2, 1, 1), (3, 2, 2), (3, 3, 1), (3, 1, 3), (3, 1, 1)][choice as usize % 6];
         let replication = Replication::new(replicas, write, read).expect("valid");
-        let secret = Rc::new(HashSecret::of_seed(SEED));
+        let secret = Arc::new(HashSecret::of_seed(SEED));
         let settings = CoordinatorSettings {
             operations_max: if choice & 64 != 0 { 4 } else { 64 },
             ..CoordinatorSettings::new(replication, secret.clone())

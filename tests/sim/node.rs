@@ -3,7 +3,6 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use ringlane_cluster::coordinator::{ClientRef, Coordinator, CoordinatorSettings, Effects, Turn};
@@ -115,7 +114,7 @@ pub struct Node {
     pub manager: ClusterManager,
     pub cores: Vec<Core>,
     pub hash_seed: u64,
-    pub hash_secret: Rc<HashSecret>,
+    pub hash_secret: Arc<HashSecret>,
     /// Up to when it does nothing at all.
     pub stopped_until: Instant,
     pub running: bool,

@@ -14,7 +14,7 @@ use ringlane_types::hash::HashSecret;
 use ringlane_types::key::{Databases, Key, KeyBuf};
 use ringlane_types::request::{Request, Value};
 use ringlane_types::time::Instant;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::journal::{Entry, Journal};
 use crate::options::Sabotage;
@@ -38,7 +38,7 @@ enum Kind {
 impl SimStore {
     /// A real shard for this configuration, hash secret, core and count of cores; a naive store without.
     pub fn new(
-        shard: Option<(ShardConfig, Rc<HashSecret>, u16, u16)>,
+        shard: Option<(ShardConfig, Arc<HashSecret>, u16, u16)>,
         sabotage: Option<Sabotage>,
     ) -> Self {
         let kind = match shard {

@@ -35,6 +35,7 @@ use crate::stats::request_timer::RequestTimer;
 use ringlane_engine::Engine;
 use ringlane_metrics::latency::StallCause;
 use ringlane_metrics::stats::ConnectionStats;
+use ringlane_types::hash::HashSecret;
 
 mod commands;
 mod events;
@@ -55,6 +56,8 @@ pub(crate) struct CoreState {
     view: NodeView,
     /// Memory for decoders, reset in every turn.
     scratch: Rc<Bump>,
+    /// A copy of the engine's secret, which decoders hold without an atomic operation.
+    hash_secret: Rc<HashSecret>,
     scheduler: Scheduler,
     uploads: Uploads,
     layers: LayerTurn,
@@ -84,6 +87,7 @@ impl CoreState {
         Self {
             clients: Clients::new(engine.config().core, config),
             scratch: Rc::new(Bump::new()),
+            hash_secret: Rc::new(HashSecret::clone(&engine.config().hash_secret)),
             scheduler: Scheduler::default(),
             uploads: Uploads::default(),
             layers: LayerTurn::default(),

@@ -23,7 +23,7 @@ use crate::links::LinkTable;
 use crate::node::SharedNode;
 use crate::stats::event_loop::EventLoop;
 use crate::turn::{Core, TurnOutcome};
-use member::Member;
+use member::{Member, ends_operation};
 use moving::Moves;
 use neighbours::OtherMembers;
 use ringlane_engine::Convoy;
@@ -209,7 +209,14 @@ impl CoreGroup {
                 }
                 true
             }
-            event => self.deliver(number, event),
+            event => {
+                let is_last = ends_operation(&event);
+                let has_matched = self.deliver(number, event);
+                if !has_matched && is_last {
+                    self.member(number).uncount_stale();
+                }
+                has_matched
+            }
         }
     }
 

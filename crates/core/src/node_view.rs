@@ -9,6 +9,7 @@ use crate::node::SharedNode;
 use ringlane_config::Config;
 use ringlane_engine::{Engine, HotKeySampler};
 use ringlane_protocol::Limits;
+use ringlane_types::hash::HashSecret;
 use ringlane_types::time::Instant;
 
 /// The node, with the settings and the time that apply to the current turn.
@@ -98,7 +99,7 @@ impl NodeView {
         self.settings_news = self.node.settings_news();
         let old = mem::replace(&mut self.settings, self.node.settings());
         let new = &*self.settings;
-        let (core, secret) = (engine.config().core as usize, engine.config().hash_secret.clone());
+        let core = engine.config().core as usize;
         let is_possible = engine.shard_mut().set_memory_limit(new.shard().memory_bytes);
         assert!(is_possible, "the limit was checked");
         engine.shard_mut().set_eviction(new.eviction, new.lfu);
@@ -113,6 +114,7 @@ impl NodeView {
         }
         let (Some(old), Some(cluster)) = (&old.cluster, &new.cluster) else { return };
         self.limits = Rc::new(new.limits());
+        let secret = Rc::new(HashSecret::clone(&engine.config().hash_secret));
         if cluster.hot_keys.window != old.hot_keys.window {
             *engine.asked_keys_mut() = HotKeySampler::new(cluster.hot_keys.window, &secret);
         }

@@ -34,7 +34,7 @@ pub fn engine(
         core: core as u32,
         core_count: config.core_count() as u32,
         hash_seed,
-        hash_secret: hash_secret.clone(),
+        hash_secret: Arc::new(HashSecret::clone(&hash_secret)),
         shard: config.shard(),
         default_ttl: config.default_ttl,
         pipeline_requests_max: config.queues.pipeline_depth_max as usize,

@@ -1,6 +1,6 @@
 //! Startup configuration of the engine, which executes the requests of one core.
 
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringlane_shard::ShardConfig;
@@ -16,7 +16,7 @@ pub struct EngineConfig {
     /// Seed of the public hash, which determines the core of a key; equal on all cores.
     pub hash_seed: u64,
     /// Keys of the secret hash, equal on all cores.
-    pub hash_secret: Rc<HashSecret>,
+    pub hash_secret: Arc<HashSecret>,
     /// Settings of the shard.
     pub shard: ShardConfig,
     /// TTL of items stored without one.

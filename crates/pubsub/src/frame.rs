@@ -1,24 +1,24 @@
 //! Encodes Pub/Sub messages and invalidations as RESP3 push frames.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use ringlane_types::channel::ChannelKind;
 
 const INVALIDATE: &[u8] = b">2\r\n$10\r\ninvalidate\r\n";
 
 /// A message for the subscribers of a channel.
-pub(crate) fn message(kind: ChannelKind, channel: &[u8], message: &[u8]) -> Rc<[u8]> {
+pub(crate) fn message(kind: ChannelKind, channel: &[u8], message: &[u8]) -> Arc<[u8]> {
     let word: &[u8] = if kind == ChannelKind::Shard { b"smessage" } else { b"message" };
     frame(&[word, channel, message])
 }
 
 /// A message for the subscribers of a pattern.
-pub(crate) fn matched(pattern: &[u8], channel: &[u8], message: &[u8]) -> Rc<[u8]> {
+pub(crate) fn matched(pattern: &[u8], channel: &[u8], message: &[u8]) -> Arc<[u8]> {
     frame(&[b"pmessage", pattern, channel, message])
 }
 
 /// An invalidation for clients that cache a key, or for all keys if `key` is `None`.
-pub(crate) fn invalidation(key: Option<&[u8]>) -> Rc<[u8]> {
+pub(crate) fn invalidation(key: Option<&[u8]>) -> Arc<[u8]> {
     match key {
         None => [INVALIDATE, b"_\r\n"].concat().into(),
         Some(key) => {
@@ -42,7 +42,7 @@ pub fn invalidated_key(frame: &[u8]) -> Option<&[u8]> {
 
 /// Encodes a push that another client has redirected: unchanged for RESP3, or else as a message on
 /// `__redis__:invalidate`.
-pub(crate) fn redirected(push: &[u8], version3: bool) -> Option<Rc<[u8]>> {
+pub(crate) fn redirected(push: &[u8], version3: bool) -> Option<Arc<[u8]>> {
     const MESSAGE: &[u8] = b">3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n";
     let parts = match push.strip_prefix(INVALIDATE) {
         _ if version3 => return Some(push.into()),
@@ -52,7 +52,7 @@ pub(crate) fn redirected(push: &[u8], version3: bool) -> Option<Rc<[u8]>> {
     Some(parts.concat().into())
 }
 
-fn frame(words: &[&[u8]]) -> Rc<[u8]> {
+fn frame(words: &[&[u8]]) -> Arc<[u8]> {
     const LENGTH_LINE_BYTES: usize = 24;
     let bytes = words.iter().map(|word| word.len() + LENGTH_LINE_BYTES).sum::<usize>();
     let mut frame = Vec::with_capacity(bytes + LENGTH_LINE_BYTES);

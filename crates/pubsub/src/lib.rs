@@ -15,7 +15,7 @@
 use std::collections::VecDeque;
 use std::mem;
 use std::num::NonZeroU32;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use ringlane_types::channel::ChannelKind;
 use slab::Slab;
@@ -44,7 +44,7 @@ use table::{Names, Table};
 /// Longest name of a channel, and longest pattern, in bytes.
 pub const NAME_BYTES_MAX: usize = 64 << 10;
 /// The overhead of a message in a queue, in bytes.
-const ENTRY_BYTES: usize = size_of::<Rc<[u8]>>();
+const ENTRY_BYTES: usize = size_of::<Arc<[u8]>>();
 /// The capacity, in messages, that an empty queue keeps.
 const ENTRIES_KEPT: usize = 16;
 /// Maximum number of a closed connection's subscriptions that are removed at a time.
@@ -135,7 +135,7 @@ pub struct PubSub {
     /// Subscribers that have left, but whose subscriptions are not all removed yet.
     leaving: Vec<u32>,
     /// Queues of disconnected subscribers: one message may end many, each with 100,000 entries.
-    dropped: Vec<VecDeque<Rc<[u8]>>>,
+    dropped: Vec<VecDeque<Arc<[u8]>>>,
     /// Statistics of messages and subscribers.
     pub counters: MessageCounters,
 }
@@ -155,7 +155,7 @@ struct Subscriber {
     silent_for: u64,
     /// The id of the connection that receives the invalidations instead; 0 for none.
     redirect: i64,
-    waiting: VecDeque<Rc<[u8]>>,
+    waiting: VecDeque<Arc<[u8]>>,
     waiting_bytes: usize,
     is_due: bool,
     /// Whether the subscriber has left or was disconnected, and so gets no more messages.
@@ -172,8 +172,8 @@ pub enum Audience {
 }
 
 /// The bytes that are freed when a message leaves a queue.
-fn bytes_freed(frame: &Rc<[u8]>) -> usize {
-    ENTRY_BYTES + if Rc::strong_count(frame) == 1 { frame.len() } else { 0 }
+fn bytes_freed(frame: &Arc<[u8]>) -> usize {
+    ENTRY_BYTES + if Arc::strong_count(frame) == 1 { frame.len() } else { 0 }
 }
 
 impl Default for PubSub {
@@ -247,7 +247,7 @@ impl PubSub {
     }
 
     /// Returns any one name of this kind to which the subscriber has subscribed.
-    pub fn any_name(&self, id: SubscriberId, kind: ChannelKind) -> Option<Rc<[u8]>> {
+    pub fn any_name(&self, id: SubscriberId, kind: ChannelKind) -> Option<Arc<[u8]>> {
         let channel = self.subscribers[id.slot() as usize].names.of(kind).last()?;
         Some(self.table.name(*channel).clone())
     }
@@ -354,7 +354,7 @@ impl PubSub {
     }
 
     /// Queues a message for the subscribers of a channel or pattern. Returns their number.
-    fn queue_for_all(&mut self, audience: Audience, channel: u32, frame: &Rc<[u8]>) -> u32 {
+    fn queue_for_all(&mut self, audience: Audience, channel: u32, frame: &Arc<[u8]>) -> u32 {
         if audience == Audience::ExceptPerNode {
             let mut subscribers = self.table.subscribers(channel).to_vec();
             subscribers.retain(|id| !self.subscribers[*id as usize].is_per_node);
@@ -366,7 +366,7 @@ impl PubSub {
         receivers
     }
 
-    fn queue(&mut self, subscribers: &[u32], frame: &Rc<[u8]>) -> u32 {
+    fn queue(&mut self, subscribers: &[u32], frame: &Arc<[u8]>) -> u32 {
         let (bytes, mut receivers) = (frame.len() + ENTRY_BYTES, 0);
         let mut behind = Vec::new();
         for &id in subscribers {
@@ -487,7 +487,7 @@ impl PubSub {
 
     /// Returns the next message for a subscriber, encoded as RESP3. RESP2 differs in the first
     /// byte, which is `*` there.
-    pub fn next_message(&mut self, id: SubscriberId) -> Option<Rc<[u8]>> {
+    pub fn next_message(&mut self, id: SubscriberId) -> Option<Arc<[u8]>> {
         let subscriber = &mut self.subscribers[id.slot() as usize];
         let frame = subscriber.waiting.pop_front()?;
         subscriber.waiting_bytes -= frame.len() + ENTRY_BYTES;

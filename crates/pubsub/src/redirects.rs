@@ -5,7 +5,7 @@
 //! push per client that invalidates all keys.
 
 use std::collections::VecDeque;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::{PubSub, SubscriberId, frame};
 
@@ -20,13 +20,13 @@ pub struct Redirected {
     /// The id of the target connection, which may be on any core.
     pub to: i64,
     /// The push for the target connection.
-    pub push: Rc<[u8]>,
+    pub push: Arc<[u8]>,
 }
 
 /// The pushes of one core, each with the subscriber that has redirected it.
 #[derive(Debug, Default)]
 pub(crate) struct Redirects {
-    waiting: VecDeque<(u32, Rc<[u8]>)>,
+    waiting: VecDeque<(u32, Arc<[u8]>)>,
     /// The bytes that copies of the pushes will use.
     bytes: usize,
 }
@@ -37,14 +37,14 @@ impl Redirects {
         self.waiting.is_empty()
     }
 
-    fn push(&mut self, id: u32, push: &Rc<[u8]>) {
+    fn push(&mut self, id: u32, push: &Arc<[u8]>) {
         self.waiting.push_back((id, push.clone()));
         self.bytes += bytes_of(push);
     }
 }
 
 fn bytes_of(push: &[u8]) -> usize {
-    size_of::<(u32, Rc<[u8]>)>() + push.len()
+    size_of::<(u32, Arc<[u8]>)>() + push.len()
 }
 
 impl PubSub {
@@ -60,7 +60,7 @@ impl PubSub {
         }
     }
 
-    pub(crate) fn redirect(&mut self, clients: &[u32], push: &Rc<[u8]>) {
+    pub(crate) fn redirect(&mut self, clients: &[u32], push: &Arc<[u8]>) {
         clients.iter().for_each(|id| self.redirects.push(*id, push));
         // Add space for the one push per client that would remain after an overflow.
         let bytes_max = BYTES_MAX.min(self.limits.waiting_bytes_max) + 64 * self.trackers;

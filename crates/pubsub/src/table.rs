@@ -4,7 +4,7 @@
 //! Each subscription is listed on both sides, along with its position in both lists, so that
 //! unsubscribing costs the same whether a channel has one subscriber or a million.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::interest::{Interest, PATTERNS_SLOT, slot_of};
 use crate::parted_map::PartedMap;
@@ -64,7 +64,7 @@ impl Names {
 #[derive(Debug)]
 struct Channel {
     kind: ChannelKind,
-    name: Rc<[u8]>,
+    name: Arc<[u8]>,
     subscribers: Vec<u32>,
 }
 
@@ -80,7 +80,7 @@ struct Place {
 /// All subscriptions of a core.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
-    ids: [PartedMap<Rc<[u8]>, u32>; 3],
+    ids: [PartedMap<Arc<[u8]>, u32>; 3],
     channels: Slab<Channel>,
     /// The position of each subscription, by name and subscriber.
     places: PartedMap<(u32, u32), Place>,
@@ -139,7 +139,7 @@ impl Table {
         self.ids[kind as usize].get(name).copied()
     }
 
-    pub(crate) fn name(&self, channel: u32) -> &Rc<[u8]> {
+    pub(crate) fn name(&self, channel: u32) -> &Arc<[u8]> {
         &self.channels[channel as usize].name
     }
 
@@ -262,7 +262,7 @@ impl Table {
     }
 
     fn open(&mut self, kind: ChannelKind, name: &[u8]) -> u32 {
-        let name: Rc<[u8]> = name.into();
+        let name: Arc<[u8]> = name.into();
         self.name_bytes += name.len();
         self.interest.gain(slot(kind, &name));
         let channel = Channel { kind, name: name.clone(), subscribers: Vec::new() };

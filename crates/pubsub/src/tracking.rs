@@ -5,7 +5,7 @@
 //! When the table is full, another key is invalidated as if it had changed, and its clients read it
 //! again when they need it. No invalidation is therefore lost, however little memory there is.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::interest::TRACKERS_SLOT;
 use crate::{PubSub, PubSubLimits, Refused, Subscriber, SubscriberId, frame};
@@ -139,7 +139,7 @@ impl PubSub {
     }
 
     /// Queues `frame` for the clients, except those that have opted out of changes by `author`.
-    fn queue_for(&mut self, clients: &[u32], author: u64, frame: &Rc<[u8]>) {
+    fn queue_for(&mut self, clients: &[u32], author: u64, frame: &Arc<[u8]>) {
         let hears = |id: &u32| {
             let Subscriber { is_tracking, silent_for, .. } = self.subscribers[*id as usize];
             is_tracking && (author == 0 || silent_for != author)

@@ -90,7 +90,7 @@ pub use warm_restart::{
     DatabaseNotes, MEMORY_FORMAT, MemoryLoss, PersistentMemory, RecoveredItems, memory_layout,
 };
 
-use std::rc::Rc;
+use std::borrow::Borrow;
 use std::time::Duration;
 
 use allocator::Allocator;
@@ -197,7 +197,7 @@ impl Shard {
     /// above half of the memory is treated as half of the memory.
     pub fn new(
         config: &ShardConfig,
-        hash_secret: Rc<HashSecret>,
+        hash_secret: impl Borrow<HashSecret>,
         core: u32,
         core_count: u32,
     ) -> Shard {
@@ -207,9 +207,10 @@ impl Shard {
             "a shard takes 1 MiB to 32 GiB of memory, not {memory_bytes} bytes"
         );
         assert!(core < core_count);
+        let hash_secret: &HashSecret = hash_secret.borrow();
         let (policy_seed, seed) =
             (hash_secret.seed(core.into()), hash_secret.seed(COLLECTION_SEED));
-        let mut items = Items::new(config, Rc::unwrap_or_clone(hash_secret));
+        let mut items = Items::new(config, hash_secret.clone());
         let mut shard = Shard {
             has_work: false,
             allocator: Allocator::new(config.eviction, policy_seed, &mut items),

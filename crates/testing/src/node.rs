@@ -5,7 +5,7 @@
 //! work a turn may do and how much connection memory there is.
 
 use std::collections::VecDeque;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use bumpalo::Bump;
 
@@ -171,7 +171,7 @@ impl TestNode {
                 core,
                 core_count: settings.core_count,
                 hash_seed: HASH_SEED,
-                hash_secret: Rc::new(HashSecret::of_seed(HASH_SEED)),
+                hash_secret: Arc::new(HashSecret::of_seed(HASH_SEED)),
                 shard: settings.shard.clone(),
                 default_ttl: None,
                 pipeline_requests_max: settings.pipeline_requests_max,

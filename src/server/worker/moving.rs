@@ -14,11 +14,12 @@ pub(in crate::server) struct MovingCore {
 /// A core that [`CoreGroup::depart`](ringlane_core::CoreGroup::depart) has returned.
 struct DetachedCore(Box<Core>);
 
-// SAFETY: a core is not `Send` because its parts share `Rc`s, and because its buffers point into its
-// shard. All clones of those `Rc`s move together: `run_core` keeps none, messages between cores are
-// `Send` and so hold none, and `depart` has dropped the one that the core shared with its thread.
-// The old thread's ring holds no buffer or memory of the core, since nothing is in flight. Lua
-// interpreters check their thread themselves.
+// SAFETY: a core is not `Send` because its connections share `Rc`s, and because its buffers point
+// into its shard. All clones of those `Rc`s move together: `run_core` keeps none, and `depart` has
+// dropped the one that the core shared with its thread. Other cores get none, because the compiler
+// checks that mesh messages and the engines that neighbours lend each other are `Send`. The old
+// thread's back end holds no buffer or memory of the core, since `depart` waits until nothing is in
+// flight. Lua interpreters check their thread themselves.
 unsafe impl Send for DetachedCore {}
 
 impl Worker {

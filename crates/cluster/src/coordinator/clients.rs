@@ -1,6 +1,6 @@
 //! Replies to this node's clients, and keeps each connection's requests for one key in order.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::ack_count::LatestWrites;
 use super::operation::Task;
@@ -21,14 +21,14 @@ mod key_queue;
 /// The state that one core keeps about the requests of this node's clients.
 #[derive(Debug)]
 pub(super) struct Clients {
-    secret: Rc<HashSecret>,
+    secret: Arc<HashSecret>,
     key_queues: KeyQueues,
     batches: Batches,
     latest_writes: LatestWrites,
 }
 
 impl Clients {
-    pub(super) fn new(secret: Rc<HashSecret>) -> Self {
+    pub(super) fn new(secret: Arc<HashSecret>) -> Self {
         let key_queues = KeyQueues::new(secret.table_hasher());
         let batches = Batches::new(secret.table_hasher());
         Self { secret, key_queues, batches, latest_writes: LatestWrites::default() }

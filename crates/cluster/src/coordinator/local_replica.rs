@@ -1,7 +1,7 @@
 //! A core's replica state besides its stored records: unconfirmed writes, Paxos promises, recent
 //! writes to large collections, flushes and the memory pressure of other replicas.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::operation::Task;
 use super::topology::Topology;
@@ -34,7 +34,7 @@ const FLOOR_LINK_VERSION: u16 = 18;
 /// The replica state of one core.
 #[derive(Debug)]
 pub(super) struct LocalReplica {
-    secret: Rc<HashSecret>,
+    secret: Arc<HashSecret>,
     attempts: UnconfirmedWrites,
     promises: Promises,
     history: DeltaLog,
@@ -47,7 +47,7 @@ pub(super) struct LocalReplica {
 }
 
 impl LocalReplica {
-    pub(super) fn new(secret: Rc<HashSecret>) -> Self {
+    pub(super) fn new(secret: Arc<HashSecret>) -> Self {
         Self {
             attempts: UnconfirmedWrites::new(secret.clone()),
             promises: Promises::default(),

@@ -11,7 +11,6 @@
 //! Otherwise it is requested again, and the core serves only the keys that it can fetch and store.
 
 use std::collections::{BTreeMap, HashSet};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,7 +66,7 @@ const _: () = {
 /// The range transfer state of one core.
 #[derive(Debug)]
 pub(super) struct RangeTransfers {
-    secret: Rc<HashSecret>,
+    secret: Arc<HashSecret>,
     pulls: Vec<Pull>,
     /// Keys, by their hash, that were copied from enough former holders while their range is still
     /// being copied.
@@ -177,7 +176,7 @@ impl TokenBucket {
 
 impl RangeTransfers {
     /// Creates the state with no transfer in progress.
-    pub(super) fn new(secret: Rc<HashSecret>) -> Self {
+    pub(super) fn new(secret: Arc<HashSecret>) -> Self {
         Self {
             pulls: Vec::new(),
             fetched: HashSet::with_hasher(secret.table_hasher()),

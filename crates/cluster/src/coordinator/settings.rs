@@ -1,6 +1,7 @@
 //! Settings and counters of the per-core replication coordinator.
 
-use std::rc::Rc;
+use std::borrow::Borrow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::operation::Kind;
@@ -57,7 +58,7 @@ pub struct CoordinatorSettings {
     /// This core's number.
     pub core: u16,
     /// Keys of this node's key hashes, equal on all its cores.
-    pub hash_secret: Rc<HashSecret>,
+    pub hash_secret: Arc<HashSecret>,
     /// How keys are placed on the ring.
     pub ring_hash: RingHash,
     /// Databases that are kept whole on one preference list.
@@ -68,7 +69,7 @@ pub struct CoordinatorSettings {
 
 impl CoordinatorSettings {
     /// Returns the default settings for the given replication and hash secret.
-    pub fn new(replication: Replication, hash_secret: Rc<HashSecret>) -> Self {
+    pub fn new(replication: Replication, hash_secret: impl Borrow<HashSecret>) -> Self {
         Self {
             replication,
             retention: RetentionTimes::default(),
@@ -88,7 +89,7 @@ impl CoordinatorSettings {
             fill_bytes_per_second: 64 << 20,
             compare_every: Duration::from_secs(10),
             core: 0,
-            hash_secret,
+            hash_secret: Arc::new(HashSecret::clone(hash_secret.borrow())),
             ring_hash: RingHash::default(),
             pinned: Databases::NONE,
             router_zone: None,

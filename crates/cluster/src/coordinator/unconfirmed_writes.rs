@@ -8,7 +8,7 @@
 //! version and length.
 
 use std::collections::HashMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::super::record::{Content, Record};
 use super::super::store::ReplicaStore;
@@ -33,7 +33,7 @@ struct Attempt {
 /// The attempts of one core, by the hash of their key.
 #[derive(Debug)]
 pub(super) struct UnconfirmedWrites {
-    secret: Rc<HashSecret>,
+    secret: Arc<HashSecret>,
     by_hash: HashMap<u64, Attempt, ahash::RandomState>,
     /// The blind writes in progress, for which the same observations count.
     pub blind_writes: BlindWrites,
@@ -41,7 +41,7 @@ pub(super) struct UnconfirmedWrites {
 
 impl UnconfirmedWrites {
     /// No attempts.
-    pub(super) fn new(secret: Rc<HashSecret>) -> Self {
+    pub(super) fn new(secret: Arc<HashSecret>) -> Self {
         let by_hash = HashMap::with_hasher(secret.table_hasher());
         Self { by_hash, blind_writes: BlindWrites::new(secret.table_hasher()), secret }
     }

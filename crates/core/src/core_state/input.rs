@@ -163,7 +163,7 @@ impl CoreState {
     /// Executes or forwards the requests in `input`. Returns the number of consumed bytes.
     fn process(&mut self, index: u32, input: &[u8], outbound: &mut Outbound<'_>) -> usize {
         let (limits, scratch, now) = (self.view.limits(), self.scratch.clone(), self.view.now());
-        let secret = self.engine.config().hash_secret.clone();
+        let secret = self.hash_secret.clone();
         let mut connection = self.clients.writable(index);
         let mut at = 0;
         connection.session.quantum = self.scheduler.quantum();

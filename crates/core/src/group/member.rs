@@ -42,15 +42,25 @@ impl Member {
     }
 
     /// Counts a completion. Returns the bytes that it has received.
+    ///
+    /// # Panics
+    /// If it ends an operation although none is in flight. The count could then no longer prove
+    /// that the core may leave its thread.
     #[inline]
     pub(super) fn count_completion(&mut self, event: &IoEvent<'_>) -> usize {
-        let (is_last, bytes) = match *event {
-            IoEvent::Received { bytes, is_last, .. } => (is_last, bytes.len()),
-            IoEvent::ReceivedInto { outcome, .. } => (true, outcome.unwrap_or(0)),
-            _ => (true, 0),
-        };
-        self.in_flight = self.in_flight.saturating_sub(is_last.into());
-        bytes
+        let left = self.in_flight.checked_sub(ends_operation(event).into());
+        self.in_flight = left.expect("the back end completes only operations that are in flight");
+        match *event {
+            IoEvent::Received { bytes, .. } => bytes.len(),
+            IoEvent::ReceivedInto { outcome, .. } => outcome.unwrap_or(0),
+            _ => 0,
+        }
+    }
+
+    /// Takes back the count of a final completion that has matched no operation of the core.
+    #[cold]
+    pub(super) fn uncount_stale(&mut self) {
+        self.in_flight += 1;
     }
 
     /// Cancels the operations in flight, and withholds new ones.
@@ -69,4 +79,10 @@ impl Member {
         assert!(self.is_drained(), "a cancellation could hit a new operation");
         self.core.return_requests(self.withheld.take().unwrap_or_default());
     }
+}
+
+/// Whether `event` is the final completion of its operation.
+#[inline]
+pub(super) fn ends_operation(event: &IoEvent<'_>) -> bool {
+    !matches!(event, IoEvent::Received { is_last: false, .. })
 }

@@ -7,6 +7,14 @@ use ringlane_io::CoreSet;
 use ringlane_shard::Shard;
 use ringlane_types::time::Instant;
 
+// The cores of a group later move to different threads. What one of them borrows from the group
+// must therefore be `Send`, so that it cannot share an `Rc` with the borrower.
+const _: () = {
+    const fn assert_send<T: Send>() {}
+    assert_send::<Engine>();
+    assert_send::<Convoy>();
+};
+
 /// The members of a group, apart from one.
 pub(super) struct OtherMembers<'g> {
     /// The members below the missing one, and those above it.

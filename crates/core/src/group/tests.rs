@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::{Core, CoreGroup, NodeParts, SharedNode, mesh, setup};
 use ringlane_config::{Config, ListenerKind, ListenerReach};
 use ringlane_engine::ScriptHost;
-use ringlane_io::{Inboxes, IoEvent, Token};
+use ringlane_io::{Inboxes, IoEvent, ReceiveEnd, Token};
 use ringlane_scripts::{ScriptSettings, Scripts};
 use ringlane_testing::back_end::MemoryBackEnd;
 use ringlane_testing::network::MemoryNet;
@@ -169,6 +169,35 @@ fn a_core_moves_amid_a_long_receive_and_a_stalled_send() {
         let reply = String::from_iter((0..10).map(|_| node.talk(&client, "")));
         assert!(reply == format!("VALUE key{key} 0 {}\r\n{value}\r\nEND\r\n", value.len()));
     }
+}
+
+/// The end of a receive that core 1 has never started.
+fn stale_completion() -> IoEvent<'static> {
+    let token = Token { index: 99, generation: Token::next_generation(0, 1) };
+    IoEvent::ReceivedInto { token, outcome: Err(ReceiveEnd::Cancelled) }
+}
+
+#[test]
+#[should_panic(expected = "only operations that are in flight")]
+fn a_completion_with_nothing_in_flight_is_a_defect() {
+    let group = &mut MemoryNode::start(2).threads[1].0;
+    group.begin_turn();
+    group.handle(stale_completion());
+}
+
+#[test]
+fn a_stale_completion_does_not_let_a_core_leave_with_a_receive_in_flight() {
+    let mut node = MemoryNode::start(2);
+    let client = node.connect(1);
+    node.node.set_thread_count(1);
+    let (group, back_end) = &mut node.threads[1];
+    group.begin_turn();
+    assert!(!group.handle(stale_completion()));
+    group.end_turn();
+    std::iter::from_fn(|| group.poll_output()).for_each(|it| back_end.submit(it));
+    assert!(group.leaving().contains(1) && group.depart(1).is_none());
+    assert_eq!(node.talk(&client, "PING\r\n"), "+PONG\r\n");
+    assert_eq!(node.member_counts(), [2, 0]);
 }
 
 #[test]

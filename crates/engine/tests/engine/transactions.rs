@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bumpalo::Bump;
 
@@ -157,7 +158,7 @@ impl Node {
                 core,
                 core_count: CORES,
                 hash_seed: 42,
-                hash_secret: Rc::new(HashSecret::of_seed(42)),
+                hash_secret: Arc::new(HashSecret::of_seed(42)),
                 shard: ShardConfig { memory_bytes: 8 << 20, ..ShardConfig::tiny() },
                 default_ttl: None,
                 pipeline_requests_max: 64,

@@ -1,7 +1,6 @@
 //! Tests a client's access to remote keys in a cluster of two single-core nodes, without sockets.
 
 use std::collections::VecDeque;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use bumpalo::Bump;
@@ -93,7 +92,7 @@ fn engine(number: u64, pipeline_bytes_max: usize) -> Engine {
         core: 0,
         core_count: 1,
         hash_seed: number,
-        hash_secret: Rc::new(HashSecret::of_seed(number)),
+        hash_secret: Arc::new(HashSecret::of_seed(number)),
         shard: ShardConfig { memory_bytes: 8 << 20, ..ShardConfig::tiny() },
         default_ttl: None,
         pipeline_requests_max: 64,

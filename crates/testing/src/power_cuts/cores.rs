@@ -2,7 +2,7 @@
 //! lists the items, and recovers them from the simulated disk.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use bumpalo::Bump;
 use xxhash_rust::xxh3::xxh3_64;
@@ -100,7 +100,7 @@ impl Outbox for Sent<'_> {
 impl Cores {
     /// Empty ones, among which `seed` divides the keys.
     pub(super) fn new(core_count: u32, memory_bytes: u64, seed: u64) -> Self {
-        let secret = Rc::new(HashSecret::of_seed(seed));
+        let secret = Arc::new(HashSecret::of_seed(seed));
         let engine = |core| {
             let mut engine = Engine::new(EngineConfig {
                 core,

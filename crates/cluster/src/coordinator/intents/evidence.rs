@@ -6,7 +6,7 @@
 //! remembers the versions that it has seen in messages other than the write that created them.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::identity::NodeKey;
 use crate::message::{Entry, Sighting};
@@ -22,12 +22,12 @@ const REPORTED_MAX: usize = 1024;
 /// The latest sightings of one core, each with the hash of its key.
 #[derive(Debug)]
 pub(super) struct Evidence {
-    secret: Rc<HashSecret>,
+    secret: Arc<HashSecret>,
     sightings: VecDeque<(u64, Sighting)>,
 }
 
 impl Evidence {
-    pub(super) fn new(secret: Rc<HashSecret>) -> Self {
+    pub(super) fn new(secret: Arc<HashSecret>) -> Self {
         Self { secret, sightings: VecDeque::new() }
     }
 
