@@ -9,12 +9,15 @@ pub mod frames;
 pub mod node;
 pub mod peers;
 
+use std::sync::LazyLock;
+
 use bumpalo::Bump;
 use ringlane_protocol::resp::encode_data;
 use ringlane_protocol::{
     AdminReply, Context, Decoder, ImmediateReply, Limits, Output, ReplyContext, ReplyForm, Step,
     encode, encode_admin, encode_stat, encode_stats_end, text,
 };
+use ringlane_types::Memory;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{
@@ -240,7 +243,9 @@ impl Output for Checked<'_> {
 /// Returns one response of each kind, and several kinds of hit.
 fn responses(key: &[u8]) -> Vec<Response<'_>> {
     const SPANS: &[Span] = &[Span { offset: 2, bytes: 3 }, Span { offset: 0, bytes: 1 }];
-    let chained = ringlane_types::request::Chained { memory: b"chained value", spans: SPANS };
+    static MEMORY: LazyLock<&Memory> =
+        LazyLock::new(|| Memory::from_mut(b"chained value".to_vec().leak()));
+    let chained = ringlane_types::request::Chained { memory: &MEMORY, spans: SPANS };
     let hit = Hit {
         item: Some(ItemRef(5)),
         key,

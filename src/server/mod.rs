@@ -346,8 +346,8 @@ fn run_core(
     scripts.into_iter().for_each(|host| engine.allow_scripts(host));
     memory.iter_mut().for_each(|memory| memory.move_in(&mut engine, &node));
     let allowed = engine.shard().allowed_bytes();
-    process::prefer_huge_pages(&mut engine.shard_mut().memory_mut()[..allowed]);
-    let mut prefaulter = Prefaulter::new(engine.shard_mut().memory_mut(), parts.prefault_sender);
+    process::prefer_huge_pages(engine.shard().memory(), allowed);
+    let mut prefaulter = Prefaulter::new(engine.shard().memory(), parts.prefault_sender);
     prefaulter.is_shared = memory.is_some();
     if config.lock_memory
         && let Err(error) = prefaulter.lock_all()

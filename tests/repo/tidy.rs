@@ -64,12 +64,13 @@ const IMPURE: [(&str, &str); 22] = [
 ];
 
 /// Files that may hold unsafe code: each opens its fence with `#![allow(unsafe_code)]`.
-const UNSAFE_ALLOWED: [&str; 21] = [
+const UNSAFE_ALLOWED: [&str; 22] = [
     "crates/scripts/src/lua/exit.rs",
     "crates/scripts/src/lua/fiber.rs",
     "crates/scripts/src/lua/meter.rs",
     "crates/scripts/src/lua/native.rs",
     "crates/scripts/src/lua/stack.rs",
+    "crates/types/src/memory.rs",
     "crates/shard/src/region.rs",
     "crates/sys/src/mapping.rs",
     "loadgen/src/net.rs",

@@ -296,7 +296,7 @@ pub(crate) fn place_of(id: i64) -> (u32, u32) {
 pub(crate) fn assert_item_free(engine: &Engine, session: &Session) {
     if cfg!(debug_assertions) {
         for span in session.item_spans() {
-            let start = engine.shard().memory()[span.offset as usize..].as_ptr();
+            let start = engine.shard().memory().as_ptr().wrapping_add(span.offset as usize);
             loans::assert_free(start, span.bytes as usize, "a value's item is used");
         }
     }

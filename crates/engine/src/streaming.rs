@@ -500,7 +500,7 @@ impl StreamingBody {
                 }
                 buffer.extend_from_slice(value);
             }
-            Target::Item(_, spans) => write(value, self.arrived, spans, shard.memory_mut()),
+            Target::Item(_, spans) => write(value, self.arrived, spans, shard),
         }
         self.arrived += of_value;
         let of_trailer = rest.len().min(self.trailer_bytes - self.trailer.len());
@@ -510,7 +510,7 @@ impl StreamingBody {
 }
 
 /// Copies `part`, which starts at offset `skip` of the value, into the item's `spans`.
-fn write(mut part: &[u8], mut skip: usize, spans: &[Span], memory: &mut [u8]) {
+fn write(mut part: &[u8], mut skip: usize, spans: &[Span], shard: &mut Shard) {
     for span in spans {
         let bytes = span.bytes as usize;
         if skip >= bytes {
@@ -519,7 +519,7 @@ fn write(mut part: &[u8], mut skip: usize, spans: &[Span], memory: &mut [u8]) {
         }
         let (now, later) = part.split_at(part.len().min(bytes - skip));
         let start = span.offset as usize + skip;
-        memory[start..start + now.len()].copy_from_slice(now);
+        shard.staged_mut(start..start + now.len()).copy_from_slice(now);
         (part, skip) = (later, 0);
         if part.is_empty() {
             break;

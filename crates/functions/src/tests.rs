@@ -318,7 +318,8 @@ fn the_first_zero_of_a_value_full_of_ones_is_behind_it_unless_an_end_is_given() 
 
 #[test]
 fn a_value_in_pieces_is_one_value() {
-    let memory = b"..foo...bar.";
+    let mut bytes = *b"..foo...bar.";
+    let memory = ringlane_types::Memory::from_mut(&mut bytes);
     let spans = [Span { offset: 2, bytes: 3 }, Span { offset: 8, bytes: 3 }];
     let value = Value::Chained(Chained { memory, spans: &spans });
     for from in 0..7 {

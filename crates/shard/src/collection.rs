@@ -140,9 +140,7 @@ impl Collections {
         let mut collection =
             self.packed.take().unwrap_or_else(|| Box::new(Collection::new(value_type)));
         let memory = items.memory();
-        let packed = head.map_or(&[][..], |head| {
-            &memory[head.value_offset(memory)..][..head.value_bytes(memory)]
-        });
+        let packed = head.map_or(&[][..], |head| head.unchained_value(memory));
         collection.load(value_type, packed);
         collection
     }

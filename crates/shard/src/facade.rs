@@ -24,6 +24,7 @@ use crate::undo::UndoLog;
 use crate::versions::records::StoredRecord;
 use ringlane_collections::Thresholds;
 use ringlane_snapshot::CoreSummary;
+use ringlane_types::Memory;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key, KeyBuf};
 use ringlane_types::key_event::KeyEvent;
@@ -125,16 +126,19 @@ impl Shard {
     }
 
     /// All item memory, for reading spans.
-    pub fn memory(&self) -> &[u8] {
+    pub fn memory(&self) -> &Memory {
         self.items.memory()
     }
 
-    /// All item memory, for writing a staged value. Writing anywhere else corrupts items.
-    pub fn memory_mut(&mut self) -> &mut [u8] {
-        self.items.memory_mut()
+    /// A range of [`Shard::memory`] for writing, within one of the [`Shard::staged_spans`].
+    ///
+    /// # Panics
+    /// If the range does not belong to a staged item. Other bytes may be in use by a send.
+    pub fn staged_mut(&mut self, range: Range<usize>) -> &mut [u8] {
+        self.items.staged_mut(range)
     }
 
-    /// Length of the prefix of [`Shard::memory_mut`] that was ever used.
+    /// Length of the prefix of [`Shard::memory`] that was ever used.
     #[inline]
     pub fn touched_bytes(&self) -> usize {
         self.items.touched_bytes()
@@ -172,7 +176,7 @@ impl Shard {
     /// Pins `item` for a send of the part of its value that lies at `addresses`.
     ///
     /// # Panics
-    /// If the addresses are outside this shard's memory.
+    /// If the addresses do not belong to `item` in this shard.
     pub fn pin_value(&mut self, item: ItemRef, addresses: Range<usize>) -> PinToken {
         self.items.pin_value(item, addresses)
     }
@@ -227,7 +231,7 @@ impl Shard {
         self.items.scan_position(share)
     }
 
-    /// Length of the prefix of [`Shard::memory_mut`] that is within the limit.
+    /// Length of the prefix of [`Shard::memory`] that is within the limit.
     #[inline]
     pub fn allowed_bytes(&self) -> usize {
         self.items.allowed_bytes()

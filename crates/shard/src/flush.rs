@@ -23,6 +23,7 @@
 //! current epoch.
 
 use crate::item::Head;
+use ringlane_types::Memory;
 use ringlane_types::key::{Database, Databases};
 
 const EPOCHS: usize = 16;
@@ -69,7 +70,7 @@ impl Flush {
     }
 
     /// Whether the item was stored before a flush that covers it.
-    pub(super) fn is_flushed(&self, head: &Head, memory: &[u8]) -> bool {
+    pub(super) fn is_flushed(&self, head: &Head, memory: &Memory) -> bool {
         let epoch = head.epoch();
         let is_past = epoch != self.epoch;
         if !is_past && head.version >= self.floor {

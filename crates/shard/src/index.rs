@@ -27,6 +27,7 @@
 //! than the overflow lines).
 
 use super::item::{read_u32, write_u32};
+use ringlane_types::Memory;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::ItemRef;
 use wide::bytemuck::pod_read_unaligned;
@@ -109,7 +110,7 @@ impl Index {
 
     /// Removes all items. Take all pages beyond the first with [`Index::next_surplus_page`] before
     /// using it again.
-    pub(super) fn clear(&mut self, memory: &mut [u8]) {
+    pub(super) fn clear(&mut self, memory: &mut Memory) {
         self.bucket_count = BUCKETS_MIN;
         self.low_mask = BUCKETS_MIN - 1;
         self.items = 0;
@@ -176,7 +177,7 @@ impl Index {
 
     /// Where a lookup of `tag` will probably go from the line at `bucket`.
     #[inline(always)]
-    pub(super) fn lead(&self, memory: &[u8], bucket: usize, tag: u16) -> Lead {
+    pub(super) fn lead(&self, memory: &Memory, bucket: usize, tag: u16) -> Lead {
         let bytes = bucket_bytes(memory, bucket);
         let mut matches = matching_tags(bytes, tag);
         while matches != 0 {
@@ -194,7 +195,7 @@ impl Index {
     #[inline(always)]
     pub(super) fn find(
         &self,
-        memory: &[u8],
+        memory: &Memory,
         hash: KeyHash,
         mut is_it: impl FnMut(ItemRef) -> bool,
     ) -> Option<(Entry, ItemRef)> {
@@ -216,19 +217,24 @@ impl Index {
     }
 
     /// The entry of `item`, which is in the index under `hash`.
-    pub(super) fn entry_of(&self, memory: &[u8], hash: KeyHash, item: ItemRef) -> Option<Entry> {
+    pub(super) fn entry_of(&self, memory: &Memory, hash: KeyHash, item: ItemRef) -> Option<Entry> {
         self.find(memory, hash, |other| other == item).map(|(entry, _)| entry)
     }
 
     /// Makes `entry` refer to another item with the same key.
     #[inline]
-    pub(super) fn replace(&self, memory: &mut [u8], entry: Entry, item: ItemRef) {
+    pub(super) fn replace(&self, memory: &mut Memory, entry: Entry, item: ItemRef) {
         write_u32(memory, entry.0, item.0);
     }
 
     /// Calls `visit` for the items of bucket number `number`, below [`Index::bucket_count`].
     #[inline]
-    pub(super) fn visit_bucket(&self, memory: &[u8], number: u32, mut visit: impl FnMut(ItemRef)) {
+    pub(super) fn visit_bucket(
+        &self,
+        memory: &Memory,
+        number: u32,
+        mut visit: impl FnMut(ItemRef),
+    ) {
         let mut bucket = Some(self.bucket_offset(number));
         while let Some(at) = bucket {
             let bytes = bucket_bytes(memory, at);
@@ -254,7 +260,7 @@ impl Index {
 
     /// Whether the chain of `hash` is full.
     #[cold]
-    pub(super) fn is_chain_full(&self, memory: &[u8], hash: KeyHash) -> bool {
+    pub(super) fn is_chain_full(&self, memory: &Memory, hash: KeyHash) -> bool {
         let mut lines = 0;
         let mut bucket = Some(self.bucket(hash));
         while let Some(at) = bucket {
@@ -266,13 +272,13 @@ impl Index {
 
     /// Calls `visit` for the items of the chain of `hash`.
     #[cold]
-    pub(super) fn visit_chain(&self, memory: &[u8], hash: KeyHash, visit: impl FnMut(ItemRef)) {
+    pub(super) fn visit_chain(&self, memory: &Memory, hash: KeyHash, visit: impl FnMut(ItemRef)) {
         self.visit_bucket(memory, self.bucket_number(hash), visit);
     }
 
     /// Whether `hash` can be inserted without a further bucket.
     #[cold]
-    pub(super) fn has_hole(&self, memory: &[u8], hash: KeyHash) -> bool {
+    pub(super) fn has_hole(&self, memory: &Memory, hash: KeyHash) -> bool {
         let mut bucket = Some(self.bucket(hash));
         while let Some(at) = bucket {
             let bytes = bucket_bytes(memory, at);
@@ -298,7 +304,7 @@ impl Index {
     }
 
     /// Adds a page of overflow buckets.
-    pub(super) fn add_overflow_page(&mut self, memory: &mut [u8], page: usize) {
+    pub(super) fn add_overflow_page(&mut self, memory: &mut Memory, page: usize) {
         // The remainder of the last page stays usable.
         for _ in 0..self.overflow_left() {
             let bucket = self.fresh_overflow(memory);
@@ -309,13 +315,13 @@ impl Index {
     }
 
     /// Adds `item` under `hash`. The index must have capacity, and must not contain the key.
-    pub(super) fn insert(&mut self, memory: &mut [u8], hash: KeyHash, item: ItemRef) {
+    pub(super) fn insert(&mut self, memory: &mut Memory, hash: KeyHash, item: ItemRef) {
         let bucket = self.bucket(hash);
         self.insert_into(memory, bucket, hash.tag(), item);
         self.items += 1;
     }
 
-    fn insert_into(&mut self, memory: &mut [u8], mut bucket: usize, tag: u16, item: ItemRef) {
+    fn insert_into(&mut self, memory: &mut Memory, mut bucket: usize, tag: u16, item: ItemRef) {
         let mut lines = 1;
         loop {
             let bytes = bucket_bytes(memory, bucket);
@@ -339,7 +345,7 @@ impl Index {
     }
 
     /// Removes the item at `entry`, which was found under `hash`.
-    pub(super) fn remove(&mut self, memory: &mut [u8], hash: KeyHash, entry: Entry) {
+    pub(super) fn remove(&mut self, memory: &mut Memory, hash: KeyHash, entry: Entry) {
         write_u32(memory, entry.0, 0);
         self.items -= 1;
         // Keep chains compact: the hole takes an item of the last overflow bucket.
@@ -392,9 +398,9 @@ impl Index {
     /// hash; `prefetch` is called for all of them first.
     pub(super) fn split(
         &mut self,
-        memory: &mut [u8],
-        hash_of: impl Fn(&[u8], ItemRef) -> KeyHash,
-        prefetch: impl Fn(&[u8], ItemRef),
+        memory: &mut Memory,
+        hash_of: impl Fn(&Memory, ItemRef) -> KeyHash,
+        prefetch: impl Fn(&Memory, ItemRef),
     ) {
         if self.is_retiring() && !self.has_overflow_for_chain() {
             // The lines that a split frees may be retired.
@@ -438,15 +444,15 @@ impl Index {
 
     #[inline(always)]
     fn overflow_of(&self, bytes: &[u8; BUCKET_BYTES]) -> Option<usize> {
-        let line = read_u32(bytes, OVERFLOW_AT);
+        let line = bucket_word(bytes, OVERFLOW_AT);
         (line != 0).then_some(line as usize * BUCKET_BYTES + self.base)
     }
 
-    fn set_overflow(&self, memory: &mut [u8], bucket: usize, overflow: usize) {
+    fn set_overflow(&self, memory: &mut Memory, bucket: usize, overflow: usize) {
         write_u32(memory, bucket + OVERFLOW_AT, (overflow / BUCKET_BYTES) as u32);
     }
 
-    fn take_overflow(&mut self, memory: &mut [u8]) -> usize {
+    fn take_overflow(&mut self, memory: &mut Memory) -> usize {
         self.overflow_used += 1;
         if self.overflow_free == 0 {
             return self.fresh_overflow(memory);
@@ -458,7 +464,7 @@ impl Index {
         bucket
     }
 
-    fn fresh_overflow(&mut self, memory: &mut [u8]) -> usize {
+    fn fresh_overflow(&mut self, memory: &mut Memory) -> usize {
         debug_assert!(self.overflow_left() > 0, "room was checked");
         let page = *self.overflow_pages.last().expect("room was checked");
         let bucket = page + self.overflow_fresh as usize * BUCKET_BYTES;
@@ -467,7 +473,7 @@ impl Index {
         bucket
     }
 
-    fn free_overflow(&mut self, memory: &mut [u8], bucket: usize) {
+    fn free_overflow(&mut self, memory: &mut Memory, bucket: usize) {
         if self.is_retiring() && self.is_retired(bucket) {
             return;
         }
@@ -481,7 +487,7 @@ impl Index {
     /// for every item.
     pub(super) fn check_invariants(
         &self,
-        memory: &[u8],
+        memory: &Memory,
         hash_of: impl Fn(ItemRef) -> KeyHash,
         mut visit: impl FnMut(ItemRef),
     ) {
@@ -522,7 +528,7 @@ pub(super) const fn bucket_among(bucket_count: u32, bits: u32) -> u32 {
 }
 
 #[inline(always)]
-fn bucket_bytes(memory: &[u8], bucket: usize) -> &[u8; BUCKET_BYTES] {
+fn bucket_bytes(memory: &Memory, bucket: usize) -> &[u8; BUCKET_BYTES] {
     memory[bucket..bucket + BUCKET_BYTES].try_into().expect("a whole bucket")
 }
 
@@ -544,8 +550,13 @@ const fn entry_of(matches: u32) -> usize {
 }
 
 #[inline(always)]
+fn bucket_word(bytes: &[u8; BUCKET_BYTES], at: usize) -> u32 {
+    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+}
+
+#[inline(always)]
 fn read_ref(bytes: &[u8; BUCKET_BYTES], entry: usize) -> u32 {
-    read_u32(bytes, REFS_AT + 4 * entry)
+    bucket_word(bytes, REFS_AT + 4 * entry)
 }
 
 fn first_empty(bytes: &[u8; BUCKET_BYTES]) -> Option<usize> {
@@ -561,12 +572,12 @@ fn read_tag(bytes: &[u8; BUCKET_BYTES], entry: usize) -> u16 {
     u16::from_le_bytes(bytes[2 * entry..2 * entry + 2].try_into().expect("two bytes"))
 }
 
-fn write_tag(memory: &mut [u8], bucket: usize, entry: usize, tag: u16) {
+fn write_tag(memory: &mut Memory, bucket: usize, entry: usize, tag: u16) {
     let at = bucket + 2 * entry;
     memory[at..at + 2].copy_from_slice(&tag.to_le_bytes());
 }
 
-fn clear_overflow(memory: &mut [u8], bucket: usize) {
+fn clear_overflow(memory: &mut Memory, bucket: usize) {
     write_u32(memory, bucket + OVERFLOW_AT, 0);
 }
 

@@ -35,6 +35,7 @@
 //! free chunk, [`KEY_STAGED`] a staged item, [`KEY_PIECE`] a piece of a chained value. All numbers
 //! are little-endian and need no alignment.
 
+use ringlane_types::Memory;
 use ringlane_types::ValueType;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, Key, MEMCACHED_KEY_BYTES_MAX};
@@ -122,12 +123,12 @@ pub(super) const fn seconds_between(earlier: u32, later: u32) -> u32 {
 }
 
 #[inline(always)]
-pub(super) fn read_u32(memory: &[u8], at: usize) -> u32 {
+pub(super) fn read_u32(memory: &Memory, at: usize) -> u32 {
     u32::from_le_bytes(memory[at..at + 4].try_into().expect("four bytes"))
 }
 
 #[inline(always)]
-pub(super) fn write_u32(memory: &mut [u8], at: usize, value: u32) {
+pub(super) fn write_u32(memory: &mut Memory, at: usize, value: u32) {
     memory[at..at + 4].copy_from_slice(&value.to_le_bytes());
 }
 
@@ -159,7 +160,7 @@ pub(super) enum Kind {
 
 /// The kind of the chunk at `item`.
 #[inline]
-pub(super) fn kind(memory: &[u8], item: ItemRef) -> Kind {
+pub(super) fn kind(memory: &Memory, item: ItemRef) -> Kind {
     match memory[offset(item) + KEY_LEN_AT] {
         KEY_FREE => Kind::Free,
         KEY_STAGED => Kind::Staged,
@@ -168,10 +169,10 @@ pub(super) fn kind(memory: &[u8], item: ItemRef) -> Kind {
     }
 }
 
-/// The access time of the item at the start of `chunk`, if there is one, of this flush epoch.
+/// The access time in a chunk's header, if the chunk is an item of this flush epoch.
 #[inline(always)]
-pub(super) fn accessed_in(chunk: &[u8], epoch: u8) -> Option<u32> {
-    let word = u64::from_le_bytes(chunk[8..HEADER_BYTES].try_into().expect("eight bytes"));
+pub(super) fn accessed_in(header: &[u8; HEADER_BYTES], epoch: u8) -> Option<u32> {
+    let word = u64::from_le_bytes(header[8..].try_into().expect("eight bytes"));
     let is_usual = ((word >> 32) as u8) < KEY_FREE && (word >> 60) as u8 == epoch;
     is_usual.then_some(word as u32)
 }
@@ -200,7 +201,7 @@ impl Head {
 
     /// Reads the header of the chunk at `item`.
     #[inline(always)]
-    pub(super) fn read(memory: &[u8], item: ItemRef) -> Self {
+    pub(super) fn read(memory: &Memory, item: ItemRef) -> Self {
         let at = offset(item);
         let bytes: &[u8; 16] = memory[at..at + 16].try_into().expect("sixteen bytes");
         let low = u64::from_le_bytes(bytes[..8].try_into().expect("eight bytes"));
@@ -243,7 +244,7 @@ impl Head {
 
     /// Whether the item's key is `key`, which is not longer than [`MEMCACHED_KEY_BYTES_MAX`].
     #[inline(always)]
-    pub(super) fn has_short_key(&self, memory: &[u8], key: &[u8]) -> bool {
+    pub(super) fn has_short_key(&self, memory: &Memory, key: &[u8]) -> bool {
         let at = self.key_offset();
         self.key_len as usize == key.len()
             && are_same(&memory[at..at + key.len()], key, || self.key_bytes(memory) == 0)
@@ -251,7 +252,7 @@ impl Head {
 
     /// Length of the key.
     #[inline(always)]
-    pub(super) fn key_bytes(&self, memory: &[u8]) -> usize {
+    pub(super) fn key_bytes(&self, memory: &Memory) -> usize {
         match self.key_len {
             KEY_LONG => self.extended(memory).0,
             bytes => bytes as usize,
@@ -259,26 +260,33 @@ impl Head {
     }
 
     #[inline(always)]
-    pub(super) fn key<'m>(&self, memory: &'m [u8]) -> &'m [u8] {
+    pub(super) fn key<'m>(&self, memory: &'m Memory) -> &'m [u8] {
         let at = self.key_offset();
         &memory[at..at + self.key_bytes(memory)]
     }
 
     /// Where the value starts, unless it is chained.
     #[inline(always)]
-    pub(super) fn value_offset(&self, memory: &[u8]) -> usize {
+    pub(super) fn value_offset(&self, memory: &Memory) -> usize {
         self.key_offset() + self.key_bytes(memory)
+    }
+
+    /// The value, unless it is chained.
+    #[inline(always)]
+    pub(super) fn unchained_value<'m>(&self, memory: &'m Memory) -> &'m [u8] {
+        let at = self.value_offset(memory);
+        &memory[at..at + self.value_bytes(memory)]
     }
 
     /// The key with its database.
     #[inline]
-    pub(super) fn full_key<'m>(&self, memory: &'m [u8]) -> Key<'m> {
+    pub(super) fn full_key<'m>(&self, memory: &'m Memory) -> Key<'m> {
         Key { database: self.database(memory), bytes: self.key(memory) }
     }
 
     /// The database of the key.
     #[inline]
-    pub(super) fn database(&self, memory: &[u8]) -> Database {
+    pub(super) fn database(&self, memory: &Memory) -> Database {
         if self.has(EXTENDED) { self.extended(memory).1 } else { Database::FIRST }
     }
 
@@ -296,12 +304,12 @@ impl Head {
     }
 
     /// Whether the item is a lease's [placeholder](ringlane_types::placeholder).
-    pub(super) fn is_placeholder(&self, memory: &[u8]) -> bool {
+    pub(super) fn is_placeholder(&self, memory: &Memory) -> bool {
         is_placeholder(self.marks, self.flags(memory), self.value_bytes(memory))
     }
 
     /// The type of its value.
-    pub(super) fn value_type(&self, memory: &[u8]) -> ValueType {
+    pub(super) fn value_type(&self, memory: &Memory) -> ValueType {
         if !self.is_typed() {
             return ValueType::String;
         }
@@ -312,7 +320,7 @@ impl Head {
 
     /// Recomputes the hash of the key.
     #[inline(always)]
-    pub(super) fn hash(&self, memory: &[u8], secret: &HashSecret) -> KeyHash {
+    pub(super) fn hash(&self, memory: &Memory, secret: &HashSecret) -> KeyHash {
         if self.has(EXTENDED) {
             return KeyHash::of_key(self.full_key(memory), secret);
         }
@@ -322,7 +330,7 @@ impl Head {
 
     /// Key length and database from the EXTENDED block.
     #[inline(always)]
-    fn extended(&self, memory: &[u8]) -> (usize, Database) {
+    fn extended(&self, memory: &Memory) -> (usize, Database) {
         debug_assert!(self.has(EXTENDED));
         let word = read_u32(memory, self.key_offset() - EXTENDED_BYTES);
         (word as u16 as usize, Database::from_bits((word >> 16) as u8))
@@ -334,7 +342,7 @@ impl Head {
 
     /// Length of the whole value.
     #[inline(always)]
-    pub(super) fn value_bytes(&self, memory: &[u8]) -> usize {
+    pub(super) fn value_bytes(&self, memory: &Memory) -> usize {
         if self.has(LARGE) {
             read_u32(memory, self.large_at()) as usize
         } else {
@@ -344,7 +352,7 @@ impl Head {
 
     /// Number of the record that lists a chained value's pieces.
     #[inline(always)]
-    pub(super) fn chain(&self, memory: &[u8]) -> Option<u32> {
+    pub(super) fn chain(&self, memory: &Memory) -> Option<u32> {
         if !self.has(LARGE) {
             return None;
         }
@@ -354,7 +362,7 @@ impl Head {
 
     /// Client flags.
     #[inline(always)]
-    pub(super) fn flags(&self, memory: &[u8]) -> u32 {
+    pub(super) fn flags(&self, memory: &Memory) -> u32 {
         if !self.has(HAS_FLAGS) {
             return 0;
         }
@@ -364,19 +372,19 @@ impl Head {
 
     /// The deadline's code; only with [`HAS_TTL`].
     #[inline(always)]
-    pub(super) fn deadline_code(&self, memory: &[u8]) -> u32 {
+    pub(super) fn deadline_code(&self, memory: &Memory) -> u32 {
         read_u32(memory, offset(self.item) + HEADER_BYTES)
     }
 
     /// Which extensions the item has and how long its parts are.
     #[inline(always)]
-    pub(super) fn shape(&self, memory: &[u8]) -> Shape {
+    pub(super) fn shape(&self, memory: &Memory) -> Shape {
         self.shape_of(self.key_bytes(memory), memory)
     }
 
     /// Like `shape`, with a known key length.
     #[inline(always)]
-    pub(super) fn shape_of(&self, key_bytes: usize, memory: &[u8]) -> Shape {
+    pub(super) fn shape_of(&self, key_bytes: usize, memory: &Memory) -> Shape {
         Shape {
             key_bytes,
             value_bytes: self.value_bytes(memory),
@@ -444,7 +452,7 @@ impl Shape {
     #[inline(always)]
     pub(super) fn write(
         &self,
-        memory: &mut [u8],
+        memory: &mut Memory,
         item: ItemRef,
         version: u64,
         accessed: u32,
@@ -495,25 +503,25 @@ pub(super) const fn extended_mark(database: Database, key_bytes: usize) -> u8 {
 
 /// Writes the EXTENDED block, which ends at `key_at`, of a string under `key`.
 #[cold]
-pub(super) fn write_extended(memory: &mut [u8], key_at: usize, key: Key<'_>) {
+pub(super) fn write_extended(memory: &mut Memory, key_at: usize, key: Key<'_>) {
     let word = key.len() as u32 | u32::from(key.database.number()) << 16;
     write_u32(memory, key_at - EXTENDED_BYTES, word);
 }
 
 /// Writes the EXTENDED block, which ends at `key_at`, of a value of any type under `key`.
-pub(super) fn write_typed(memory: &mut [u8], key_at: usize, key: Key<'_>, value_type: ValueType) {
+pub(super) fn write_typed(memory: &mut Memory, key_at: usize, key: Key<'_>, value_type: ValueType) {
     let database = u32::from(key.database.number());
     let word = key.len() as u32 | database << 16 | (value_type as u32) << 20;
     write_u32(memory, key_at - EXTENDED_BYTES, word);
 }
 
 /// Changes the length of a chained value.
-pub(super) fn set_large_bytes(memory: &mut [u8], head: &Head, value_bytes: u32) {
+pub(super) fn set_large_bytes(memory: &mut Memory, head: &Head, value_bytes: u32) {
     write_u32(memory, head.large_at(), value_bytes);
 }
 
 /// Changes the length of a value that stays on its side of [`SHORT_VALUE_MAX`].
-pub(super) fn set_value_bytes(memory: &mut [u8], item: ItemRef, value_bytes: usize) {
+pub(super) fn set_value_bytes(memory: &mut Memory, item: ItemRef, value_bytes: usize) {
     let head = Head::read(memory, item);
     debug_assert_eq!(head.has(LARGE), value_bytes > SHORT_VALUE_MAX);
     if head.has(LARGE) {
@@ -526,24 +534,24 @@ pub(super) fn set_value_bytes(memory: &mut [u8], item: ItemRef, value_bytes: usi
 }
 
 /// Changes the flush epoch.
-pub(super) fn set_epoch(memory: &mut [u8], item: ItemRef, epoch: u8) {
+pub(super) fn set_epoch(memory: &mut Memory, item: ItemRef, epoch: u8) {
     let at = offset(item) + 15;
     memory[at] = memory[at] & 0x0f | epoch << 4;
 }
 
-pub(super) fn set_version(memory: &mut [u8], item: ItemRef, version: u64) {
+pub(super) fn set_version(memory: &mut Memory, item: ItemRef, version: u64) {
     let at = offset(item);
     memory[at..at + 8].copy_from_slice(&version.to_le_bytes());
 }
 
 #[inline(always)]
-pub(super) fn set_accessed(memory: &mut [u8], item: ItemRef, accessed: u32) {
+pub(super) fn set_accessed(memory: &mut Memory, item: ItemRef, accessed: u32) {
     write_u32(memory, offset(item) + 8, accessed);
 }
 
 /// Writes what a use of an item changes.
 #[inline(always)]
-pub(super) fn set_used(memory: &mut [u8], item: ItemRef, accessed: u32, marks: u8) {
+pub(super) fn set_used(memory: &mut Memory, item: ItemRef, accessed: u32, marks: u8) {
     let at = offset(item) + 8;
     let bytes: &mut [u8; 6] = (&mut memory[at..at + 6]).try_into().expect("six bytes");
     bytes[..4].copy_from_slice(&accessed.to_le_bytes());
@@ -551,62 +559,62 @@ pub(super) fn set_used(memory: &mut [u8], item: ItemRef, accessed: u32, marks: u
 }
 
 #[inline(always)]
-pub(super) fn set_marks(memory: &mut [u8], item: ItemRef, marks: u8) {
+pub(super) fn set_marks(memory: &mut Memory, item: ItemRef, marks: u8) {
     memory[offset(item) + MARKS_AT] = marks;
 }
 
 /// Marks a chunk as being filled, which nothing may touch.
-pub(super) fn write_staged(memory: &mut [u8], chunk: ItemRef) {
+pub(super) fn write_staged(memory: &mut Memory, chunk: ItemRef) {
     memory[offset(chunk) + KEY_LEN_AT] = KEY_STAGED;
 }
 
 /// The deadline's code; only with [`HAS_TTL`].
-pub(super) fn deadline_code(memory: &[u8], item: ItemRef) -> u32 {
+pub(super) fn deadline_code(memory: &Memory, item: ItemRef) -> u32 {
     read_u32(memory, offset(item) + HEADER_BYTES)
 }
 
-pub(super) fn set_deadline_code(memory: &mut [u8], item: ItemRef, code: u32) {
+pub(super) fn set_deadline_code(memory: &mut Memory, item: ItemRef, code: u32) {
     write_u32(memory, offset(item) + HEADER_BYTES, code);
 }
 
 /// The wheel link before the item; only with [`HAS_TTL`].
-pub(super) fn previous(memory: &[u8], item: ItemRef) -> u32 {
+pub(super) fn previous(memory: &Memory, item: ItemRef) -> u32 {
     read_u32(memory, offset(item) + HEADER_BYTES + 4)
 }
 
 /// The wheel link after the item; only with [`HAS_TTL`].
-pub(super) fn next(memory: &[u8], item: ItemRef) -> u32 {
+pub(super) fn next(memory: &Memory, item: ItemRef) -> u32 {
     read_u32(memory, offset(item) + HEADER_BYTES + 8)
 }
 
-pub(super) fn set_previous(memory: &mut [u8], item: ItemRef, link: u32) {
+pub(super) fn set_previous(memory: &mut Memory, item: ItemRef, link: u32) {
     write_u32(memory, offset(item) + HEADER_BYTES + 4, link);
 }
 
-pub(super) fn set_next(memory: &mut [u8], item: ItemRef, link: u32) {
+pub(super) fn set_next(memory: &mut Memory, item: ItemRef, link: u32) {
     write_u32(memory, offset(item) + HEADER_BYTES + 8, link);
 }
 
 /// Marks a chunk as free and links it to the next free one of its page.
-pub(super) fn write_free(memory: &mut [u8], chunk: ItemRef, next_free: u32) {
+pub(super) fn write_free(memory: &mut Memory, chunk: ItemRef, next_free: u32) {
     write_u32(memory, offset(chunk), next_free);
     memory[offset(chunk) + KEY_LEN_AT] = KEY_FREE;
 }
 
 /// The next free chunk after a free one; 0 for none.
-pub(super) fn next_free(memory: &[u8], chunk: ItemRef) -> u32 {
+pub(super) fn next_free(memory: &Memory, chunk: ItemRef) -> u32 {
     read_u32(memory, offset(chunk))
 }
 
 /// Marks a chunk as part of the value of the item at `head`; `ItemRef(0)` while that item is under
 /// construction.
-pub(super) fn write_piece(memory: &mut [u8], chunk: ItemRef, head: ItemRef) {
+pub(super) fn write_piece(memory: &mut Memory, chunk: ItemRef, head: ItemRef) {
     write_u32(memory, offset(chunk), head.0);
     memory[offset(chunk) + KEY_LEN_AT] = KEY_PIECE;
 }
 
 /// The item a piece belongs to.
-pub(super) fn piece_head(memory: &[u8], chunk: ItemRef) -> ItemRef {
+pub(super) fn piece_head(memory: &Memory, chunk: ItemRef) -> ItemRef {
     ItemRef(read_u32(memory, offset(chunk)))
 }
 

@@ -18,6 +18,7 @@ use crate::ttl_wheel::TtlWheel;
 use crate::{Chain, MEMORY_BYTES_MAX};
 use accounting::{ClassCounters, UsageByType, class_number};
 use ringlane_collections::Collection;
+use ringlane_types::Memory;
 use ringlane_types::ValueType;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::KeyBuf;
@@ -213,11 +214,11 @@ impl Items {
         }
     }
 
-    pub(crate) fn memory(&self) -> &[u8] {
+    pub(crate) fn memory(&self) -> &Memory {
         self.slab.memory()
     }
 
-    pub(crate) fn memory_mut(&mut self) -> &mut [u8] {
+    pub(crate) fn memory_mut(&mut self) -> &mut Memory {
         self.slab.memory_mut()
     }
 

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use crate::item;
 use ahash::RandomState;
+use ringlane_types::Memory;
 use ringlane_types::request::ItemRef;
 
 #[derive(Clone, Copy, Debug)]
@@ -111,7 +112,7 @@ impl Pins {
     }
 
     /// Whether the item at `item` is staged or pinned, and so survives a clear.
-    pub(super) fn stays(&self, memory: &[u8], item: ItemRef) -> bool {
+    pub(super) fn stays(&self, memory: &Memory, item: ItemRef) -> bool {
         item::kind(memory, item) == item::Kind::Staged || self.is_pinned(item)
     }
 

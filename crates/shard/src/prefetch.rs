@@ -5,13 +5,20 @@
 //! never faults and changes no program-visible state.
 #![allow(unsafe_code)]
 
+use ringlane_types::Memory;
+
 /// Bytes of a cache line.
 pub(crate) const LINE_BYTES: usize = 64;
 
 /// Starts loading the cache line that holds byte `at` of `memory`, which need not exist, into every cache level.
 #[inline(always)]
-pub(crate) fn prefetch(memory: &[u8], at: usize) {
-    let address = memory.as_ptr().wrapping_add(at);
+pub(crate) fn prefetch(memory: &Memory, at: usize) {
+    prefetch_address(memory.as_ptr().wrapping_add(at));
+}
+
+/// Like [`prefetch`], for any address.
+#[inline(always)]
+pub(crate) fn prefetch_address(address: *const u8) {
     #[cfg(target_arch = "x86_64")]
     // SAFETY: PREFETCHT0 is a hint; it neither faults nor reads architecturally, for any address.
     unsafe {

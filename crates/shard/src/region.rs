@@ -10,12 +10,13 @@ use std::panic::RefUnwindSafe;
 use std::ptr::NonNull;
 use std::sync::Arc;
 
+use ringlane_types::Memory;
 use ringlane_types::request::ItemRef;
 
 /// Keeps the bytes of a region valid until its last reference is dropped.
 pub type RegionOwner = Arc<dyn Send + Sync + RefUnwindSafe>;
 
-/// Memory for a shard.
+/// Memory for a shard, of which no part is lent.
 pub struct Region {
     bytes: NonNull<[u8]>,
     owner: RegionOwner,
@@ -68,19 +69,6 @@ impl Region {
         self.bytes = rest;
         Some(Self { bytes: front, owner: Arc::clone(&self.owner) })
     }
-
-    /// A token for the bytes at `addresses`. The caller has pinned `item`, which they belong to.
-    pub(crate) fn token(&self, item: ItemRef, addresses: Range<usize>) -> PinToken {
-        let offset = addresses.start.wrapping_sub(self.bytes.addr().get());
-        let bytes = self[offset..][..addresses.len()].into();
-        PinToken { item, bytes, owner: Arc::clone(&self.owner) }
-    }
-
-    /// Whether `token` comes from this region.
-    pub(crate) fn has_issued(&self, token: &PinToken) -> bool {
-        self.as_ptr_range().contains(&token.bytes.as_ptr().cast_const().cast())
-            && Arc::ptr_eq(&self.owner, &token.owner)
-    }
 }
 
 impl Deref for Region {
@@ -98,6 +86,51 @@ impl DerefMut for Region {
     fn deref_mut(&mut self) -> &mut [u8] {
         // SAFETY: as above, and `self` is borrowed exclusively.
         unsafe { self.bytes.as_mut() }
+    }
+}
+
+/// The region of a shard's items. Parts of it may be lent to a back end, so it gives access only
+/// through [`Memory`], which never borrows all of the bytes.
+pub(crate) struct LendableRegion(Region);
+
+impl LendableRegion {
+    pub(crate) fn new(region: Region) -> Self {
+        Self(region)
+    }
+
+    /// Gives the region back, when its shard ends.
+    pub(crate) fn into_region(self) -> Region {
+        self.0
+    }
+
+    /// A token for the bytes in `range`. The caller has pinned `item`, which they belong to.
+    pub(crate) fn token(&self, item: ItemRef, range: Range<usize>) -> PinToken {
+        // The pointer stays valid until these very bytes are borrowed mutably.
+        PinToken { item, bytes: self[range].into(), owner: Arc::clone(&self.0.owner) }
+    }
+
+    /// Whether `token` comes from this region.
+    pub(crate) fn has_issued(&self, token: &PinToken) -> bool {
+        token.bytes.addr().get().wrapping_sub(self.as_ptr().addr()) < self.len()
+            && Arc::ptr_eq(&self.0.owner, &token.owner)
+    }
+}
+
+impl Deref for LendableRegion {
+    type Target = Memory;
+
+    #[inline(always)]
+    fn deref(&self) -> &Memory {
+        // SAFETY: `owner` keeps the bytes valid, and the reference allows others to use them.
+        unsafe { Memory::cast(self.0.bytes).as_ref() }
+    }
+}
+
+impl DerefMut for LendableRegion {
+    #[inline(always)]
+    fn deref_mut(&mut self) -> &mut Memory {
+        // SAFETY: as above, and `self` is borrowed exclusively.
+        unsafe { Memory::cast(self.0.bytes).as_mut() }
     }
 }
 
@@ -132,8 +165,8 @@ mod tests {
         let owner = Arc::downgrade(&region.owner);
         let head = region.split_front(4).expect("it is long enough");
         assert_eq!((&head[..], &region[..]), (&b"head"[..], &b"body"[..]));
-        let start = region.as_ptr().addr();
-        let token = region.token(ItemRef(1), start + 1..start + 3);
+        let (head, region) = (LendableRegion::new(head), LendableRegion::new(region));
+        let token = region.token(ItemRef(1), 1..3);
         assert!(region.has_issued(&token) && !head.has_issued(&token));
         drop((head, region));
         assert!(owner.upgrade().is_some());
@@ -144,7 +177,19 @@ mod tests {
     #[test]
     #[should_panic(expected = "out of range")]
     fn bytes_outside_the_region_get_no_token() {
-        let (region, other) = (Region::from(vec![0; 8]), [0u8; 8]);
-        region.token(ItemRef(1), other.as_ptr().addr()..other.as_ptr().addr() + 8);
+        LendableRegion::new(vec![0; 8].into()).token(ItemRef(1), 4..12);
+    }
+
+    /// Only Miri can find a violation of the aliasing rules here.
+    #[test]
+    fn lent_ranges_stay_valid_while_the_rest_is_used() {
+        let mut region = LendableRegion::new(b"sent....rest".to_vec().into());
+        let token = region.token(ItemRef(1), 0..4);
+        let mut received = NonNull::from(&mut region[4..8]);
+        region[8..12].make_ascii_uppercase();
+        assert_eq!(&region[0..4], b"sent");
+        // SAFETY: neither range has been written, nor has the second been read, since it was lent.
+        unsafe { received.as_mut().copy_from_slice(token.bytes().as_ref()) };
+        assert_eq!(&region[0..12], b"sentsentREST");
     }
 }

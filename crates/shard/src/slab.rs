@@ -9,10 +9,13 @@
 //! Rejected alternatives: one free list per class (taking a page away would have to walk the list)
 //! and one allocation per page (positions would need a table lookup per access).
 
+use std::ops::Range;
+
 use super::classes::ClassTable;
 use super::item::{self, item_at, offset};
-use super::region::Region;
+use super::region::{LendableRegion, Region};
 use super::restart_metadata::RestartMetadata;
+use ringlane_types::Memory;
 use ringlane_types::request::ItemRef;
 
 mod deadlines;
@@ -81,7 +84,7 @@ impl Class {
 
 /// The memory of one shard.
 pub(super) struct Slab {
-    memory: Region,
+    memory: LendableRegion,
     /// Set if the memory outlives the process.
     pub(super) restart_metadata: Option<Box<RestartMetadata>>,
     /// Offset of page 0, so that pages begin on a cache line; below [`LINE_BYTES`].
@@ -134,7 +137,8 @@ impl Slab {
             })
             .collect();
         // `vec!` of zeros requests zeroed memory from the allocator and writes nothing.
-        let memory = Region::from(vec![0; Self::extent(memory_bytes, capacity_bytes).1]);
+        let region = Region::from(vec![0; Self::extent(memory_bytes, capacity_bytes).1]);
+        let memory = LendableRegion::new(region);
         let base = memory.as_ptr().align_offset(LINE_BYTES);
         assert!(base < LINE_BYTES && base.is_multiple_of(8), "the allocator aligns to 8 bytes");
         Self {
@@ -159,16 +163,16 @@ impl Slab {
     }
 
     #[inline(always)]
-    pub(super) fn memory(&self) -> &[u8] {
+    pub(super) fn memory(&self) -> &Memory {
         &self.memory
     }
 
     #[inline(always)]
-    pub(super) fn memory_mut(&mut self) -> &mut [u8] {
+    pub(super) fn memory_mut(&mut self) -> &mut Memory {
         &mut self.memory
     }
 
-    pub(super) fn region(&self) -> &Region {
+    pub(super) fn region(&self) -> &LendableRegion {
         &self.memory
     }
 
@@ -190,8 +194,8 @@ impl Slab {
 
     /// The memory after [`Slab::touched_bytes`], which contains no chunk and no bucket.
     pub(super) fn untouched_mut(&mut self) -> &mut [u8] {
-        let touched = self.touched_bytes();
-        &mut self.memory[touched..]
+        let untouched = self.touched_bytes()..self.memory.len();
+        &mut self.memory[untouched]
     }
 
     /// Number of pages that are within the limit, or may still be in use beyond it.
@@ -264,6 +268,17 @@ impl Slab {
         self.page_class(page) == class
             && start.is_multiple_of(chunk_bytes)
             && start / chunk_bytes < self.page(page).fresh as usize
+    }
+
+    /// The handed-out chunk that contains all of `range`.
+    pub(super) fn chunk_around(&self, range: &Range<usize>) -> Option<ItemRef> {
+        let page = range.start.checked_sub(self.base)? >> self.page_shift;
+        let class = self.classes.get(*self.page_class.get(page)? as usize)?;
+        let (page, chunk_bytes) = (page as u32, class.chunk_bytes as usize);
+        let number = (range.start - self.page_start(page)) / chunk_bytes;
+        let start = self.page_start(page) + number * chunk_bytes;
+        (number < self.page(page).fresh as usize && range.end <= start + chunk_bytes)
+            .then(|| item_at(start))
     }
 
     pub(super) fn page_start(&self, page: u32) -> usize {

@@ -23,6 +23,7 @@ use super::deadline;
 use super::item;
 use super::slab::Slab;
 use ringlane_types::Budget;
+use ringlane_types::Memory;
 use ringlane_types::key::Database;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::{Deadline, Instant};
@@ -92,7 +93,7 @@ impl TtlWheel {
 
     /// The deadline of an item that has a TTL block, unless its code is coarse.
     #[inline(always)]
-    pub(super) fn near_deadline_of(&self, head: &item::Head, memory: &[u8]) -> Option<Deadline> {
+    pub(super) fn near_deadline_of(&self, head: &item::Head, memory: &Memory) -> Option<Deadline> {
         let code = head.deadline_code(memory);
         (!deadline::is_coarse(code)).then(|| self.deadline(code))
     }
@@ -118,7 +119,7 @@ impl TtlWheel {
 
     /// Sets the wheel's time back from `former` to `now`, and links every item again. Items that
     /// had expired stay expired.
-    pub(super) fn rewind(&mut self, memory: &mut [u8], former: Instant, now: Instant) {
+    pub(super) fn rewind(&mut self, memory: &mut Memory, former: Instant, now: Instant) {
         let old = std::mem::replace(self, Self::new());
         self.tick = old.tick.min(now.as_millis() / TICK_MILLIS);
         for mut next in old.heads.iter().copied() {
@@ -155,7 +156,7 @@ impl TtlWheel {
     /// Whether an item's neighbours link back to it. Reads only those that pass `is_item`.
     pub(super) fn is_linked(
         &self,
-        memory: &[u8],
+        memory: &Memory,
         item: ItemRef,
         is_item: impl Fn(ItemRef) -> bool,
     ) -> bool {
@@ -174,7 +175,7 @@ impl TtlWheel {
     }
 
     /// Links `item`, whose TTL block holds its code, into its slot.
-    pub(super) fn link(&mut self, memory: &mut [u8], item: ItemRef) {
+    pub(super) fn link(&mut self, memory: &mut Memory, item: ItemRef) {
         debug_assert!(item.0 >= FIRST_ITEM);
         let code = item::deadline_code(memory, item);
         let due = (self.deadline(code).as_millis() / TICK_MILLIS).max(self.tick);
@@ -192,7 +193,7 @@ impl TtlWheel {
     }
 
     /// Unlinks `item` from its slot.
-    pub(super) fn unlink(&mut self, memory: &mut [u8], item: ItemRef) {
+    pub(super) fn unlink(&mut self, memory: &mut Memory, item: ItemRef) {
         let previous = item::previous(memory, item);
         let next = item::next(memory, item);
         debug_assert!(previous != 0, "the item is linked");
@@ -215,7 +216,7 @@ impl TtlWheel {
     }
 
     /// Links the copy at `to` in place of the original item.
-    pub(super) fn relocate(&mut self, memory: &mut [u8], to: ItemRef) {
+    pub(super) fn relocate(&mut self, memory: &mut Memory, to: ItemRef) {
         let previous = item::previous(memory, to);
         let next = item::next(memory, to);
         if previous == 0 {
@@ -235,7 +236,7 @@ impl TtlWheel {
     /// `budget`. `None` if nothing is due or the budget is spent.
     pub(super) fn next_expired(
         &mut self,
-        memory: &mut [u8],
+        memory: &mut Memory,
         now: Instant,
         budget: &mut Budget,
     ) -> Option<ItemRef> {
@@ -281,7 +282,7 @@ impl TtlWheel {
     }
 
     /// All linked items, roughly in the order of their deadlines: slots are not sorted within.
-    pub(super) fn soonest_first(&self, memory: &[u8]) -> impl Iterator<Item = ItemRef> {
+    pub(super) fn soonest_first(&self, memory: &Memory) -> impl Iterator<Item = ItemRef> {
         let slots = self.occupied.iter().enumerate().flat_map(|(level, bits)| {
             successors(next_set_bit(bits, 0), |slot| next_set_bit(bits, slot + 1))
                 .map(move |slot| level * SLOTS + slot)
@@ -318,7 +319,7 @@ impl TtlWheel {
 
     /// Panics unless every list is well linked and no item waits beyond its deadline. Calls
     /// `visit` for every linked item.
-    pub(super) fn check_invariants(&self, memory: &[u8], mut visit: impl FnMut(ItemRef)) {
+    pub(super) fn check_invariants(&self, memory: &Memory, mut visit: impl FnMut(ItemRef)) {
         let mut counts = [0; Database::COUNT_MAX];
         for slot in 0..LEVELS * SLOTS {
             let bit = self.occupied[slot / SLOTS][slot % SLOTS / 64] >> (slot % 64) & 1;
@@ -345,7 +346,7 @@ impl TtlWheel {
 }
 
 #[inline]
-fn database_of(memory: &[u8], item: ItemRef) -> usize {
+fn database_of(memory: &Memory, item: ItemRef) -> usize {
     item::Head::read(memory, item).database(memory).index()
 }
 
@@ -377,7 +378,7 @@ mod tests {
         ItemRef(FIRST_ITEM + 4 * index as u32)
     }
 
-    fn add(wheel: &mut TtlWheel, memory: &mut [u8], index: usize, due: u64, now: u64) {
+    fn add(wheel: &mut TtlWheel, memory: &mut Memory, index: usize, due: u64, now: u64) {
         let code = wheel.code(Deadline::from_millis(due), Instant::from_millis(now));
         item::set_deadline_code(memory, at(index), code);
         wheel.link(memory, at(index));
@@ -397,26 +398,27 @@ mod tests {
             dues in prop::collection::vec(prop_oneof![0u64..2_000, 0u64..100_000, 0u64..40_000_000, 0u64..9_000_000_000], 1..60),
             step in 1u64..400_000, budget in 1u32..20,
         ) {
-            let mut memory = vec![0; 70_000 + 40 * dues.len()];
+            let mut bytes = vec![0; 70_000 + 40 * dues.len()];
+            let memory = Memory::from_mut(&mut bytes);
             let mut wheel = TtlWheel::new();
             // Far deadlines are kept in whole seconds: take them so.
             let exact = |due: u64| if due - START < 1 << 31 { due } else { due / 1000 * 1000 };
             let dues: Vec<u64> = dues.into_iter().map(|ahead| exact(START + ahead)).collect();
             for (index, &due) in dues.iter().enumerate() {
-                add(&mut wheel, &mut memory, index, due, START);
+                add(&mut wheel, memory, index, due, START);
             }
-            wheel.check_invariants(&memory, |_| ());
+            wheel.check_invariants(memory, |_| ());
             let mut pending = dues.clone();
             while wheel.len() > 0 {
                 let now = Instant::from_millis(next_work(&wheel) + step % 1000);
                 loop {
                     let mut left = Budget::new(budget);
-                    while let Some(item) = wheel.next_expired(&mut memory, now, &mut left) {
+                    while let Some(item) = wheel.next_expired(memory, now, &mut left) {
                         let index = (item.0 - FIRST_ITEM) as usize / 4;
                         prop_assert!(pending[index] <= now.as_millis());
                         pending[index] = u64::MAX;
                     }
-                    wheel.check_invariants(&memory, |_| ());
+                    wheel.check_invariants(memory, |_| ());
                     if !left.is_spent() { break; }
                 }
                 for &due in &pending {
@@ -429,14 +431,15 @@ mod tests {
 
     #[test]
     fn an_unlinked_item_never_expires() {
-        let mut memory = vec![0; 70_000];
+        let mut bytes = vec![0; 70_000];
+        let memory = Memory::from_mut(&mut bytes);
         let mut wheel = TtlWheel::new();
-        (0..3).for_each(|index| add(&mut wheel, &mut memory, index, START + 500, START));
-        wheel.unlink(&mut memory, at(1));
-        wheel.check_invariants(&memory, |_| ());
+        (0..3).for_each(|index| add(&mut wheel, memory, index, START + 500, START));
+        wheel.unlink(memory, at(1));
+        wheel.check_invariants(memory, |_| ());
         let now = Instant::from_millis(START + 5_000);
         let mut expired = Vec::new();
-        while let Some(item) = wheel.next_expired(&mut memory, now, &mut Budget::new(10)) {
+        while let Some(item) = wheel.next_expired(memory, now, &mut Budget::new(10)) {
             expired.push(item);
         }
         expired.sort();
@@ -446,15 +449,16 @@ mod tests {
 
     #[test]
     fn a_deadline_that_moved_later_expires_at_the_later_time() {
-        let mut memory = vec![0; 70_000];
+        let mut bytes = vec![0; 70_000];
+        let memory = Memory::from_mut(&mut bytes);
         let mut wheel = TtlWheel::new();
-        add(&mut wheel, &mut memory, 0, START + 1_000, START);
+        add(&mut wheel, memory, 0, START + 1_000, START);
         let code = wheel.code(Deadline::from_millis(START + 90_000), Instant::from_millis(START));
-        item::set_deadline_code(&mut memory, at(0), code);
+        item::set_deadline_code(memory, at(0), code);
         let before = Instant::from_millis(START + 89_000);
-        assert_eq!(wheel.next_expired(&mut memory, before, &mut Budget::new(10)), None);
+        assert_eq!(wheel.next_expired(memory, before, &mut Budget::new(10)), None);
         assert_eq!(wheel.len(), 1);
         let after = Instant::from_millis(START + 91_000);
-        assert_eq!(wheel.next_expired(&mut memory, after, &mut Budget::new(10)), Some(at(0)));
+        assert_eq!(wheel.next_expired(memory, after, &mut Budget::new(10)), Some(at(0)));
     }
 }

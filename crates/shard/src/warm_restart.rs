@@ -60,7 +60,8 @@ impl Shard {
         self.items.begin_change();
         let outcome = if is_wanted { verdict.and_then(|()| self.take_over(now)) } else { Ok(()) };
         if outcome.is_err() {
-            discard(self.items.memory_mut());
+            let all = 0..self.items.memory().len();
+            discard(&mut self.items.memory_mut()[all]);
         }
         if outcome.is_err() || !is_wanted {
             self.items.start_over(limit);

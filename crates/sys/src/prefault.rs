@@ -20,6 +20,7 @@ use crate::host::page_bytes;
 use crate::process;
 use ringlane_io::loans;
 use ringlane_shard::Shard;
+use ringlane_types::Memory;
 use ringlane_types::time::Instant;
 
 /// Size of a huge page, the unit of prefaulting: on x86-64, and on aarch64 with small pages.
@@ -92,7 +93,7 @@ pub struct Prefaulter {
 
 impl Prefaulter {
     /// Prepares for `memory`, none of it used yet; the shard uses it from its beginning.
-    pub fn new(memory: &mut [u8], prefault_sender: PrefaultSender) -> Self {
+    pub fn new(memory: &Memory, prefault_sender: PrefaultSender) -> Self {
         let start = memory.as_ptr().addr();
         let ready = start.next_multiple_of(page_bytes());
         let end = start + memory.len();
@@ -117,7 +118,7 @@ impl Prefaulter {
     pub fn follow(&mut self, shard: &mut Shard, now: Instant) -> bool {
         if shard.allowed_bytes() != self.allowed {
             self.allowed = shard.allowed_bytes();
-            process::prefer_huge_pages(&mut shard.memory_mut()[..self.allowed]);
+            process::prefer_huge_pages(shard.memory(), self.allowed);
         }
         self.record_used(shard.touched_bytes(), now);
         if shard.take_memory_request() {
@@ -330,7 +331,7 @@ mod tests {
         // Less than io_uring must be allowed to lock.
         let mut memory = vec![0u8; 64 * page_bytes()];
         let (prefault_sender, ranges) = mpsc::channel();
-        let mut prefaulter = Prefaulter::new(&mut memory, prefault_sender);
+        let mut prefaulter = Prefaulter::new(Memory::from_mut(&mut memory), prefault_sender);
         prefaulter.lock_all().expect("so little may be locked");
         // The memory begins and ends within pages.
         assert!(resident(&memory) >= memory.len() / page_bytes() - 1);
@@ -348,7 +349,7 @@ mod tests {
         const MIB: usize = 1 << 20;
         let mut memory = vec![0u8; 32 * MIB];
         let (prefault_sender, thread) = start().expect("a thread");
-        let mut prefaulter = Prefaulter::new(&mut memory, prefault_sender);
+        let mut prefaulter = Prefaulter::new(Memory::from_mut(&mut memory), prefault_sender);
         let begin = Instant::from_millis(1_700_000_000_000);
         prefaulter.record_used(0, begin);
         assert_eq!(resident(&memory), 0, "a shard that holds nothing needs nothing");
@@ -385,7 +386,7 @@ mod tests {
         const MIB: usize = 1 << 20;
         let mut memory = vec![0u8; 32 * MIB];
         let (prefault_sender, ranges) = mpsc::channel();
-        let mut prefaulter = Prefaulter::new(&mut memory, prefault_sender);
+        let mut prefaulter = Prefaulter::new(Memory::from_mut(&mut memory), prefault_sender);
         let begin = Instant::from_millis(1_700_000_000_000);
         prefaulter.record_used(MIB, begin);
         assert!(ranges.try_recv().is_ok(), "the next piece is asked for");
@@ -410,7 +411,7 @@ mod tests {
     #[should_panic(expected = "the end of another memory")]
     fn the_memory_of_another_shard_is_not_given_back() {
         let (mut memory, mut other) = (vec![0u8; 1 << 20], vec![0u8; 1 << 20]);
-        let mut prefaulter = Prefaulter::new(&mut memory, mpsc::channel().0);
+        let mut prefaulter = Prefaulter::new(Memory::from_mut(&mut memory), mpsc::channel().0);
         prefaulter.trim(&mut other, Instant::from_millis(1_700_000_000_000));
     }
 }

@@ -9,6 +9,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::time::Duration;
 
 use ringlane_io::Moved;
+use ringlane_types::Memory;
 
 /// CPU time that the process has used, in user mode and in the kernel.
 pub fn cpu_times() -> (Duration, Duration) {
@@ -73,15 +74,15 @@ pub fn bytes_moved(socket: BorrowedFd<'_>) -> Option<Moved> {
     Some(Moved { acked: number(ACKED), received: number(RECEIVED) })
 }
 
-/// Asks the kernel to back `memory` with huge pages where possible. Lookups access it randomly, and
-/// each 4 KiB page would need a TLB entry.
-pub fn prefer_huge_pages(memory: &mut [u8]) {
+/// Asks the kernel to back the first `bytes` of `memory` with huge pages where possible. Lookups
+/// access it randomly, and each 4 KiB page would need a TLB entry.
+pub fn prefer_huge_pages(memory: &Memory, bytes: usize) {
     let skip = memory.as_ptr().align_offset(crate::host::page_bytes());
-    let Some(bytes) = memory.len().checked_sub(skip) else { return };
+    let Some(bytes) = bytes.min(memory.len()).checked_sub(skip) else { return };
     // SAFETY: the range lies in `memory`, and this advice changes neither contents nor access. A
     // kernel that does not know it or does not want to says so, which changes nothing.
     unsafe {
-        libc::madvise(memory[skip..].as_mut_ptr().cast(), bytes, libc::MADV_HUGEPAGE);
+        libc::madvise(memory.as_ptr().add(skip).cast_mut().cast(), bytes, libc::MADV_HUGEPAGE);
     }
 }
 

@@ -253,7 +253,7 @@ impl TestNode {
                 self.engines[0].lend_target(&mut self.session, 1..=direct_bytes.max(1))
         {
             let bytes = target.len().min(piece.len());
-            self.engines[0].shard_mut().memory_mut()[target][..bytes]
+            self.engines[0].shard_mut().staged_mut(target)[..bytes]
                 .copy_from_slice(&piece[..bytes]);
             piece = &piece[bytes..];
             self.session.received(bytes);

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use crate::Memory;
 use crate::backing_errors::BackingResponse;
 use crate::call::{Call, KeyCommand};
 use crate::command::Access;
@@ -565,7 +566,7 @@ pub enum Value<'s> {
 #[derive(Clone, Copy, Debug)]
 pub struct Chained<'s> {
     /// The memory the spans point into.
-    pub memory: &'s [u8],
+    pub memory: &'s Memory,
     /// The pieces, in order.
     pub spans: &'s [Span],
 }
@@ -577,6 +578,14 @@ pub struct Span {
     pub offset: u64,
     /// How long it is, in bytes.
     pub bytes: u32,
+}
+
+impl Span {
+    /// The offsets of its bytes.
+    #[inline]
+    pub fn range(&self) -> std::ops::Range<usize> {
+        self.offset as usize..self.offset as usize + self.bytes as usize
+    }
 }
 
 impl<'s> Value<'s> {
@@ -603,9 +612,7 @@ impl<'s> Value<'s> {
             Value::Chained(chained) => (None, Some(chained)),
         };
         let spans = chained.into_iter().flat_map(|chained| {
-            chained.spans.iter().map(move |span| {
-                &chained.memory[span.offset as usize..span.offset as usize + span.bytes as usize]
-            })
+            chained.spans.iter().map(move |span| &chained.memory[span.range()])
         });
         whole.into_iter().chain(spans)
     }

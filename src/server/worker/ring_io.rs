@@ -21,7 +21,7 @@ impl Worker {
                 }
                 IoRequest::ReceiveInto(socket, token, range) => {
                     let engine = self.group.core_mut(token.core()).engine_mut();
-                    let target = &mut engine.shard_mut().memory_mut()[range];
+                    let target = engine.shard_mut().staged_mut(range);
                     // SAFETY: the engine has lent this range: until the core has handled the
                     // completion, its shard neither reads, moves nor reuses it, which the engine
                     // asserts. The core leaves this thread only after the completion, and the worker

@@ -186,8 +186,8 @@ impl SimNode {
         self.woken.fetch_and(!(1 << number), Relaxed);
         let SimThread { group, back_end, due, is_deferring, .. } = &mut self.threads[number];
         let completions = back_end.reap(|token: Token, at, bytes: &[u8]| {
-            let memory = group.core_mut(token.core()).engine_mut().shard_mut().memory_mut();
-            memory[at..][..bytes.len()].copy_from_slice(bytes);
+            let shard = group.core_mut(token.core()).engine_mut().shard_mut();
+            shard.staged_mut(at..at + bytes.len()).copy_from_slice(bytes);
         });
         if *is_deferring && completions.is_empty() && !group.has_work() {
             group.end_deferrals();

@@ -77,8 +77,8 @@ impl MemoryNode {
         let (group, back_end) = &mut self.threads[thread];
         self.inboxes.take(thread).into_iter().for_each(|(_, core)| group.add(core));
         let fill = |token: Token, at: usize, bytes: &[u8]| {
-            let memory = group.core_mut(token.core()).engine_mut().shard_mut().memory_mut();
-            memory[at..][..bytes.len()].copy_from_slice(bytes);
+            let shard = group.core_mut(token.core()).engine_mut().shard_mut();
+            shard.staged_mut(at..at + bytes.len()).copy_from_slice(bytes);
         };
         let completions = back_end.reap(fill);
         group.begin_turn();

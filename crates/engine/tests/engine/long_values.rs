@@ -3,9 +3,10 @@
 
 use ringlane_protocol::Limits;
 use ringlane_seeded::prelude::*;
-use ringlane_testing::node::{HASH_SEED, NodeSettings, TestNode};
+use ringlane_testing::node::{HASH_SEED, NOW, NodeSettings, TestNode};
 use ringlane_types::call::Arguments;
 use ringlane_types::hash::core_of;
+use ringlane_types::request::{Get, Operation, Request, Response};
 
 /// `K` is a key, `A` and `B` are long values.
 const LINES: [&str; 19] = [
@@ -80,10 +81,16 @@ fn a_value_with_a_ttl_behind_it_is_received_into_its_item() {
     node.arrive(&input[..100], 1);
     let [span] = *node.session.item_spans() else { panic!("it has no item of one piece") };
     node.talk(&input[100..], &[], &[5000]);
-    // Were it copied, this would change nothing.
-    node.engines[0].shard_mut().memory_mut()[span.offset as usize] = b'!';
+    let shard = node.engines[0].shard_mut();
+    let place = shard.memory()[span.range()].as_ptr_range();
+    let key = input.split(|byte| *byte == b'\r').nth(4).expect("a key")[1..].to_vec();
+    let operation = Operation::Get(Get::default());
+    let request = Request { key: &key, hash: shard.hash_key(&key[..]), operation };
+    let Response::Hit(hit) = shard.execute(&request, NOW) else { panic!("the value is stored") };
+    // A copy would be somewhere else.
+    assert_eq!(Vec::from_iter(hit.value.parts().map(<[u8]>::as_ptr_range)), [place]);
     node.talk(&[command("GETRANGE K 0 1", 0), command("TTL K", 0)].concat(), &[], &[1]);
-    assert_eq!(reported(&node), r"+OK\r\n$2\r\n!b\r\n:100\r\n");
+    assert_eq!(reported(&node), r"+OK\r\n$2\r\nbb\r\n:100\r\n");
 }
 
 #[test]

@@ -240,7 +240,7 @@ mod tests {
                 for span in self.shard.staged_spans(&staged).collect::<Vec<_>>() {
                     let (part, more) = rest.split_at(span.bytes as usize);
                     let start = span.offset as usize;
-                    self.shard.memory_mut()[start..start + part.len()].copy_from_slice(part);
+                    self.shard.staged_mut(start..start + part.len()).copy_from_slice(part);
                     rest = more;
                 }
                 store.value = Body::Staged(staged);
@@ -328,11 +328,7 @@ mod tests {
         bench.join(StoreMode::Append, &vec![7; 1 << 20], true);
         bench.check();
         let memory = bench.shard.memory();
-        let still: Vec<u8> = sent
-            .iter()
-            .flat_map(|span| &memory[span.offset as usize..][..span.bytes as usize])
-            .copied()
-            .collect();
+        let still: Vec<u8> = sent.iter().flat_map(|span| &memory[span.range()]).copied().collect();
         assert!(still == before, "the client reads what it asked for");
         bench.shard.unpin(item);
         bench.check();

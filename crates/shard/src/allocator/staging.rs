@@ -317,7 +317,7 @@ mod tests {
             assert!(slices > 10, "{slices} with {eviction:?}");
             for span in shard.staged_spans(&staged).collect::<Vec<_>>() {
                 let (start, bytes) = (span.offset as usize, span.bytes as usize);
-                shard.memory_mut()[start..start + bytes].fill(b'l');
+                shard.staged_mut(start..start + bytes).fill(b'l');
             }
             let store = Store { value: Body::Staged(staged), ..Store::set(b"") };
             let stored = execute(&mut shard, "long", Operation::Store(store));

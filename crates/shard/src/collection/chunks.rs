@@ -7,7 +7,7 @@ use super::gathered::Gathered;
 use crate::allocator::Allocator;
 use crate::items::long_blocks::{self, ANCHOR_BYTES, ORDINARY_CHUNK_BYTES_MIN, PART_HEADER_BYTES};
 use crate::keyspace::Keyspace;
-use crate::prefetch::{LINE_BYTES, prefetch};
+use crate::prefetch::{LINE_BYTES, prefetch_address};
 use crate::{PIECE_HEADER_BYTES, item};
 use ringlane_collections::{BlockId, BlockLabel, Memory};
 use ringlane_types::request::ItemRef;
@@ -186,7 +186,9 @@ impl Memory for Chunks<'_> {
     #[inline]
     fn prefetch(&self, bytes: &[u8]) {
         // Only long strings make a block longer than usual, and a search skips them.
-        (0..bytes.len().min(2 << 10)).step_by(LINE_BYTES).for_each(|at| prefetch(bytes, at));
+        (0..bytes.len().min(2 << 10))
+            .step_by(LINE_BYTES)
+            .for_each(|at| prefetch_address(bytes.as_ptr().wrapping_add(at)));
     }
 
     fn wants_labels(&self) -> bool {

@@ -190,7 +190,7 @@ impl Shard {
                 Some(chain) => {
                     self.items.chain(chain).collection.as_ref().is_some_and(|it| it.is_timed())
                 }
-                None => PackedForm::of(&memory[head.value_offset(memory)..])
+                None => PackedForm::of(head.unchained_value(memory))
                     .is_some_and(|(form, _)| form == PackedForm::Timed),
             }
     }

@@ -70,7 +70,7 @@ pub(crate) fn stock(
     let memory = items.memory();
     let count = match head.chain(memory) {
         Some(chain) => items.chain(chain).collection.as_ref()?.count(),
-        None => Collection::packed_count(&memory[head.value_offset(memory)..]),
+        None => Collection::packed_count(head.unchained_value(memory)),
     };
     Some((value_type, count))
 }

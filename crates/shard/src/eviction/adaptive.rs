@@ -221,8 +221,10 @@ impl Search<'_> {
         let (mut passed, mut cutoff) = (0, self.cutoff);
         // High bits: worth. Low bits: position.
         let mut least = i64::MAX;
-        for chunk in chunks.memory.chunks_exact(chunks.chunk_bytes).take(self.left as usize) {
-            let Some(accessed) = item::accessed_in(chunk, epoch) else { break };
+        let (start, count) =
+            (item::offset(chunks.first), (chunks.count as usize).min(self.left as usize));
+        for header in chunks.memory.chunk_headers(start, chunks.chunk_bytes, count) {
+            let Some(accessed) = item::accessed_in(header, epoch) else { break };
             let worth = self.worth.of(accessed, self.stamp);
             if worth <= cutoff {
                 break;

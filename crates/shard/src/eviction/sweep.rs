@@ -15,8 +15,9 @@
 use arrayvec::ArrayVec;
 
 use super::{ChunkState, EvictionView};
-use crate::item::{self, Head};
+use crate::item::Head;
 use crate::slab::{self, Slab};
+use ringlane_types::Memory;
 use ringlane_types::request::ItemRef;
 
 /// Maximum items examined for one victim.
@@ -238,7 +239,7 @@ impl Owners {
 
 /// Chunks that follow each other in memory.
 pub(super) struct Chunks<'a> {
-    pub(super) memory: &'a [u8],
+    pub(super) memory: &'a Memory,
     pub(super) first: ItemRef,
     pub(super) chunk_bytes: usize,
     pub(super) count: u32,
@@ -250,9 +251,7 @@ impl<'a> Round<'a> {
     pub(super) fn rest_of_page(&mut self) -> Option<Chunks<'a>> {
         self.find_chunk()?;
         let (first, chunk_bytes) = (ItemRef(self.next), self.class.chunk_bytes as usize);
-        let bytes = self.left as usize * chunk_bytes;
-        let memory = &self.slab.memory()[item::offset(first)..][..bytes];
-        Some(Chunks { memory, first, chunk_bytes, count: self.left })
+        Some(Chunks { memory: self.slab.memory(), first, chunk_bytes, count: self.left })
     }
 
     /// Skips `count` chunks of this page.

@@ -2,6 +2,7 @@
 //! buckets.
 
 use super::{BUCKET_BYTES, BUCKETS_MIN, CHAIN_BUCKETS_MAX, ENTRIES, Index, bucket_bytes, read_ref};
+use ringlane_types::Memory;
 use ringlane_types::request::ItemRef;
 
 impl Index {
@@ -50,7 +51,7 @@ impl Index {
     /// or `visit` rejects an item.
     pub(crate) fn inventory(
         &mut self,
-        memory: &[u8],
+        memory: &Memory,
         mut visit: impl FnMut(ItemRef) -> Option<()>,
     ) -> Option<Vec<usize>> {
         let (page_shift, per_page) =
@@ -81,7 +82,7 @@ impl Index {
     }
 
     /// Frees the lines that [`Index::inventory`] returned.
-    pub(crate) fn free_lines(&mut self, memory: &mut [u8], lines: &[usize]) {
+    pub(crate) fn free_lines(&mut self, memory: &mut Memory, lines: &[usize]) {
         lines.iter().for_each(|line| self.free_overflow(memory, *line));
     }
 
@@ -89,7 +90,7 @@ impl Index {
     /// lines; `None` if there are too many, or a callback returns `None`.
     pub(crate) fn walk_chain(
         &self,
-        memory: &[u8],
+        memory: &Memory,
         number: u32,
         mut write_line: impl FnMut(usize) -> Option<()>,
         mut write_item: impl FnMut(ItemRef) -> Option<()>,

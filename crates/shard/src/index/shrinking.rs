@@ -10,6 +10,7 @@ use super::{
     BUCKET_BYTES, BUCKETS_MIN, CHAIN_BUCKETS_MAX, ENTRIES, Index, bucket_among, bucket_bytes,
     read_ref, read_tag,
 };
+use ringlane_types::Memory;
 use ringlane_types::request::ItemRef;
 
 /// Items per bucket below which buckets are merged: far enough from the load at which they are split.
@@ -47,7 +48,7 @@ impl Index {
 
     /// Merges the last bucket into the bucket that it was split from. Returns false if the load
     /// still justifies the bucket, or the merged chain would not fit.
-    pub(crate) fn merge(&mut self, memory: &mut [u8]) -> bool {
+    pub(crate) fn merge(&mut self, memory: &mut Memory) -> bool {
         let last = self.bucket_count - 1;
         if last < BUCKETS_MIN || self.items > u64::from(last) * MERGED_LOAD || self.is_retiring() {
             return false;
@@ -97,7 +98,7 @@ impl Index {
     }
 
     /// Copies a page of buckets to the page at `to`, and returns where it was.
-    pub(crate) fn move_segment(&mut self, memory: &mut [u8], number: usize, to: usize) -> usize {
+    pub(crate) fn move_segment(&mut self, memory: &mut Memory, number: usize, to: usize) -> usize {
         let from = std::mem::replace(&mut self.segments[number], to);
         memory.copy_within(from..from + (BUCKET_BYTES << self.segment_shift), to);
         from
@@ -125,7 +126,7 @@ impl Index {
 
     /// Moves the lines of the next `count` buckets out of retired pages. False if that needs
     /// [`Index::add_overflow_page`] first.
-    pub(crate) fn clear_retired(&mut self, memory: &mut [u8], count: u32) -> bool {
+    pub(crate) fn clear_retired(&mut self, memory: &mut Memory, count: u32) -> bool {
         for _ in 0..count {
             if self.shrinking.cleared >= self.bucket_count {
                 self.shrinking.cleared = u32::MAX;

@@ -8,10 +8,11 @@
 
 use super::{KEY_LEN_AT, offset, read_u32, write_u32};
 use ringlane_collections::BlockLabel;
+use ringlane_types::Memory;
 use ringlane_types::request::ItemRef;
 
 /// Labels a piece. Its bytes and its elements are both below 2^19.
-pub(crate) fn write_label(memory: &mut [u8], piece: ItemRef, label: BlockLabel) {
+pub(crate) fn write_label(memory: &mut Memory, piece: ItemRef, label: BlockLabel) {
     let BlockLabel { place, count, bytes, is_scores } = label;
     debug_assert!(place < 1 << 48 && count < 1 << 19 && bytes < 1 << 20);
     let (at, low) = (offset(piece), place | u64::from(count) << 48);
@@ -22,7 +23,7 @@ pub(crate) fn write_label(memory: &mut [u8], piece: ItemRef, label: BlockLabel) 
 }
 
 /// The label of a piece that has one.
-pub(crate) fn label(memory: &[u8], piece: ItemRef) -> BlockLabel {
+pub(crate) fn label(memory: &Memory, piece: ItemRef) -> BlockLabel {
     let at = offset(piece);
     let low = u64::from_le_bytes(memory[at + 4..at + KEY_LEN_AT].try_into().expect("eight bytes"));
     let high = read_u32(memory, at + KEY_LEN_AT) >> 8;

@@ -12,33 +12,34 @@ fn every_combination_of_extensions_reads_back() {
             extensions: bits & 3 | extended_mark(database, key.len()),
             chained: bits & 8 != 0,
         };
-        let mut memory = vec![0xaa; 8192];
+        let mut bytes = vec![0xaa; 8192];
+        let memory = Memory::from_mut(&mut bytes);
         let item = ItemRef(3);
         let (key_len, key_at) = (shape.key_len(), offset(item) + shape.key_offset());
-        shape.write(&mut memory, item, 77, 9, key_len, STALE | WON, 13, 0xdead, 42, 7);
+        shape.write(memory, item, 77, 9, key_len, STALE | WON, 13, 0xdead, 42, 7);
         if shape.has(EXTENDED) {
-            write_extended(&mut memory, key_at, key);
+            write_extended(memory, key_at, key);
         }
         memory[key_at..key_at + key.len()].copy_from_slice(&key);
-        let head = Head::read(&memory, item);
+        let head = Head::read(memory, item);
         assert_eq!((head.version, head.accessed), (77, 9));
         assert_eq!(head.epoch(), 13);
-        set_epoch(&mut memory, item, 6);
-        assert_eq!(Head::read(&memory, item).epoch(), 6);
+        set_epoch(memory, item, 6);
+        assert_eq!(Head::read(memory, item).epoch(), 6);
         assert!(head.has(STALE) && head.has(WON) && !head.has(FETCHED));
-        assert_eq!(head.flags(&memory), if shape.has(HAS_FLAGS) { 0xdead } else { 0 });
+        assert_eq!(head.flags(memory), if shape.has(HAS_FLAGS) { 0xdead } else { 0 });
         if shape.has(HAS_TTL) {
-            assert_eq!(head.deadline_code(&memory), 42);
-            assert_eq!((previous(&memory, item), next(&memory, item)), (0, 0));
+            assert_eq!(head.deadline_code(memory), 42);
+            assert_eq!((previous(memory, item), next(memory, item)), (0, 0));
         }
         if shape.large() {
-            assert_eq!(head.chain(&memory), Some(7));
+            assert_eq!(head.chain(memory), Some(7));
         }
-        assert_eq!(head.full_key(&memory), key);
-        assert_eq!(Shape { chained: shape.chained, ..head.shape(&memory) }, shape);
-        assert!(kind(&memory, item) == Kind::Item && head.is_item());
-        assert_eq!(head.has_short_key(&memory, b"short"), bits & 32 == 0);
-        assert!(!head.has_short_key(&memory, &long[..253]));
+        assert_eq!(head.full_key(memory), key);
+        assert_eq!(Shape { chained: shape.chained, ..head.shape(memory) }, shape);
+        assert!(kind(memory, item) == Kind::Item && head.is_item());
+        assert_eq!(head.has_short_key(memory, b"short"), bits & 32 == 0);
+        assert!(!head.has_short_key(memory, &long[..253]));
     }
 }
 

@@ -159,7 +159,7 @@ mod tests {
         }
         for span in shard.staged_spans(&staged).collect::<Vec<_>>() {
             let (start, bytes) = (span.offset as usize, span.bytes as usize);
-            shard.memory_mut()[start..start + bytes].fill(b't');
+            shard.staged_mut(start..start + bytes).fill(b't');
         }
         let store = Store { value: Body::Staged(staged), deadline: hour, ..Store::set(b"") };
         assert!(matches!(

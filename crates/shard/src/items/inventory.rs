@@ -17,6 +17,7 @@ use crate::prefetch::prefetch;
 use crate::restart_metadata::{PageRole, RestartMetadata, Word};
 use crate::{Chain, PIECE_HEADER_BYTES};
 use ringlane_collections::{BlockId, BlockLabel, Collection};
+use ringlane_types::Memory;
 use ringlane_types::ValueType;
 use ringlane_types::request::{ItemRef, Span};
 
@@ -108,14 +109,14 @@ impl ChunkSet {
 
 /// Prefetches a chunk that a scan reaches soon after `chunk`.
 #[inline]
-pub(crate) fn look_ahead(memory: &[u8], chunk: ItemRef, chunk_bytes: u32) {
+pub(crate) fn look_ahead(memory: &Memory, chunk: ItemRef, chunk_bytes: u32) {
     prefetch(memory, item::offset(chunk) + CHUNKS_AHEAD * chunk_bytes as usize);
 }
 
 /// Returns the header at `item`, if it is a valid item that fits in `chunk_bytes`.
 #[inline]
-pub(crate) fn sound_head(memory: &[u8], item: ItemRef, chunk_bytes: usize) -> Option<Head> {
-    memory.get(item::offset(item) + HEAD_BYTES_MAX)?;
+pub(crate) fn sound_head(memory: &Memory, item: ItemRef, chunk_bytes: usize) -> Option<Head> {
+    (item::offset(item) + HEAD_BYTES_MAX < memory.len()).then_some(())?;
     let head = Head::read(memory, item);
     (head.is_possible() && head.shape(memory).chunk_bytes() <= chunk_bytes).then_some(head)
 }
@@ -185,7 +186,7 @@ impl Items {
 
 /// The chain that the pieces of one item make up, with its number.
 fn chain_of(
-    memory: &[u8],
+    memory: &Memory,
     chunks: &ChunkSet,
     pieces: &[(ItemRef, ItemRef)],
 ) -> Option<(usize, Chain)> {
@@ -226,8 +227,9 @@ fn chain_of(
             chain.spans.iter().map(|span| span.bytes as usize).sum()
         }
         value_type => {
-            let collection =
-                Collection::from_labels(value_type, &mut labelled, |id| &memory[start(id)..])?;
+            let collection = Collection::from_labels(value_type, &mut labelled, |id| {
+                &memory[start(id)..memory.len()]
+            })?;
             chain.collection.insert(Box::new(collection)).bytes().min(u32::MAX as usize)
         }
     };
@@ -237,7 +239,7 @@ fn chain_of(
 
 /// Removes the parts of a long block from `pieces`. `None` if any is missing.
 fn remove_parts(
-    memory: &[u8],
+    memory: &Memory,
     chunks: &ChunkSet,
     anchor: ItemRef,
     pieces: &mut BTreeSet<ItemRef>,

@@ -19,6 +19,7 @@ use crate::PIECE_HEADER_BYTES;
 use crate::item::{self, read_u32, write_u32};
 use crate::slab::Slab;
 use ringlane_collections::{BlockId, Collection};
+use ringlane_types::Memory;
 use ringlane_types::request::ItemRef;
 
 /// Every ordinary block has a chunk of at least this size.
@@ -33,39 +34,39 @@ fn word_at(piece: ItemRef, number: usize) -> usize {
 }
 
 /// The part that follows an anchor or another part.
-pub(crate) fn next_part(memory: &[u8], piece: ItemRef) -> Option<ItemRef> {
+pub(crate) fn next_part(memory: &Memory, piece: ItemRef) -> Option<ItemRef> {
     Some(ItemRef(read_u32(memory, word_at(piece, 0)))).filter(|part| part.0 != 0)
 }
 
-pub(crate) fn set_next_part(memory: &mut [u8], piece: ItemRef, part: Option<ItemRef>) {
+pub(crate) fn set_next_part(memory: &mut Memory, piece: ItemRef, part: Option<ItemRef>) {
     write_u32(memory, word_at(piece, 0), part.map_or(0, |part| part.0));
 }
 
-pub(crate) fn capacity(memory: &[u8], anchor: ItemRef) -> usize {
+pub(crate) fn capacity(memory: &Memory, anchor: ItemRef) -> usize {
     read_u32(memory, word_at(anchor, 1)) as usize
 }
 
-pub(crate) fn set_capacity(memory: &mut [u8], anchor: ItemRef, bytes: usize) {
+pub(crate) fn set_capacity(memory: &mut Memory, anchor: ItemRef, bytes: usize) {
     write_u32(memory, word_at(anchor, 1), bytes as u32);
 }
 
 /// The used bytes, which are too many for a label.
-pub(crate) fn used_bytes(memory: &[u8], anchor: ItemRef) -> u32 {
+pub(crate) fn used_bytes(memory: &Memory, anchor: ItemRef) -> u32 {
     read_u32(memory, word_at(anchor, 2))
 }
 
-pub(crate) fn set_used_bytes(memory: &mut [u8], anchor: ItemRef, bytes: u32) {
+pub(crate) fn set_used_bytes(memory: &mut Memory, anchor: ItemRef, bytes: u32) {
     write_u32(memory, word_at(anchor, 2), bytes);
 }
 
 /// All bytes of a block, in a memory whose chunks have these sizes.
 fn block_bytes(
-    memory: &[u8],
+    memory: &Memory,
     block: BlockId,
     chunk_bytes: impl Fn(ItemRef) -> usize,
 ) -> Cow<'_, [u8]> {
-    let (first, whole) =
-        (ItemRef(block.0), |chunk| &memory[item::offset(chunk)..][..chunk_bytes(chunk)]);
+    let first = ItemRef(block.0);
+    let whole = |chunk| &memory[item::offset(chunk)..item::offset(chunk) + chunk_bytes(chunk)];
     if chunk_bytes(first) >= ORDINARY_CHUNK_BYTES_MIN {
         return Cow::Borrowed(&whole(first)[PIECE_HEADER_BYTES..]);
     }

@@ -58,9 +58,37 @@ impl Items {
     }
 
     pub(crate) fn pin_value(&mut self, item: ItemRef, addresses: Range<usize>) -> PinToken {
+        let start = addresses.start.wrapping_sub(self.slab.memory().as_ptr().addr());
+        let range = start..start.wrapping_add(addresses.len());
+        let is_own = range.is_empty() || self.owner_of(&range) == Some(item);
+        assert!(is_own, "a pin protects only the bytes of its own item");
         self.pin(item);
         *self.pins.tokens_mut(item) += 1;
-        self.slab.region().token(item, addresses)
+        self.slab.region().token(item, range)
+    }
+
+    pub(crate) fn staged_mut(&mut self, range: Range<usize>) -> &mut [u8] {
+        let is_staged = |owner| {
+            item::kind(self.slab.memory(), owner) == item::Kind::Staged && !self.is_pinned(owner)
+        };
+        let is_writable = range.is_empty() || self.owner_of(&range).is_some_and(is_staged);
+        assert!(is_writable, "bytes {range:?} are not a part of a staged value");
+        &mut self.slab.memory_mut()[range]
+    }
+
+    /// The stored or staged item that has `range` in one of its chunks, after the chunk's header.
+    fn owner_of(&self, range: &Range<usize>) -> Option<ItemRef> {
+        let (memory, chunk) = (self.slab.memory(), self.slab.chunk_around(range)?);
+        let (owner, content) = match item::kind(memory, chunk) {
+            item::Kind::Free => return None,
+            item::Kind::Piece => {
+                (item::piece_head(memory, chunk), item::offset(chunk) + PIECE_HEADER_BYTES)
+            }
+            item::Kind::Item | item::Kind::Staged => {
+                (chunk, Head::read(memory, chunk).key_offset())
+            }
+        };
+        (content <= range.start).then_some(owner)
     }
 
     /// The value of a pinned item, which may be deleted by now.
@@ -210,5 +238,86 @@ impl Items {
     #[inline(always)]
     pub(crate) fn set_working(&mut self, is_working: bool) {
         self.is_working = is_working;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    use super::*;
+    use crate::{Shard, ShardConfig, Staging};
+    use ringlane_types::hash::HashSecret;
+    use ringlane_types::request::{Get, Operation, Request, Response, Store};
+    use ringlane_types::time::{Deadline, Instant};
+
+    const NOW: Instant = Instant::from_millis(1_700_000_000_000);
+    /// The lengths of a value in one chunk, and of a chained one.
+    const VALUE_BYTES: [u32; 2] = [100, 100_000];
+
+    fn shard() -> Shard {
+        let config = ShardConfig { item_bytes_max: 1 << 18, ..ShardConfig::tiny() };
+        Shard::new(&config, HashSecret::of_seed(7), 0, 1)
+    }
+
+    fn panics(attempt: impl FnOnce()) -> bool {
+        catch_unwind(AssertUnwindSafe(attempt)).is_err()
+    }
+
+    /// Stores a value. Returns its item, and the addresses of its first part.
+    fn store(shard: &mut Shard, key: &[u8], value_bytes: u32) -> (ItemRef, Range<usize>) {
+        let (hash, value) = (shard.hash_key(key), vec![b'v'; value_bytes as usize]);
+        shard.execute(&Request { key, hash, operation: Operation::Store(Store::set(&value)) }, NOW);
+        let get = Request { key, hash, operation: Operation::Get(Get::default()) };
+        let Response::Hit(hit) = shard.execute(&get, NOW) else { panic!("the value is stored") };
+        assert_eq!(hit.value.parts().count() > 1, value_bytes == VALUE_BYTES[1]);
+        let part = hit.value.parts().next().expect("a part").as_ptr_range();
+        (hit.item.expect("an item"), part.start.addr()..part.end.addr())
+    }
+
+    #[test]
+    fn a_value_that_is_being_sent_cannot_be_written() {
+        for value_bytes in VALUE_BYTES {
+            let mut shard = shard();
+            let (item, addresses) = store(&mut shard, b"sent", value_bytes);
+            let start = addresses.start - shard.memory().as_ptr().addr();
+            let token = shard.pin_value(item, addresses);
+            assert!(panics(|| shard.staged_mut(start..start + 1).fill(0)));
+            shard.release_pin(token);
+        }
+    }
+
+    #[test]
+    fn only_the_content_of_a_staged_item_can_be_written() {
+        for value_bytes in VALUE_BYTES {
+            let mut shard = shard();
+            let mut staging = Staging::new(1, 0, Deadline::NEVER, value_bytes);
+            let staged = shard.make_space(&mut staging, 1 << 20, NOW).unwrap().expect("one slice");
+            let spans = Vec::from_iter(shard.staged_spans(&staged).map(|span| span.range()));
+            spans.iter().for_each(|span| shard.staged_mut(span.clone()).fill(b's'));
+            let (Range { start, end }, length) = (spans[0].clone(), shard.memory().len());
+            // The header, the next chunk, the index, an unused page, and beyond the memory.
+            for range in [
+                start - 8..end,
+                start..2 * end - start,
+                64..65,
+                length - 99..length - 98,
+                length..length + 1,
+            ] {
+                assert!(panics(|| shard.staged_mut(range.clone()).fill(0)), "{range:?}");
+            }
+            shard.discard(staged);
+            assert!(panics(|| shard.staged_mut(start..end).fill(0)));
+        }
+    }
+
+    #[test]
+    fn the_pin_of_one_item_gives_no_token_for_the_bytes_of_another() {
+        for value_bytes in VALUE_BYTES {
+            let mut shard = shard();
+            let (item, _) = store(&mut shard, b"pinned", value_bytes);
+            let (_, addresses) = store(&mut shard, b"other", value_bytes);
+            assert!(panics(|| drop(shard.pin_value(item, addresses))));
+        }
     }
 }

@@ -5,6 +5,7 @@ use crate::index::{Lead, bucket_among};
 use crate::item::{self, Head};
 use crate::prefetch::{LINE_BYTES, prefetch};
 use arrayvec::ArrayVec;
+use ringlane_types::Memory;
 use ringlane_types::hash::KeyHash;
 
 /// Maximum lookups per batch that are prefetched into their second line.
@@ -122,7 +123,7 @@ impl Items {
 
     /// Prefetches what a lookup reads after the line at `bucket`. Returns it if it is a line.
     #[inline(always)]
-    fn prefetch_lead(&self, memory: &[u8], bucket: usize, tag: u16) -> Option<usize> {
+    fn prefetch_lead(&self, memory: &Memory, bucket: usize, tag: u16) -> Option<usize> {
         match self.index.lead(memory, bucket, tag) {
             Lead::None => None,
             Lead::Item(item) => {

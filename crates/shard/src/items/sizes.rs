@@ -50,9 +50,7 @@ impl Items {
         let memory = self.slab.memory();
         match head.chain(memory) {
             _ if self.type_of(head) == ValueType::String => 1,
-            None => Collection::packed_count(
-                &memory[head.value_offset(memory)..][..head.value_bytes(memory)],
-            ),
+            None => Collection::packed_count(head.unchained_value(memory)),
             Some(chain) => {
                 self.chains[chain as usize].collection.as_ref().map_or(0, |large| large.count())
             }

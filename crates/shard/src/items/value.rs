@@ -5,6 +5,7 @@ use crate::item::{self, Head, NO_CHAIN};
 use crate::{Chain, PIECE_HEADER_BYTES, piece_at};
 use ringlane_collections::Collection;
 use ringlane_types::Budget;
+use ringlane_types::Memory;
 use ringlane_types::request::{ItemRef, Span, Staged};
 
 /// Copied bytes that cost as much as moving an item.
@@ -230,8 +231,8 @@ impl Items {
 }
 
 /// A copy of the bytes of a list of spans, outside the shard.
-pub(crate) fn gather(memory: &[u8], spans: &SpanList) -> Vec<u8> {
-    let part = |span: &Span| &memory[span.offset as usize..][..span.bytes as usize];
+pub(crate) fn gather(memory: &Memory, spans: &SpanList) -> Vec<u8> {
+    let part = |span: &Span| &memory[span.range()];
     spans.as_slice().iter().flat_map(|span| part(span).iter().copied()).collect()
 }
 

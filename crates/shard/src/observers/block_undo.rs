@@ -87,7 +87,8 @@ impl Observers {
             let copied = if is_new { 0 } else { items.slab().chunk_bytes_of(chunk) };
             saved.bytes += BLOCK_BYTES + copied;
             *bytes += BLOCK_BYTES + copied;
-            (!is_new).then(|| items.memory()[item::offset(chunk)..][..copied].into())
+            let start = item::offset(chunk);
+            (!is_new).then(|| items.memory()[start..start + copied].into())
         });
     }
 
@@ -132,7 +133,8 @@ impl Observers {
                 items.slab_mut().free(ItemRef(chunk));
                 continue;
             };
-            items.memory_mut()[item::offset(ItemRef(chunk))..][..copy.len()].copy_from_slice(&copy);
+            let start = item::offset(ItemRef(chunk));
+            items.memory_mut()[start..start + copy.len()].copy_from_slice(&copy);
         }
         let chain = head.chain(items.memory()).expect("it is large");
         items.backlogs_mut().forget(chain);

@@ -364,7 +364,7 @@ fn put_outcome(
 fn put_collection(key: Key<'_>, item: JournalItem, head: &Head, out: &mut Vec<u8>, items: &Items) {
     let (memory, value_type) = (items.memory(), item.value_type);
     let Some(chain) = head.chain(memory) else {
-        let packed = &memory[head.value_offset(memory)..][..head.value_bytes(memory)];
+        let packed = head.unchained_value(memory);
         return item.put(key, out, |out| {
             Collection::visit_packed(value_type, packed, |it| put_element(it, out));
         });

@@ -422,7 +422,7 @@ fn put_part(
         if saved.value_type == ValueType::String {
             next = put_bytes(head, from, out, items);
         } else {
-            let packed = &memory[head.value_offset(memory)..][..head.value_bytes(memory)];
+            let packed = head.unchained_value(memory);
             Collection::visit_packed(saved.value_type, packed, |it| put_element(it, out));
         }
         next.is_none()

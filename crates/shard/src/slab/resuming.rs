@@ -2,8 +2,9 @@
 //! slab from that metadata.
 
 use super::{CLASS_FREE, CLASS_INDEX, LINE_BYTES, Page, Slab, UNUSED_PAGE, page_bytes_for};
-use crate::region::Region;
+use crate::region::{LendableRegion, Region};
 use crate::restart_metadata::{PageRole, RestartMetadata, Word};
+use ringlane_types::Memory;
 use ringlane_types::request::ItemRef;
 
 /// The chunk usage of a page.
@@ -29,7 +30,7 @@ impl Slab {
         restart_metadata: Box<RestartMetadata>,
     ) -> Self {
         Self {
-            memory,
+            memory: LendableRegion::new(memory),
             base: 0,
             restart_metadata: Some(restart_metadata),
             ..Self::new(memory_bytes)
@@ -38,12 +39,12 @@ impl Slab {
 
     /// Takes back the memory passed to [`Slab::persistent`].
     pub(crate) fn take_memory(&mut self) -> (Region, Box<RestartMetadata>) {
-        let memory = std::mem::replace(&mut self.memory, Vec::new().into());
-        (memory, self.restart_metadata.take().expect("its memory lasts"))
+        let memory = std::mem::replace(&mut self.memory, LendableRegion::new(Vec::new().into()));
+        (memory.into_region(), self.restart_metadata.take().expect("its memory lasts"))
     }
 
     /// Returns the slab's memory and, for writing, its restart metadata.
-    pub(crate) fn memory_and_metadata(&mut self) -> (&[u8], Option<&mut RestartMetadata>) {
+    pub(crate) fn memory_and_metadata(&mut self) -> (&Memory, Option<&mut RestartMetadata>) {
         (&self.memory, self.restart_metadata.as_deref_mut())
     }
 

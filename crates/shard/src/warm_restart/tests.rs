@@ -66,8 +66,11 @@ impl Life {
     /// The memory as the process would leave it now.
     fn left(&mut self) -> PersistentMemory {
         let restart_metadata = self.shard.items.restart_metadata().bytes().to_vec();
-        PersistentMemory::new([self.shard.memory().to_vec().into(), restart_metadata.into()])
-            .unwrap()
+        PersistentMemory::new([
+            self.shard.memory()[0..self.shard.memory().len()].to_vec().into(),
+            restart_metadata.into(),
+        ])
+        .unwrap()
     }
 
     fn restart(&mut self, eviction: Eviction) -> Result<(), MemoryLoss> {
@@ -325,7 +328,7 @@ fn damage_is_found_at_once_after_a_crash_and_by_the_walk_after_a_graceful_stop()
     let damaged = || {
         let mut life = filled();
         let item = life.ask("key77", Operation::Get(Get::default())).unwrap();
-        item::write_free(life.shard.memory_mut(), item, 0);
+        item::write_free(life.shard.items.memory_mut(), item, 0);
         life
     };
     let mut life = damaged();

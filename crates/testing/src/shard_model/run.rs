@@ -267,7 +267,7 @@ impl<'a> Pair<'a> {
                 for span in self.shard.staged_spans(&staged).collect::<Vec<_>>() {
                     let (part, more) = rest.split_at(span.bytes as usize);
                     let start = span.offset as usize;
-                    self.shard.memory_mut()[start..start + part.len()].copy_from_slice(part);
+                    self.shard.staged_mut(start..start + part.len()).copy_from_slice(part);
                     rest = more;
                 }
                 assert!(rest.is_empty());

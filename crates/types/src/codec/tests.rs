@@ -372,7 +372,9 @@ fn a_value_that_is_left_out_travels_as_its_length() {
 #[test]
 fn a_chained_value_arrives_in_one_piece() {
     let spans = [Span { offset: 4, bytes: 3 }, Span { offset: 0, bytes: 2 }];
-    let chained = crate::request::Chained { memory: b"ab--cde", spans: &spans };
+    let mut bytes = *b"ab--cde";
+    let chained =
+        crate::request::Chained { memory: crate::Memory::from_mut(&mut bytes), spans: &spans };
     let hit = Hit {
         item: None,
         key: b"k",

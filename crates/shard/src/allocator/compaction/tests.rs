@@ -76,7 +76,7 @@ impl Bench {
             let mut rest = &value[..];
             for span in Vec::from_iter(self.shard.staged_spans(&staged)) {
                 let part = rest.split_off(..span.bytes as usize).unwrap();
-                self.shard.memory_mut()[span.offset as usize..][..part.len()].copy_from_slice(part);
+                self.shard.staged_mut(span.range())[..part.len()].copy_from_slice(part);
             }
             store.value = Body::Staged(staged);
         }

@@ -41,8 +41,13 @@ impl Pair<'_> {
                 let start = piece.as_ptr().addr() - memory;
                 start..start + piece.len()
             };
-            let pieces = hit.value.parts().map(place).collect();
+            let pieces: Vec<_> = hit.value.parts().map(place).collect();
             self.shard.pin(item);
+            // The shard must accept each piece as this item's, as it does before a send.
+            for piece in &pieces {
+                let token = self.shard.pin_value(item, memory + piece.start..memory + piece.end);
+                self.shard.release_pin(token);
+            }
             self.pins.entry(item).or_insert(Pinned { pieces, value, count: 0 }).count += 1;
         }
     }

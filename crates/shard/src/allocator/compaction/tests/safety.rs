@@ -96,7 +96,7 @@ proptest! {
             (0..5).for_each(|_| add_pressure(&mut bench));
             interrupted += u32::from(bench.shard.allocator.is_draining());
             let metadata = bench.shard.items.restart_metadata().bytes().to_vec();
-            let regions = [bench.shard.memory().to_vec(), metadata];
+            let regions = [bench.shard.memory()[0..bench.shard.memory().len()].to_vec(), metadata];
             bench.shard = persistent(regions, true, seed).shard;
         }
         prop_assert!(interrupted > 0 && without_pressure(&bench) == before);
