@@ -1,5 +1,7 @@
 //! Accepts connections on a core's listeners, and pauses a listener that cannot accept.
 
+#![allow(unsafe_code)]
+
 use std::io;
 use std::time::Duration;
 
@@ -45,7 +47,10 @@ impl Acceptors {
 
     fn arm(&mut self, place: usize, net: &mut Net) {
         if !self.is_suspended && !std::mem::replace(&mut self.armed[place], true) {
-            net.accept(self.listeners[place].fd(), self.number(&self.listeners[place]));
+            let listener = &self.listeners[place];
+            // SAFETY: listeners close only when the acceptors are dropped. Those leave this thread
+            // only when they are idle, and the worker drops its back end before them.
+            unsafe { net.accept(listener.fd(), self.number(listener)) }
         }
     }
 

@@ -59,7 +59,16 @@ mod warm;
 mod worker;
 
 pub use ringlane_core::{core_message, quota};
-pub use ringlane_sys::{doorbell, host, net_ring};
+pub use ringlane_sys::{doorbell, host};
+
+/// A thread's io_uring for sockets, and the types of its operations.
+pub mod net_ring {
+    pub use ringlane_sys::net_ring::*;
+
+    /// The ring. Its caller must keep each descriptor open until the operation has completed.
+    #[deprecated = "its safe methods take descriptors that they do not own; use the `io-uring` crate"]
+    pub type NetRing = ringlane_sys::net_ring::NetRing;
+}
 
 /// Files that hold secrets.
 pub mod secret_file {

@@ -8,7 +8,6 @@
 //!
 //! Rejected alternative: a file per core, since some files could be older than others.
 
-use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::sync::mpsc::Receiver;
@@ -92,7 +91,7 @@ pub(super) fn begin(
     let (begun, holder) = (Instant::now(), Holder::take(&warm.place)?);
     let fresh = MemoryHeader { terms: terms(config), mark, hash_seed, secret };
     let old = holder.open().map_err(|error| failure(&holder, &error))?;
-    check_capacity(config, &holder, old.as_ref().map(|it| &it.0))?;
+    check_capacity(config, &holder, old.as_ref())?;
     let judged = old.map_or(Ok(None), |file| adopt(file, config, warm, &holder, &fresh.terms))?;
     let (mut notes, seen) =
         judged.as_ref().map(|(old, _)| (old.cores[0].notes(), old.seen())).unwrap_or_default();
@@ -152,7 +151,7 @@ pub(super) fn probe(config: &Config) -> Result<(), String> {
     let Some(warm) = &config.warm else { return Ok(()) };
     let holder = Holder::probe(&warm.place)?;
     let old = holder.open().map_err(|error| failure(&holder, &error))?;
-    check_capacity(config, &holder, old.as_ref().map(|it| &it.0))
+    check_capacity(config, &holder, old.as_ref())
 }
 
 impl Mapped {
@@ -224,7 +223,11 @@ fn terms(config: &Config) -> MemoryTerms {
 }
 
 /// Rejects a file system that is too small: a failed page allocation would raise SIGBUS.
-fn check_capacity(config: &Config, holder: &Holder, old: Option<&File>) -> Result<(), String> {
+fn check_capacity(
+    config: &Config,
+    holder: &Holder,
+    old: Option<&MemoryFile>,
+) -> Result<(), String> {
     let Some(free) = holder.free_bytes() else { return Ok(()) };
     let held = old.and_then(|file| file.metadata().ok()).map_or(0, |facts| facts.blocks() * 512);
     let needed = needed_bytes(config);
@@ -260,7 +263,7 @@ fn adopt(
     holder: &Holder,
     terms: &MemoryTerms,
 ) -> Result<Option<(Mapped, MemoryUse)>, String> {
-    if file.0.metadata().is_ok_and(|it| it.len() == 0) {
+    if file.metadata().is_ok_and(|it| it.len() == 0) {
         return Ok(None);
     }
     let (file, bytes) = file.map().map_err(|error| failure(holder, &error))?;
@@ -324,7 +327,7 @@ fn create(holder: &Holder, header: MemoryHeader) -> io::Result<Mapped> {
 
 /// Replaces the old memory file with an empty one.
 fn replace(holder: &Holder, header: MemoryHeader) -> Result<Mapped, String> {
-    let new = create(holder, header).and_then(|new| holder.publish(new.file.file()).map(|()| new));
+    let new = create(holder, header).and_then(|new| holder.publish(&new.file).map(|()| new));
     new.map_err(|error| failure(holder, &error))
 }
 
@@ -343,7 +346,7 @@ fn reinsert(
     let failed = |error| failure(holder, &error);
     let is_trial = unusable::may_not_fit(config, &old.header.terms, &fresh.terms);
     let twice = match is_trial {
-        true => old.file.file().metadata().map_err(failed)?.blocks() * 512,
+        true => old.file.metadata().map_err(failed)?.blocks() * 512,
         false => old.cores.iter().map(PersistentMemory::chained_bytes).max().unwrap_or(0),
     };
     let needed = needed_bytes(config).min(twice + REINSERTION_SLACK_BYTES);
@@ -361,7 +364,7 @@ fn reinsert(
     let (consumed, trial) = if is_trial {
         (None, Some(Trial { old: Mutex::new(Some(old.file)), new: new.file.clone() }))
     } else {
-        holder.publish(new.file.file()).map_err(failed)?;
+        holder.publish(&new.file).map_err(failed)?;
         (Some(old.file), None)
     };
     let reinsertion = Reinsertion {

@@ -2,9 +2,11 @@
 
 #![allow(unsafe_code)]
 
-use std::fs::File;
+use std::fs::{File, Metadata, OpenOptions};
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, RawFd};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,8 +14,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ringlane_shard::{PersistentMemory, Region};
 use ringlane_snapshot::{MEMORY_ALIGNMENT, MemoryTerms};
 
-/// A memory file that only this process uses.
-pub struct MemoryFile(pub File);
+/// A memory file that only this process uses. Its descriptor stays private, because truncating a
+/// mapped file makes the next access raise SIGBUS.
+pub struct MemoryFile(File);
 
 /// A file that is mapped. Its regions share it, so it cannot shrink under them.
 #[derive(Clone)]
@@ -32,10 +35,17 @@ impl Drop for Mapping {
     }
 }
 
+impl AsRawFd for MappedFile {
+    /// The descriptor, for systemd's store. It must not be used to change the file.
+    fn as_raw_fd(&self) -> RawFd {
+        self.0.file.as_raw_fd()
+    }
+}
+
 impl MappedFile {
-    /// The file, for its metadata and its descriptor.
-    pub fn file(&self) -> &File {
-        &self.0.file
+    /// The file's metadata.
+    pub fn metadata(&self) -> io::Result<Metadata> {
+        self.0.file.metadata()
     }
 
     /// Empties the file as soon as all of its regions and other handles are dropped.
@@ -45,6 +55,32 @@ impl MappedFile {
 }
 
 impl MemoryFile {
+    /// Opens the file at `path`, in a directory that this process has locked.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        options().open(path).map(Self)
+    }
+
+    /// Creates a file of at least this length at `path`, in a directory that this process has locked.
+    pub fn create(path: &Path, bytes: u64) -> io::Result<Self> {
+        Self(options().create_new(true).open(path)?).with_length(bytes)
+    }
+
+    /// Creates a file of at least this length that is in no directory.
+    pub fn create_anonymous(name: &str, bytes: u64) -> io::Result<Self> {
+        let descriptor = rustix::fs::memfd_create(name, rustix::fs::MemfdFlags::CLOEXEC)?;
+        Self(descriptor.into()).with_length(bytes)
+    }
+
+    fn with_length(self, bytes: u64) -> io::Result<Self> {
+        self.0.set_len(bytes.next_multiple_of(self.block_bytes()?))?;
+        Ok(self)
+    }
+
+    /// The file's metadata.
+    pub fn metadata(&self) -> io::Result<Metadata> {
+        self.0.metadata()
+    }
+
     /// Empties the file, which gives its memory back to the kernel.
     pub fn discard(self) {
         let _ = self.0.set_len(0);
@@ -78,8 +114,7 @@ impl MemoryFile {
                 0,
             ))?;
             let start = capacity.add(capacity.align_offset(alignment)).cast();
-            let start =
-                checked(libc::mmap(start, bytes, access, shared, file.file().as_raw_fd(), 0))?;
+            let start = checked(libc::mmap(start, bytes, access, shared, file.as_raw_fd(), 0))?;
             let bytes = NonNull::slice_from_raw_parts(NonNull::new_unchecked(start), bytes);
             Region::new(bytes, file.0.clone())
         };
@@ -87,9 +122,15 @@ impl MemoryFile {
     }
 
     /// The block size, of which the file's length must be a multiple: on hugetlbfs, the page size.
-    pub fn block_bytes(&self) -> io::Result<u64> {
+    fn block_bytes(&self) -> io::Result<u64> {
         Ok(rustix::fs::fstatfs(&self.0)?.f_bsize as u64)
     }
+}
+
+fn options() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
+    options
 }
 
 /// Splits a mapped file into its header and the memory of each core. `None` if it is too short.

@@ -31,15 +31,35 @@ macro_rules! of_both {
     )*};
 }
 
+/// Defines methods that both back ends have, and that use a descriptor after they have returned.
+macro_rules! of_both_with_descriptor {
+    ($($name:ident($($argument:ident: $type:ty),*);)*) => {$(
+        #[doc = concat!("See [`NetRing::", stringify!($name), "`].")]
+        ///
+        /// # Safety
+        /// The descriptor must stay open until the operation's last completion has been reaped, or
+        /// until the back end is dropped.
+        #[inline]
+        pub unsafe fn $name(&mut self, $($argument: $type),*) {
+            match self {
+                Self::Ring(ring) => ring.$name($($argument),*),
+                Self::Poll(poll) => poll.$name($($argument),*),
+            }
+        }
+    )*};
+}
+
 impl Net {
-    of_both! {
-        wake(address: RawFd);
-        heartbeat(millis: u32);
+    of_both_with_descriptor! {
         accept(listener: RawFd, number: u32);
         receive(socket: RawFd, token: Token);
         receive_once(socket: RawFd, token: Token, bytes: u32);
         send(socket: RawFd, token: Token, output: SendBuffer, offset: usize);
         send_at_once(socket: RawFd, token: Token, output: SendBuffer);
+    }
+
+    of_both! {
+        heartbeat(millis: u32);
         cancel_accept(number: u32);
         cancel_receive(token: Token);
         cancel_recv_into(token: Token);
@@ -48,10 +68,24 @@ impl Net {
         recycle(received: Received);
     }
 
+    /// See [`NetRing::wake`].
+    ///
+    /// # Safety
+    /// `address` must be the [address](Self::address) of a back end of the same node. Any other
+    /// io_uring would get a completion that it has not asked for.
+    #[inline]
+    pub unsafe fn wake(&mut self, address: RawFd) {
+        match self {
+            Self::Ring(ring) => ring.wake(address),
+            Self::Poll(poll) => poll.wake(address),
+        }
+    }
+
     /// See [`NetRing::recv_into`].
     ///
     /// # Safety
-    /// `place` must not be read, written or freed until [`NetEvent::ReceivedInto`] arrives.
+    /// Until [`NetEvent::ReceivedInto`] arrives, `place` must not be read, written or freed, and
+    /// `socket` must stay open.
     pub unsafe fn recv_into(&mut self, socket: RawFd, token: Token, place: &mut [u8]) {
         // SAFETY: the caller guarantees the destination.
         unsafe {

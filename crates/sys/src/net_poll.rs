@@ -124,8 +124,8 @@ pub struct NetPoll {
 
 /// Borrows the socket of an operation.
 fn borrowed<'s>(socket: RawFd) -> BorrowedFd<'s> {
-    // SAFETY: a socket stays open until its operations have completed, see `IoRequest`, and no
-    // borrow outlives its operation.
+    // SAFETY: only the unsafe methods of `Net` start operations here. Their callers keep the socket
+    // open until the operation has completed, and no borrow outlives its operation.
     unsafe { BorrowedFd::borrow_raw(socket) }
 }
 

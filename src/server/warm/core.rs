@@ -132,7 +132,7 @@ impl WarmMemory {
             );
             unusable::set_aside(&node.config, &self.holder, &problem, "raise that limit")?;
         }
-        self.holder.publish(new.file()).map_err(|error| super::failure(&self.holder, &error))?;
+        self.holder.publish(new).map_err(|error| super::failure(&self.holder, &error))?;
         super::marks::write(&node.config, self.mark, false);
         if left_out == 0 {
             old.lock()

@@ -1,9 +1,9 @@
 //! Keeps the warm-restart memory file between two processes, either in a directory or with systemd.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use socket2::{Domain, MsgHdr, SockAddr, Socket, Type};
 use crate::server::service_manager;
 use ringlane_config::MemoryPlace;
 use ringlane_sys::directory_lock::nearest_writable;
-use ringlane_sys::mapping::{self, MemoryFile};
+use ringlane_sys::mapping::{self, MappedFile, MemoryFile};
 
 /// The name of the file in its directory, and in systemd's store.
 const FILE_NAME: &str = "memory";
@@ -75,29 +75,25 @@ impl Holder {
         let Self::Directory { file, .. } = self else {
             return Ok(mapping::passed_descriptor(DESCRIPTOR_NAME));
         };
-        match options().open(file) {
+        match MemoryFile::open(file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            opened => opened.map(|file| Some(MemoryFile(file))),
+            opened => opened.map(Some),
         }
     }
 
     /// Creates a file of at least this length. The old one stays until [`Self::publish`].
     pub(super) fn create(&self, bytes: u64) -> io::Result<MemoryFile> {
         self.discard_unpublished();
-        let file = MemoryFile(match self {
+        match self {
             Self::Directory { file, .. } => {
-                options().create_new(true).open(file.with_extension(UNPUBLISHED))?
+                MemoryFile::create(&file.with_extension(UNPUBLISHED), bytes)
             }
-            Self::Systemd(_) => {
-                rustix::fs::memfd_create(DESCRIPTOR_NAME, rustix::fs::MemfdFlags::CLOEXEC)?.into()
-            }
-        });
-        file.0.set_len(bytes.next_multiple_of(file.block_bytes()?))?;
-        Ok(file)
+            Self::Systemd(_) => MemoryFile::create_anonymous(DESCRIPTOR_NAME, bytes),
+        }
     }
 
     /// Replaces the old file with `created`. The old file persists while it is open.
-    pub(super) fn publish(&self, created: &File) -> io::Result<()> {
+    pub(super) fn publish(&self, created: &MappedFile) -> io::Result<()> {
         match self {
             Self::Directory { file, .. } => fs::rename(file.with_extension(UNPUBLISHED), file),
             Self::Systemd(address) => {
@@ -126,12 +122,6 @@ impl Holder {
         let facts = rustix::fs::fstatfs(directory).ok().filter(|facts| facts.f_blocks > 0)?;
         Some(facts.f_bavail * facts.f_bsize as u64)
     }
-}
-
-fn options() -> OpenOptions {
-    let mut options = OpenOptions::new();
-    options.read(true).write(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
-    options
 }
 
 /// The error message for a `--memory-dir` that cannot be used.
@@ -186,7 +176,7 @@ fn lock(path: &Path) -> Result<File, String> {
 }
 
 /// Sends systemd a notification about the descriptor, as `sd_pid_notify_with_fds` does.
-fn notify(address: &SockAddr, order: &str, file: Option<&File>) -> io::Result<()> {
+fn notify(address: &SockAddr, order: &str, file: Option<&MappedFile>) -> io::Result<()> {
     let (text, mut control) = (format!("{order}\nFDNAME={DESCRIPTOR_NAME}"), Vec::new());
     if let Some(file) = file {
         // A `cmsghdr`, followed by the descriptor.

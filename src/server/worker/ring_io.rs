@@ -15,29 +15,35 @@ impl Worker {
         let net = &mut self.net;
         while let Some(request) = self.group.poll_output() {
             match request {
-                IoRequest::Receive(socket, token) => net.receive(socket, token),
-                IoRequest::ReceiveOnce(socket, token, bytes) => {
+                // SAFETY: a core keeps a socket open until its operations have completed.
+                IoRequest::Receive(socket, token) => unsafe { net.receive(socket, token) },
+                // SAFETY: as for a receive.
+                IoRequest::ReceiveOnce(socket, token, bytes) => unsafe {
                     net.receive_once(socket, token, bytes)
-                }
+                },
                 IoRequest::ReceiveInto(socket, token, range) => {
                     let engine = self.group.core_mut(token.core()).engine_mut();
                     let target = engine.shard_mut().staged_mut(range);
                     // SAFETY: the engine has lent this range: until the core has handled the
                     // completion, its shard neither reads, moves nor reuses it, which the engine
                     // asserts. The core leaves this thread only after the completion, and the worker
-                    // drops the ring, which waits for the kernel, before the engine.
+                    // drops the ring, which waits for the kernel, before the engine. The socket
+                    // stays open as for a receive.
                     unsafe { net.recv_into(socket, token, target) }
                 }
                 IoRequest::CancelReceive(token) => net.cancel_receive(token),
                 IoRequest::CancelReceiveInto(token) => net.cancel_recv_into(token),
                 IoRequest::CancelSend(token) => net.cancel_send(token),
-                IoRequest::Send(socket, token, output, from) => {
+                // SAFETY: as for a receive.
+                IoRequest::Send(socket, token, output, from) => unsafe {
                     net.send(socket, token, output, from)
-                }
-                IoRequest::SendAtOnce(socket, token, output) => {
+                },
+                // SAFETY: as for a receive.
+                IoRequest::SendAtOnce(socket, token, output) => unsafe {
                     net.send_at_once(socket, token, output)
-                }
-                IoRequest::Wake(ring) => net.wake(ring),
+                },
+                // SAFETY: the address is one that another thread has put into its doorbell.
+                IoRequest::Wake(ring) => unsafe { net.wake(ring) },
                 IoRequest::Timer(millis) => net.heartbeat(millis),
                 IoRequest::TrimHeap => {
                     self.edges.iter().flatten().take(1).for_each(|edge| edge.prefaulter.trim_heap())
