@@ -12,6 +12,7 @@ mod import_cycles;
 mod retired_words;
 mod seeds;
 mod test_rules;
+mod unused_dependencies;
 
 /// Where sockets, clocks, threads and logs are allowed: the shell, the binary, the client and
 /// the generator.
@@ -167,6 +168,7 @@ fn the_repository_is_tidy() {
         seeds::unseeded_tests(source, &mut breaches);
     }
     import_cycles::circles(&sources, &mut breaches);
+    unused_dependencies::unused_dependencies(root, &sources, &mut breaches);
     top_level(root, &mut breaches);
     named_files(root, &mut breaches);
     shown_changes(root, &mut breaches);
