@@ -1,5 +1,8 @@
 //! Starts the thread of a core: a glommio executor with io_uring, or else a plain thread.
 //!
+//! The executor's only task is the thread's event loop, which never yields. Sockets, timers, files
+//! and CPU pinning do not use glommio.
+//!
 //! glommio 0.9 arms a preemption timer before it runs its tasks. If the timer fires before the
 //! first task runs, glommio treats the round as empty and sleeps until its next I/O, which on a
 //! core never comes. Losing the CPU for 100 ms at that moment is enough: SIGSTOP, a throttled

@@ -1,6 +1,6 @@
 //! The net ring: a thread's dedicated io_uring for client and peer sockets.
 //!
-//! glommio runs the core, but client bytes do not pass through glommio's sockets: a plain receive,
+//! glommio only starts the thread, and no byte passes through its sockets: a plain receive,
 //! send and poll per request costs twice the CPU of memcached. This ring exploits the server's
 //! access pattern: one multishot accept per listener, one multishot receive per connection, receive
 //! buffers that the kernel picks from a shared ring, and one send per connection and turn
