@@ -3,7 +3,8 @@
 //!
 //! The measurement is the CPU time of the core's thread. The minimum of a few tries is used, since
 //! other work on the machine evicts the CPU caches. The bounds are for a test build, which is
-//! several times slower than a release build.
+//! several times slower than a release build. On a slower machine they grow by its measured
+//! [`slowdown`], so that they allow the same work.
 
 mod collections;
 mod memcached;
@@ -16,7 +17,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use ringlane_harness::resp::command;
-use ringlane_harness::{Client, Server, free_port, wait_for};
+use ringlane_harness::{Client, Server, free_port, slowdown, wait_for};
 
 const TRIES: usize = 6;
 
@@ -38,8 +39,12 @@ fn chosen_limit() -> Option<Duration> {
 /// Prints a row of the table, and returns whether the row is within the limit.
 fn is_short(row: &str, longest: Duration) -> bool {
     println!("{row:60} {:>8} us", longest.as_micros());
-    let is_heavy = HEAVY_ROWS.iter().any(|part| row.contains(part)) && chosen_limit().is_none();
-    longest <= limit() * if is_heavy { 2 } else { 1 }
+    if let Some(limit) = chosen_limit() {
+        return longest <= limit;
+    }
+    let is_heavy = HEAVY_ROWS.iter().any(|part| row.contains(part));
+    let limit = limit() * if is_heavy { 2 } else { 1 };
+    longest <= limit || longest <= limit.mul_f64(slowdown())
 }
 
 /// Judges a row of the table.

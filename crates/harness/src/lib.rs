@@ -32,6 +32,7 @@ pub mod requirements;
 pub mod resp;
 mod server;
 mod shifted_clock;
+mod speed;
 pub mod steered_disk;
 pub mod strace;
 pub mod transcript;
@@ -46,6 +47,7 @@ pub use process::{Process, full_pipe, ringlane, ringlane_by, signal};
 pub use requirements::has_tool;
 pub use server::Server;
 pub use shifted_clock::ShiftedClock;
+pub use speed::slowdown;
 pub use wait::{PATIENCE, wait_for};
 
 /// Whether tests check their limits on time and memory. `RINGLANE_FIGURES=shown` turns the checks
