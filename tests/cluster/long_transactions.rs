@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringlane_harness::cluster::{Cluster, Node};
-use ringlane_harness::{Client, cpu, wait_for};
+use ringlane_harness::{Client, wait_for};
 
 use crate::scripting::run;
 use crate::transactions::{Ending, say};
@@ -60,15 +60,20 @@ fn nobody_sees_a_part(copies: &[&str]) {
     let script = "local n = redis.call('incr', KEYS[1])
         for i = 1, 1000 do redis.call('set', KEYS[1] .. i, n + 1) redis.call('rpush', KEYS[2], i) end
         return redis.call('incr', KEYS[1])";
+    // A `READONLY` miss asks the other replicas. If the first one replies late, the next write goes
+    // to a second coordinator, and a conflict between the two can leave an outcome unknown. With
+    // the keys on every replica from the start, one node coordinates however slow the machine is.
+    let push = "RPUSH {n}log 0 1 2 3 4 5 6 7 8 9";
+    let others = if copies == ONE_COPY { ":0" } else { ":2" };
+    assert_eq!(say(&mut cluster.nodes[0].client(), &["INCRBY {n} 0", push, "WAIT 2 0"]), [others]);
     let is_over = AtomicBool::new(false);
     let look = |node: &Node| {
         let (mut client, mut pushed) = (node.client(), 0);
         ask(&mut client, "READONLY");
         while !is_over.load(Ordering::Relaxed) {
             let seen = ask(&mut client, "GET {n}");
-            assert!(seen == "$-1" || seen.parse::<u32>().unwrap().is_multiple_of(2), "{seen}");
+            assert!(seen.parse::<u32>().is_ok_and(|it| it.is_multiple_of(2)), "{seen}");
             assert!(ask(&mut client, "LLEN {n}log").ends_with('0'));
-            let push = "RPUSH {n}log 0 1 2 3 4 5 6 7 8 9";
             let length = ask(&mut node.client(), push);
             assert!(length.ends_with('0'), "{length}");
             pushed += 10;
@@ -85,15 +90,13 @@ fn nobody_sees_a_part(copies: &[&str]) {
         drop(end);
         looking.into_iter().map(|it| it.join().expect("it has seen no part")).sum()
     });
-    wait_for_copies(&cluster, "LLEN {n}log", &format!(":{}", 6000 + pushed));
+    wait_for_copies(&cluster, "LLEN {n}log", &format!(":{}", 6010 + pushed));
     wait_for_copies(&cluster, "GET {n}1000", "12");
     assert!(cluster.up().map(|node| node.stat("transactions_sliced")).sum::<u64>() >= 6);
 }
 
 #[test]
 fn nobody_sees_a_part_of_a_long_script_at_any_replica() {
-    // A second node coordinates when the first gets no CPU time, and conflicting writes then fail.
-    let _cpu = cpu::exclusive();
     nobody_sees_a_part(&THREE_COPIES);
 }
 
