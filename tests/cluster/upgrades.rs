@@ -1,7 +1,8 @@
 //! Tests rolling upgrades from the previous release and back, and `ringlane cluster finalize`.
 //!
-//! `RINGLANE_PREVIOUS` names the binary of that release; `.ci/run upgrade` builds it. The tests
-//! follow `docs/upgrade.md`. Clients leave a node before it is stopped, as behind a load balancer.
+//! `RINGLANE_PREVIOUS` names the binary of that release; `.ci/run upgrade` builds it. The tests of
+//! `finalize` need 0.1.0, whose link version is older. The tests follow `docs/upgrade.md`. Clients
+//! leave a node before it is stopped, as behind a load balancer.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -201,16 +202,21 @@ impl Deployment {
     }
 }
 
-/// Upgrades, rolls back, upgrades again and finalizes. The log of each new process must show
-/// `upgraded` or `rolled_back`.
+/// Upgrades, rolls back, upgrades again, and finalizes if the link version has changed. The log of
+/// each new process must show `upgraded` or, after a change of that version, `rolled_back`.
 fn there_and_back(name: &str, storage: &str, [upgraded, rolled_back]: [&str; 2]) {
     let Some(previous) = previous() else { return };
     let mut deployment = Deployment::start(name, previous, storage);
+    let view = deployment.cluster.nodes[0].view();
+    let has_same_links = view.get("link_version").is_some_and(|version| version == "18");
     deployment.roll(true, upgraded);
-    deployment.assert_finalized(false);
-    deployment.roll(false, rolled_back);
+    deployment.assert_finalized(has_same_links);
+    deployment.roll(false, if has_same_links { upgraded } else { rolled_back });
     deployment.roll(true, upgraded);
-    deployment.finalize();
+    match has_same_links {
+        true => deployment.assert_finalized(true),
+        false => deployment.finalize(),
+    }
     println!("{name}: {} requests", deployment.outcome.replied + 8 * deployment.rounds);
 }
 
