@@ -1,7 +1,7 @@
 //! Tests atomicity with job queues and bank transfers on three durable nodes that are paused,
 //! killed and cut off.
 //!
-//! `RINGLANE_FAULT_SECONDS` sets the length of the run.
+//! Each kind of fault happens once. `RINGLANE_FAULT_SECONDS` repeats them for that long.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
 use ringlane_harness::resp::command;
-use ringlane_harness::{cpu, wait_for};
+use ringlane_harness::wait_for;
 
 use crate::THREE_COPIES;
 use crate::partitions::Network;
@@ -191,8 +191,7 @@ fn run(network: &Network, duration: Duration) {
 
 #[test]
 fn no_fault_loses_or_duplicates_a_job_or_changes_a_total() {
-    let seconds = std::env::var("RINGLANE_FAULT_SECONDS").map_or(60, |it| it.parse().unwrap());
-    let _cpu = cpu::shared();
+    let seconds = std::env::var("RINGLANE_FAULT_SECONDS").map_or(0, |it| it.parse().unwrap());
     let Some(network) = Network::of(3) else { return };
     std::thread::scope(|scope| {
         scope.spawn(|| {

@@ -80,7 +80,6 @@ fn work(mut client: Client, number: usize, end: &AtomicBool) -> u64 {
 #[test]
 fn clients_and_the_log_lose_nothing_while_cores_move() {
     skip_unless!(cfg!(debug_assertions), "a debug build, whose cores move on request");
-    let _cpu = cpu::shared();
     let directory = scratch_dir("moving-cores");
     let logged = ["--log-dir", directory.to_str().unwrap(), "--fsync", "always"];
     for flags in [&[][..], &logged] {

@@ -66,7 +66,8 @@ fn stat(name: &str) -> Option<u64> {
 
 /// Repeats a phase for its share of the time.
 fn run(phase: &Phase) {
-    let _cpu = cpu::shared();
+    // The wait for a slot is not part of the share.
+    cpu::take_slot();
     let share = stat("RINGLANE_CONSERVATION_SECONDS").unwrap_or(SECONDS) / PHASES.len() as u64;
     let share = Duration::from_secs(share.max(1));
     let begun = Instant::now();

@@ -4,7 +4,7 @@
 //! fails the test. Every process is killed when its value is dropped, and its log is printed if the
 //! test has failed. [`require!`] is the only way to skip a test.
 //!
-//! Ports, addresses and the locks of [`cpu`] are shared through files, so the harness works both
+//! Ports, addresses and the slots of [`cpu`] are shared through files, so the harness works both
 //! when each test is a process (nextest) and when tests are threads (`cargo test`).
 //!
 //! | variable | effect |
@@ -12,6 +12,7 @@
 //! | `RINGLANE_BINARY` | The server to test, instead of the one that Cargo built. |
 //! | `RINGLANE_PREVIOUS` | The server of the previous release, for the upgrade tests. |
 //! | `RINGLANE_REQUIRE=all` | A missing requirement fails the test. |
+//! | `RINGLANE_TEST_THREADS=consolidated` | Servers may run several cores on one thread, as by default. |
 //! | `RINGLANE_FIGURES=shown` | Limits on time and memory are not checked (sanitizer builds). |
 //!
 //! This crate is internal to Ringlane and has no stable API.

@@ -26,6 +26,7 @@ impl Postgresql {
     /// PostgreSQL is not installed.
     pub fn start() -> Result<Self, String> {
         let programs = programs().ok_or("its programs were not found")?;
+        crate::cpu::take_slot();
         let is_root = rustix::process::geteuid().is_root();
         let account = is_root.then(|| id("-u").zip(id("-g")).ok_or("no user postgres"));
         let (account, port) = (account.transpose()?, free_port());

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::{binary, wait_for};
+use crate::{binary, cpu, wait_for};
 
 /// How much of a log is kept. The rest is read and discarded.
 const LOG_BYTES_MAX: usize = 16 << 20;
@@ -18,12 +18,14 @@ const PRINTED_BYTES_MAX: usize = 64 << 10;
 
 /// A command that runs the binary under test.
 pub fn ringlane() -> Command {
+    cpu::take_slot();
     Command::new(binary())
 }
 
 /// A command that runs the binary under test through a wrapper such as `env` or `taskset`.
 pub fn ringlane_by(prefix: &[impl AsRef<str>]) -> Command {
     let [program, arguments @ ..] = prefix else { return ringlane() };
+    cpu::take_slot();
     let mut command = Command::new(program.as_ref());
     command.args(arguments.iter().map(AsRef::as_ref)).arg(binary());
     command
@@ -74,6 +76,7 @@ impl Process {
 
     /// Starts `command` with the given stderr, which is collected only if it is `Stdio::piped()`.
     pub fn spawn_with_stderr(command: &mut Command, stderr: impl Into<Stdio>) -> Self {
+        cpu::take_slot();
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(stderr).spawn();
         let mut child = child.unwrap_or_else(|error| panic!("{command:?}: {error}"));
         let log = Arc::<Mutex<Vec<u8>>>::default();

@@ -114,6 +114,7 @@ pub fn has_tool(name: &str) -> bool {
 /// parts.
 #[track_caller]
 pub fn run_script(script: &mut Command) -> Result<(), String> {
+    crate::cpu::take_slot();
     let interpreter = script.get_program().display().to_string();
     let output = script.output().map_err(|error| format!("{interpreter}: {error}"))?;
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

@@ -37,6 +37,8 @@ impl ShiftedClock {
 
     /// A clock that shows this Unix time now.
     pub fn at(seconds: u64) -> Self {
+        // The clock would run on while the test waits for a slot.
+        crate::cpu::take_slot();
         Self::ahead_by(seconds.cast_signed() - Self::host_seconds())
     }
 

@@ -8,7 +8,7 @@ use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use ringlane_harness::require;
+use ringlane_harness::{cpu, require};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 /// Namespaces of these tests are called this, the process id and a number.
@@ -49,6 +49,8 @@ impl Network {
     pub fn of(hosts: usize) -> Option<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         require!(rustix::process::geteuid().is_root(), "root, for network namespaces");
+        // The nodes are started by another thread, which enters the network.
+        cpu::take_slot();
         remove_leftovers();
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let network = Self { name: format!("{NAME}-{}-{number}", std::process::id()), hosts };

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::LazyLock;
 
 use ringlane_harness::resp::command;
-use ringlane_harness::{Client, Server, cpu, free_port};
+use ringlane_harness::{Client, Server, free_port};
 use ringlane_protocol::resp::RespCommand;
 use ringlane_protocol::resp::RespCommand::*;
 use ringlane_types::command::Categories;
@@ -434,7 +434,6 @@ fn changes_nothing(command: RespCommand) -> bool {
 
 #[test]
 fn each_command_of_redis_is_short_turns_at_its_largest() {
-    let _cpu = cpu::shared();
     let (server, _subscribers) = crowded();
     let is_changed = Cell::new(true);
     let mut too_long = Vec::new();
