@@ -1,7 +1,6 @@
 //! Simulates whole nodes of several cores, fed with RESP bytes over sockets in memory.
 //!
-//! Everything in `ringlane-core` and below is the product's code: connections, blocked clients,
-//! tracking, the mesh, links, the engine, Lua and replication. Odd seeds run a standalone node, and
+//! The nodes are those of `ringlane-simulation`. Odd seeds run a standalone node, and
 //! even seeds a strict cluster. Threads stall, clients disconnect, and with three seeds in five
 //! the cores keep moving between threads. In a cluster, nodes also pause, crash and are cut off, and
 //! links break. `workload.rs` lists the checks.
@@ -13,10 +12,8 @@
 mod applications;
 mod backing;
 mod client;
-mod control;
 mod driver;
 mod library;
-mod node;
 mod workload;
 mod world;
 

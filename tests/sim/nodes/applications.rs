@@ -16,10 +16,10 @@ use ringlane_client::machine::{
     Delta, Machine, Operation, Progress, Request, Response, Sharing, Target, Ticket,
 };
 use ringlane_client::{Config, Error, ErrorKind, NearCache};
+use ringlane_simulation::FIRST_PORT;
 use ringlane_testing::network::MemoryNet;
 
 use super::driver::Driver;
-use super::node::FIRST_PORT;
 use super::workload::Coverage;
 use super::world::World;
 
@@ -152,7 +152,9 @@ impl Applications {
     }
 
     pub fn run(&mut self, world: &mut World) -> Result<(), String> {
-        let (now, cut_off) = (world.net.now(), world.cut_off.filter(|_| self.shares_partitions));
+        let now = world.net.now();
+        let cut_off =
+            (0..world.nodes.len()).find(|at| self.shares_partitions && world.is_partitioned(*at));
         self.drivers.iter_mut().for_each(|driver| driver.receive(world, cut_off));
         (0..self.callers.len()).try_for_each(|caller| self.poll(caller, now))?;
         for number in 0..self.callers.len() {

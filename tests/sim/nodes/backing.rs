@@ -100,7 +100,7 @@ impl Backing {
         let now = world.net.now();
         self.next_at = now + 20 * MS;
         for at in 0..world.nodes.len() {
-            let cores = world.nodes[at].as_ref().map_or(0, |it| it.threads.len());
+            let cores = world.nodes[at].as_ref().map_or(0, |it| it.cores().count());
             (0..cores).for_each(|core| self.take_work(world, (at, core)));
         }
         for job in Vec::from_iter(self.jobs.extract_if(.., |job| job.due <= now)) {

@@ -3,14 +3,15 @@
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use ringlane_protocol::resp::{RedisReply, RespValue, Unread};
+use ringlane_protocol::resp::RedisReply;
+use ringlane_simulation::ReplyReader;
 
 use super::workload::{Role, Step};
 
 pub struct Client {
     pub role: Role,
     pub socket: Option<OwnedFd>,
-    input: Vec<u8>,
+    pub reader: ReplyReader,
     /// The request in flight.
     pub request: Option<Request>,
     /// When the client sends its next request.
@@ -27,44 +28,27 @@ pub struct Request {
 
 /// Encodes commands whose arguments are separated by spaces. A tab stands for a space in a script.
 pub fn encode(commands: &[String]) -> Vec<u8> {
-    let mut bytes = String::new();
+    let mut bytes = Vec::new();
     for command in commands {
-        bytes += &format!("*{}\r\n", command.split(' ').count());
-        command.split(' ').for_each(|word| bytes += &format!("${}\r\n{word}\r\n", word.len()));
+        ringlane_simulation::encode(&Vec::from_iter(command.split(' ')), &mut bytes);
     }
-    bytes.into_bytes()
+    bytes
 }
 
 impl Client {
     pub fn new(role: Role) -> Self {
-        Self { role, socket: None, input: Vec::new(), request: None, next_at: Duration::ZERO }
-    }
-
-    /// Adds received bytes. Returns the complete messages, and for each whether it is a push.
-    pub fn receive(&mut self, bytes: &[u8]) -> Vec<(RedisReply, bool)> {
-        self.input.extend(bytes);
-        let mut messages = Vec::new();
-        while let Some(&kind) = self.input.first() {
-            // A push has the form of an array.
-            self.input[0] = if kind == b'>' { b'*' } else { kind };
-            match RespValue::read(&self.input) {
-                Ok((value, length)) => {
-                    messages.push((RedisReply::from(value), kind == b'>'));
-                    self.input.drain(..length);
-                }
-                Err(Unread::Incomplete) => {
-                    self.input[0] = kind;
-                    break;
-                }
-                Err(Unread::Invalid) => panic!("not RESP: {}", self.input.escape_ascii()),
-            }
+        Self {
+            role,
+            socket: None,
+            reader: ReplyReader::default(),
+            request: None,
+            next_at: Duration::ZERO,
         }
-        messages
     }
 
     /// Forgets the connection. Returns its socket, and the request whose outcome stays unknown.
     pub fn disconnect(&mut self) -> (Option<OwnedFd>, Option<Request>) {
-        self.input.clear();
+        self.reader = ReplyReader::default();
         (self.socket.take(), self.request.take())
     }
 }

@@ -8,9 +8,9 @@ use ringlane_client::machine::{ConnectionId, Event, Machine};
 use ringlane_client::{Error, ErrorKind};
 use ringlane_protocol::compact::Push;
 use ringlane_protocol::compact::client::ResponseFrame;
+use ringlane_simulation::FIRST_PORT;
 use ringlane_testing::network::MemoryNet;
 
-use super::node::FIRST_PORT;
 use super::world::World;
 
 pub struct Driver {

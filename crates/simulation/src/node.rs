@@ -1,96 +1,64 @@
 //! One server process of the whole-node simulation: real cores, on threads that each have an
 //! in-memory replacement for io_uring.
 
-use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use ringlane_config::{ClusterConfig, Config, ListenerKind, ListenerReach};
+use ringlane_config::{ListenerKind, ListenerReach};
 use ringlane_core::core_message::{CoreCommand, CoreEvent, CoreMessage};
 use ringlane_core::mesh::{self, MessageLane};
 use ringlane_core::{Core, CoreGroup, IdlePlan, NodeParts, SharedNode, setup};
-use ringlane_engine::ScriptHost;
 use ringlane_io::{Inboxes, IoEvent, Token};
 use ringlane_scripts::{ScriptSettings, Scripts};
 use ringlane_testing::back_end::MemoryBackEnd;
 use ringlane_testing::network::MemoryNet;
+use ringlane_testing::power_cuts::FaultyDisk;
 use ringlane_types::hash::HashSecret;
 
-use super::control::Control;
+use crate::control::Control;
+use crate::disk::LogWriter;
+use crate::shape::{Shape, address};
 
-pub const OPERATION_TIMEOUT: Duration = Duration::from_millis(800);
-/// The client port of the first node. Each further node has the next one.
-pub const FIRST_PORT: u16 = 11211;
-
-/// The size of a world, and what is not the default in its nodes.
-#[derive(Clone, Copy, Debug)]
-pub struct Shape {
-    /// One for a standalone node.
-    pub nodes: usize,
-    pub cores: usize,
-    /// Small receive buffers split requests anywhere.
-    pub buffer_bytes: usize,
-    /// Whether `b:` is a write-behind prefix, and `t:` a write-through one.
-    pub is_backed: bool,
+/// What a machine keeps when its node restarts.
+pub(crate) struct Host {
+    /// The error of its system clock.
+    pub(crate) clock_ahead: Duration,
+    pub(crate) disk: FaultyDisk,
 }
 
-pub fn address(node: usize) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, node as u8 + 1], 7946))
-}
-
-fn config(number: usize, shape: Shape) -> Config {
-    let prefixes = ["b:=behind", "t:=through"].into_iter().filter(|_| shape.is_backed);
-    let backed = Vec::from_iter(prefixes.map(|it| it.parse().expect("valid")));
-    let cluster = ClusterConfig {
-        backed: backed.clone(),
-        node_id: format!("n{number}"),
-        join: (0..shape.nodes).map(|node| address(node).into()).collect(),
-        replication: ClusterConfig::replication(3, 2, 2).expect("valid"),
-        points_per_weight: 8,
-        probe_period: Duration::from_millis(200),
-        dead_after: Duration::from_millis(600),
-        operation_timeout: OPERATION_TIMEOUT,
-        ..ClusterConfig::new(address(number))
-    };
-    Config {
-        port: FIRST_PORT + number as u16,
-        cpus: vec![0; shape.cores],
-        memory_bytes: shape.cores as u64 * (16 << 20),
-        cluster: (shape.nodes > 1).then_some(cluster),
-        backed,
-        ..Config::default()
-    }
-}
-
-pub struct SimThread {
+struct SimThread {
     group: CoreGroup,
     back_end: MemoryBackEnd,
     /// When the thread has work without any event.
     due: Option<Duration>,
     is_deferring: bool,
     /// The thread runs no turn before this time.
-    pub stalled_until: Duration,
+    stalled_until: Duration,
 }
 
+/// A node that runs.
 pub struct SimNode {
+    /// What its threads share.
     pub state: Arc<SharedNode>,
-    pub threads: Vec<SimThread>,
+    threads: Vec<SimThread>,
     /// For each core, the connections in its listener's queue.
     accepted: Vec<Vec<OwnedFd>>,
     inboxes: Inboxes<Box<Core>>,
-    pub control: Option<Control>,
+    log: Option<LogWriter>,
+    pub(crate) control: Option<Control>,
     lanes: Vec<MessageLane>,
     woken: Arc<AtomicU64>,
-    pub paused_until: Duration,
+    pub(crate) paused_until: Duration,
 }
 
 impl SimNode {
-    pub fn start(number: usize, shape: Shape, clock_ahead: Duration, net: &MemoryNet) -> Self {
-        let (config, woken) = (config(number, shape), Arc::new(AtomicU64::new(u64::MAX)));
-        let host = net.host_with(shape.cores, clock_ahead, woken.clone());
+    pub(crate) fn start(number: usize, shape: &Shape, machine: &Host, net: &MemoryNet) -> Self {
+        let (config, woken) = (shape.config_of(number), Arc::new(AtomicU64::new(u64::MAX)));
+        let cores = shape.cores();
+        let host = net.host_with(cores, machine.clock_ahead, woken.clone());
         let (hash_seed, secret) = (host.random(), HashSecret::of_seed(host.random()));
         let scripts = Arc::new(Scripts::new(ScriptSettings {
             memory_bytes: config.scripts.memory_bytes as usize,
@@ -99,19 +67,19 @@ impl SimNode {
             clock: || Duration::ZERO,
             seed: host.random(),
         }));
-        let script_host = Arc::new(ScriptHost::new(
-            scripts.clone(),
-            config.limits(),
-            secret.clone(),
-            shape.cores,
-        ));
-        let (meshes, lanes) =
-            mesh::build(shape.cores, config.queues.mesh_ring_bytes as usize, &host);
+        let (meshes, lanes) = mesh::build(cores, config.queues.mesh_ring_bytes as usize, &host);
         let parts = NodeParts { host, layers: None, scripts: Some(scripts), other_files: 0 };
         let state = Arc::new(SharedNode::new(config, parts));
-        let threads = meshes.into_iter().enumerate().map(|(core, mesh)| {
+        let script_host = setup::script_host(&state, &meshes[0], secret.clone());
+        let mut engines = Vec::from_iter((0..cores).map(|core| {
             let mut engine = setup::engine(&state, core, hash_seed, Rc::new(secret.clone()));
-            engine.allow_scripts(script_host.clone());
+            engine.allow_scripts(script_host.clone().expect("the node runs scripts"));
+            engine
+        }));
+        let (log, recovered) = (shape.has_disk())
+            .then(|| LogWriter::recover(&state, machine.disk.clone(), &mut engines))
+            .unzip();
+        let threads = meshes.into_iter().zip(engines).enumerate().map(|(core, (mesh, engine))| {
             let mut group = CoreGroup::new(core, state.clone());
             group.add(Box::new(Core::new(engine, state.clone(), mesh, Vec::new())));
             SimThread {
@@ -122,12 +90,14 @@ impl SimNode {
                 stalled_until: Duration::ZERO,
             }
         });
-        let control = (shape.nodes > 1).then(|| Control::new(&state, address(number), hash_seed));
+        let control = (shape.is_cluster())
+            .then(|| Control::new(&state, address(number), hash_seed, recovered.flatten()));
         Self {
             threads: threads.collect(),
-            accepted: (0..shape.cores).map(|_| Vec::new()).collect(),
-            inboxes: Inboxes::new(shape.cores),
+            accepted: (0..cores).map(|_| Vec::new()).collect(),
+            inboxes: Inboxes::new(cores),
             state,
+            log,
             control,
             lanes,
             woken,
@@ -135,30 +105,32 @@ impl SimNode {
         }
     }
 
+    /// Its cores, in no particular order.
     pub fn cores(&self) -> impl Iterator<Item = &Core> {
         self.threads.iter().flat_map(|it| it.group.cores().filter_map(|core| it.group.core(core)))
     }
 
+    /// A core, on whichever thread it runs.
     pub fn core_mut(&mut self, core: usize) -> &mut Core {
         let thread = self.threads.iter_mut().find(|it| it.group.core(core).is_some());
         thread.expect("every core has a thread").group.core_mut(core)
     }
 
     /// Has the listener of `core` accept a client's connection.
-    pub fn accept(&mut self, core: usize, socket: OwnedFd) {
+    pub(crate) fn accept(&mut self, core: usize, socket: OwnedFd) {
         self.accepted[core].push(socket);
         self.state.host.wake(core);
     }
 
     /// Sends a command of the control executor to a core.
-    pub fn command(&mut self, core: usize, command: CoreCommand) {
+    pub(crate) fn command(&mut self, core: usize, command: CoreCommand) {
         self.lanes[core].waiting().push_back(CoreMessage::Command(command));
         self.lanes[core].publish();
         self.state.host.wake(core);
     }
 
     /// Takes the cores' reports to the control executor.
-    pub fn take_events(&mut self) -> Vec<CoreEvent> {
+    pub(crate) fn take_events(&mut self) -> Vec<CoreEvent> {
         let mut events = Vec::new();
         for (core, lane) in self.lanes.iter_mut().enumerate() {
             while let Some(CoreMessage::Event(event)) = lane.take() {
@@ -171,8 +143,26 @@ impl SimNode {
         events
     }
 
+    /// Keeps a thread from running before `until`.
+    pub(crate) fn stall(&mut self, thread: usize, until: Duration) {
+        self.threads[thread].stalled_until = until;
+    }
+
+    /// When any part of the node has work.
+    pub(crate) fn due(&self, now: Duration) -> Option<Duration> {
+        let turns = (0..self.threads.len()).filter_map(|thread| self.turn_at(thread));
+        let log = self.log.as_ref().and_then(LogWriter::due);
+        let control = self.control.as_ref().and_then(|it| it.wait(self.state.clock.now()));
+        let at = turns.chain(log).chain(control.map(|wait| now + wait)).min()?;
+        Some(at.max(self.paused_until))
+    }
+
+    pub(crate) fn run_disk(&mut self, now: Duration) {
+        self.log.iter_mut().for_each(|log| log.run(&self.state, now));
+    }
+
     /// When a thread will run its next turn. A thread that nobody wakes sleeps, as in the server.
-    pub fn turn_at(&self, number: usize) -> Option<Duration> {
+    pub(crate) fn turn_at(&self, number: usize) -> Option<Duration> {
         let thread = &self.threads[number];
         let at = match self.woken.load(Relaxed) >> number & 1 {
             1 => Duration::ZERO,
@@ -182,7 +172,7 @@ impl SimNode {
     }
 
     /// Runs a turn of a thread. Returns the number of cores that have left it.
-    pub fn turn(&mut self, number: usize, now: Duration) -> usize {
+    pub(crate) fn turn(&mut self, number: usize, now: Duration) -> usize {
         self.woken.fetch_and(!(1 << number), Relaxed);
         let SimThread { group, back_end, due, is_deferring, .. } = &mut self.threads[number];
         let completions = back_end.reap(|token: Token, at, bytes: &[u8]| {

@@ -12,21 +12,27 @@ use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
 use ringlane_cluster::manager::{ClusterManager, ManagerEffect, ManagerEvent};
 use ringlane_cluster::manager_notice::ManagerNotice;
+use ringlane_cluster::membership::Health;
+use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_core::core_message::{CoreCommand, CoreEvent};
 use ringlane_core::{NewLink, SharedNode, members, setup};
+use ringlane_types::time::Instant;
 
-use super::node::{SimNode, address};
-use super::world::World;
+use crate::node::SimNode;
+use crate::scheduler::Simulation;
+use crate::shape::address;
 
-pub struct Control {
-    pub manager: ClusterManager,
+pub(crate) struct Control {
+    manager: ClusterManager,
     dialler: Dialler,
     party: Party,
     facts: HashMap<NodeKey, (PeerFacts, ClientEndpoint)>,
+    /// For a node that leaves, the time until which it waits for other nodes to copy its items.
+    leaves_at: Option<Duration>,
 }
 
 /// Something on its way to a control executor.
-pub enum Delivery {
+pub(crate) enum Delivery {
     Datagram(Vec<u8>),
     Message(Vec<u8>),
     /// The link between the two managers has ended. The number is that of the receiver's dial.
@@ -35,10 +41,34 @@ pub enum Delivery {
 }
 
 impl Control {
-    pub fn new(node: &SharedNode, address: SocketAddr, hash_seed: u64) -> Self {
+    pub(crate) fn new(
+        node: &SharedNode,
+        address: SocketAddr,
+        hash_seed: u64,
+        recovered: Option<RecoveryMetadata>,
+    ) -> Self {
         let party = setup::party(node, address, hash_seed);
         let dialler = Dialler::new(NodeKey::of(&party.id), party.core_count, node.host.random());
-        Self { manager: setup::manager(node, address), dialler, party, facts: HashMap::new() }
+        let mut manager = setup::manager(node, address);
+        recovered.into_iter().for_each(|metadata| manager.restore(metadata));
+        Self { manager, dialler, party, facts: HashMap::new(), leaves_at: None }
+    }
+
+    /// The time until the manager or the dialler has work.
+    pub(crate) fn wait(&self, now: Instant) -> Option<Duration> {
+        let deadlines =
+            self.manager.next_deadline().into_iter().chain(self.dialler.next_deadline());
+        deadlines.min().map(|at| at.since(now))
+    }
+
+    /// Whether the roster lists `count` members, and all of them are alive and have their data.
+    pub(crate) fn sees_complete(&self, count: usize) -> bool {
+        let Some(roster) = self.manager.roster() else { return false };
+        let members = self.manager.members();
+        let complete = members.iter().filter(|it| {
+            it.health == Health::Alive && it.settled >= roster.epoch && roster.has(it.key, it.boot)
+        });
+        roster.members().len() == count && complete.count() == count
     }
 
     fn party(&self) -> Party {
@@ -51,15 +81,12 @@ impl SimNode {
         self.control.as_mut().expect("a cluster node")
     }
 
-    /// When the manager or the dialler has work.
-    pub fn control_at(&self, now: Duration) -> Option<Duration> {
-        let Control { manager, dialler, .. } = self.control.as_ref()?;
-        let at = manager.next_deadline().into_iter().chain(dialler.next_deadline()).min()?;
-        Some((now + at.since(self.state.clock.now())).max(self.paused_until))
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.control.as_ref().is_some_and(|control| control.leaves_at.is_some())
     }
 
     fn command_all(&mut self, command: impl Fn() -> CoreCommand) {
-        (0..self.threads.len()).for_each(|core| self.command(core, command()));
+        (0..self.state.config.core_count()).for_each(|core| self.command(core, command()));
     }
 }
 
@@ -67,7 +94,22 @@ fn key(node: usize) -> NodeKey {
     NodeKey::of(&format!("n{node}"))
 }
 
-impl World {
+impl Simulation {
+    /// Has a member hand its items to the other nodes and stop, as on `SIGTERM`. Returns false,
+    /// without an effect, if the node is not a running member.
+    pub fn leave(&mut self, at: usize) -> bool {
+        let runs = |node: &SimNode| !node.is_leaving() && node.paused_until <= self.net.now();
+        if self.shape.is_router(at) || !self.nodes[at].as_ref().is_some_and(runs) {
+            return false;
+        }
+        self.trace(|| format!("n{at} leaves"));
+        let cluster = self.shape.config.cluster.as_ref().expect("only a cluster has members");
+        self.node(at).control().leaves_at = Some(self.net.now() + cluster.leave_timeout);
+        self.member_count -= 1;
+        self.manage(at, ManagerEvent::Leave);
+        true
+    }
+
     fn number_of(&self, node: NodeKey) -> usize {
         (0..self.nodes.len()).find(|at| key(*at) == node).expect("a node of this world")
     }
@@ -77,7 +119,7 @@ impl World {
     }
 
     /// Runs the control executor of a node that is not paused.
-    pub fn run_control(&mut self, at: usize) {
+    pub(crate) fn run_control(&mut self, at: usize) {
         let now = self.node(at).state.clock.now();
         for event in self.node(at).take_events() {
             if let CoreEvent::Lost { link, serial } = event {
@@ -94,9 +136,14 @@ impl World {
         while let Some(dial) = self.node(at).control().dialler.next(now) {
             self.dial(at, &dial);
         }
+        let (now, control) = (self.net.now(), self.node(at).control());
+        if control.leaves_at.is_some_and(|at| at <= now) && !control.manager.is_needed() {
+            self.manage(at, ManagerEvent::Shutdown);
+            self.crash(at);
+        }
     }
 
-    pub fn deliver(&mut self, from: usize, to: usize, delivery: Delivery) {
+    pub(crate) fn deliver(&mut self, from: usize, to: usize, delivery: Delivery) {
         let (node, address) = (key(from), address(from));
         match delivery {
             Delivery::Datagram(bytes) => {
@@ -115,7 +162,7 @@ impl World {
         }
     }
 
-    pub fn manage(&mut self, at: usize, event: ManagerEvent<'_>) {
+    pub(crate) fn manage(&mut self, at: usize, event: ManagerEvent<'_>) {
         let (clocks, mut effects) = (self.node(at).state.clock.reading(), Vec::new());
         let manager = &mut self.node(at).control().manager;
         manager.set_clocks(clocks);
@@ -161,12 +208,18 @@ impl World {
                 self.node(at).command_all(|| CoreCommand::Notice(notice.clone()));
             }
             ManagerEffect::Log(line) => self.trace(|| format!("n{at}: {}", line.text)),
-            other => panic!("n{at} does not expect {other:?}"),
+            ManagerEffect::DataRejected(why) => {
+                self.trace(|| format!("n{at} drops its data: {why}"))
+            }
+            ManagerEffect::HandedOver => {
+                self.node(at).control().leaves_at.iter_mut().for_each(|at| *at = Duration::ZERO);
+            }
+            other @ ManagerEffect::Superseded { .. } => panic!("n{at} does not expect {other:?}"),
         }
     }
 
     /// Closes the link between two managers at `at`'s end.
-    pub fn end_manager_link(&mut self, at: usize, other: usize) {
+    pub(crate) fn end_manager_link(&mut self, at: usize, other: usize) {
         self.manager_links.remove(&(at, other));
         if let Some(serial) = self.manager_links.remove(&(other, at)) {
             self.post(at, other, Delivery::LinkLost(serial));

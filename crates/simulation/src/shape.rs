@@ -1,0 +1,107 @@
+//! The size of a simulated system, and the settings of its nodes.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use ringlane_cluster::identity::Role;
+use ringlane_config::{ClusterConfig, Config, Fsync, JournalConfig, RedisLimits, SnapshotConfig};
+
+/// The time after which a cluster gives up on a request.
+pub const OPERATION_TIMEOUT: Duration = Duration::from_millis(800);
+/// The client port of the first node. Each further node has the next one.
+pub const FIRST_PORT: u16 = 11211;
+
+/// What a simulation starts with.
+#[derive(Clone, Debug)]
+pub struct Shape {
+    /// The number of nodes that hold keys. One is a standalone node.
+    pub nodes: usize,
+    /// The number of routers. Their numbers follow those of the other nodes.
+    pub routers: usize,
+    /// The size of a receive buffer. Small buffers split requests anywhere.
+    pub buffer_bytes: usize,
+    /// Whether the nodes keep changing their number of threads. Otherwise each core has its own.
+    pub moves_cores: bool,
+    /// The chance that a thread with work runs in a given tick. A low one reorders more.
+    pub turn_chance: f64,
+    /// The settings of every node, apart from its name, role and addresses.
+    pub config: Config,
+}
+
+impl Shape {
+    /// Nodes with 16 MiB per core. Several form a 3-2-2 cluster that detects failures quickly.
+    pub fn new(nodes: usize, cores: usize) -> Self {
+        let cluster = ClusterConfig {
+            join: (0..nodes).map(|node| address(node).into()).collect(),
+            replication: ClusterConfig::replication(3, 2, 2).expect("3-2-2 is valid"),
+            points_per_weight: 8,
+            probe_period: Duration::from_millis(200),
+            dead_after: Duration::from_millis(600),
+            operation_timeout: OPERATION_TIMEOUT,
+            ..ClusterConfig::new(address(0))
+        };
+        let cluster = (nodes > 1).then_some(cluster);
+        let config = Config { cpus: vec![0; cores], cluster, ..Config::default() };
+        Self {
+            nodes,
+            routers: 0,
+            buffer_bytes: 16 << 10,
+            moves_cores: false,
+            turn_chance: 0.9,
+            config,
+        }
+        .with_memory(cores as u64 * (16 << 20))
+    }
+
+    /// Sets `--memory`, and the limits that the server derives from it.
+    pub fn with_memory(mut self, bytes: u64) -> Self {
+        self.config.memory_bytes = bytes;
+        self.config.redis_limits = RedisLimits::for_memory(&self.config, false, false);
+        self
+    }
+
+    /// Gives each node a disk with a write-ahead log under `--fsync always`.
+    pub fn with_disk(mut self) -> Self {
+        self.config.snapshots = Some(SnapshotConfig::new("data".into()));
+        self.config.journal =
+            Some(JournalConfig { fsync: Fsync::Always, ..JournalConfig::new("data".into()) });
+        self
+    }
+
+    /// The number of cores of each node.
+    pub fn cores(&self) -> usize {
+        self.config.core_count()
+    }
+
+    /// Whether the nodes form a cluster.
+    pub fn is_cluster(&self) -> bool {
+        self.config.cluster.is_some()
+    }
+
+    /// Whether a node keeps its data when it crashes.
+    pub fn has_disk(&self) -> bool {
+        self.config.journal.is_some()
+    }
+
+    pub(crate) fn is_router(&self, node: usize) -> bool {
+        (self.nodes..self.nodes + self.routers).contains(&node)
+    }
+
+    pub(crate) fn config_of(&self, node: usize) -> Config {
+        let mut config = Config { port: FIRST_PORT + node as u16, ..self.config.clone() };
+        if let Some(cluster) = &mut config.cluster {
+            cluster.node_id = format!("n{node}");
+            (cluster.listen, cluster.advertise) = (address(node), address(node).into());
+            cluster.backed.clone_from(&config.backed);
+            if self.is_router(node) {
+                cluster.role = Role::Router;
+            }
+        }
+        config
+    }
+}
+
+/// The address at which other nodes reach `node`.
+pub(crate) fn address(node: usize) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, node as u8 + 1], 7946))
+}
