@@ -1,4 +1,5 @@
-//! Checks whether the history of operations on one key is linearizable.
+//! Checks whether a history of operations is linearizable. If each operation is a whole
+//! transaction on several keys, that is strict serializability.
 //!
 //! The search is that of Wing and Gong ("Testing and verifying concurrent objects", 1993) with
 //! Lowe's memoization of states ("Testing for linearizability", 2017), as in Porcupine: pick any
@@ -6,6 +7,29 @@
 //! explained.
 
 use std::collections::HashSet;
+use std::hash::Hash;
+
+/// An operation together with the result that its client saw.
+pub trait Operation: PartialEq {
+    /// The data that operations work on. A history starts with the default.
+    type State: Clone + Default + Eq + Hash;
+
+    /// The state after the operation, or `None` if its result is impossible in `state`.
+    fn apply(&self, state: &Self::State) -> Option<Self::State>;
+
+    /// Whether the operation changes no state in which it is possible.
+    fn is_read(&self) -> bool;
+
+    /// Whether the operation must take effect after `other` although the two overlap in time.
+    fn follows(&self, _other: &Self) -> bool {
+        false
+    }
+
+    /// Whether the operation may also have had no effect, although it has ended.
+    fn is_optional(&self) -> bool {
+        false
+    }
+}
 
 /// What an operation did to a number, which is 0 at first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,10 +42,11 @@ pub enum Action {
     Get(u64),
 }
 
-impl Action {
-    /// Returns the new number, or `None` if the operation is inconsistent with `number`.
-    fn apply(self, number: u64) -> Option<u64> {
-        match self {
+impl Operation for Action {
+    type State = u64;
+
+    fn apply(&self, &number: &u64) -> Option<u64> {
+        match *self {
             Action::Set(stored) => Some(stored),
             Action::Increment(reported) => {
                 Some(number + 1).filter(|sum| reported.is_none_or(|reported| reported == *sum))
@@ -30,6 +55,12 @@ impl Action {
         }
     }
 
+    fn is_read(&self) -> bool {
+        matches!(self, Action::Get(_))
+    }
+}
+
+impl Action {
     fn writes(self, number: u64) -> bool {
         matches!(self, Action::Set(result) | Action::Increment(Some(result)) if result == number)
     }
@@ -37,9 +68,9 @@ impl Action {
 
 /// An operation as its client saw it, on a clock common to all clients.
 #[derive(Clone, Copy, Debug)]
-pub struct Event {
+pub struct Event<A = Action> {
     /// What it did.
-    pub action: Action,
+    pub action: A,
     /// When it was asked for.
     pub began: u64,
     /// When the reply arrived. `None` after an error or without a reply: the operation may then
@@ -60,45 +91,58 @@ pub fn excuse_early_reads(history: &mut [Event]) {
 }
 
 /// Whether there is an order of the operations that agrees with their times and results.
-pub fn is_linearizable(history: &[Event]) -> bool {
-    let mut history = history.to_vec();
+pub fn is_linearizable<A: Operation>(history: &[Event<A>]) -> bool {
+    has_serial_order(history, usize::MAX).expect("the search has no limit")
+}
+
+/// Like [`is_linearizable`], but gives up with `None` after `states_max` states.
+pub fn has_serial_order<A: Operation>(history: &[Event<A>], states_max: usize) -> Option<bool> {
+    let mut history = Vec::from_iter(history);
     history.sort_by_key(|event| event.began);
-    // A state is the number, the count of operations considered so far, and those among them that
+    // A state is the data, the count of operations considered so far, and those among them that
     // are not applied yet.
-    let mut stack = vec![(0, 0, Vec::<usize>::new())];
+    let mut stack = vec![(A::State::default(), 0, Vec::<usize>::new())];
     let mut seen = HashSet::new();
-    while let Some((number, mut next, mut open)) = stack.pop() {
-        let end = |at: &usize| history[*at].ended;
+    while let Some((data, mut next, mut open)) = stack.pop() {
+        let (end, action) = (|at: &usize| history[*at].ended, |at: &usize| &history[*at].action);
         let mut first_end = open.iter().filter_map(end).min();
         while next < history.len() && first_end.is_none_or(|end| history[next].began <= end) {
             open.push(next);
             first_end = first_end.into_iter().chain(end(&next)).min();
             next += 1;
         }
-        if first_end.is_none() {
-            return true;
+        if first_end.is_none() || seen.len() > states_max {
+            return first_end.is_none().then_some(true);
         }
+        // An operation without an end can be late, so nothing waits for it.
+        let waits = |at| open.iter().any(|it| end(it).is_some() && action(at).follows(action(it)));
+        let mut choices = Vec::from_iter(open.iter().filter(|at| !waits(at)).copied());
         // A read that fits loses nothing by going first. Those without an end are tried last.
-        let fits = |at: &usize| history[*at].action == Action::Get(number);
-        let mut choices =
-            open.iter().copied().find(fits).map_or_else(|| open.clone(), |read| vec![read]);
+        let fits = |at: &usize| action(at).is_read() && action(at).apply(&data).is_some();
+        if let Some(read) = choices.iter().copied().find(fits) {
+            choices = vec![read];
+        }
         choices.sort_by_key(|at| std::cmp::Reverse(end(at).unwrap_or(u64::MAX)));
-        let mut has_unknown_increment = false;
-        for chosen in choices {
-            let Event { action, ended, .. } = history[chosen];
-            // All that have begun are alike from here on.
-            let is_unknown = action == Action::Increment(None) && ended.is_none();
-            if is_unknown && std::mem::replace(&mut has_unknown_increment, true) {
+        for (index, chosen) in choices.iter().enumerate() {
+            // Equal operations without an end are interchangeable once they have begun.
+            let is_alike = |other: &usize| end(other).is_none() && action(other) == action(chosen);
+            if end(chosen).is_none() && choices[..index].iter().any(is_alike) {
                 continue;
             }
-            let Some(number) = action.apply(number) else { continue };
-            let state = (number, next, open.iter().copied().filter(|at| *at != chosen).collect());
-            if seen.insert(state.clone()) {
-                stack.push(state);
+            // An operation without an end that changes nothing may as well never take effect.
+            let applied =
+                action(chosen).apply(&data).filter(|it| end(chosen).is_some() || *it != data);
+            for data in
+                applied.into_iter().chain(action(chosen).is_optional().then(|| data.clone()))
+            {
+                let state = (data, next, open.iter().copied().filter(|at| at != chosen).collect());
+                if seen.insert(state.clone()) {
+                    stack.push(state);
+                }
             }
         }
     }
-    false
+    Some(false)
 }
 
 #[cfg(test)]
