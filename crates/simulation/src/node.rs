@@ -13,7 +13,7 @@ use ringlane_core::mesh::{self, MessageLane};
 use ringlane_core::{Core, CoreGroup, IdlePlan, NodeParts, SharedNode, setup};
 use ringlane_io::{Inboxes, IoEvent, Token};
 use ringlane_scripts::{ScriptSettings, Scripts};
-use ringlane_testing::back_end::MemoryBackEnd;
+use ringlane_testing::back_end::{Completion, MemoryBackEnd};
 use ringlane_testing::network::MemoryNet;
 use ringlane_testing::power_cuts::FaultyDisk;
 use ringlane_types::hash::HashSecret;
@@ -182,17 +182,7 @@ impl SimNode {
         if *is_deferring && completions.is_empty() && !group.has_work() {
             group.end_deferrals();
         }
-        group.begin_turn();
-        for core in group.cores() {
-            for socket in self.accepted[core].drain(..) {
-                let (reach, kind) = (ListenerReach::Node, ListenerKind::PLAIN);
-                group.accept(core, IoEvent::Accepted { socket, reach, kind });
-            }
-        }
-        for completion in completions {
-            completion.deliver(|event| assert!(group.handle(event), "a completion is expected"));
-        }
-        group.end_turn();
+        run_cores(group, &mut self.accepted, completions);
         std::iter::from_fn(|| group.poll_output()).for_each(|request| back_end.submit(request));
         let leaving = Vec::from_iter(group.leaving().clone().filter_map(|core| group.depart(core)));
         let (is_busy, plan) = (group.has_work(), group.idle_plan());
@@ -218,4 +208,20 @@ impl SimNode {
             self.threads[thread].group.add(core);
         }
     }
+}
+
+/// The product's part of a turn. The cost check counts its instructions, and finds it by name.
+#[inline(never)]
+fn run_cores(group: &mut CoreGroup, accepted: &mut [Vec<OwnedFd>], completions: Vec<Completion>) {
+    group.begin_turn();
+    for core in group.cores() {
+        for socket in accepted[core].drain(..) {
+            let (reach, kind) = (ListenerReach::Node, ListenerKind::PLAIN);
+            group.accept(core, IoEvent::Accepted { socket, reach, kind });
+        }
+    }
+    for completion in completions {
+        completion.deliver(|event| assert!(group.handle(event), "a completion is expected"));
+    }
+    group.end_turn();
 }

@@ -162,6 +162,12 @@ impl Simulation {
         !self.has_faults() && controls.all(|control| control.sees_complete(self.member_count))
     }
 
+    /// The bytes that the links between cores have carried. The managers' messages are not counted.
+    pub fn link_bytes(&self) -> u64 {
+        let links = self.routes.iter().filter(|route| route.other.is_some());
+        links.map(|route| self.net.carried_bytes(route.connection)).sum()
+    }
+
     /// Whether a coordinator is working on a request.
     pub fn has_operations(&self) -> bool {
         let mut cores = self.nodes.iter().flatten().flat_map(SimNode::cores);

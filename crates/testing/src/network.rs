@@ -190,6 +190,11 @@ impl MemoryNet {
         self.change(connection, |end| end.is_reset = true);
     }
 
+    /// The bytes that the two ends of a connection have received.
+    pub fn carried_bytes(&self, ConnectionId(first): ConnectionId) -> u64 {
+        self.sockets().ends[first..first + 2].iter().map(|end| end.received_bytes).sum()
+    }
+
     /// Sends `bytes`, however many wait already.
     pub fn write(&self, socket: &OwnedFd, bytes: &[u8]) {
         let mut sockets = self.sockets();
