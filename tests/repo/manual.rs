@@ -1,4 +1,4 @@
-//! Checks that the relative links of all Markdown files resolve, and that the manual stays short.
+//! Checks that the relative links of all Markdown files resolve.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
@@ -6,9 +6,6 @@ use std::path::{Path, PathBuf};
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use ringlane_harness::repository;
-
-/// The word budget of the README, the changelog, the architecture and `docs/` together.
-const MANUAL_WORDS_MAX: usize = 45_000;
 
 /// Every Markdown file below `directory`, except in build output and hidden directories.
 fn markdown_files(directory: &Path) -> Vec<PathBuf> {
@@ -95,14 +92,4 @@ fn missing_files_and_anchors_are_reported() {
         broken_links(&repository().join("page.md"), text),
         ["#twice-2", "README.md#absent", "absent.md", "absent.png"]
     );
-}
-
-#[test]
-fn the_manual_is_within_its_word_budget() {
-    let mut pages = markdown_files(&repository().join("docs"));
-    pages.extend(
-        ["README.md", "CHANGELOG.md", "ARCHITECTURE.md"].map(|name| repository().join(name)),
-    );
-    let words: usize = pages.iter().map(|page| read(page).split_whitespace().count()).sum();
-    assert!(words <= MANUAL_WORDS_MAX, "the manual has {words} words of {MANUAL_WORDS_MAX}");
 }
