@@ -1,43 +1,26 @@
-//! Simulates each node's control executor, which runs the membership logic (the cluster manager):
-//! delivers the manager's messages, and connects nodes with the real dialler and handshake.
+//! The state of a cluster node's control executor: its cluster manager and its dialler.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use ringlane_cluster::dialler::{Dial, Dialler, LinkId};
-use ringlane_cluster::handshake::{Handshake, HandshakeStep, LinkSession, Party};
+use ringlane_cluster::dialler::Dialler;
+use ringlane_cluster::handshake::Party;
 use ringlane_cluster::identity::NodeKey;
-use ringlane_cluster::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
-use ringlane_cluster::manager::{ClusterManager, ManagerEffect, ManagerEvent};
-use ringlane_cluster::manager_notice::ManagerNotice;
+use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
+use ringlane_cluster::manager::ClusterManager;
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::recovery_metadata::RecoveryMetadata;
-use ringlane_core::core_message::{CoreCommand, CoreEvent};
-use ringlane_core::{NewLink, SharedNode, members, setup};
+use ringlane_core::{SharedNode, setup};
 use ringlane_types::time::Instant;
 
-use crate::node::SimNode;
-use crate::scheduler::Simulation;
-use crate::shape::address;
-
 pub(crate) struct Control {
-    manager: ClusterManager,
-    dialler: Dialler,
-    party: Party,
-    facts: HashMap<NodeKey, (PeerFacts, ClientEndpoint)>,
+    pub(crate) manager: ClusterManager,
+    pub(crate) dialler: Dialler,
+    pub(crate) party: Party,
+    pub(crate) facts: HashMap<NodeKey, (PeerFacts, ClientEndpoint)>,
     /// For a node that leaves, the time until which it waits for other nodes to copy its items.
-    leaves_at: Option<Duration>,
-}
-
-/// Something on its way to a control executor.
-pub(crate) enum Delivery {
-    Datagram(Vec<u8>),
-    Message(Vec<u8>),
-    /// The link between the two managers has ended. The number is that of the receiver's dial.
-    LinkLost(u64),
-    Refused,
+    pub(crate) leaves_at: Option<Duration>,
 }
 
 impl Control {
@@ -71,221 +54,7 @@ impl Control {
         roster.members().len() == count && complete.count() == count
     }
 
-    fn party(&self) -> Party {
+    pub(crate) fn party(&self) -> Party {
         Party { affiliation: self.manager.affiliation(), ..self.party.clone() }
-    }
-}
-
-impl SimNode {
-    fn control(&mut self) -> &mut Control {
-        self.control.as_mut().expect("a cluster node")
-    }
-
-    pub(crate) fn is_leaving(&self) -> bool {
-        self.control.as_ref().is_some_and(|control| control.leaves_at.is_some())
-    }
-
-    fn command_all(&mut self, command: impl Fn() -> CoreCommand) {
-        (0..self.state.config.core_count()).for_each(|core| self.command(core, command()));
-    }
-}
-
-fn key(node: usize) -> NodeKey {
-    NodeKey::of(&format!("n{node}"))
-}
-
-impl Simulation {
-    /// Has a member hand its items to the other nodes and stop, as on `SIGTERM`. Returns false,
-    /// without an effect, if the node is not a running member.
-    pub fn leave(&mut self, at: usize) -> bool {
-        let runs = |node: &SimNode| !node.is_leaving() && node.paused_until <= self.net.now();
-        if self.shape.is_router(at) || !self.nodes[at].as_ref().is_some_and(runs) {
-            return false;
-        }
-        self.trace(|| format!("n{at} leaves"));
-        let cluster = self.shape.config.cluster.as_ref().expect("only a cluster has members");
-        self.node(at).control().leaves_at = Some(self.net.now() + cluster.leave_timeout);
-        self.member_count -= 1;
-        self.manage(at, ManagerEvent::Leave);
-        true
-    }
-
-    fn number_of(&self, node: NodeKey) -> usize {
-        (0..self.nodes.len()).find(|at| key(*at) == node).expect("a node of this world")
-    }
-
-    fn number_at(&self, wanted: SocketAddr) -> usize {
-        (0..self.nodes.len()).find(|at| address(*at) == wanted).expect("an address of this world")
-    }
-
-    /// Runs the control executor of a node that is not paused.
-    pub(crate) fn run_control(&mut self, at: usize) {
-        let now = self.node(at).state.clock.now();
-        for event in self.node(at).take_events() {
-            if let CoreEvent::Lost { link, serial } = event {
-                self.node(at).control().dialler.lost(link, serial, now);
-            }
-            event.for_manager().into_iter().for_each(|event| self.manage(at, event));
-        }
-        if self.node(at).control().manager.next_deadline().is_some_and(|due| due <= now) {
-            self.manage(at, ManagerEvent::Tick);
-            let SimNode { state, control, .. } = self.node(at);
-            let Control { manager, party, facts, .. } = control.as_mut().expect("a cluster node");
-            members::publish(state, manager, party, facts, Default::default());
-        }
-        while let Some(dial) = self.node(at).control().dialler.next(now) {
-            self.dial(at, &dial);
-        }
-        let (now, control) = (self.net.now(), self.node(at).control());
-        if control.leaves_at.is_some_and(|at| at <= now) && !control.manager.is_needed() {
-            self.manage(at, ManagerEvent::Shutdown);
-            self.crash(at);
-        }
-    }
-
-    pub(crate) fn deliver(&mut self, from: usize, to: usize, delivery: Delivery) {
-        let (node, address) = (key(from), address(from));
-        match delivery {
-            Delivery::Datagram(bytes) => {
-                self.manage(to, ManagerEvent::Datagram { from: address, bytes: &bytes })
-            }
-            Delivery::Message(bytes) => {
-                self.manage(to, ManagerEvent::Message { from: node, bytes: &bytes })
-            }
-            Delivery::Refused => self.manage(to, ManagerEvent::ConnectionRefused { node, address }),
-            Delivery::LinkLost(serial) => {
-                let link = LinkId { core: NODE_CORE, peer: Peer { node, core: NODE_CORE } };
-                let now = self.node(to).state.clock.now();
-                self.node(to).control().dialler.lost(link, serial, now);
-                self.manage(to, ManagerEvent::LinkLost { node });
-            }
-        }
-    }
-
-    pub(crate) fn manage(&mut self, at: usize, event: ManagerEvent<'_>) {
-        let (clocks, mut effects) = (self.node(at).state.clock.reading(), Vec::new());
-        let manager = &mut self.node(at).control().manager;
-        manager.set_clocks(clocks);
-        manager.handle(event, clocks.time, &mut effects);
-        effects.into_iter().for_each(|effect| self.execute(at, effect));
-    }
-
-    fn execute(&mut self, at: usize, effect: ManagerEffect) {
-        let now = self.node(at).state.clock.now();
-        if matches!(effect, ManagerEffect::Link { .. } | ManagerEffect::Notice(_)) {
-            self.trace(|| format!("n{at} {:.160}", format!("{effect:?}")));
-        }
-        match effect {
-            ManagerEffect::Datagram { to, bytes } => {
-                self.post(at, self.number_at(to), Delivery::Datagram(bytes))
-            }
-            ManagerEffect::Send { to, bytes } => {
-                let to = self.number_of(to);
-                if self.manager_links.contains_key(&(at, to)) {
-                    self.post(at, to, Delivery::Message(bytes));
-                }
-            }
-            ManagerEffect::AdjustClock(adjustment) => self.node(at).state.clock.adjust(adjustment),
-            ManagerEffect::ProbeListener { node, .. } => {
-                self.refuse_if_down(at, self.number_of(node))
-            }
-            ManagerEffect::Link { node, address, wanted: true, .. } => {
-                self.node(at).control().dialler.want(node, address, now);
-            }
-            ManagerEffect::Link { node, boot, wanted: false, .. } => {
-                self.node(at).control().dialler.unwant(node);
-                let other = self.number_of(node);
-                if self.nodes[other].as_mut().is_some_and(|it| it.control().party.boot <= boot) {
-                    self.end_manager_link(at, other);
-                }
-                self.node(at).command_all(|| CoreCommand::Unlink(node, boot));
-            }
-            ManagerEffect::Notice(notice) => {
-                if let ManagerNotice::Restarted { boot, .. } = notice {
-                    self.node(at).control().party.boot = boot;
-                    (0..self.nodes.len()).for_each(|other| self.end_manager_link(at, other));
-                }
-                self.node(at).command_all(|| CoreCommand::Notice(notice.clone()));
-            }
-            ManagerEffect::Log(line) => self.trace(|| format!("n{at}: {}", line.text)),
-            ManagerEffect::DataRejected(why) => {
-                self.trace(|| format!("n{at} drops its data: {why}"))
-            }
-            ManagerEffect::HandedOver => {
-                self.node(at).control().leaves_at.iter_mut().for_each(|at| *at = Duration::ZERO);
-            }
-            other @ ManagerEffect::Superseded { .. } => panic!("n{at} does not expect {other:?}"),
-        }
-    }
-
-    /// Closes the link between two managers at `at`'s end.
-    pub(crate) fn end_manager_link(&mut self, at: usize, other: usize) {
-        self.manager_links.remove(&(at, other));
-        if let Some(serial) = self.manager_links.remove(&(other, at)) {
-            self.post(at, other, Delivery::LinkLost(serial));
-        }
-    }
-
-    fn refuse_if_down(&mut self, at: usize, other: usize) {
-        if self.nodes[other].is_none() && self.reaches(at, other) {
-            self.post(other, at, Delivery::Refused);
-        }
-    }
-
-    fn dial(&mut self, at: usize, dial: &Dial) {
-        let (other, now) = (self.number_at(dial.address), self.node(at).state.clock.now());
-        let sessions = self.handshake(at, other, dial);
-        self.trace(|| format!("n{at} dials n{other}, {:?}: {}", dial.link, sessions.is_some()));
-        let Some(sessions) = sessions else {
-            self.node(at).control().dialler.failed(dial, now);
-            return self.refuse_if_down(at, other);
-        };
-        if !self.node(at).control().dialler.succeeded(dial, sessions[0].facts.core_count, now) {
-            return;
-        }
-        let ends = [(at, other, dial.serial), (other, at, 0)].into_iter().zip(sessions);
-        if dial.link.core == NODE_CORE {
-            for ((here, there, serial), session) in ends {
-                self.manager_links.insert((here, there), serial);
-                self.node(here)
-                    .control()
-                    .facts
-                    .insert(key(there), (session.facts, session.clients));
-            }
-            return;
-        }
-        let sockets = self.connect(at, Some(other));
-        for (((here, _, serial), session), socket) in ends.zip(sockets) {
-            let core = usize::from(session.core);
-            self.node(here).command(core, CoreCommand::Link(NewLink { socket, session, serial }));
-        }
-    }
-
-    /// Both ends of a session, if the other node is there and admits the caller.
-    fn handshake(&mut self, at: usize, other: usize, dial: &Dial) -> Option<[Box<LinkSession>; 2]> {
-        let is_running =
-            self.nodes[other].as_ref().is_some_and(|it| it.paused_until <= self.net.now());
-        (is_running && self.reaches(at, other)).then_some(())?;
-        let caller = self.node(at).control();
-        let party = Party {
-            link_version: caller.manager.link_version_with(dial.address),
-            ..caller.party()
-        };
-        let [mut hello, mut welcome, mut proof] = [vec![], vec![], vec![]];
-        let (LinkId { core, peer }, pass) = (dial.link, caller.manager.pass_to(dial.address));
-        let mut dialling = Handshake::dial(Arc::new(party), core, peer, pass, [1; 32], &mut hello);
-        let acceptor = self.node(other).control();
-        let mut accepting = Handshake::accept(Arc::new(acceptor.party()), [2; 32]);
-        let Ok(HandshakeStep::Called(it)) = accepting.handle(&hello, &mut welcome) else {
-            return None;
-        };
-        acceptor.manager.admits_link(it.node, it.boot, it.pass).then_some(())?;
-        let Ok(HandshakeStep::Done(ours)) = dialling.handle(&welcome, &mut proof) else {
-            return None;
-        };
-        let Ok(HandshakeStep::Done(theirs)) = accepting.handle(&proof, &mut Vec::new()) else {
-            return None;
-        };
-        Some([ours, theirs])
     }
 }

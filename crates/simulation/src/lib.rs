@@ -10,13 +10,11 @@
 mod connection;
 mod control;
 mod disk;
-mod faults;
 mod node;
 mod scheduler;
 mod shape;
 
 pub use connection::{Connection, ReplyReader, encode};
-pub use faults::Fault;
 pub use node::SimNode;
-pub use scheduler::{PATIENCE, Simulation, TICK};
+pub use scheduler::{Fault, PATIENCE, Simulation, TICK};
 pub use shape::{FIRST_PORT, OPERATION_TIMEOUT, Shape};

@@ -129,6 +129,18 @@ impl SimNode {
         self.state.host.wake(core);
     }
 
+    pub(crate) fn control(&mut self) -> &mut Control {
+        self.control.as_mut().expect("a cluster node")
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.control.as_ref().is_some_and(|control| control.leaves_at.is_some())
+    }
+
+    pub(crate) fn command_all(&mut self, command: impl Fn() -> CoreCommand) {
+        (0..self.state.config.core_count()).for_each(|core| self.command(core, command()));
+    }
+
     /// Takes the cores' reports to the control executor.
     pub(crate) fn take_events(&mut self) -> Vec<CoreEvent> {
         let mut events = Vec::new();

@@ -1,5 +1,8 @@
 //! Owns the nodes and the network, and runs threads, membership logic and disks in a seeded order.
 
+mod faults;
+mod membership;
+
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,10 +13,11 @@ use rand::{RngExt, SeedableRng};
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_testing::network::{ConnectionId, MemoryNet};
 
-use crate::control::Delivery;
-use crate::faults::ActiveFault;
 use crate::node::{Host, SimNode};
 use crate::shape::Shape;
+use faults::ActiveFault;
+pub use faults::Fault;
+use membership::Delivery;
 
 /// The resolution of the virtual clock, and so the least duration of a turn.
 pub const TICK: Duration = Duration::from_micros(100);
@@ -32,31 +36,31 @@ pub struct Simulation {
     pub core_moves: u64,
     /// Prints each event of a test's interest.
     pub tracer: Option<fn(&str)>,
-    pub(crate) random: Xoshiro256PlusPlus,
-    pub(crate) hosts: Vec<Host>,
-    pub(crate) member_count: usize,
+    random: Xoshiro256PlusPlus,
+    hosts: Vec<Host>,
+    member_count: usize,
     /// For each end of a link between two managers, the number of its dial.
-    pub(crate) manager_links: BTreeMap<(usize, usize), u64>,
+    manager_links: BTreeMap<(usize, usize), u64>,
     /// By arrival time, and in the order of sending.
-    pub(crate) deliveries: BTreeMap<(Duration, u64), Parcel>,
+    deliveries: BTreeMap<(Duration, u64), Parcel>,
     delivery_count: u64,
-    pub(crate) routes: Vec<Route>,
-    pub(crate) faults: Vec<ActiveFault>,
+    routes: Vec<Route>,
+    faults: Vec<ActiveFault>,
 }
 
 /// A delivery with its sender and receiver.
-pub(crate) struct Parcel {
+struct Parcel {
     from: usize,
-    pub(crate) to: usize,
+    to: usize,
     delivery: Delivery,
 }
 
 /// The ends of a connection.
-pub(crate) struct Route {
-    pub(crate) connection: ConnectionId,
-    pub(crate) node: usize,
+struct Route {
+    connection: ConnectionId,
+    node: usize,
     /// `None` for a client.
-    pub(crate) other: Option<usize>,
+    other: Option<usize>,
 }
 
 impl Simulation {
@@ -139,7 +143,7 @@ impl Simulation {
     }
 
     /// A connection between `node` and another node, or a client.
-    pub(crate) fn connect(&mut self, node: usize, other: Option<usize>) -> [OwnedFd; 2] {
+    fn connect(&mut self, node: usize, other: Option<usize>) -> [OwnedFd; 2] {
         let sockets = self.net.connect();
         let connection = self.net.connection_of(&sockets[0]);
         self.net.set_latency(connection, TICK * self.random.random_range(0..10));
@@ -147,7 +151,7 @@ impl Simulation {
         sockets
     }
 
-    pub(crate) fn post(&mut self, from: usize, to: usize, delivery: Delivery) {
+    fn post(&mut self, from: usize, to: usize, delivery: Delivery) {
         let is_lost = matches!(delivery, Delivery::Datagram(_)) && !self.reaches(from, to);
         if self.nodes[to].is_some() && !is_lost {
             self.delivery_count += 1;

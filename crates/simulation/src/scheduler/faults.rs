@@ -6,7 +6,7 @@ use rand::RngExt;
 use ringlane_testing::network::ConnectionId;
 use ringlane_testing::power_cuts::Chance;
 
-use crate::scheduler::Simulation;
+use super::Simulation;
 
 /// Something that happens to one node for some time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,10 +27,10 @@ pub enum Fault {
 
 /// A fault that has yet to end.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ActiveFault {
+pub(super) struct ActiveFault {
     fault: Fault,
     node: usize,
-    pub(crate) until: Duration,
+    pub(super) until: Duration,
 }
 
 impl Simulation {
@@ -77,7 +77,7 @@ impl Simulation {
         host.disk = host.disk.after_power_cut(&mut Chance(self.random.random()));
     }
 
-    pub(crate) fn end_due_faults(&mut self) {
+    pub(super) fn end_due_faults(&mut self) {
         let now = self.net.now();
         for ended in Vec::from_iter(self.faults.extract_if(.., |it| it.until <= now)) {
             self.trace(|| format!("{:?} at n{} ends", ended.fault, ended.node));
@@ -89,7 +89,7 @@ impl Simulation {
         }
     }
 
-    pub(crate) fn reaches(&self, from: usize, to: usize) -> bool {
+    pub(super) fn reaches(&self, from: usize, to: usize) -> bool {
         !self.faults.iter().any(|it| match it.fault {
             Fault::Partition => it.node == from || it.node == to,
             Fault::Cut(other) => [(from, to), (to, from)].contains(&(it.node, other)),

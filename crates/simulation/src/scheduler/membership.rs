@@ -1,0 +1,235 @@
+//! Simulates each node's control executor, which runs the membership logic (the cluster manager):
+//! delivers the manager's messages, and connects nodes with the real dialler and handshake.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringlane_cluster::dialler::{Dial, LinkId};
+use ringlane_cluster::handshake::{Handshake, HandshakeStep, LinkSession, Party};
+use ringlane_cluster::identity::NodeKey;
+use ringlane_cluster::link::{NODE_CORE, Peer};
+use ringlane_cluster::manager::{ManagerEffect, ManagerEvent};
+use ringlane_cluster::manager_notice::ManagerNotice;
+use ringlane_core::core_message::{CoreCommand, CoreEvent};
+use ringlane_core::{NewLink, members};
+
+use super::Simulation;
+use crate::control::Control;
+use crate::node::SimNode;
+use crate::shape::address;
+
+/// Something on its way to a control executor.
+pub(super) enum Delivery {
+    Datagram(Vec<u8>),
+    Message(Vec<u8>),
+    /// The link between the two managers has ended. The number is that of the receiver's dial.
+    LinkLost(u64),
+    Refused,
+}
+
+fn key(node: usize) -> NodeKey {
+    NodeKey::of(&format!("n{node}"))
+}
+
+impl Simulation {
+    /// Has a member hand its items to the other nodes and stop, as on `SIGTERM`. Returns false,
+    /// without an effect, if the node is not a running member.
+    pub fn leave(&mut self, at: usize) -> bool {
+        let runs = |node: &SimNode| !node.is_leaving() && node.paused_until <= self.net.now();
+        if self.shape.is_router(at) || !self.nodes[at].as_ref().is_some_and(runs) {
+            return false;
+        }
+        self.trace(|| format!("n{at} leaves"));
+        let cluster = self.shape.config.cluster.as_ref().expect("only a cluster has members");
+        self.node(at).control().leaves_at = Some(self.net.now() + cluster.leave_timeout);
+        self.member_count -= 1;
+        self.manage(at, ManagerEvent::Leave);
+        true
+    }
+
+    /// The newest epoch of the roster that any node knows; 0 without a cluster.
+    pub fn epoch(&self) -> u64 {
+        let controls = self.nodes.iter().flatten().filter_map(|node| node.control.as_ref());
+        controls.filter_map(|it| Some(it.manager.roster()?.epoch)).max().unwrap_or(0)
+    }
+
+    fn number_of(&self, node: NodeKey) -> usize {
+        (0..self.nodes.len()).find(|at| key(*at) == node).expect("a node of this world")
+    }
+
+    fn number_at(&self, wanted: SocketAddr) -> usize {
+        (0..self.nodes.len()).find(|at| address(*at) == wanted).expect("an address of this world")
+    }
+
+    /// Runs the control executor of a node that is not paused.
+    pub(super) fn run_control(&mut self, at: usize) {
+        let now = self.node(at).state.clock.now();
+        for event in self.node(at).take_events() {
+            if let CoreEvent::Lost { link, serial } = event {
+                self.node(at).control().dialler.lost(link, serial, now);
+            }
+            event.for_manager().into_iter().for_each(|event| self.manage(at, event));
+        }
+        if self.node(at).control().manager.next_deadline().is_some_and(|due| due <= now) {
+            self.manage(at, ManagerEvent::Tick);
+            let SimNode { state, control, .. } = self.node(at);
+            let Control { manager, party, facts, .. } = control.as_mut().expect("a cluster node");
+            members::publish(state, manager, party, facts, Default::default());
+        }
+        while let Some(dial) = self.node(at).control().dialler.next(now) {
+            self.dial(at, &dial);
+        }
+        let (now, control) = (self.net.now(), self.node(at).control());
+        if control.leaves_at.is_some_and(|at| at <= now) && !control.manager.is_needed() {
+            self.manage(at, ManagerEvent::Shutdown);
+            self.crash(at);
+        }
+    }
+
+    pub(super) fn deliver(&mut self, from: usize, to: usize, delivery: Delivery) {
+        let (node, address) = (key(from), address(from));
+        match delivery {
+            Delivery::Datagram(bytes) => {
+                self.manage(to, ManagerEvent::Datagram { from: address, bytes: &bytes })
+            }
+            Delivery::Message(bytes) => {
+                self.manage(to, ManagerEvent::Message { from: node, bytes: &bytes })
+            }
+            Delivery::Refused => self.manage(to, ManagerEvent::ConnectionRefused { node, address }),
+            Delivery::LinkLost(serial) => {
+                let link = LinkId { core: NODE_CORE, peer: Peer { node, core: NODE_CORE } };
+                let now = self.node(to).state.clock.now();
+                self.node(to).control().dialler.lost(link, serial, now);
+                self.manage(to, ManagerEvent::LinkLost { node });
+            }
+        }
+    }
+
+    pub(super) fn manage(&mut self, at: usize, event: ManagerEvent<'_>) {
+        let (clocks, mut effects) = (self.node(at).state.clock.reading(), Vec::new());
+        let manager = &mut self.node(at).control().manager;
+        manager.set_clocks(clocks);
+        manager.handle(event, clocks.time, &mut effects);
+        effects.into_iter().for_each(|effect| self.execute(at, effect));
+    }
+
+    fn execute(&mut self, at: usize, effect: ManagerEffect) {
+        let now = self.node(at).state.clock.now();
+        if matches!(effect, ManagerEffect::Link { .. } | ManagerEffect::Notice(_)) {
+            self.trace(|| format!("n{at} {:.160}", format!("{effect:?}")));
+        }
+        match effect {
+            ManagerEffect::Datagram { to, bytes } => {
+                self.post(at, self.number_at(to), Delivery::Datagram(bytes))
+            }
+            ManagerEffect::Send { to, bytes } => {
+                let to = self.number_of(to);
+                if self.manager_links.contains_key(&(at, to)) {
+                    self.post(at, to, Delivery::Message(bytes));
+                }
+            }
+            ManagerEffect::AdjustClock(adjustment) => self.node(at).state.clock.adjust(adjustment),
+            ManagerEffect::ProbeListener { node, .. } => {
+                self.refuse_if_down(at, self.number_of(node))
+            }
+            ManagerEffect::Link { node, address, wanted: true, .. } => {
+                self.node(at).control().dialler.want(node, address, now);
+            }
+            ManagerEffect::Link { node, boot, wanted: false, .. } => {
+                self.node(at).control().dialler.unwant(node);
+                let other = self.number_of(node);
+                if self.nodes[other].as_mut().is_some_and(|it| it.control().party.boot <= boot) {
+                    self.end_manager_link(at, other);
+                }
+                self.node(at).command_all(|| CoreCommand::Unlink(node, boot));
+            }
+            ManagerEffect::Notice(notice) => {
+                if let ManagerNotice::Restarted { boot, .. } = notice {
+                    self.node(at).control().party.boot = boot;
+                    (0..self.nodes.len()).for_each(|other| self.end_manager_link(at, other));
+                }
+                self.node(at).command_all(|| CoreCommand::Notice(notice.clone()));
+            }
+            ManagerEffect::Log(line) => self.trace(|| format!("n{at}: {}", line.text)),
+            ManagerEffect::DataRejected(why) => {
+                self.trace(|| format!("n{at} drops its data: {why}"))
+            }
+            ManagerEffect::HandedOver => {
+                self.node(at).control().leaves_at.iter_mut().for_each(|at| *at = Duration::ZERO);
+            }
+            other @ ManagerEffect::Superseded { .. } => panic!("n{at} does not expect {other:?}"),
+        }
+    }
+
+    /// Closes the link between two managers at `at`'s end.
+    pub(super) fn end_manager_link(&mut self, at: usize, other: usize) {
+        self.manager_links.remove(&(at, other));
+        if let Some(serial) = self.manager_links.remove(&(other, at)) {
+            self.post(at, other, Delivery::LinkLost(serial));
+        }
+    }
+
+    fn refuse_if_down(&mut self, at: usize, other: usize) {
+        if self.nodes[other].is_none() && self.reaches(at, other) {
+            self.post(other, at, Delivery::Refused);
+        }
+    }
+
+    fn dial(&mut self, at: usize, dial: &Dial) {
+        let (other, now) = (self.number_at(dial.address), self.node(at).state.clock.now());
+        let sessions = self.handshake(at, other, dial);
+        self.trace(|| format!("n{at} dials n{other}, {:?}: {}", dial.link, sessions.is_some()));
+        let Some(sessions) = sessions else {
+            self.node(at).control().dialler.failed(dial, now);
+            return self.refuse_if_down(at, other);
+        };
+        if !self.node(at).control().dialler.succeeded(dial, sessions[0].facts.core_count, now) {
+            return;
+        }
+        let ends = [(at, other, dial.serial), (other, at, 0)].into_iter().zip(sessions);
+        if dial.link.core == NODE_CORE {
+            for ((here, there, serial), session) in ends {
+                self.manager_links.insert((here, there), serial);
+                self.node(here)
+                    .control()
+                    .facts
+                    .insert(key(there), (session.facts, session.clients));
+            }
+            return;
+        }
+        let sockets = self.connect(at, Some(other));
+        for (((here, _, serial), session), socket) in ends.zip(sockets) {
+            let core = usize::from(session.core);
+            self.node(here).command(core, CoreCommand::Link(NewLink { socket, session, serial }));
+        }
+    }
+
+    /// Both ends of a session, if the other node is there and admits the caller.
+    fn handshake(&mut self, at: usize, other: usize, dial: &Dial) -> Option<[Box<LinkSession>; 2]> {
+        let is_running =
+            self.nodes[other].as_ref().is_some_and(|it| it.paused_until <= self.net.now());
+        (is_running && self.reaches(at, other)).then_some(())?;
+        let caller = self.node(at).control();
+        let party = Party {
+            link_version: caller.manager.link_version_with(dial.address),
+            ..caller.party()
+        };
+        let [mut hello, mut welcome, mut proof] = [vec![], vec![], vec![]];
+        let (LinkId { core, peer }, pass) = (dial.link, caller.manager.pass_to(dial.address));
+        let mut dialling = Handshake::dial(Arc::new(party), core, peer, pass, [1; 32], &mut hello);
+        let acceptor = self.node(other).control();
+        let mut accepting = Handshake::accept(Arc::new(acceptor.party()), [2; 32]);
+        let Ok(HandshakeStep::Called(it)) = accepting.handle(&hello, &mut welcome) else {
+            return None;
+        };
+        acceptor.manager.admits_link(it.node, it.boot, it.pass).then_some(())?;
+        let Ok(HandshakeStep::Done(ours)) = dialling.handle(&welcome, &mut proof) else {
+            return None;
+        };
+        let Ok(HandshakeStep::Done(theirs)) = accepting.handle(&proof, &mut Vec::new()) else {
+            return None;
+        };
+        Some([ours, theirs])
+    }
+}
