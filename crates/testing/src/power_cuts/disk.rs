@@ -55,12 +55,16 @@ impl File {
     /// What the disk holds if it gets these sectors.
     fn with_sectors(&self, sectors: impl Iterator<Item = usize>, filler: u8) -> Vec<u8> {
         let mut bytes = self.durable.clone();
+        self.copy_sectors(&mut bytes, sectors, filler);
+        bytes
+    }
+
+    fn copy_sectors(&self, bytes: &mut Vec<u8>, sectors: impl Iterator<Item = usize>, filler: u8) {
         bytes.resize(self.cached.len(), filler);
         for sector in sectors {
             let range = sector * SECTOR_BYTES..bytes.len().min((sector + 1) * SECTOR_BYTES);
             bytes[range.clone()].copy_from_slice(&self.cached[range]);
         }
-        bytes
     }
 }
 
@@ -151,7 +155,9 @@ impl JournalDisk for FaultyDisk {
         let (fails, lies) = (state.strikes(DiskFault::Failing), state.strikes(DiskFault::Lying));
         let file = state.files.get_mut(&segment).expect("it was created");
         if !fails && !lies {
-            file.durable = file.with_sectors(file.dirty.iter().copied(), 0);
+            let mut durable = std::mem::take(&mut file.durable);
+            file.copy_sectors(&mut durable, file.dirty.iter().copied(), 0);
+            file.durable = durable;
         }
         if !lies {
             file.dirty.clear();
