@@ -1,0 +1,155 @@
+//! Plays plans on whole simulated nodes.
+
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use rand::RngExt;
+use ringlane_config::ClusterConfig;
+use ringlane_simulation::{Fault, OPERATION_TIMEOUT, Shape, Simulation};
+
+use super::plan::{Disturbance, Planner, Step};
+use super::player::{Player, Target};
+use crate::commands::pick;
+use crate::explore::{Case, Check, Random, Report, tracer};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Simulated {
+    Node,
+    Cluster,
+}
+
+#[derive(Debug)]
+pub struct Setup {
+    seed: u64,
+    nodes: usize,
+    routers: usize,
+    cores: usize,
+    /// The replicas, the write quorum and the read quorum.
+    quorums: [u32; 3],
+    moves_cores: bool,
+    turn_chance: f64,
+    has_disk: bool,
+}
+
+impl Check for Simulated {
+    type Setup = Setup;
+    type Step = Step;
+
+    fn name(&self) -> String {
+        format!("serializability: {self:?}")
+    }
+
+    fn case_count(&self) -> u64 {
+        if *self == Self::Node { 60 } else { 40 }
+    }
+
+    fn generate(&self, number: u64, random: &mut Random) -> Case<Setup, Step> {
+        let is_cluster = *self == Self::Cluster;
+        let setup = Setup {
+            seed: random.random(),
+            nodes: if is_cluster { pick(&[3, 3, 4], random) } else { 1 },
+            routers: usize::from(is_cluster && random.random_bool(0.15)),
+            cores: random.random_range(if is_cluster { 1..=2 } else { 2..=4 }),
+            quorums: pick(
+                &[[3, 2, 2], [3, 2, 2], [3, 2, 2], [3, 2, 2], [3, 3, 1], [2, 2, 1]],
+                random,
+            ),
+            moves_cores: random.random_bool(0.3),
+            turn_chance: pick(if is_cluster { &[0.9, 0.5] } else { &[0.9, 0.3, 0.2] }, random),
+            has_disk: random.random(),
+        };
+        let mut faults = vec![Fault::Stall, Fault::Crash];
+        if is_cluster {
+            faults.extend([
+                Fault::Pause,
+                Fault::Reset,
+                Fault::Partition,
+                Fault::Partition,
+                Fault::Cut(0),
+            ]);
+        }
+        let planner = Planner {
+            nodes: setup.nodes + setup.routers,
+            waves: 4,
+            wave_time: if is_cluster { OPERATION_TIMEOUT } else { Duration::from_millis(20) },
+            groups_per_wave: if is_cluster { 12 } else { 8 },
+            has_long_values: !is_cluster && number.is_multiple_of(5),
+            faults: if number.is_multiple_of(4) { Vec::new() } else { faults },
+            changes_size: is_cluster,
+        };
+        Case { steps: planner.plan(random), setup }
+    }
+
+    fn run(&self, setup: &Setup, steps: &[Step], report: &mut Report) {
+        let mut shape = Shape::new(setup.nodes, setup.cores);
+        (shape.routers, shape.moves_cores) = (setup.routers, setup.moves_cores);
+        shape.turn_chance = setup.turn_chance;
+        if let Some(cluster) = &mut shape.config.cluster {
+            let [replicas, write, read] = setup.quorums;
+            cluster.replication = ClusterConfig::replication(replicas, write, read).expect("valid");
+        }
+        let shape = if setup.has_disk { shape.with_disk() } else { shape };
+        Player::play(Simulation::form(setup.seed, shape, tracer()).unwrap(), steps, report);
+    }
+}
+
+impl Target for Simulation {
+    type Socket = OwnedFd;
+
+    const REPLY_TIME_MAX: Duration = OPERATION_TIMEOUT.saturating_mul(3);
+
+    fn now(&self) -> Duration {
+        self.net.now()
+    }
+
+    fn nodes(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|at| self.nodes[*at].is_some()).collect()
+    }
+
+    fn is_cluster(&self) -> bool {
+        self.shape.is_cluster()
+    }
+
+    fn connect(&mut self, node: usize) -> Option<OwnedFd> {
+        self.connect_client(node)
+    }
+
+    fn write(&mut self, socket: &OwnedFd, bytes: &[u8]) {
+        self.net.write(socket, bytes);
+    }
+
+    fn read(&mut self, socket: &OwnedFd) -> Option<Vec<u8>> {
+        self.net.read(socket)
+    }
+
+    fn close(&mut self, socket: OwnedFd) {
+        self.net.close(socket);
+    }
+
+    fn wait(&mut self, until: Duration, sockets: &[&OwnedFd]) {
+        let arrivals = sockets.iter().filter_map(|socket| self.net.readable_at(socket));
+        self.step(arrivals.chain([until]).min());
+    }
+
+    fn disturb(&mut self, disturbance: &Disturbance) -> bool {
+        match *disturbance {
+            Disturbance::Fault { fault, node, length } => {
+                // Without a disk, a node may lose its data only while the others have all of theirs.
+                let keeps_data = self.shape.has_disk() || self.is_cluster() && self.is_healthy();
+                (fault != Fault::Crash || keeps_data) && self.inject(fault, node, length)
+            }
+            Disturbance::Join => {
+                self.grow();
+                true
+            }
+            Disturbance::Leave { node } => self.member_count() > 3 && self.leave(node),
+        }
+    }
+
+    fn recover(&mut self) -> Result<(), String> {
+        self.wait_for("the cluster is whole", Simulation::is_healthy)?;
+        // A timeout for links, circuit breakers and undecided transactions.
+        self.pass(if self.is_cluster() { 3 * OPERATION_TIMEOUT } else { Duration::from_millis(5) });
+        self.wait_for("the cluster is whole", Simulation::is_healthy)
+    }
+}
