@@ -8,6 +8,8 @@
 //!
 //! Rejected alternative: a file per core, since some files could be older than others.
 
+#![allow(unsafe_code)]
+
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::sync::mpsc::Receiver;
@@ -266,7 +268,9 @@ fn adopt(
     if file.metadata().is_ok_and(|it| it.len() == 0) {
         return Ok(None);
     }
-    let (file, bytes) = file.map().map_err(|error| failure(holder, &error))?;
+    // SAFETY: only this user may open the file, and the directory's lock or systemd gives it to one
+    // process at a time. `begin` has opened it once.
+    let (file, bytes) = unsafe { file.map() }.map_err(|error| failure(holder, &error))?;
     let divided = MemoryHeader::decode(&bytes, MEMORY_FORMAT).and_then(|header| {
         Ok((mapping::divide(bytes, &header.terms).ok_or(MemoryRefusal::Damaged)?, header))
     });
@@ -318,8 +322,9 @@ fn judge(
 }
 
 fn create(holder: &Holder, header: MemoryHeader) -> io::Result<Mapped> {
-    let (file, bytes) =
-        holder.create(header.terms.file_bytes().expect("the memory was checked"))?.map()?;
+    let file = holder.create(header.terms.file_bytes().expect("the memory was checked"))?;
+    // SAFETY: the file is new, and the next process gets it only when this one has ended.
+    let (file, bytes) = unsafe { file.map() }?;
     let (header_space, cores) =
         mapping::divide(bytes, &header.terms).expect("it was made for them");
     Ok(Mapped { file, header, header_space, cores })

@@ -65,7 +65,7 @@ const IMPURE: [(&str, &str); 22] = [
 ];
 
 /// Files that may hold unsafe code: each opens its fence with `#![allow(unsafe_code)]`.
-const UNSAFE_ALLOWED: [&str; 23] = [
+const UNSAFE_ALLOWED: [&str; 24] = [
     "crates/scripts/src/lua/exit.rs",
     "crates/scripts/src/lua/fiber.rs",
     "crates/scripts/src/lua/meter.rs",
@@ -80,6 +80,7 @@ const UNSAFE_ALLOWED: [&str; 23] = [
     "crates/sys/src/net_poll.rs",
     "crates/sys/src/prefault.rs",
     "src/server/accepting.rs",
+    "src/server/warm.rs",
     "src/server/worker/moving.rs",
     "src/server/worker/ring_io.rs",
     "crates/sys/src/net_ring.rs",

@@ -87,7 +87,11 @@ impl MemoryFile {
     }
 
     /// Maps the whole file.
-    pub fn map(self) -> io::Result<(MappedFile, Region)> {
+    ///
+    /// # Safety
+    /// While the region lives, nothing may map, write or truncate the file through another
+    /// descriptor, such as a second [`Self::open`] of its path.
+    pub unsafe fn map(self) -> io::Result<(MappedFile, Region)> {
         let bytes = self.0.metadata()?.len() as usize;
         // The kernel uses huge pages only where addresses are aligned like offsets.
         let alignment = MEMORY_ALIGNMENT.max(self.block_bytes()? as usize);
@@ -100,9 +104,8 @@ impl MemoryFile {
             start => Ok(start.cast::<u8>()),
         };
         // SAFETY: the first call reserves unused addresses, and the second replaces a part of them.
-        // They are never unmapped, and any bytes are valid. No other process writes to the file or
-        // truncates it: only this user may open it, and its directory's lock or systemd gives it to
-        // one process at a time. This process truncates it only after the region has dropped its
+        // They are never unmapped, and any bytes are valid. The caller rules out access through
+        // other descriptors. This one truncates the file only after the region has dropped its
         // reference to the mapping.
         let memory = unsafe {
             let capacity = checked(libc::mmap(
@@ -172,7 +175,9 @@ mod tests {
         let file = rustix::fs::memfd_create("test", rustix::fs::MemfdFlags::CLOEXEC);
         let file = File::from(file.expect("a file"));
         file.set_len(8192).expect("room");
-        let (mapped, mut region) = MemoryFile(file.try_clone().unwrap()).map().expect("a mapping");
+        // SAFETY: the test only reads the length through its other descriptor.
+        let mapped = unsafe { MemoryFile(file.try_clone().unwrap()).map() };
+        let (mapped, mut region) = mapped.expect("a mapping");
         mapped.discard();
         region[8191] = 1;
         assert_eq!(file.metadata().unwrap().len(), 8192);
