@@ -119,13 +119,20 @@ fn outcomes_say_whether_a_write_may_have_been_applied() {
     client.hello(Some(features::OUTCOMES));
     let keys: Vec<String> = (0..12).map(|number| format!("key:{number}")).collect();
     let with_all = |frame| Frame { consistency: Consistency::All, ..frame };
+    // Only the node that coordinates a write learns how many replicas have it.
+    let mut coordinated_here = (0..).map(|number| format!("here:{number}")).filter(|key| {
+        let before = cluster.nodes[0].stat("forwarded");
+        client.demand(Status::Ok, set(key, "0"));
+        cluster.nodes[0].stat("forwarded") == before
+    });
+    let [of_old, applied] = [(); 2].map(|()| coordinated_here.next().expect("it is endless"));
 
     cluster.nodes[2].freeze();
-    old.send(&[with_all(set("old", "1"))]);
-    client.demand(Status::OutcomeUnknown, with_all(set("applied", "1")));
+    old.send(&[with_all(set(&of_old, "1"))]);
+    client.demand(Status::OutcomeUnknown, with_all(set(&applied, "1")));
     assert_eq!(old.reply().status, Status::QuorumNotReached);
-    assert_eq!(client.demand(Status::Ok, on(Opcode::Get, "applied")).value, b"1");
-    client.demand(Status::QuorumNotReached, with_all(on(Opcode::Get, "applied")));
+    assert_eq!(client.demand(Status::Ok, on(Opcode::Get, &applied)).value, b"1");
+    client.demand(Status::QuorumNotReached, with_all(on(Opcode::Get, &applied)));
 
     // The coordinator, this node or another, now knows beforehand that a replica is missing.
     cluster.nodes[2].kill();
