@@ -44,14 +44,16 @@ impl Control {
         deadlines.min().map(|at| at.since(now))
     }
 
-    /// Whether the roster lists `count` members, and all of them are alive and have their data.
+    /// Whether the roster lists `count` members, and all of them are alive, linked and have their data.
     pub(crate) fn sees_complete(&self, count: usize) -> bool {
         let Some(roster) = self.manager.roster() else { return false };
         let members = self.manager.members();
         let complete = members.iter().filter(|it| {
             it.health == Health::Alive && it.settled >= roster.epoch && roster.has(it.key, it.boot)
         });
-        roster.members().len() == count && complete.count() == count
+        roster.members().len() == count
+            && complete.count() == count
+            && self.dialler.next_deadline().is_none()
     }
 
     pub(crate) fn party(&self) -> Party {
