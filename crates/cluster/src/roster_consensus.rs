@@ -581,9 +581,14 @@ impl RosterConsensus {
         if self.log.iter().any(|known| known.digest() == last.digest()) {
             return self.send_chain(from, last.digest(), effects);
         }
+        // The cluster has removed this node, and has decided again since, so nothing depends on it.
+        // After restarts, no member may have the rosters in between.
+        let is_forgotten = chain.len() > 1
+            && last.lineage == current.lineage
+            && chain.iter().all(|roster| !roster.has(self.me, self.boot));
         if let Some(next) = chain.iter().position(|roster| roster.continues(&current)) {
             chain[next..].iter().for_each(|roster| self.adopt(roster.clone(), now, effects));
-        } else if chain[0].epoch > current.epoch + 1 && chain.len() < CHAIN_MAX {
+        } else if chain[0].epoch > current.epoch + 1 && chain.len() < CHAIN_MAX && !is_forgotten {
             // The chain does not reach back to this roster; another node will be asked for more.
         } else if last.supersedes(&current) {
             effects.push(ConsensusEffect::HistorySuperseded(last.clone()));

@@ -171,6 +171,23 @@ fn any_member_adds_and_removes_a_node() {
 }
 
 #[test]
+fn a_removed_node_rejoins_although_no_member_has_the_rosters_that_it_missed() {
+    let mut world = World::with_members(1, &["a", "b", "c"]);
+    let mut chain = vec![world.roster("c")];
+    let removal = RosterChange::Remove { key: key("c"), boot: Boot(1) };
+    for change in [removal, adding("d", 1), adding("e", 1)] {
+        let next = chain[chain.len() - 1].with([&change]).expect("it is a change");
+        chain.push(Arc::new(next));
+    }
+    for id in ["b", "c"] {
+        let message = ConsensusMessage::Chain(chain[2..].to_vec());
+        world.handle(key(id), ConsensusEvent::Message { from: key("a"), message });
+    }
+    assert!(world.nodes[&key("c")].superseded);
+    assert!(!world.nodes[&key("b")].superseded, "a member waits for the missing roster");
+}
+
+#[test]
 fn a_minority_decides_nothing() {
     let mut world = World::with_members(2, &["a", "b", "c", "d", "e"]);
     world.cut = |from, to| {
