@@ -16,6 +16,8 @@ pub type History = Vec<Event<Action>>;
 pub const EVENTUALLY: u64 = u64::MAX - 1;
 /// The search gives up after this many states. That takes many requests with unknown outcomes.
 const STATES_MAX: usize = 50_000;
+/// The same for each of the many searches that shrink a history.
+const SHRINK_STATES_MAX: usize = 1000;
 
 struct Anomaly {
     kind: &'static str,
@@ -107,26 +109,26 @@ fn repeat_writes(history: &mut History) {
     }
 }
 
-fn search(history: &History, allowed: &[&Anomaly]) -> Option<bool> {
+fn search(history: &History, allowed: &[&Anomaly], states_max: usize) -> Option<bool> {
     let mut history = history.clone();
     allowed.iter().for_each(|anomaly| (anomaly.allow)(&mut history));
-    has_serial_order(&history, STATES_MAX)
+    has_serial_order(&history, states_max)
 }
 
 /// The anomalies without which a history has no serial order. `None` if the search gave up.
-fn classify(history: &History) -> Option<Vec<&'static str>> {
-    if search(history, &[])? {
+fn classify(history: &History, states_max: usize) -> Option<Vec<&'static str>> {
+    if search(history, &[], states_max)? {
         return Some(Vec::new());
     }
     let mut is_decided = true;
     for count in 1..=ANOMALIES.len() {
         let mut allowed = Vec::from_iter(&ANOMALIES[..count]);
-        let outcome = search(history, &allowed);
+        let outcome = search(history, &allowed, states_max);
         is_decided &= outcome.is_some();
         if outcome == Some(true) {
             for index in (0..count - 1).rev() {
                 let others = [&allowed[..index], &allowed[index + 1..]].concat();
-                if search(history, &others) == Some(true) {
+                if search(history, &others, states_max) == Some(true) {
                     allowed = others;
                 }
             }
@@ -143,7 +145,9 @@ fn classify(history: &History) -> Option<Vec<&'static str>> {
 /// Reports the anomalies of a history.
 pub fn check(history: &History, report: &mut Report) {
     report.count("history");
-    let Some(kinds) = classify(history) else { return report.count("undecided history") };
+    let Some(kinds) = classify(history, STATES_MAX) else {
+        return report.count("undecided history");
+    };
     let is_new = |kind| !report.failures.iter().any(|failure| failure.kind == kind);
     let evidence = match kinds.iter().copied().any(is_new) {
         true => evidence(history, &kinds),
@@ -158,7 +162,8 @@ fn evidence(history: &History, kinds: &[&str]) -> String {
     let (reads, writes): (History, History) =
         history.iter().cloned().partition(|it| it.action.is_read());
     let whole = |reads: &[Event<Action>]| [reads, &writes].concat();
-    let has_anomalies = |reads: &[_]| classify(&whole(reads)).is_some_and(|it| it == kinds);
+    let has_anomalies =
+        |reads: &[_]| classify(&whole(reads), SHRINK_STATES_MAX).is_some_and(|it| it == kinds);
     let mut history = whole(&shrink(reads, 24, has_anomalies));
     history.sort_by_key(|event| (event.began, event.action.pipeline));
     let lines = history.iter().map(|Event { action, began, ended }| {
@@ -195,7 +200,7 @@ mod tests {
             }
             Event { action, began, ended: Some(ended).filter(|end| *end > 0) }
         });
-        classify(&events.collect()).unwrap()
+        classify(&events.collect(), STATES_MAX).unwrap()
     }
 
     #[test]
