@@ -186,6 +186,7 @@ impl Target for Processes {
             (_, Servers::One(server)) => server.iter().for_each(|it| it.signal("STOP")),
             (_, Servers::Many(cluster)) => cluster.nodes[node].freeze(),
         }
+        println!("{:.1?}: {disturbance:?}", self.now());
         self.faults.push((node, fault, self.now() + length));
         true
     }
@@ -194,6 +195,8 @@ impl Target for Processes {
         self.end_faults(Duration::MAX);
         if let Servers::Many(cluster) = &self.servers {
             cluster.wait_ready();
+            // The test runner shows them if the check fails.
+            cluster.nodes.iter().for_each(|node| println!("--- {}\n{}", node.id, node.log()));
         }
         Ok(())
     }
