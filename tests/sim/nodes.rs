@@ -14,6 +14,7 @@ mod backing;
 mod client;
 mod driver;
 mod library;
+mod restarts;
 mod workload;
 mod world;
 

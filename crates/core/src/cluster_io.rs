@@ -61,6 +61,8 @@ pub(crate) struct CoreCluster {
     report_at: Instant,
     /// The tombstone horizon last reported to the cluster manager.
     horizon: Instant,
+    /// The members that the core's recovery metadata names.
+    members: Vec<Arc<str>>,
     /// Failures among the responses from other nodes, until they are counted. Misses are among
     /// them, so the buffer is kept between turns.
     failures: Vec<Failure>,
@@ -88,6 +90,7 @@ impl CoreCluster {
             scripts: ScriptSharing::default(),
             commands,
             report_at: never,
+            members: Vec::new(),
             horizon: never,
             failures: Vec::new(),
         })
@@ -124,6 +127,13 @@ impl CoreCluster {
         while let Some(update) = self.next_update() {
             any = true;
             log::debug!(kind = "members"; "core {}: {update:?}", self.core);
+            // After a crash, a log that lacks the new members would bootstrap a cluster without them.
+            if let CoreUpdate::Notice(ManagerNotice::FreshnessWatermark(metadata)) = &update
+                && metadata.members != self.members
+            {
+                self.members.clone_from(&metadata.members);
+                engine.log_recovery_metadata_now();
+            }
             engine.coordinate(now, &mut self.links, |coordinator, turn| match update {
                 CoreUpdate::Link(event) => coordinator.link(event, turn),
                 CoreUpdate::Notice(notice) => coordinator.notice(notice, turn),

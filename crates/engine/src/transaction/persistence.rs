@@ -82,6 +82,13 @@ impl Engine {
         journaling.end_turn(&mut self.storage.shard, self.router.core() as u16, hand_over);
     }
 
+    /// Has this turn log the recovery metadata, instead of one within the next second.
+    pub fn log_recovery_metadata_now(&mut self) {
+        if let Some(journaling) = &mut self.transactions.journaling {
+            journaling.mark_at = Instant::default();
+        }
+    }
+
     /// Logs a cluster node's recovery metadata as soon as it is known, and then once a second.
     fn mark_recovery_metadata(&mut self, now: Instant) {
         let Some(journaling) = &self.transactions.journaling else { return };
