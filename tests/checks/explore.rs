@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use rand::SeedableRng;
+use ringlane_seeded::setting;
 
 use crate::known_failures::KnownFailures;
 use crate::shrink::shrink;
@@ -200,11 +201,6 @@ fn describe<C: Check>(
 
 fn only_case() -> Option<u64> {
     setting("RINGLANE_CHECK_CASE")
-}
-
-fn setting(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not `{text}`")))
 }
 
 /// Prints a simulation's events if `RINGLANE_SIM_TRACE` is set.

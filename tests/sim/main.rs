@@ -38,12 +38,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use options::{Options, Sabotage, Stats};
-use ringlane_seeded::cases;
+use ringlane_seeded::{cases, setting};
 use world::World;
-
-fn setting(name: &str) -> Option<u64> {
-    std::env::var(name).ok().and_then(|value| value.parse().ok())
-}
 
 /// Runs the worlds of coordinators that these seeds describe.
 fn run_seeds(first: u64, count: u64, options: impl Fn(u64) -> Options + Sync) -> Totals {

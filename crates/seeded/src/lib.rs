@@ -91,6 +91,15 @@ pub fn cases<T>(short: T, long: T) -> T {
     Mode::from_env().cases(short, long)
 }
 
+/// Returns the number in the environment variable `name`, if that is set.
+///
+/// # Panics
+/// If it is not a number.
+pub fn setting(name: &str) -> Option<u64> {
+    let text = std::env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not `{text}`")))
+}
+
 #[doc(hidden)]
 pub fn with_seed(config: Config) -> Config {
     Config { rng_seed: RngSeed::Fixed(seed()), ..config }
