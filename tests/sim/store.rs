@@ -5,7 +5,7 @@ use ringlane_cluster::delta::SentDelta;
 use ringlane_cluster::map_store::MapStore;
 use ringlane_cluster::record::{Content, Live, Record, RecordBuf, RetentionTimes};
 use ringlane_cluster::recovery_metadata::RecoveryMetadata;
-use ringlane_cluster::store::{Merged, ReplicaStore, Scanned, SliceMark};
+use ringlane_cluster::store::{Merged, Refusal, ReplicaStore, Scanned, SliceMark};
 use ringlane_cluster::version::Version;
 use ringlane_engine::store::{ShardStore, enable_tombstones, record_of};
 use ringlane_shard::{Shard, ShardConfig};
@@ -169,9 +169,10 @@ impl ReplicaStore for SimStore {
         attempt: Version,
         record: Option<&Record<'_>>,
         now: Instant,
-    ) {
-        self.with(|store| store.roll_back(key, attempt, record, now));
+    ) -> Option<Refusal> {
+        let refusal = self.with(|store| store.roll_back(key, attempt, record, now));
         self.record_stored(key, now);
+        refusal
     }
 
     fn execute(

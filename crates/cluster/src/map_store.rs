@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::flushed::Flushed;
 use crate::record::{Record, RecordBuf};
-use crate::store::{Merged, ReplicaStore, Scanned};
+use crate::store::{Merged, Refusal, ReplicaStore, Scanned};
 use crate::version::Version;
 use ringlane_types::key::{Databases, Key, KeyBuf};
 use ringlane_types::request::Request;
@@ -133,13 +133,13 @@ impl ReplicaStore for MapStore {
         attempt: Version,
         record: Option<&Record<'_>>,
         now: Instant,
-    ) {
-        if self.read(key, now).is_some_and(|there| there.version == attempt) {
-            match record {
-                Some(record) => self.put(key, record, now),
-                None => self.remove(key),
-            }
+    ) -> Option<Refusal> {
+        self.read(key, now).filter(|there| there.version == attempt)?;
+        match record {
+            Some(record) => self.put(key, record, now),
+            None => self.remove(key),
         }
+        None
     }
 
     fn execute(
@@ -253,9 +253,9 @@ mod tests {
         let mut store = MapStore::default();
         _ = store.merge(Key::from(b"k"), &live(5, b"base"), NOW);
         _ = store.merge(Key::from(b"k"), &live(9, b"attempt"), NOW);
-        store.roll_back(Key::from(b"k"), Version(8), Some(&live(5, b"base")), NOW);
+        _ = store.roll_back(Key::from(b"k"), Version(8), Some(&live(5, b"base")), NOW);
         assert_eq!(value(&mut store).unwrap(), b"attempt");
-        store.roll_back(Key::from(b"k"), Version(9), Some(&live(5, b"base")), NOW);
+        _ = store.roll_back(Key::from(b"k"), Version(9), Some(&live(5, b"base")), NOW);
         assert_eq!(value(&mut store).unwrap(), b"base");
     }
 

@@ -101,6 +101,11 @@ pub trait ReplicaStore {
         false
     }
 
+    /// Whether a record with a value of this many bytes would certainly be stored.
+    fn has_space_for(&self, _value_bytes: usize) -> bool {
+        false
+    }
+
     /// Which writes coordinators should refuse for this store's keys.
     fn memory_pressure(&self) -> MemoryPressure {
         MemoryPressure::Normal
@@ -108,14 +113,16 @@ pub trait ReplicaStore {
 
     /// Replaces the record with version `attempt` by `record`, although that may be older; with any
     /// other current version, nothing happens. `None` removes. This undoes a write that its own
-    /// coordinator gives up, and has no other use.
+    /// coordinator gives up, and has no other use. Returns why the key is missing instead, if
+    /// `record` cannot be stored.
+    #[must_use = "the record may not have been stored"]
     fn roll_back(
         &mut self,
         key: Key<'_>,
         attempt: Version,
         record: Option<&Record<'_>>,
         now: Instant,
-    );
+    ) -> Option<Refusal>;
 
     /// Executes a client's request, whose hash is this node's, on the key's record and appends the
     /// response as encoded by the codec. If the request changes the record, the record gets

@@ -3,7 +3,7 @@
 
 use ringlane_cluster::delta::SentDelta;
 use ringlane_cluster::record::{Content, Form, Live, Record, RetentionTimes};
-use ringlane_cluster::store::{Merged, ReplicaStore, Scanned, SliceMark};
+use ringlane_cluster::store::{Merged, Refusal, ReplicaStore, Scanned, SliceMark};
 use ringlane_cluster::version::Version;
 use ringlane_shard::{
     AmendError, CollectionEffect, LiveRecord, Overdraft, PutRecordError, Shard, StoredRecord,
@@ -157,16 +157,15 @@ impl ReplicaStore for ShardStore<'_> {
         attempt: Version,
         record: Option<&Record<'_>>,
         now: Instant,
-    ) {
+    ) -> Option<Refusal> {
         self.shard.withdraw_write(self.hash(key), attempt.0);
-        if self.read(key, now).is_none_or(|there| there.version != attempt) {
-            return;
-        }
+        self.read(key, now).filter(|there| there.version == attempt)?;
         let flushed = Version(self.shard.flushed_records(key.database));
-        match record.filter(|record| record.version > flushed) {
-            Some(record) => _ = self.with(Overdraft::Restore, |this| this.put(key, record, now)),
-            None => self.shard.remove_record(&key, self.hash(key)),
-        }
+        let Some(record) = record.filter(|record| record.version > flushed) else {
+            self.shard.remove_record(&key, self.hash(key));
+            return None;
+        };
+        self.with(Overdraft::Restore, |this| this.put(key, record, now)).refusal()
     }
 
     fn execute(
@@ -255,6 +254,10 @@ impl ReplicaStore for ShardStore<'_> {
 
     fn evicts_any_key(&self) -> bool {
         self.shard.evicts_any_key()
+    }
+
+    fn has_space_for(&self, value_bytes: usize) -> bool {
+        self.shard.can_store(1, value_bytes) && value_bytes <= self.shard.item_bytes_max()
     }
 
     fn has_capacity(&self) -> bool {

@@ -639,6 +639,11 @@ impl Shard {
         self.allocator.evicts_any_key()
     }
 
+    /// The length of the longest value.
+    pub fn item_bytes_max(&self) -> usize {
+        self.items.item_bytes_max() as usize
+    }
+
     /// Whether this many new strings, of `bytes` in all, certainly find memory.
     pub fn can_store(&self, count: usize, bytes: usize) -> bool {
         let slab = self.items.slab();

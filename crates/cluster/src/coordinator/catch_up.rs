@@ -177,8 +177,7 @@ impl CatchUps {
             shared.intents.would_bury(lead.source, key, record.version, shared.timers, turn);
         let merged = match waits {
             true => Merged::Behind,
-            false if shared.settings.replication.is_strict() => merge_or_keep(key, record, turn),
-            false => turn.store.merge(key, record, turn.now),
+            false => turn.merge_or_keep(key, record, shared.settings),
         };
         if merged == Merged::Behind {
             self.request(key, lead, shared.timers, turn.now);
@@ -286,23 +285,4 @@ impl CatchUps {
             self.order.push_back(key.into());
         }
     }
-}
-
-/// Merges `record`. If a store that does not evict refuses it, the older record stays, unless that
-/// is a large collection: it may be an acknowledged write, for whose quorum this replica counts.
-fn merge_or_keep<S: ReplicaStore, O: Effects>(
-    key: Key<'_>,
-    record: &Record<'_>,
-    turn: &mut Turn<'_, S, O>,
-) -> Merged {
-    let may_lose = !turn.store.evicts_any_key() && record.value_bytes() > 0;
-    let held = if may_lose { turn.store.read(key, turn.now) } else { None };
-    let older = held.filter(|held| held.version < record.version && !held.is_large());
-    let older = older.map(|older| RecordBuf::copied(&older));
-    let merged = turn.store.merge(key, record, turn.now);
-    if let Some(older) = older.filter(|_| merged.refusal().is_some()) {
-        let restored = turn.store.merge_beyond_limit(key, &older.get(), turn.now);
-        turn.report_if_refused(restored);
-    }
-    merged
 }

@@ -1,7 +1,7 @@
 //! Reports records from other nodes, and restored records, that this core could not store.
 
-use super::{Effects, Turn};
-use crate::record::Record;
+use super::{CoordinatorSettings, Effects, Turn};
+use crate::record::{Record, RecordBuf};
 use crate::store::{Merged, Refusal, ReplicaStore};
 use crate::version::Version;
 use ringlane_types::key::Key;
@@ -28,6 +28,31 @@ impl<S: ReplicaStore, O: Effects> Turn<'_, S, O> {
         if let Some(refusal) = merged.refusal() {
             self.effects.report_not_stored(NotStored::Dropped(refusal));
         }
+    }
+
+    /// Merges `record`. If a strict cluster's store that does not evict refuses it, the older record
+    /// stays, unless that is a large collection: it may be an acknowledged write, for whose quorum
+    /// this replica counts.
+    #[inline]
+    pub(super) fn merge_or_keep(
+        &mut self,
+        key: Key<'_>,
+        record: &Record<'_>,
+        settings: &CoordinatorSettings,
+    ) -> Merged {
+        let may_lose = !self.store.evicts_any_key()
+            && settings.replication.is_strict()
+            && record.value_bytes() > 0
+            && !self.store.has_space_for(record.value_bytes());
+        let held = if may_lose { self.store.read(key, self.now) } else { None };
+        let older = held.filter(|held| held.version < record.version && !held.is_large());
+        let older = older.map(|older| RecordBuf::copied(&older));
+        let merged = self.store.merge(key, record, self.now);
+        if let Some(older) = older.filter(|_| merged.refusal().is_some()) {
+            let restored = self.store.merge_beyond_limit(key, &older.get(), self.now);
+            self.report_if_refused(restored);
+        }
+        merged
     }
 
     /// Treats a record of `version` that does not fit as evicted, if the store may evict. Returns

@@ -303,7 +303,7 @@ impl Coordinator {
         if let Some(refusal) = self.replica.check_write(key, guard, record.version, turn) {
             return refusal;
         }
-        let merged = turn.store.merge(key, record, turn.now);
+        let merged = turn.merge_or_keep(key, record, &self.settings);
         if merged == Merged::Same {
             // A second coordinator of the write counts this copy, so it must not be undone.
             self.replica.attempts().expose(key);

@@ -106,7 +106,8 @@ impl KeyState {
     /// Removes the record that the steps have written under `version`.
     pub(super) fn remove<S: ReplicaStore, O>(&self, version: Version, turn: &mut Turn<'_, S, O>) {
         if self.prior.is_some() {
-            turn.store.roll_back(self.key.get(), version, None, turn.now);
+            let refusal = turn.store.roll_back(self.key.get(), version, None, turn.now);
+            assert_eq!(refusal, None, "a removal needs no memory");
         }
     }
 

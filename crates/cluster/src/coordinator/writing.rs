@@ -569,6 +569,8 @@ fn roll_back<S: ReplicaStore, O: Effects>(task: &Task, write: &Write, turn: &mut
     let prior = task.prior.get();
     assert!(write.base.is_none_or(|base| base == prior.version), "what was there is restored");
     let prior = (prior.version != Version::NONE).then_some(&prior);
-    turn.store.roll_back(task.key.get(), write.version, prior, turn.now);
+    if let Some(refusal) = turn.store.roll_back(task.key.get(), write.version, prior, turn.now) {
+        turn.effects.report_not_stored(super::NotStored::Dropped(refusal));
+    }
     debug_assert!(turn.held_version(task.key.get()) != write.version, "it is undone");
 }

@@ -372,11 +372,11 @@ fn only_the_attempt_itself_can_be_taken_back() {
     _ = bench.merge("k", &live(5, b"base"));
     _ = bench.merge("k", &live(9, b"attempt"));
     let now = bench.now;
-    bench.store().roll_back(b"k".into(), v(8), Some(&live(5, b"base")), now);
+    assert_eq!(bench.store().roll_back(b"k".into(), v(8), Some(&live(5, b"base")), now), None);
     assert_eq!(bench.value("k").unwrap(), b"attempt");
-    bench.store().roll_back(b"k".into(), v(9), Some(&live(5, b"base")), now);
+    assert_eq!(bench.store().roll_back(b"k".into(), v(9), Some(&live(5, b"base")), now), None);
     assert_eq!((bench.value("k").unwrap(), bench.version("k")), (b"base".to_vec(), Some(v(5))));
-    bench.store().roll_back(b"k".into(), v(5), None, now);
+    assert_eq!(bench.store().roll_back(b"k".into(), v(5), None, now), None);
     assert_eq!(bench.version("k"), None);
     assert_eq!(bench.shard.gauges().chunk_bytes, 0);
 }

@@ -215,3 +215,15 @@ fn a_stopping_node_is_not_told_that_a_refused_record_is_stored() {
     let said = bench.hear(&Message::Merge { ticket, key, record: live(NEW, b"short") });
     assert!(matches!(said.first(), Message::Merged { .. }));
 }
+
+#[test]
+fn a_replica_that_refuses_a_write_keeps_its_older_record() {
+    let mut bench = four();
+    let name = bench.own_key();
+    let (operation, stamp, key) = (OperationId(1), bench.view.stamp(), name.as_bytes().into());
+    let write = |record| Message::Write { operation, stamp, guard: None, key, record };
+    bench.hear(&write(live(OLD, b"old")));
+    let said = bench.hear(&write(live(NEW, LONG)));
+    assert!(matches!(said.first(), Message::WriteReply { outcome: WriteOutcome::NoMemory, .. }));
+    assert_eq!(value(&mut bench, &name).unwrap(), b"old");
+}

@@ -398,7 +398,7 @@ impl Participant<'_> {
         slice.spend(work_of(&Entry { key, known: Version::NONE, record: Some(part) }));
         let merged = match is_first {
             true => (self.catch_ups.merge_staged(key, record.version, turn))
-                .unwrap_or_else(|| turn.store.merge(key, &part, turn.now)),
+                .unwrap_or_else(|| turn.merge_or_keep(key, &part, self.shared.settings)),
             false => turn.store.amend_further(key, &part, turn.now),
         };
         self.shared.replica.announce_memory(self.shared.topology, self.shared.timers, turn);
