@@ -6,7 +6,7 @@
 //! After the last core has done so, the node starts its cluster manager (the membership logic) with
 //! that metadata.
 
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use ringlane_cluster::link;
 use ringlane_cluster::recovery_metadata::RecoveryMetadata;
@@ -54,6 +54,16 @@ impl Recovered {
             state.fault = Some("it was not saved by a member of a cluster");
         }
         state.recovery_metadata = all;
+    }
+
+    /// Records the members that the cluster had after the loaded data was saved. Data that names only
+    /// its own node would let that node bootstrap at once, and the others would have to follow it.
+    pub(super) fn record_later_members(&self, members: Vec<Arc<str>>) {
+        if let Some(loaded) = &mut self.state().recovery_metadata
+            && matches!(&loaded.members[..], [only] if members.contains(only))
+        {
+            loaded.members = members;
+        }
     }
 
     /// Records that some saved records were not loaded.

@@ -4,9 +4,8 @@
 //! The file is written with each snapshot. On a node with a write-ahead log, a thread also writes
 //! it after each change.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io;
 use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::thread;
@@ -14,6 +13,7 @@ use std::time::Instant;
 
 use ringlane_config::Config;
 use ringlane_scripts::{ScriptSettings, Scripts};
+use ringlane_sys::snapshot_directory;
 
 /// The file that holds the payload of FUNCTION DUMP.
 pub(super) const LIBRARIES: &str = "libraries";
@@ -79,11 +79,5 @@ pub(super) fn save(scripts: &Scripts, directory: &Path) -> io::Result<()> {
     // The last thread to write must be the last to have dumped.
     static WRITING: Mutex<()> = Mutex::new(());
     let _alone = WRITING.lock().expect("a panic ends the process");
-    let unfinished = directory.join(LIBRARIES).with_extension("new");
-    let mut file =
-        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
-    file.write_all(&scripts.dump())?;
-    file.sync_all()?;
-    fs::rename(unfinished, directory.join(LIBRARIES))?;
-    File::open(directory)?.sync_all()
+    snapshot_directory::replace(&directory.join(LIBRARIES), &scripts.dump())
 }

@@ -176,6 +176,7 @@ impl SnapshotWriter {
         let (since, shared) = (Instant::now(), shared(node));
         while !node.is_stopping() {
             self.record_limits(node);
+            self.record_members(node);
             self.discard_flushed(node);
             let state = shared.state();
             let changes: u64 = node.cores.iter().map(|core| core.changes.load(Relaxed)).sum();
@@ -197,6 +198,17 @@ impl SnapshotWriter {
         {
             let directory = self.config.directory.display();
             log::warn!(kind = "snapshot"; "cannot record the limits in {directory}: {error}");
+        }
+    }
+
+    /// Records a change of members, which a log would hold but the last snapshot does not.
+    fn record_members(&self, node: &Node) {
+        let members = shared(node).state().members.take();
+        if let Some(members) = members.filter(|_| self.journal.is_none())
+            && let Err(error) = self.directory.record_members(&members, node.clock.now())
+        {
+            let directory = self.config.directory.display();
+            log::warn!(kind = "snapshot"; "cannot record the members in {directory}: {error}");
         }
     }
 

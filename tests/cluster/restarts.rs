@@ -465,3 +465,27 @@ fn a_member_tells_its_clients_that_it_is_loading_and_joins_afterwards() {
         cluster.nodes[2].log()
     );
 }
+
+#[test]
+fn the_first_node_rejoins_although_its_snapshot_is_from_before_the_others_joined() {
+    let (disks, ips) = (Disks::new("grown"), [(); 3].map(|()| loopback()));
+    let flags = ["--replicas", "3", "--write-quorum", "1", "--read-quorum", "1", "--snapshot-dir"];
+    let mut cluster = Cluster::of(vec![disks.node("n0", ips[0], &[], &flags)]);
+    set(&cluster.nodes[0], KEYS..KEYS + 1, "old");
+    let mut client = cluster.nodes[0].client();
+    client.send(&ringlane_harness::resp::command(&["SAVE"]));
+    assert_eq!(client.line(), "+OK");
+    for (id, ip) in [("n1", ips[1]), ("n2", ips[2])] {
+        cluster.nodes.push(disks.node(id, ip, &ips[..1], &flags));
+        cluster.nodes.last_mut().unwrap().start();
+    }
+    cluster.wait_ready();
+    set(&cluster.nodes[1], 0..KEYS, "new");
+    let members = || std::fs::read_to_string(disks.0.join("n0/members")).unwrap_or_default();
+    wait_for("the members are recorded", || members().contains("n2"));
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    assert!(cluster.nodes.iter().all(|node| !node.log().contains("diverged history")));
+    expect(&cluster.nodes[1], 0..KEYS, Some("new"));
+}

@@ -123,21 +123,28 @@ impl CoreCluster {
     /// Executes the control executor's commands and handles link events. True if there were any.
     pub(crate) fn handle_updates(&mut self, cx: &mut CoreContext<'_>) -> bool {
         let (engine, now) = (&mut *cx.engine, cx.now);
-        let mut any = false;
+        let (mut any, mut has_new_members) = (false, false);
         while let Some(update) = self.next_update() {
             any = true;
             log::debug!(kind = "members"; "core {}: {update:?}", self.core);
-            // After a crash, a log that lacks the new members would bootstrap a cluster without them.
+            // After a crash, data that lacks the new members would bootstrap a cluster without them.
             if let CoreUpdate::Notice(ManagerNotice::FreshnessWatermark(metadata)) = &update
                 && metadata.members != self.members
             {
                 self.members.clone_from(&metadata.members);
+                has_new_members = true;
                 engine.log_recovery_metadata_now();
+                if let Some(snapshots) = cx.node.snapshots.as_ref().filter(|_| self.core == 0) {
+                    snapshots.record_members(self.members.clone());
+                }
             }
             engine.coordinate(now, &mut self.links, |coordinator, turn| match update {
                 CoreUpdate::Link(event) => coordinator.link(event, turn),
                 CoreUpdate::Notice(notice) => coordinator.notice(notice, turn),
             });
+        }
+        if has_new_members {
+            engine.keep_recovery_metadata();
         }
         any
     }

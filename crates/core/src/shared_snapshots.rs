@@ -3,7 +3,7 @@
 //! The lock is held only to read or change a few numbers.
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use ringlane_metrics::stats::persistence::SnapshotStatus;
 
@@ -30,6 +30,8 @@ pub struct State {
     pub ended: u64,
     /// The number of the last attempt that has succeeded.
     pub succeeded: u64,
+    /// The cluster's new members, until the snapshot writer has recorded them.
+    pub members: Option<Vec<Arc<str>>>,
 }
 
 /// Identifies the first snapshot that begins after a request.
@@ -63,6 +65,12 @@ impl SharedSnapshots {
         state.is_wanted = true;
         self.wanted.notify_one();
         SaveTicket(state.begun + 1)
+    }
+
+    /// Has the snapshot writer record the members of the cluster.
+    pub fn record_members(&self, members: Vec<Arc<str>>) {
+        self.state().members = Some(members);
+        self.wanted.notify_one();
     }
 
     /// Returns the outcome of the ticket's snapshot; `None` until it has ended.

@@ -4,6 +4,7 @@
 //! lock                   locked by the node that uses the directory
 //! seed                   seed of the hash that assigns keys to cores
 //! limits                 the memory, item size and databases with which the data was written
+//! members                the members of the node's cluster, and since when
 //! snapshot-0000000007/   a complete snapshot: manifest, core-0, core-1, ...;
 //!                        the highest number is the newest
 //! unfinished/            a snapshot that is being written or removed
@@ -17,10 +18,12 @@ use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::direct_file::DirectReader;
 use crate::directory_lock::{lock, probe};
 use ringlane_snapshot::{BatchReader, SavedRecord, SnapshotFault, SnapshotManifest};
+use ringlane_types::time::Instant;
 
 /// The name of the file that holds the hash seed.
 pub const SEED: &str = "seed";
@@ -28,6 +31,9 @@ const LOCK: &str = "lock";
 const LIMITS: &str = "limits";
 /// The first word of the limits file, with the version of its format.
 const LIMITS_FORMAT: &str = "RLLIMITS-1 ";
+const MEMBERS: &str = "members";
+/// The first word of the members file. The time follows, and then a line for each member.
+const MEMBERS_FORMAT: &str = "RLMEMBERS-1 ";
 const MANIFEST: &str = "manifest";
 const PREFIX: &str = "snapshot-";
 const UNFINISHED: &str = "unfinished";
@@ -42,6 +48,17 @@ pub fn core_file(core: usize) -> String {
 /// Creates a file that only this user can read: it holds what clients have stored.
 pub fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
+}
+
+/// Writes and syncs a file in place of another, so that a crash leaves one of the two.
+pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    let unfinished = path.with_extension("new");
+    let _ = fs::remove_file(&unfinished);
+    let mut file = create(&unfinished)?;
+    file.write_all(content)?;
+    file.sync_all()?;
+    fs::rename(unfinished, path)?;
+    path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
 }
 
 /// Whether an error means that the disk or the user's quota is full.
@@ -256,6 +273,20 @@ impl SnapshotDirectory {
         let text = format!("{LIMITS_FORMAT}{memory_bytes:20} {item_bytes:10} {databases:3}\n");
         file.write_all(text.as_bytes())?;
         file.sync_all()
+    }
+
+    /// The ids of the members, if they were recorded at `time` or later.
+    pub fn members_since(&self, time: Instant) -> Option<Vec<Arc<str>>> {
+        let text = fs::read_to_string(self.path.join(MEMBERS)).ok()?;
+        let mut lines = text.strip_prefix(MEMBERS_FORMAT)?.lines();
+        let recorded = Instant::from_millis(lines.next()?.parse().ok()?);
+        (recorded >= time).then(|| lines.map(Arc::from).collect())
+    }
+
+    /// Records the ids of the members.
+    pub fn record_members(&self, members: &[Arc<str>], now: Instant) -> io::Result<()> {
+        let text = format!("{MEMBERS_FORMAT}{}\n{}\n", now.as_millis(), members.join("\n"));
+        replace(&self.path.join(MEMBERS), text.as_bytes())
     }
 
     /// Returns the stored seed, or else stores and returns `fresh`. A failure to store is harmless.

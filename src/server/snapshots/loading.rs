@@ -104,6 +104,9 @@ impl SnapshotWriter {
         let tally = self.feed_cores(&reading, now).map_err(unreadable)?;
         let LoadTally { items, expired, left_out, evicted } = tally;
         manifest.files.iter().for_each(|file| node.recovered.add(&file.summary.recovery_metadata));
+        if let Some(members) = self.directory.members_since(manifest.begun) {
+            node.recovered.record_later_members(members);
+        }
         let left_out = left_out + evicted;
         if left_out > 0 {
             node.recovered.record_partial();
