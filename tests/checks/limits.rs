@@ -18,7 +18,7 @@ use ringlane::config::{Config, Queues};
 use ringlane_harness::cpu;
 use ringlane_protocol::resp::RespCommand;
 use ringlane_shard::Eviction;
-use ringlane_simulation::{Fault, Shape, Simulation};
+use ringlane_simulation::{Fault, Shape, SimNode, Simulation};
 use ringlane_types::command::{Access, Keys};
 
 use crate::commands::{Command, KeyType, Vocabulary, pick};
@@ -27,6 +27,7 @@ use ballast::Ballast;
 use comparison::{Comparison, Form};
 
 const SHARD_BYTES: usize = 2 << 20;
+const UNDO_BYTES: usize = 32 << 10;
 /// The number of cases that together cover the command table once. It shares no factor with the
 /// number of policies, so successive cases combine each part with each policy.
 const PARTS: u64 = 13;
@@ -142,7 +143,11 @@ impl Check for Limits {
     }
 
     fn run(&self, setup: &Setup, steps: &[Step], report: &mut Report) {
-        let subject = Simulation::form(setup.seed, self.shape(setup.eviction), tracer()).unwrap();
+        let shape = self.shape(setup.eviction);
+        let mut subject = Simulation::form(setup.seed, shape, tracer()).unwrap();
+        for core in 0..subject.shape.cores() {
+            subject.node(0).core_mut(core).engine_mut().shard_mut().limit_undo(UNDO_BYTES);
+        }
         let mut comparison = Comparison::new(subject);
         let (mut ballast, mut disturbed) = (Ballast::default(), "healthy".to_owned());
         for step in steps {
@@ -174,6 +179,20 @@ impl Check for Limits {
         report.subject = disturbed;
         comparison.audit(&Vec::from_iter(setup.vocabulary.keys()), report);
         ballast.audit(&mut comparison.subject, report);
+        count_overflows(&comparison.subject.simulation, report);
+    }
+}
+
+/// Records the budgets of a cluster that have run out.
+fn count_overflows(simulation: &Simulation, report: &mut Report) {
+    let cores = simulation.nodes.iter().flatten().flat_map(SimNode::cores);
+    for coordinator in cores.filter_map(|core| core.engine().coordinator()) {
+        if coordinator.hints().0.dropped_for_capacity > 0 {
+            report.count("full hint store");
+        }
+        if coordinator.counters().congested + coordinator.counters().busy > 0 {
+            report.count("full queue");
+        }
     }
 }
 
@@ -241,12 +260,13 @@ const EXERCISED: [&str; 4] = ["success", "refusal at a limit", "eviction", "refu
 #[test]
 fn one_node() {
     cpu::take_slot();
-    explore(&Limits::Node).assert_covers(EXERCISED);
+    explore(&Limits::Node).assert_covers(EXERCISED.into_iter().chain(["full undo log"]));
 }
 
 #[test]
 fn cluster() {
     cpu::take_slot();
     let changes = ["Join", "Leave", "Crash", "Partition", "recovery"];
-    explore(&Limits::Cluster).assert_covers(EXERCISED.into_iter().chain(changes));
+    let overflows = ["full hint store", "full queue"];
+    explore(&Limits::Cluster).assert_covers(EXERCISED.into_iter().chain(changes).chain(overflows));
 }

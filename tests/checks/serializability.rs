@@ -21,35 +21,44 @@ mod simulated;
 
 use ringlane_harness::cpu;
 
-use crate::explore::explore;
+use crate::explore::{Check, explore};
 use simulated::Simulated;
 
 /// What every run must exercise: commands that succeeded, and the forms of request.
 const EXERCISED: &str = "GET SET SETNX GETDEL DEL INCR APPEND MGET MSET EXISTS RPUSH LPOP LRANGE \
     LMOVE RENAME BLPOP PUBLISH EXEC WATCH EVAL pipeline message";
 
+/// Runs a check, which must exercise `expected`, and decide nineteen of twenty histories.
+fn run<'e>(check: &impl Check, expected: impl IntoIterator<Item = &'e str>) {
+    let report = explore(check);
+    report.assert_covers(expected);
+    let undecided = report.counts.get("undecided history").copied().unwrap_or(0);
+    println!("{undecided} of {} histories are undecided", report.counts["history"]);
+    assert!(20 * undecided <= report.counts["history"]);
+}
+
 #[test]
 fn one_node() {
     cpu::take_slot();
     let faults = ["Stall", "Crash", "Disconnect"];
-    explore(&Simulated::Node).assert_covers(EXERCISED.split(' ').chain(faults));
+    run(&Simulated::Node, EXERCISED.split(' ').chain(faults));
 }
 
 #[test]
 fn strict_cluster() {
     cpu::take_slot();
     let faults = "Stall Pause Reset Partition Cut Crash Disconnect Join Leave".split(' ');
-    explore(&Simulated::Cluster).assert_covers(EXERCISED.split(' ').chain(faults));
+    run(&Simulated::Cluster, EXERCISED.split(' ').chain(faults));
 }
 
 #[cfg(feature = "server")]
 #[test]
 fn one_real_node() {
-    explore(&processes::Real::Node).assert_covers(["SET", "EXEC", "Crash"]);
+    run(&processes::Real::Node, ["SET", "EXEC", "Crash"]);
 }
 
 #[cfg(feature = "server")]
 #[test]
 fn real_cluster() {
-    explore(&processes::Real::Cluster).assert_covers(["SET", "EXEC", "Crash"]);
+    run(&processes::Real::Cluster, ["SET", "EXEC", "Crash"]);
 }

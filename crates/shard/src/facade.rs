@@ -691,6 +691,11 @@ impl Shard {
         stock(key, hash, now, &self.items)
     }
 
+    /// Limits the undo data to `bytes`, so that tests reach the limit.
+    pub fn limit_undo(&mut self, bytes: usize) {
+        self.undo.bytes_max = Some(bytes);
+    }
+
     /// Whether the undo data exceeds its limit. The transaction that writes must then roll back.
     pub fn is_undo_full(&self) -> bool {
         self.undo.is_undo_full(&self.items, &self.observers)

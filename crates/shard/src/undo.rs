@@ -60,6 +60,8 @@ impl UndoLog {
 pub(crate) struct Undo {
     entries: BTreeMap<Position, Box<Entry>>,
     bytes: usize,
+    /// Replaces the limit that follows from the memory.
+    pub(super) bytes_max: Option<usize>,
 }
 
 /// Orders keys as a snapshot visits them.
@@ -178,7 +180,7 @@ impl Undo {
 
     pub(crate) fn is_undo_full(&self, items: &Items, observers: &Observers) -> bool {
         let bytes = self.bytes + observers.rollback_bytes();
-        bytes > LIMIT_BYTES_MIN.max(items.slab().limit_bytes() / 2)
+        bytes > self.bytes_max.unwrap_or(LIMIT_BYTES_MIN.max(items.slab().limit_bytes() / 2))
     }
 
     pub(crate) fn commit(

@@ -56,6 +56,14 @@ impl Control {
             && self.dialler.next_deadline().is_none()
     }
 
+    /// Whether most members of the roster are alive.
+    pub(crate) fn sees_majority(&self) -> bool {
+        let Some(roster) = self.manager.roster() else { return false };
+        let members = self.manager.members().into_iter();
+        let alive = members.filter(|it| it.health == Health::Alive && roster.has(it.key, it.boot));
+        2 * alive.count() > roster.members().len()
+    }
+
     pub(crate) fn party(&self) -> Party {
         Party { affiliation: self.manager.affiliation(), ..self.party.clone() }
     }

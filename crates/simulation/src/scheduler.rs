@@ -13,6 +13,7 @@ use rand::{RngExt, SeedableRng};
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_testing::network::{ConnectionId, MemoryNet};
 
+use crate::control::Control;
 use crate::node::{Host, SimNode};
 use crate::shape::Shape;
 use faults::ActiveFault;
@@ -164,6 +165,12 @@ impl Simulation {
     pub fn is_healthy(&self) -> bool {
         let mut controls = self.nodes.iter().flatten().filter_map(|node| node.control.as_ref());
         !self.has_faults() && controls.all(|control| control.sees_complete(self.member_count))
+    }
+
+    /// Whether no node sees a majority of its members alive.
+    pub fn lacks_majority(&self) -> bool {
+        let mut controls = self.nodes.iter().flatten().filter_map(|node| node.control.as_ref());
+        !controls.any(Control::sees_majority)
     }
 
     /// The bytes that the links between cores have carried. The managers' messages are not counted.

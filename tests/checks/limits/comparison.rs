@@ -97,13 +97,19 @@ impl Comparison {
                 "refused transaction"
             });
         }
+        if errors.iter().any(|error| error.contains("undo log")) {
+            report.count("full undo log");
+        }
         let outcomes = commands.iter().zip(&replies).filter(|it| error_of(it.1).is_none());
         for (command, reply) in outcomes {
             report.count("success");
+            report.subject = command.name().into();
             self.compare_reply(form, command, reply, report);
         }
         let failures = report.failures.len();
         for (key, exists) in keys.iter().zip(exists) {
+            let user = commands.iter().rfind(|it| it.keys.contains(key)).expect("it is a key");
+            report.subject = user.name().into();
             self.compare_after(key, Effect { is_refused: !errors.is_empty(), exists }, report);
         }
         for failure in &mut report.failures[failures..] {
@@ -147,7 +153,7 @@ impl Comparison {
             {
                 let [reply, expected] = [reply, expected].map(|it| format!("{it:?}"));
                 let detail = format!("{form:?} {command:?} got {reply:.200}, not {expected:.200}");
-                report.fail("a successful command differs from the model", detail);
+                report.fail(&self.under_policy("a reply differs from the model"), detail);
             }
         }
     }
@@ -170,10 +176,15 @@ impl Comparison {
             Ok(None) if effect.exists => return self.audit(&[key.into()], report),
             _ if effect.is_refused => "a refused command changes a key",
             Ok(None) => "a command evicts a key that it uses",
-            Ok(Some(_)) => "a successful command differs from the model",
+            Ok(Some(_)) => "a result differs from the model",
         };
-        report.fail(kind, format!("{key} should be {expected:?}"));
+        report.fail(&self.under_policy(kind), format!("{key} should be {expected:?}"));
         self.remove(key);
+    }
+
+    /// Distinguishes the policies that protect keys, so that a known failure of the others hides none.
+    fn under_policy(&self, kind: &str) -> String {
+        if self.subject.may_evict(false) { format!("{kind}, with eviction") } else { kind.into() }
     }
 
     /// Compares keys that no command has used since they were last compared.
@@ -188,7 +199,7 @@ impl Comparison {
             let kind = match (&found, expected) {
                 (Ok(found), _) if found.as_ref() == expected => continue,
                 (Err(_), _) => None,
-                (Ok(None), Some(it)) if self.subject.may_evict(it.has_ttl) => {
+                (Ok(None), Some(it)) if self.subject.may_evict(it.ttl.is_some()) => {
                     report.count("eviction");
                     None
                 }

@@ -16,7 +16,21 @@ pub struct Contents {
     type_name: String,
     length: usize,
     hash: u64,
-    pub has_ttl: bool,
+    pub ttl: Option<Ttl>,
+    /// A hash of the fields that expire, each with its [`Ttl`].
+    expiring_fields: u64,
+}
+
+/// The magnitude of a TTL. The subject and the model have different clocks, and generated TTLs
+/// differ manifold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ttl(u32);
+
+impl Ttl {
+    /// Reads a reply in milliseconds.
+    fn of(reply: &RedisReply) -> Option<Self> {
+        reply.number()?.checked_ilog2().map(Self)
+    }
 }
 
 pub struct Server {
@@ -52,7 +66,7 @@ impl Server {
             }
         };
         let head = call(&["TYPE KEY", "PTTL KEY"])?;
-        let (type_name, has_ttl) = (head[0].text(), head[1].number() >= Some(0));
+        let (type_name, ttl) = (head[0].text(), Ttl::of(&head[1]));
         let replies = call(match &*type_name {
             "none" => return Ok(None),
             "string" => &["GET KEY"],
@@ -68,7 +82,16 @@ impl Server {
             "hash" => unordered_hash(replies[0].list().chunks(2)),
             _ => hash(&replies),
         };
-        Ok(Some(Contents { type_name, length, hash, has_ttl }))
+        let mut expiring_fields = 0_u64;
+        if type_name == "hash" && length > 0 {
+            let fields = Vec::from_iter(replies[0].list().iter().step_by(2).map(RedisReply::text));
+            let ttls = call(&[&format!("HPTTL KEY FIELDS {} {}", fields.len(), fields.join(" "))])?;
+            for (field, ttl) in fields.iter().zip(ttls[0].list()) {
+                let hash = Ttl::of(ttl).map(|it| xxh3_64_with_seed(field.as_bytes(), it.0.into()));
+                expiring_fields = expiring_fields.wrapping_add(hash.unwrap_or(0));
+            }
+        }
+        Ok(Some(Contents { type_name, length, hash, ttl, expiring_fields }))
     }
 
     /// Whether the eviction policy may drop a key.

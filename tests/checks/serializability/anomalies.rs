@@ -34,7 +34,7 @@ const ANOMALIES: [Anomaly; 7] = [
     Anomaly { kind: "MGET or EXISTS is torn", allow: split_reads },
     Anomaly { kind: "write skew", allow: drop_conditions_of_late_writes },
     Anomaly { kind: "EXEC succeeds although a watched key has changed", allow: drop_watches },
-    Anomaly { kind: "a read sees a write that a later read misses", allow: drop_early_reads },
+    Anomaly { kind: "a read sees a write that a later read misses", allow: postpone_early_reads },
     Anomaly { kind: "a write takes effect twice", allow: repeat_writes },
 ];
 
@@ -88,16 +88,18 @@ fn drop_watches(history: &mut History) {
     }
 }
 
-/// Ignores each read that overlaps a write of one of its keys.
-fn drop_early_reads(history: &mut History) {
+/// Lets each read take effect as late as the writes of its keys that it overlaps. It must still
+/// return a value that its key has at some time.
+fn postpone_early_reads(history: &mut History) {
     let writes = Vec::from_iter(history.iter().filter(|it| !it.action.is_read()).cloned());
-    history.retain(|read| {
-        let overlaps = |write: &Event<Action>| {
-            Some(write.began) < read.ended && write.ended.is_none_or(|end| read.began < end)
+    for read in history.iter_mut().filter(|it| it.action.is_read()) {
+        let Some(ended) = read.ended else { continue };
+        let is_concurrent = |write: &&Event<Action>| {
+            write.began < ended && write.action.shares_key_with(&read.action)
         };
-        let mut concurrent = writes.iter().filter(|write| overlaps(write));
-        !read.action.is_read() || !concurrent.any(|it| it.action.shares_key_with(&read.action))
-    });
+        let ends = writes.iter().filter(is_concurrent).map(|it| it.ended.unwrap_or(EVENTUALLY));
+        read.ended = ends.chain([ended]).max();
+    }
 }
 
 /// Lets each write take effect once more before it is acknowledged.
@@ -215,6 +217,8 @@ mod tests {
         assert_eq!(kinds_of(&skewed), [ANOMALIES[3].kind]);
         let back = ["1 9; SET @a 1 -> OK", "2 3; GET @a -> 1", "4 5; GET @a -> nil"];
         assert_eq!(kinds_of(&back), [ANOMALIES[5].kind]);
+        let invented = ["1 9; SET @a 1 -> OK", "2 3; GET @a -> 2"];
+        assert_eq!(kinds_of(&invented), ["no serial order"]);
         let twice = ["1 9; SET @a 1 -> OK", "2 3; GETDEL @a -> 1", "10 11; GETDEL @a -> 1"];
         assert_eq!(kinds_of(&twice), [ANOMALIES[6].kind]);
     }

@@ -35,6 +35,11 @@ pub trait Target {
     fn disturb(&mut self, disturbance: &Disturbance) -> bool;
     /// Waits until all faults have ended and the cluster is whole.
     fn recover(&mut self) -> Result<(), String>;
+
+    /// Whether no node sees a majority of its members alive.
+    fn lacks_majority(&self) -> bool {
+        false
+    }
 }
 
 struct Client<Socket> {
@@ -80,6 +85,9 @@ impl<'r, T: Target> Player<'r, T> {
         player.finish_requests();
         match player.target.recover() {
             Ok(()) => player.audit(),
+            Err(why) if player.target.lacks_majority() => {
+                player.report.fail("the cluster loses its majority", why);
+            }
             Err(why) => player.report.fail("the cluster does not recover", why),
         }
         for (group, mut history) in std::mem::take(&mut player.histories) {
@@ -202,10 +210,11 @@ impl<'r, T: Target> Player<'r, T> {
 
     fn record(&mut self, id: ClientId, exchange: &Exchange, error: Option<&str>) {
         if let Some(error) = error.filter(|_| !self.is_disturbed) {
-            self.report.fail(
-                "a request fails without a fault",
-                format!("{:?}: {error}", exchange.request),
-            );
+            let kind = match exchange.cluster_error() {
+                Some(_) => "a cluster error without a fault",
+                None => "a request gets no reply without a fault",
+            };
+            self.report.fail(kind, format!("{:?}: {error}", exchange.request));
         }
         self.histories.entry(id.group).or_default().extend(exchange.events(self.report));
     }

@@ -152,4 +152,8 @@ impl Target for Simulation {
         self.pass(if self.is_cluster() { 3 * OPERATION_TIMEOUT } else { Duration::from_millis(5) });
         self.wait_for("the cluster is whole", Simulation::is_healthy)
     }
+
+    fn lacks_majority(&self) -> bool {
+        Simulation::lacks_majority(self)
+    }
 }
