@@ -77,6 +77,12 @@ impl Server {
             _ => &["XRANGE KEY - +", "XINFO GROUPS KEY"],
         })?;
         let length = replies[0].list().len() + replies[0].bytes().len();
+        // The key has gone between two of these reads.
+        if head[1].number() == Some(-2)
+            || length == 0 && !matches!(&*type_name, "string" | "stream")
+        {
+            return Ok(None);
+        }
         let hash = match &*type_name {
             "set" => unordered_hash(replies[0].list().chunks(1)),
             "hash" => unordered_hash(replies[0].list().chunks(2)),

@@ -88,18 +88,36 @@ fn drop_watches(history: &mut History) {
     }
 }
 
-/// Lets each read take effect as late as the writes of its keys that it overlaps. It must still
-/// return a value that its key has at some time.
+/// Lets each read take effect as late as the writes of its keys that it overlaps, whatever its place in
+/// its pipeline. It must still return a value that its key has at some time.
 fn postpone_early_reads(history: &mut History) {
     let writes = Vec::from_iter(history.iter().filter(|it| !it.action.is_read()).cloned());
-    for read in history.iter_mut().filter(|it| it.action.is_read()) {
-        let Some(ended) = read.ended else { continue };
-        let is_concurrent = |write: &&Event<Action>| {
-            write.began < ended && write.action.shares_key_with(&read.action)
-        };
-        let ends = writes.iter().filter(is_concurrent).map(|it| it.ended.unwrap_or(EVENTUALLY));
+    let mut pipelines = (0..u64::MAX).rev();
+    history.retain_mut(|read| {
+        let Some(ended) = read.ended.filter(|_| read.action.is_read()) else { return true };
+        let overlapping = Vec::from_iter(writes.iter().filter(|write| {
+            let lasts = write.ended.is_none_or(|end| end > read.began);
+            lasts && write.began < ended && write.action.shares_key_with(&read.action)
+        }));
+        if overlapping.iter().any(|write| write.action.client != read.action.client) {
+            read.action.pipeline.0 = pipelines.next().expect("a history is shorter");
+        }
+        let ends = overlapping.iter().map(|write| write.ended.unwrap_or(EVENTUALLY));
         read.ended = ends.chain([ended]).max();
-    }
+        // Such a read could come last, and leaving it out keeps the search short.
+        !overlapping.iter().any(|write| {
+            write.ended.is_none_or(|end| end == EVENTUALLY)
+                && returns_set(&read.action, &write.action)
+        })
+    });
+}
+
+/// Whether `read` is a read of one key that returns what a SET of `write` stores.
+fn returns_set(read: &Action, write: &Action) -> bool {
+    let [Call { text, reply: Some(reply), .. }] = &read.calls[..] else { return false };
+    let key = text.strip_prefix("GET ").or(text.strip_prefix("MGET ")).unwrap_or_default();
+    let set = format!("SET {key} {}", reply.trim_matches(['[', ']']));
+    write.calls.iter().any(|call| call.text == set)
 }
 
 /// Lets each write take effect once more before it is acknowledged.
