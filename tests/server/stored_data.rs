@@ -81,6 +81,21 @@ fn a_durable_node_refuses_lower_limits_and_changes_no_file() {
 }
 
 #[test]
+fn a_node_whose_newest_log_segment_is_missing_refuses_to_start() {
+    let directory = scratch("stored-newest-segment");
+    let flags = ["--log-dir", text(&directory), "--fsync", "always"];
+    converse(
+        &start(&[&flags]),
+        &[("SET saved 1", "+OK"), ("SAVE", "+OK"), ("SET logged 1", "+OK")],
+    );
+    fs::remove_file(directory.join("log-0000000002")).unwrap();
+    let said = refusal(&[&flags]);
+    assert!(said.contains("lacks segment 2"), "{said}");
+    save_and_stop(start(&[&flags, &["--allow-partial-load"]]));
+    converse(&start(&[&flags]), &[("SET again 1", "+OK")]);
+}
+
+#[test]
 fn a_partial_load_sets_aside_a_snapshot_and_log_that_open_whole() {
     let directory = scratch("stored-partial");
     let [snapshots, log] = ["snapshots", "log"].map(|name| directory.join(name));

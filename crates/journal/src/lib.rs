@@ -51,6 +51,11 @@ pub trait JournalDisk {
     /// The numbers of all segments, in ascending order.
     fn segments(&self) -> io::Result<Vec<u64>>;
 
+    /// The number of the last segment that was created, if the disk records it apart from the segment.
+    fn newest(&self) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
+
     /// Opens a segment for reading.
     fn open(&self, segment: u64) -> io::Result<impl Read + Seek>;
 

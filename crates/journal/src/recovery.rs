@@ -43,6 +43,11 @@ impl JournalRecovery {
     pub fn plan(disk: &impl JournalDisk, base: Option<JournalBase>) -> io::Result<Self> {
         let openings = openings(disk)?;
         let mut plan = Self { last: openings.last().map(|(number, _)| *number), ..Self::default() };
+        if let Some(newest) = missing_newest(disk)? {
+            plan.last = Some(newest);
+            plan.restart(JournalFault::Missing(newest));
+            return Ok(plan);
+        }
         let mut from = 0;
         if let Some(JournalBase { id, begun }) = base {
             let sound = || openings.iter().map(|(_, opening)| opening.ok());
@@ -82,7 +87,8 @@ impl JournalRecovery {
 
     /// Plans no replay: the node has taken over all items from a process that synced its journal.
     pub fn without_replay(disk: &impl JournalDisk) -> io::Result<Self> {
-        Ok(Self { last: openings(disk)?.last().map(|(number, _)| *number), ..Self::default() })
+        let last = missing_newest(disk)?.or(openings(disk)?.last().map(|(number, _)| *number));
+        Ok(Self { last, ..Self::default() })
     }
 
     /// Whether the plan skips changes that the snapshot may lack, because its writer, which
@@ -126,6 +132,12 @@ impl JournalRecovery {
         // The next startup must find the same fault, even if it is at the very end.
         (self.fault, self.last_bytes) = (Some(fault), u64::MAX);
     }
+}
+
+/// The number of the newest segment, if that segment has disappeared.
+fn missing_newest(disk: &impl JournalDisk) -> io::Result<Option<u64>> {
+    let last = disk.segments()?.pop();
+    Ok(disk.newest()?.filter(|newest| Some(*newest) > last))
 }
 
 /// Reads the headers of all segments, except a last segment that a crash left without a header.

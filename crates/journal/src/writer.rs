@@ -154,7 +154,7 @@ impl<D: JournalDisk> JournalWriter<D> {
     /// Writes the added records. May be retried after an error.
     pub fn write(&mut self) -> io::Result<()> {
         if !self.is_created {
-            if self.opening.number > 1 {
+            if self.disk.segments()?.contains(&(self.opening.number - 1)) {
                 // After a kill, some replayed data may be only in the page cache.
                 self.disk.sync(self.opening.number - 1)?;
             }

@@ -1,9 +1,10 @@
 //! Manages the directory of the write-ahead log.
 //!
 //! ```text
-//! log-lock           locked by the node that uses the directory
-//! log-0000000007     a segment; the highest number is the newest
-//! log-flushed        exists while a flush deletes all segments and snapshots
+//! log-lock                locked by the node that uses the directory
+//! log-0000000007          a segment; the highest number is the newest
+//! log-newest-0000000007   empty; shows that the newest segment is missing, should it be
+//! log-flushed             exists while a flush deletes all segments and snapshots
 //! ```
 //!
 //! No other file is touched, so the directory can hold the snapshots too.
@@ -25,6 +26,7 @@ use ringlane_journal::{JournalDisk, OPENING_BYTES};
 
 const LOCK: &str = "log-lock";
 const PREFIX: &str = "log-";
+const NEWEST_PREFIX: &str = "log-newest-";
 const FLUSHED: &str = "log-flushed";
 const READ_BYTES: usize = 64 << 10;
 /// Least and most bytes of a direct write.
@@ -47,11 +49,16 @@ pub fn segment_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// The numbers of the segments in a directory, in ascending order.
 fn segments_in(directory: &Path) -> io::Result<Vec<u64>> {
+    numbers_in(directory, PREFIX)
+}
+
+/// The numbers of the files that are named by `prefix` and a number, in ascending order.
+fn numbers_in(directory: &Path, prefix: &str) -> io::Result<Vec<u64>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory)? {
         let name = entry?.file_name();
-        let number = name.to_str().and_then(|it| it.strip_prefix(PREFIX)?.parse().ok());
-        found.extend(number.filter(|number| name == *name_of(*number)));
+        let number = name.to_str().and_then(|it| it.strip_prefix(prefix)?.parse::<u64>().ok());
+        found.extend(number.filter(|number| name == *format!("{prefix}{number:010}")));
     }
     found.sort_unstable();
     Ok(found)
@@ -133,6 +140,9 @@ impl JournalDirectory {
         let directory = File::open(&self.path)?;
         directory.sync_all()?;
         self.segments()?.into_iter().try_for_each(|it| fs::remove_file(self.path_of(it)))?;
+        for newest in numbers_in(&self.path, NEWEST_PREFIX)? {
+            fs::remove_file(self.marker_of(newest))?;
+        }
         snapshots.clear()?;
         directory.sync_all()?;
         fs::remove_file(marker)?;
@@ -141,6 +151,10 @@ impl JournalDirectory {
 
     fn path_of(&self, segment: u64) -> PathBuf {
         self.path.join(name_of(segment))
+    }
+
+    fn marker_of(&self, newest: u64) -> PathBuf {
+        self.path.join(format!("{NEWEST_PREFIX}{newest:010}"))
     }
 
     fn file(&mut self, segment: u64) -> io::Result<&File> {
@@ -176,6 +190,10 @@ impl JournalDisk for JournalDirectory {
         segments_in(&self.path)
     }
 
+    fn newest(&self) -> io::Result<Option<u64>> {
+        Ok(numbers_in(&self.path, NEWEST_PREFIX)?.pop())
+    }
+
     fn open(&self, segment: u64) -> io::Result<impl Read + Seek> {
         Ok(BufReader::with_capacity(READ_BYTES, File::open(self.path_of(segment))?))
     }
@@ -186,7 +204,14 @@ impl JournalDisk for JournalDirectory {
         }
         let file = writing().create(true).truncate(true).open(self.path_of(segment))?;
         self.current = Some((segment, file));
-        File::open(&self.path)?.sync_all()
+        let directory = File::open(&self.path)?;
+        // The marker must not reach the disk before its segment.
+        directory.sync_all()?;
+        match self.newest()? {
+            Some(newest) => fs::rename(self.marker_of(newest), self.marker_of(segment))?,
+            None => drop(writing().create(true).open(self.marker_of(segment))?),
+        }
+        directory.sync_all()
     }
 
     fn write(&mut self, segment: u64, offset: u64, bytes: &[u8]) -> io::Result<()> {
