@@ -1,8 +1,8 @@
-//! Provides Lua scripts with a clock and a seed, and persists the FUNCTION libraries in a file
-//! beside the snapshots.
+//! Provides Lua scripts with a clock and a seed, and persists the FUNCTION libraries.
 //!
-//! The file is written with each snapshot. On a node with a write-ahead log, a thread also writes
-//! it after each change.
+//! Each snapshot holds the libraries of its moment. A second file beside the snapshots holds the
+//! newest, for a warm restart and for the write-ahead log. That file is written with each snapshot,
+//! and on a node with a log also after each change.
 
 use std::fs;
 use std::io;
@@ -48,6 +48,23 @@ pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {
         }
     }
     Some(scripts)
+}
+
+/// Replaces the libraries with those in the directory `snapshot`, if it has any, and stores them as
+/// the newest in `home`.
+pub(super) fn load_from_snapshot(scripts: &Arc<Scripts>, snapshot: &Path, home: &Path) {
+    let path = snapshot.join(LIBRARIES);
+    let outcome = match fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error.to_string()),
+        Ok(dump) if dump == scripts.dump() => Ok(()),
+        Ok(dump) => {
+            scripts.replace(&dump).and_then(|()| save(scripts, home).map_err(|it| it.to_string()))
+        }
+    };
+    if let Err(why) = outcome {
+        log::warn!(kind = "snapshot"; "the functions in {} are not restored: {why}", path.display());
+    }
 }
 
 /// Starts the thread that writes changed libraries, if the node logs its writes.

@@ -20,6 +20,7 @@ use std::vec::IntoIter;
 use super::journal::JournalHandle;
 use super::node::Node;
 use super::warm::WarmMemory;
+use ringlane_config::size::Size;
 use ringlane_config::{Config, SnapshotConfig};
 use ringlane_core::shared_snapshots::SharedSnapshots;
 use ringlane_sys::log_directory::{JournalDirectory, has_log};
@@ -51,6 +52,8 @@ use saving::Unsaved;
 
 /// How soon the snapshot writer notices that the node is stopping.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// How often a standalone node begins a snapshot again that writes have overrun.
+const RETRIES: usize = 2;
 
 /// The thread that loads and writes a node's snapshots. Cores wait for it before they serve, and
 /// before they exit.
@@ -219,7 +222,13 @@ impl SnapshotWriter {
         (state.is_wanted, state.begun) = (false, state.begun + 1);
         state.status.saving_since = Some(node.clock.now());
         drop(state);
-        let outcome = self.save(node, is_final);
+        let mut outcome = self.save(node, is_final);
+        // A series of flushes, or one long transaction, may be over by now.
+        for _ in 0..RETRIES {
+            if matches!(outcome, Err(Unsaved::Overrun)) && node.config.cluster.is_none() {
+                outcome = self.save(node, is_final);
+            }
+        }
         let mut state = shared(node).state();
         state.status.saving_since = None;
         match outcome {
@@ -233,7 +242,19 @@ impl SnapshotWriter {
                 Ok(())
             }
             Err(Unsaved::Overtaken) => Ok(()),
-            Err(Unsaved::Failed(why)) => {
+            Err(unsaved) => {
+                let why = match unsaved {
+                    Unsaved::Failed(why) => why,
+                    _ if node.config.cluster.is_none() => {
+                        "keys changed faster than their old values could be written; use a faster disk"
+                            .into()
+                    }
+                    _ => format!(
+                        "keys went faster than their deletions could be written; raise --snapshot-rate \
+                         from {}, or use a faster disk",
+                        Size(self.config.bytes_per_second)
+                    ),
+                };
                 let directory = self.config.directory.display();
                 let sentence = format!("no snapshot was saved in {directory}: {why}");
                 (state.ended, state.status.failure) = (state.begun, Some(sentence.clone()));

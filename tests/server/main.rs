@@ -24,6 +24,7 @@ mod event_loop_latency;
 mod hash_flooding;
 mod http;
 mod import;
+mod isolation;
 mod keyspace_notifications;
 mod large_collections;
 mod lifecycle;

@@ -5,16 +5,16 @@ use ringlane_harness::{Client, Server, scratch_dir};
 use crate::scripting::{ask, start};
 
 /// Enough hash tags to have keys on both cores, in either order.
-const TAGS: [&str; 6] = ["{a}", "{b}", "{c}", "{d}", "{e}", "{f}"];
+pub const TAGS: [&str; 6] = ["{a}", "{b}", "{c}", "{d}", "{e}", "{f}"];
 const RESERVE: &str = "local job = redis.call('LPOP', KEYS[1])
     redis.call('ZADD', KEYS[2], 1, job) return job";
 
-fn run(client: &mut Client, command: &str) -> String {
+pub fn run(client: &mut Client, command: &str) -> String {
     ask(client, &Vec::from_iter(command.split(' ')))
 }
 
 /// Executes commands, separated by semicolons, as a transaction.
-fn exec(client: &mut Client, commands: &str) -> String {
+pub fn exec(client: &mut Client, commands: &str) -> String {
     assert_eq!(run(client, "MULTI"), "+OK");
     commands.split("; ").for_each(|command| assert_eq!(run(client, command), "+QUEUED"));
     run(client, "EXEC")
@@ -61,6 +61,41 @@ fn a_long_list_is_returned_before_it_is_deleted() {
     }
     push(client, "l", 2000);
     assert!(run(client, script) == format!("{list} :1"));
+}
+
+#[test]
+fn a_refused_command_neither_evicts_nor_changes_its_own_keys() {
+    let server = start(&["-m", "32"]);
+    let client = &mut server.connect();
+    push(client, "{feed}new", 10_000);
+    assert!(run(client, "RENAME {feed}new {feed}live").starts_with("-OOM"));
+    assert_eq!(exec(client, "LLEN {feed}new; EXISTS {feed}live"), ":10000 :0");
+    for (add, size) in [("HSET", "HLEN"), ("SADD", "SCARD")] {
+        for eviction in ["allkeys-lru", "noeviction"] {
+            run(client, "FLUSHALL");
+            assert_eq!(run(client, &format!("CONFIG SET maxmemory-policy {eviction}")), "+OK");
+            // Commands of 200 elements execute at once, and those of 8,000 in slices.
+            for batch in [8000, 200] {
+                let mut first = 100_000 * batch;
+                let (before, refusal) = loop {
+                    let before = count(client, &format!("{size} key"));
+                    let words = (first..first + batch).map(|it| format!("{it:010}").repeat(100));
+                    let reply =
+                        run(client, &format!("{add} key {}", Vec::from_iter(words).join(" ")));
+                    first += batch;
+                    if !reply.starts_with(':') || before > 50_000 {
+                        break (before, reply);
+                    }
+                };
+                assert!(refusal.starts_with("-OOM") && before > 0, "{add} {eviction}: {refusal}");
+                assert_eq!(
+                    count(client, &format!("{size} key")),
+                    before,
+                    "{add} {eviction} {batch}"
+                );
+            }
+        }
+    }
 }
 
 #[test]

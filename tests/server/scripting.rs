@@ -9,7 +9,7 @@ pub fn start(flags: &[&str]) -> Server {
 }
 
 /// Returns the elements of the next reply, separated by spaces.
-fn reply(client: &mut Client) -> String {
+pub fn reply(client: &mut Client) -> String {
     let line = client.line();
     match (line.as_bytes()[0], line[1..].parse::<usize>()) {
         (b'*', Ok(count)) => Vec::from_iter((0..count).map(|_| reply(client))).join(" "),

@@ -236,13 +236,15 @@ fn a_node_that_stops_ends_the_long_command_that_it_has_begun() {
 }
 
 #[test]
-fn what_goes_while_a_snapshot_is_taken_does_not_come_back_after_a_crash() {
+fn a_snapshot_holds_the_keys_and_functions_of_the_moment_when_it_began() {
     let directory = scratch("meanwhile");
     let server = start(&directory, &["-t", several_cores(), "--snapshot-rate", "2MiB"]);
     fill(&server, 0..2000, 4000);
     let mut client = server.connect();
     let deletion = (0..2000).step_by(10).fold("DEL".to_owned(), |all, it| format!("{all} key{it}"));
     let spread = (0..200).fold("MSET".to_owned(), |all, it| format!("{all} other{it} 1"));
+    let library = "#!lua name=kept\nredis.register_function('one', function() return 1 end)";
+    assert_eq!(crate::scripting::ask(&mut client, &["FUNCTION", "LOAD", library]), "kept");
     converse(
         &server,
         &[("SELECT 1", "+OK"), (&spread, "+OK"), ("BGSAVE", "+Background saving started")],
@@ -250,24 +252,38 @@ fn what_goes_while_a_snapshot_is_taken_does_not_come_back_after_a_crash() {
     let file = directory.join("snapshots/unfinished/core-0");
     server.wait_for("a first batch", |_| fs::metadata(&file).is_ok_and(|it| it.len() > 100_000));
     converse(&server, &[(&deletion, ":200"), ("SELECT 1", "+OK"), ("FLUSHDB", "+OK")]);
-    // At its rate the rest takes seconds, which the test may have been kept waiting.
-    let was_under_way = redis(&mut client, "BGSAVE") == "-ERR Background save already in progress";
+    for number in (1..2000).step_by(10) {
+        assert_eq!(redis(&mut client, &format!("RENAME key{number} moved{number}")), "+OK");
+    }
+    converse(&server, &[("FUNCTION FLUSH", "+OK"), ("SWAPDB 0 2", "+OK")]);
     server.wait_for("its end", |_| {
         redis(&mut server.connect(), "INFO persistence").contains("rdb_saves:1")
     });
     drop(server);
-    if was_under_way {
-        let server = start(&directory, &[]);
-        converse(
-            &server,
-            &[("DBSIZE", ":1800"), (&deletion, ":0"), ("SELECT 1", "+OK"), ("DBSIZE", ":0")],
-        );
-        assert!(
-            !run(&["snapshot", "inspect", text(&generation(&directory, 1))])
-                .1
-                .contains(" 0 deletions")
-        );
-    }
+    // A backup is the snapshot's own directory.
+    fs::remove_file(directory.join("snapshots/libraries")).expect("it is written with a snapshot");
+    let server = start(&directory, &[]);
+    converse(&server, &[("DBSIZE", ":2000"), (&deletion, ":200"), ("EXISTS key1 moved11", ":1")]);
+    converse(&server, &[("SELECT 1", "+OK"), ("DBSIZE", ":200"), ("FCALL one 0", ":1")]);
+}
+
+#[test]
+fn writes_that_outrun_a_snapshot_lift_its_rate_limit() {
+    let directory = scratch("outrun");
+    let server = start(&directory, &["-m", "256", "--snapshot-rate", "1MiB"]);
+    fill(&server, 0..8000, 10_000);
+    converse(&server, &[("BGSAVE", "+Background saving started")]);
+    let file = directory.join("snapshots/unfinished/core-0");
+    server.wait_for("a first batch", |_| fs::metadata(&file).is_ok_and(|it| it.len() > 100_000));
+    fill(&server, 0..8000, 8);
+    // At its rate, the snapshot would take 80 s.
+    server.wait_for("its end", |_| {
+        redis(&mut server.connect(), "INFO persistence").contains("rdb_saves:1")
+    });
+    drop(server);
+    let server = start(&directory, &["-m", "256"]);
+    let client = &mut server.connect();
+    assert!((0..8000).all(|it| client.fetch(&format!("key{it}")) == Some(value(it, 10_000))));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::fmt;
 use std::rc::Rc;
 
-use ringlane_shard::{CollectionState, LoadOutcome, PersistentMemory, Shard};
+use ringlane_shard::{LoadOutcome, PersistentMemory, Shard};
 use ringlane_types::time::Instant;
 
 /// A snapshot is begun after so many turns that have written.
@@ -55,12 +55,12 @@ impl Disk {
         self.turns += saved.len() as u32;
         if let Some(records) = &mut self.snapshot {
             shard.save_removals(records, now).expect("they are few");
-            if !shard.save_slice(records, now, |_| CollectionState::Whole) {
+            if !shard.save_slice(records, now) {
                 shard.end_save();
                 saved.extend(self.snapshot.take().map(|records| Saved::Snapshot(records.into())));
             }
         } else if self.turns >= SNAPSHOT_EVERY {
-            shard.begin_save();
+            shard.begin_save(now);
             (self.turns, self.snapshot) = (0, Some(Vec::new()));
             saved.push(Saved::SnapshotBegins);
         }

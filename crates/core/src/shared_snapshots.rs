@@ -2,10 +2,11 @@
 //!
 //! The lock is held only to read or change a few numbers.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use ringlane_metrics::stats::persistence::SnapshotStatus;
+use ringlane_shard::SaveBacklog;
 
 /// The snapshot state shared by all threads of a node.
 #[derive(Debug, Default)]
@@ -15,6 +16,9 @@ pub struct SharedSnapshots {
     pub wanted: Condvar,
     /// Clients have written too many keys to go on while a snapshot is loaded.
     pub is_overrun: AtomicBool,
+    /// The number of cores whose backlog is at least long, and of those whose backlog is full.
+    long_backlogs: AtomicU32,
+    full_backlogs: AtomicU32,
 }
 
 /// The state that the snapshot writer updates as it works.
@@ -78,6 +82,30 @@ impl SharedSnapshots {
         let state = self.state();
         let failure = state.status.failure.as_ref().filter(|_| state.succeeded < number);
         (state.ended >= number).then(|| failure.cloned().map_or(Ok(()), Err))
+    }
+
+    /// Records that a core's backlog has changed from `old` to `new`.
+    pub fn record_backlog(&self, old: SaveBacklog, new: SaveBacklog) {
+        for (count, level) in
+            [(&self.long_backlogs, SaveBacklog::Long), (&self.full_backlogs, SaveBacklog::Full)]
+        {
+            match (old >= level, new >= level) {
+                (false, true) => _ = count.fetch_add(1, Relaxed),
+                (true, false) => _ = count.fetch_sub(1, Relaxed),
+                _ => {}
+            }
+        }
+    }
+
+    /// Whether the snapshot must be written without regard to its rate limit.
+    pub fn is_urgent(&self) -> bool {
+        self.long_backlogs.load(Relaxed) > 0
+    }
+
+    /// Whether clients must pause until the snapshot has caught up with their writes.
+    #[inline]
+    pub fn pauses_clients(&self) -> bool {
+        self.full_backlogs.load(Relaxed) > 0
     }
 
     /// Locks the state.

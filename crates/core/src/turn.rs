@@ -96,11 +96,12 @@ pub enum TurnOutcome {
 impl Core {
     /// A core without connections. `listening` describes its listeners, for `stats conns`.
     pub fn new(
-        engine: Engine,
+        mut engine: Engine,
         node: Arc<SharedNode>,
         mesh: Mesh,
         listening: Vec<ConnectionStats>,
     ) -> Self {
+        engine.share_subscriptions(mesh.interests.clone());
         let number = engine.config().core as usize;
         let cluster = CoreCluster::new(number as u16, &node).map(Box::new);
         let journal = node.journal.clone().map(journaling::CoreJournal::new);
@@ -177,6 +178,9 @@ impl Core {
         core.begin_turn(now, micros);
         if let Some(end) = self.journal.as_mut().and_then(|it| it.instruct(&mut core.context())) {
             core.pause_until(end);
+        }
+        if core.view().node().snapshots.as_ref().is_some_and(|it| it.pauses_clients()) {
+            core.pause_until(now.after(Duration::from_millis(1)));
         }
         core.resume_layers(&mut outbound(&mut self.mesh, &mut self.cluster));
         core.end_part(StallCause::Tls);

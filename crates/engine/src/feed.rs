@@ -186,13 +186,16 @@ impl Engine {
                         &command,
                     );
                     at += consumed;
-                    self.commands.call(&reply_context.form);
                     timing::report_single_call(
                         Some(&command),
                         &reply_context,
                         &session.pipeline,
                         outbox,
                     );
+                    if self.begins_tour(session, (&command, &reply_context), context, out, outbox) {
+                        continue;
+                    }
+                    self.commands.call(&reply_context.form);
                     if let AdminCommand::SetConsistency(consistency) = command {
                         session.pipeline.consistency = consistency;
                     }

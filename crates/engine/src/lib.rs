@@ -99,7 +99,9 @@ pub use tracking::Invalidated;
 pub use traffic::Traffic;
 use transaction::execution::Execution;
 pub use transaction::execution::{Convoy, NodeFacts, ScriptHost};
-pub use transaction::{PartialReply, SpanningWrites, Transaction, WaitAttempt};
+pub use transaction::{
+    PartialReply, SaveStart, SpanningWrites, Subscriptions, Transaction, WaitAttempt,
+};
 use transaction::{TransactionRules, Transactions};
 
 /// Accepts requests for other cores.

@@ -134,6 +134,7 @@ impl Router {
     ) -> ProgramContext {
         ProgramContext {
             now,
+            present: now,
             capacity,
             capacity_max,
             reply_bytes_max: self.item_bytes_max(),

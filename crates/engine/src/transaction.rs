@@ -28,7 +28,8 @@
 //!
 //! Commands that depend on values, such as RENAME and EVAL, run as state machines: see `program`.
 //! `flush` handles FLUSHALL and SWAPDB, `plan` orders all such commands inside MULTI, `rollback`
-//! undoes changes, `clustered` handles cluster mode, and `continuation` runs long single commands.
+//! undoes changes, `time` gives all commands one time, `publishing` delivers messages, `clustered`
+//! handles cluster mode, and `continuation` runs long single commands.
 //!
 //! Rejected alternatives: always locking whole cores, which is simpler but never lets two
 //! transactions run concurrently; and collecting votes from all cores at once, which deadlocks or
@@ -71,9 +72,12 @@ mod messages;
 mod persistence;
 mod plan;
 mod program;
+mod publishing;
 mod rollback;
 mod scatter;
+mod snapshot;
 mod step;
+mod time;
 mod warm_restart;
 
 pub use attempt::WaitAttempt;
@@ -83,7 +87,10 @@ use flush::OnAllKeys;
 use locks::Locks;
 use messages::Messages;
 use plan::{PartPlan, Plan};
+pub use publishing::Subscriptions;
 pub use scatter::SpanningWrites;
+pub use snapshot::SaveStart;
+use time::{LockTimes, Times};
 
 /// Maximum requests of a part that executes in one slice, without locks if it is the only part.
 const SLICE: usize = 512;
@@ -129,6 +136,7 @@ pub struct Transaction {
     on_all_keys: Option<OnAllKeys>,
     /// The order of its requests, if that matters between cores.
     plan: Option<Box<Plan>>,
+    times: Times,
     verdict: Verdict,
     /// Bytes that the replies may have, and the estimated upper bound of their size.
     capacity: usize,
@@ -162,6 +170,10 @@ struct Part {
     may_take_long: bool,
     /// The offset in `requests` up to which keys are locked.
     locked: usize,
+    /// When the first key was locked.
+    locked_at: Option<Instant>,
+    /// The ascending numbers of the requests whose time was given relative to the present.
+    relative: Vec<usize>,
     replies: Messages,
     planned: PartPlan,
     undo: UndoLog,
@@ -211,6 +223,7 @@ enum Pause {
 /// The transactions that are at a core.
 pub(crate) struct Transactions {
     pub(crate) locks: Locks,
+    lock_times: LockTimes,
     /// The transactions of a cluster, which take no locks.
     pub(crate) replicating: Replicating,
     /// Transactions on the way up. Only the first takes locks.
@@ -219,9 +232,9 @@ pub(crate) struct Transactions {
     executing: VecDeque<Box<Transaction>>,
     /// When flushes of databases are due. Only the first core has any.
     recorded_flushes: BTreeMap<Database, Instant>,
-    /// In a cluster, the time up to which records were current when the running snapshot began.
-    saved_until: Option<Instant>,
+    snapshots: snapshot::Snapshots,
     spanning_writes: SpanningWrites,
+    subscriptions: Option<Arc<dyn Subscriptions>>,
     /// The journal state, if the node has a write-ahead log.
     journaling: Option<Box<journaling::Journaling>>,
 }
@@ -255,7 +268,8 @@ struct Participant<'p> {
     storage: &'p mut Storage,
     router: &'p mut Router,
     traffic: &'p mut Traffic,
-    pubsub: &'p PubSub,
+    pubsub: &'p mut PubSub,
+    scripts: Option<&'p Arc<ScriptHost>>,
     /// A transaction has swapped databases.
     has_swapped: bool,
 }
@@ -264,12 +278,14 @@ impl Transactions {
     pub(crate) fn new(secret: &HashSecret) -> Self {
         Self {
             locks: Locks::new(secret),
+            lock_times: LockTimes::default(),
             replicating: Replicating::default(),
             locking: VecDeque::new(),
             executing: VecDeque::new(),
             recorded_flushes: BTreeMap::new(),
-            saved_until: None,
+            snapshots: Default::default(),
             spanning_writes: SpanningWrites::default(),
+            subscriptions: None,
             journaling: None,
         }
     }
@@ -277,7 +293,7 @@ impl Transactions {
     /// Whether no transaction is queued on this core or holds locks here.
     fn are_none(&self) -> bool {
         let are_here = !self.locking.is_empty() || !self.executing.is_empty();
-        !are_here && !self.locks.is_closed() && self.locks.are_none()
+        !are_here && self.locks.are_none()
     }
 
     /// When the next flush is due.
@@ -314,6 +330,7 @@ impl Transaction {
             unfinished: None,
             on_all_keys: None,
             plan: None,
+            times: Times::default(),
             verdict: Verdict::Executed,
             capacity: 0,
             expected_bytes: 0,
@@ -387,6 +404,7 @@ impl Transaction {
         (self.granted, self.reply_capacity, self.held_until) =
             (capacity, capacity.max(self.capacity_max), None);
         (self.expected, self.last) = (ReplySizeEstimate::default(), 0);
+        self.times.restart();
         for part in &mut self.parts {
             part.replies = Messages::default();
             (part.locked, part.read) = (0, 0);
@@ -418,6 +436,7 @@ impl Transaction {
     /// the last part's core.
     fn next_lock_core(&mut self) -> u32 {
         let is_last = self.due + 1 == self.parts.len();
+        self.check_watched_expiry();
         if self.verdict == Verdict::Executed && !is_last {
             self.due += 1;
             self.enter(Phase::Locking);
@@ -493,9 +512,17 @@ impl Engine {
     /// Runs `work` with this core's participant state.
     #[inline]
     fn participate<T>(&mut self, work: impl FnOnce(&mut Participant<'_>) -> T) -> T {
-        let Self { transactions, storage, router, traffic, pubsub, .. } = self;
-        let mut participant =
-            Participant { transactions, storage, router, traffic, pubsub, has_swapped: false };
+        let Self { transactions, storage, router, traffic, pubsub, scripts, .. } = self;
+        let scripts = scripts.as_ref();
+        let mut participant = Participant {
+            transactions,
+            storage,
+            router,
+            traffic,
+            pubsub,
+            scripts,
+            has_swapped: false,
+        };
         let result = work(&mut participant);
         if participant.has_swapped {
             // Every core does this for its own clients, before any of them can read again.
@@ -524,6 +551,11 @@ impl Engine {
     /// Shares the node's count of writes that span cores. All cores of a node need the same one.
     pub fn share_spanning_writes(&mut self, count: SpanningWrites) {
         self.transactions.spanning_writes = count;
+    }
+
+    /// Lets transactions skip the cores that have no subscriber for their messages.
+    pub fn share_subscriptions(&mut self, subscriptions: Arc<dyn Subscriptions>) {
+        self.transactions.subscriptions = Some(subscriptions);
     }
 
     /// Whether a stored key holds only a part of a program's result.
@@ -602,11 +634,9 @@ impl Participant<'_> {
                 }
             }
         }
-        while !self.transactions.locks.is_closed()
-            && let Some(mut transaction) = self.transactions.locking.pop_front()
-        {
+        while let Some(mut transaction) = self.transactions.locking.pop_front() {
             // Short transactions do not check the budget themselves.
-            let yields = budget.is_spent() || self.storage.shard.snapshot_awaits_commit();
+            let yields = budget.is_spent();
             if yields || self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding) {
                 self.transactions.locking.push_front(transaction);
                 // The component that holds the transaction back wakes the core later.
@@ -640,11 +670,9 @@ impl Participant<'_> {
         now: Instant,
         budget: &mut Budget,
     ) -> Result<u32, Pause> {
+        self.storage.shard.set_present(now);
         if transaction.phase == Phase::Locking {
-            match transaction.on_all_keys {
-                Some(what) => self.close_for(what)?,
-                None => self.lock_part(transaction, now, budget)?,
-            }
+            self.lock_part(transaction, now, budget)?;
             transaction.enter(Phase::Estimating);
         }
         if transaction.phase == Phase::Estimating {

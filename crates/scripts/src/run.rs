@@ -567,6 +567,14 @@ impl Scripts {
         self.execute_now(RespCommand::FunctionRestore, &[dump])
     }
 
+    /// Like [`Scripts::restore`], in place of all present libraries.
+    ///
+    /// # Errors
+    /// The error that FUNCTION RESTORE would return.
+    pub fn replace(self: &Arc<Self>, dump: &[u8]) -> Result<(), String> {
+        self.execute_now(RespCommand::FunctionRestore, &[dump, b"FLUSH"])
+    }
+
     /// Executes a command that loads libraries, without pausing.
     pub(crate) fn execute_now(
         self: &Arc<Self>,

@@ -236,6 +236,7 @@ impl Allocator {
 
     /// Evicts an item, or removes one that is dead anyway.
     pub(super) fn evict(&mut self, head: &Head, now: Instant, keys: &mut Keyspace<'_>) {
+        let now = now.max(keys.items.present);
         keys.items.add_work(1);
         if keys.items.is_flushed(head) {
             return keys.items.remove(head, RemovalReason::Flushed, keys.observers);
@@ -333,7 +334,7 @@ impl Allocator {
             && keys.items.slab().page(drain.page).draining
         {
             if keys.items.slab().page(drain.page).held == 0
-                && !keys.items.has_blocks_at_work(drain.page)
+                && !keys.items.has_chunks_at_work(drain.page)
             {
                 self.empty_page(drain.page, now, keys);
                 return true;
@@ -358,6 +359,8 @@ impl Allocator {
                 keys.items.view(now).chunk_state(chunk)
             {
                 keys.observers.end_readings_of(&head, keys.items);
+                // A snapshot would pin a long value that has been flushed. It is evicted instead.
+                keys.items.mark_saved(head.item);
                 self.evict(&head, now, keys);
                 // The blocks of a large collection would be freed later.
                 keys.items.free_removed(&mut { Budget::UNLIMITED });
@@ -383,7 +386,7 @@ impl Allocator {
                 continue;
             }
             if best.is_none_or(|(used, _)| page.used < used) {
-                if items.has_blocks_at_work(number) {
+                if items.has_chunks_at_work(number) {
                     continue;
                 }
                 best = Some((page.used, number));
@@ -394,6 +397,24 @@ impl Allocator {
             }
         }
         best.map(|(_, number)| number)
+    }
+
+    /// Whether a command finds `bytes` in `chunks` chunks, although its collection of `own_bytes` stays.
+    pub(super) fn has_space_beside(
+        &self,
+        own_bytes: usize,
+        bytes: usize,
+        chunks: usize,
+        items: &Items,
+    ) -> bool {
+        let slab = items.slab();
+        // A block that is split may be as long as the collection.
+        let pages = 2 * (bytes + own_bytes) / slab.page_bytes() + chunks.min(slab.classes.len());
+        let held_bytes = (items.pins().value_bytes() + items.staged_bytes()) as usize;
+        slab.pages_free() as usize > pages + self.reserve_pages as usize
+            || self.evicts_any_key
+                && items.keys_in_use.is_empty()
+                && 4 * (own_bytes + bytes + held_bytes) < slab.limit_bytes()
     }
 
     pub(super) fn has_free_pages(&self, items: &Items) -> bool {

@@ -7,6 +7,8 @@
 
 /// Maximum number of classes. Class numbers fit in a byte, with spare values for special pages.
 pub(super) const CLASSES_MAX: usize = 192;
+/// The size of the smallest chunk.
+pub(super) const CHUNK_BYTES_MIN: u32 = 24;
 /// Sizes up to this are found by table, larger ones by binary search.
 const TABLE_BYTES: usize = 2048;
 
@@ -22,7 +24,7 @@ impl ClassTable {
     /// largest chunk is half a page.
     pub(super) fn new(page_bytes: u32, coarse: bool) -> Self {
         let mut sizes: Vec<u32> = Vec::new();
-        let mut size = 24;
+        let mut size = CHUNK_BYTES_MIN;
         while size <= page_bytes / 2 {
             let stretched = (page_bytes / (page_bytes / size)) & !7;
             let stretched = if size < 512 { size } else { stretched };

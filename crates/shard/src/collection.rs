@@ -158,6 +158,12 @@ impl Collections {
     }
 }
 
+/// Whether a command's reply says that memory has run out.
+#[inline]
+pub(crate) fn is_out_of_memory(reply: &[u8]) -> bool {
+    reply.starts_with(b"-OOM")
+}
+
 impl Shard {
     /// Runs a function on a collection.
     #[inline(never)]
@@ -188,6 +194,10 @@ impl Shard {
             Err(refusal) => return refusal,
         };
         let head = found.map(|(_, head)| head);
+        let changes_blocks = head.filter(|it| !reads && it.chain(self.items.memory()).is_some());
+        if changes_blocks.is_some_and(|head| !is_lent && self.needs_undo(request, call, &head)) {
+            return self.call_with_undo(request, now);
+        }
         let mut collection = self.collections.take_collection(head, value_type, &mut self.items);
         if !is_lent && call.reply_limit.is_limited() {
             self.collections.choose_pace(call, &collection, &mut long, &self.versions);
@@ -197,8 +207,13 @@ impl Shard {
             long.before = head.map(|head| head.version);
         }
         let has_changed = self.run_slice(call, head, &mut collection, &mut long, now);
+        let has_failed = has_changed && is_out_of_memory(&self.scratch.reply);
+        let has_changed = has_changed && (changes_blocks.is_some() || !has_failed);
         let mut has_elements = collection.count() > 0;
         let is_kept = self.return_collection(request, found, collection, has_changed, now);
+        if has_failed && has_changed && !is_lent {
+            self.evict_if_torn(request, call, now);
+        }
         self.end_group_call(request, call, head.filter(|_| has_changed));
         self.expiry.timed_call.clear();
         if long.is_timed && (has_changed || long.has_changed) && !long.progress.is_paused() {
@@ -230,6 +245,18 @@ impl Shard {
         if self.observers.has_journal() && !reads {
             self.journal_slice(request, call, &long);
         }
+        self.respond(call, long, is_lent, head.is_some())
+    }
+
+    /// The response after a slice. A lent command that has paused is kept for its lender.
+    #[inline(always)]
+    fn respond(
+        &mut self,
+        call: &Call<'_>,
+        long: Continuation,
+        is_lent: bool,
+        is_hit: bool,
+    ) -> Response<'_> {
         let reply = &self.scratch.reply;
         let value_bytes = if long.progress.is_paused() {
             self.collections.lent = is_lent.then_some(long);
@@ -237,7 +264,7 @@ impl Shard {
         } else if !long.has_changed && reply.len() > call.reply_limit.0 as usize {
             reply.len() as u32
         } else {
-            self.collections.count_read(call, head.is_some(), &mut self.counters);
+            self.collections.count_read(call, is_hit, &mut self.counters);
             return Response::Data(EncodedResp(&self.scratch.reply));
         };
         Response::ReplyTooLarge { value_bytes, request: &[] }

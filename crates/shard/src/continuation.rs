@@ -2,8 +2,8 @@
 //! event-loop iteration, so that other clients are served in between.
 //!
 //! Between two slices the collection is an ordinary item. The caller keeps other requests away from
-//! the item, but the item may expire or be evicted. No client has seen the earlier slices, so the
-//! command then restarts as if it had arrived a moment later.
+//! the item, and on a standalone node also eviction and expiry. If the item disappears all the same,
+//! no client has seen the earlier slices, so the command restarts as if it had arrived a moment later.
 
 use std::mem;
 

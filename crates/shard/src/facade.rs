@@ -18,7 +18,7 @@ use crate::items::sizes::SizedItem;
 use crate::keyspace::{keyspace, naming};
 use crate::observers::changes::ShardChange;
 use crate::observers::evicted::EvictedItem;
-use crate::observers::snapshot::{CollectionState, RemovalsLost, Uncommitted};
+use crate::observers::snapshot::{SaveBacklog, SnapshotLost};
 use crate::region::PinToken;
 use crate::undo::UndoLog;
 use crate::versions::records::StoredRecord;
@@ -58,6 +58,25 @@ impl Shard {
         );
     }
 
+    /// Keeps a key from being evicted until `log` is committed or rolled back.
+    #[inline]
+    pub fn use_key(&mut self, log: &mut UndoLog, hash: KeyHash) {
+        self.items.keys_in_use.insert(hash, &mut log.last_used);
+    }
+
+    /// Removes no item in the background that was alive at `time`, the time of the oldest running
+    /// transaction. `None` ends the hold.
+    pub fn hold_expiry(&mut self, time: Option<Instant>) {
+        self.items.hold_expiry(time);
+    }
+
+    /// Sets the time of the core, by which eviction judges the age of items while requests execute
+    /// at the earlier time of their transaction.
+    #[inline]
+    pub fn set_present(&mut self, now: Instant) {
+        self.items.present = now;
+    }
+
     /// Saves the key of a write that is about to execute, unless `log` already has it.
     pub fn save_for_undo(&mut self, log: &mut UndoLog, request: &Request<'_>, now: Instant) {
         debug_assert!(!self.versions.has_tombstones(), "a coordinator undoes its own transactions");
@@ -89,21 +108,16 @@ impl Shard {
         self.items.flush().upto(database)
     }
 
-    /// Appends deletions of scanned keys removed since the last call. Call it after every turn.
-    pub fn save_removals(&mut self, out: &mut Vec<u8>, now: Instant) -> Result<(), RemovalsLost> {
-        self.observers.put_removals(out, now, &mut *self.undo, &self.items, &self.versions)
+    /// Appends the deletions of a replicated shard's scanned keys. Call it after every turn.
+    pub fn save_removals(&mut self, out: &mut Vec<u8>, now: Instant) -> Result<(), SnapshotLost> {
+        self.observers.put_removals(out, now, &self.items, &self.versions)
     }
 
-    /// Appends the records of the next slice. False once all keys are scanned.
-    pub fn save_slice(
-        &mut self,
-        out: &mut Vec<u8>,
-        now: Instant,
-        state_of: impl Fn(KeyHash) -> CollectionState,
-    ) -> bool {
+    /// Appends the records of the next slice. False once all keys are saved.
+    pub fn save_slice(&mut self, out: &mut Vec<u8>, now: Instant) -> bool {
         // On a stopped core, nothing else does this.
         self.advance_backlogs(now);
-        self.observers.put_slice(out, now, &*self.undo, &mut self.items, &self.versions, state_of)
+        self.observers.put_slice(out, now, &mut self.items, &self.versions)
     }
 
     /// Checkpoints a key's large collection until [`Shard::end_checkpoints`].
@@ -466,9 +480,21 @@ impl Shard {
         self.observers.take_evicted(visit)
     }
 
-    /// Begins a snapshot, replacing any that is running.
-    pub fn begin_save(&mut self) {
-        self.observers.begin_save(&mut self.items, &self.versions);
+    /// Begins a snapshot, replacing any that is running. That of a standalone shard holds the items as
+    /// they are now, so no transaction may be open.
+    pub fn begin_save(&mut self, now: Instant) {
+        match self.versions.has_tombstones() {
+            true => self.observers.begin_rolling_save(&mut self.items, &self.versions),
+            false => self.observers.begin_save_of_moment(now, &mut self.items, &self.versions),
+        }
+        self.has_work = true;
+    }
+
+    /// Leaves a key of a standalone shard out of the snapshot that has just begun.
+    pub fn leave_unsaved(&mut self, key: &[u8], hash: KeyHash) {
+        if let Some((_, head)) = self.items.find_any(key, hash) {
+            self.items.mark_saved(head.item);
+        }
     }
 
     /// The running snapshot has all deletions that arrived between this time and its start.
@@ -481,10 +507,9 @@ impl Shard {
         self.observers.end_save(&mut self.items, &self.versions)
     }
 
-    /// Whether a snapshot waits for a transaction to end. No other should begin meanwhile, or a
-    /// busy key might never be saved.
-    pub fn snapshot_awaits_commit(&self) -> bool {
-        self.observers.snapshot_awaits_commit()
+    /// How much the running snapshot has saved ahead of its scan.
+    pub fn save_backlog(&self) -> SaveBacklog {
+        self.observers.save_backlog()
     }
 
     /// Counts the removals of a key that is missing now. Returns the count so far.

@@ -39,6 +39,8 @@ pub(super) struct Flush {
     pub(super) items: [[u64; EPOCHS]; DATABASES],
     /// By database, one bit per epoch without live items.
     condemned: [u16; DATABASES],
+    /// `condemned` at the moment of the last snapshot, without the epochs that have begun since.
+    condemned_at_moment: [u16; DATABASES],
     /// Likewise, the epochs with items that may be flushed by version.
     suspect: [u16; DATABASES],
     /// By database: outside the epoch of live items, nothing up to this version is alive.
@@ -60,6 +62,7 @@ impl Flush {
             is_versioned: false,
             items: [[0; EPOCHS]; DATABASES],
             condemned: [0; DATABASES],
+            condemned_at_moment: [0; DATABASES],
             suspect: [0; DATABASES],
             upto: [0; DATABASES],
             floor: 0,
@@ -79,6 +82,16 @@ impl Flush {
         let database = head.database(memory);
         is_past && self.is_condemned(database, epoch)
             || self.is_versioned && head.version <= self.upto(database)
+    }
+
+    /// Records the flushes so far, for [`Flush::was_flushed_at_moment`].
+    pub(super) fn begin_moment(&mut self) {
+        self.condemned_at_moment = self.condemned.map(|epochs| epochs & !(1 << self.epoch));
+    }
+
+    /// Whether the item of a standalone shard was flushed when [`Flush::begin_moment`] was called.
+    pub(super) fn was_flushed_at_moment(&self, head: &Head, memory: &Memory) -> bool {
+        self.condemned_at_moment[head.database(memory).index()] >> head.epoch() & 1 != 0
     }
 
     /// The version up to which a database is flushed; 0 if clients may choose versions.
@@ -203,7 +216,8 @@ impl Flush {
     pub(super) fn begin_epoch(&mut self, epoch: u8, databases: Databases, condemns: bool) {
         let past = if condemns { &mut self.condemned } else { &mut self.suspect };
         databases.iter().for_each(|database| past[database.index()] = u16::MAX);
-        for gone in self.condemned.iter_mut().chain(&mut self.suspect) {
+        let Self { condemned, condemned_at_moment, suspect, .. } = self;
+        for gone in condemned.iter_mut().chain(condemned_at_moment).chain(suspect) {
             *gone &= !(1 << epoch);
         }
         (self.epoch, self.floor) = (epoch, 0);

@@ -179,7 +179,7 @@ impl Shard {
         }
     }
 
-    /// Applies a change. Returns false if out of memory; the item is then unchanged or evicted.
+    /// Applies a change. Returns false if out of memory; the item is then unchanged.
     #[inline(always)]
     fn apply(
         &mut self,

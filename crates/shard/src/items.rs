@@ -12,6 +12,7 @@ use crate::eviction::EvictionView;
 use crate::flush::Flush;
 use crate::index::{Entry, Index};
 use crate::item::{self, FETCHED, HAS_TTL, Head};
+use crate::keys_in_use::KeysInUse;
 use crate::pins::Pins;
 use crate::slab::Slab;
 use crate::ttl_wheel::TtlWheel;
@@ -25,6 +26,7 @@ use ringlane_types::key::KeyBuf;
 use ringlane_types::key::{Key, MEMCACHED_KEY_BYTES_MAX};
 use ringlane_types::request::{Chained, Hit, ItemRef, Marks, Value};
 use ringlane_types::time::{Deadline, Instant};
+use saved_marks::SavedMarks;
 
 pub(crate) mod accounting;
 mod clear;
@@ -38,6 +40,7 @@ mod persistence;
 mod pinning;
 mod recovery;
 mod relocation;
+pub(crate) mod saved_marks;
 mod scan;
 pub(crate) mod sizes;
 mod summary;
@@ -69,6 +72,11 @@ pub(crate) struct Items {
     /// Commands that are still to be applied to the elements of some chains.
     backlogs: Backlogs,
     pins: Pins,
+    pub(crate) keys_in_use: KeysInUse,
+    /// The items that a snapshot of one moment no longer needs, while one is being taken.
+    saved_marks: Option<Box<SavedMarks>>,
+    /// The latest time of the core. A transaction executes at an earlier one.
+    pub(crate) present: Instant,
     /// The item that an operation in progress still needs; `ItemRef(0)` for none.
     guard: ItemRef,
     /// A command is working on a collection, whose blocks must not be taken from it.
@@ -104,6 +112,9 @@ impl Items {
             recovered_chunks: None,
             backlogs: Backlogs::default(),
             pins: Pins::new(hash_secret.table_hasher()),
+            keys_in_use: KeysInUse::new(hash_secret.table_hasher()),
+            present: Instant::default(),
+            saved_marks: None,
             guard: ItemRef(0),
             is_working: false,
             staged_bytes: 0,
@@ -238,13 +249,20 @@ impl Items {
             slab: &self.slab,
             wheel: &self.wheel,
             pins: &self.pins,
+            keys_in_use: &self.keys_in_use,
+            only_moves: false,
             guard: self.guard,
             flush: &self.flush,
             hash_secret: &self.hash_secret,
             frequency_mask: self.frequency_mask,
             items: self.index.len(),
-            now,
+            now: now.max(self.present),
         }
+    }
+
+    /// The view for compaction, which may move the items of keys in use.
+    pub(crate) fn view_for_moves(&self, now: Instant) -> EvictionView<'_> {
+        EvictionView { only_moves: true, ..self.view(now) }
     }
 
     /// When an item was last used, without the policy's bits.

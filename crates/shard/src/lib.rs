@@ -28,6 +28,7 @@
 
 pub mod counters;
 
+mod all_or_nothing;
 mod allocator;
 mod arithmetic;
 mod backing;
@@ -47,6 +48,7 @@ mod get;
 mod index;
 mod item;
 mod items;
+mod keys_in_use;
 mod keyspace;
 mod loading;
 mod loading_filter;
@@ -78,7 +80,7 @@ pub use items::sizes::SizedItem;
 pub use loading::LoadOutcome;
 pub use observers::changes::{Cause, ShardChange};
 pub use observers::evicted::EvictedItem;
-pub use observers::snapshot::{CollectionState, RemovalsLost};
+pub use observers::snapshot::{SaveBacklog, SnapshotLost};
 pub use record::PutRecordError;
 pub use region::{PinToken, Region, RegionOwner};
 pub use ringlane_collections::Thresholds;
@@ -239,7 +241,7 @@ impl Shard {
         self.default_ttl = ttl;
     }
 
-    /// Executes one operation at `now`, which never goes back.
+    /// Executes one operation at `now`, which never goes back unless [`Shard::hold_expiry`] allows it.
     #[inline]
     pub fn execute(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
         if self.has_work && self.prepare(request, now) {
@@ -273,6 +275,9 @@ impl Shard {
     fn prepare(&mut self, request: &Request<'_>, now: Instant) -> bool {
         self.items.end_change();
         self.items.run_deferred_free(&mut self.observers);
+        if self.observers.is_saving() {
+            self.observers.save_before_request(request, now, &mut self.items);
+        }
         let is_backed = self.observers.dirty.is_some() && self.diverts(request);
         if is_backed || self.conceals(request) || self.observers.is_unlogged(request) {
             return true;
@@ -283,6 +288,7 @@ impl Shard {
             || self.loading_filter.is_some()
             || self.observers.has_journal()
             || self.observers.dirty.is_some()
+            || self.observers.is_saving()
             || self.items.is_persistent();
         self.items.is_persistent()
             && matches!(request.operation, Operation::Store(_) | Operation::Delete(_))

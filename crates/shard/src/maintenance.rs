@@ -99,7 +99,8 @@ impl Shard {
         }
         let adapting = self.allocator.rearrange_pages(now, &mut budget, &mut keyspace!(self));
         self.items.free_removed(&mut budget);
-        let reclaiming = keyspace!(self).reclaim_flushed(&mut budget);
+        let reclaiming =
+            !self.observers.postpones_sweep() && keyspace!(self).reclaim_flushed(&mut budget);
         adapting
             || reclaiming
             || budget.is_spent()
@@ -117,11 +118,11 @@ impl Shard {
         assert!(self.items.is_idle(), "nothing is being worked on");
         self.items.begin_rearrangement();
         self.undo.commit_all(&mut keyspace!(self));
+        self.observers.record_clear(&mut self.items);
         self.observers.abandon_readings(&mut self.items);
         self.abandon_moves();
         self.items.free_removed(&mut { Budget::UNLIMITED });
         self.allocator.cancel_drain(&mut self.items);
-        self.observers.record_clear();
         self.items.clear_items();
     }
 

@@ -16,7 +16,6 @@ use reply_cursor::Readings;
 use ringlane_collections::BlockId;
 use ringlane_types::request::ItemRef;
 use snapshot::Saving;
-use snapshot::frozen::preserve_frozen;
 use withheld::Withheld;
 
 mod block_undo;
@@ -75,8 +74,8 @@ impl Observers {
     ) {
         self.preserve_for_exports(owner, block, is_new, items);
         self.preserve_for_readings(owner, block, is_new, items);
-        if let Some(frozen) = self.saving.as_mut().and_then(|saving| saving.frozen()) {
-            preserve_frozen(frozen, owner, block, is_new, items);
+        if let Some(saving) = &mut self.saving {
+            saving.preserve_block(owner, block, is_new, items);
         }
     }
 

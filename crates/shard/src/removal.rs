@@ -48,10 +48,19 @@ impl Items {
         reason: RemovalReason,
         observers: &mut Observers,
     ) {
-        self.detach(head);
-        if observers.watches_removals() {
-            observers.record_removal(head, reason, self);
+        match observers.watches_removals() {
+            true => self.withdraw_watched(head, reason, observers),
+            false => self.detach(head),
         }
+    }
+
+    #[inline(never)]
+    fn withdraw_watched(&mut self, head: &Head, reason: RemovalReason, observers: &mut Observers) {
+        if matches!(reason, RemovalReason::Removed | RemovalReason::Flushed) {
+            observers.save_before_removal(head, self);
+        }
+        self.detach(head);
+        observers.record_removal(head, reason, self);
     }
 
     pub(crate) fn discard(&mut self, staged: Staged, observers: &mut Observers) {

@@ -312,7 +312,7 @@ impl Shard {
         {
             return Some(*old);
         }
-        let placed = if may_remove || self.allocator.evicts_any_key() {
+        let placed = if may_remove {
             // Remove the old item first: its memory may be needed.
             self.items.remove_found(request.hash, *entry, old, &mut self.observers);
             self.put(request, None, put, now)

@@ -44,6 +44,8 @@ pub(super) struct TtlWheel {
     occupied: [[u64; SLOTS / 64]; LEVELS],
     /// All ticks before this one are done.
     tick: u64,
+    /// The wheel does not pass this time, in milliseconds, at which a running transaction executes.
+    held_at: u64,
     linked: u64,
     by_database: [u64; Database::COUNT_MAX],
 }
@@ -54,6 +56,7 @@ impl TtlWheel {
             heads: Box::new([0; LEVELS * SLOTS]),
             occupied: [[0; SLOTS / 64]; LEVELS],
             tick: 0,
+            held_at: u64::MAX,
             linked: 0,
             by_database: [0; Database::COUNT_MAX],
         }
@@ -65,6 +68,17 @@ impl TtlWheel {
         self.occupied = [[0; SLOTS / 64]; LEVELS];
         self.linked = 0;
         self.by_database.fill(0);
+    }
+
+    /// Keeps the wheel from passing `time`, or with `None` lets it go on.
+    pub(super) fn hold(&mut self, time: Option<Instant>) {
+        self.held_at = time.map_or(u64::MAX, Instant::as_millis);
+    }
+
+    /// The time up to which expired items may be removed.
+    #[inline]
+    pub(super) fn expiry_time(&self, now: Instant) -> Instant {
+        Instant::from_millis(now.as_millis().min(self.held_at))
     }
 
     /// Number of linked items.
@@ -102,7 +116,7 @@ impl TtlWheel {
     #[inline]
     pub(super) fn code(&mut self, deadline: Deadline, now: Instant) -> u32 {
         if self.linked == 0 {
-            self.tick = self.tick.max(now.as_millis() / TICK_MILLIS);
+            self.tick = self.tick.max(self.expiry_time(now).as_millis() / TICK_MILLIS);
         }
         deadline::encode(deadline, self.base_millis())
     }
@@ -121,6 +135,7 @@ impl TtlWheel {
     /// had expired stay expired.
     pub(super) fn rewind(&mut self, memory: &mut Memory, former: Instant, now: Instant) {
         let old = std::mem::replace(self, Self::new());
+        self.held_at = old.held_at;
         self.tick = old.tick.min(now.as_millis() / TICK_MILLIS);
         for mut next in old.heads.iter().copied() {
             while next != 0 {
@@ -240,7 +255,7 @@ impl TtlWheel {
         now: Instant,
         budget: &mut Budget,
     ) -> Option<ItemRef> {
-        let target = now.as_millis() / TICK_MILLIS;
+        let target = self.expiry_time(now).as_millis() / TICK_MILLIS;
         loop {
             if self.linked == 0 {
                 self.tick = self.tick.max(target);
@@ -278,7 +293,7 @@ impl TtlWheel {
 
     /// Whether items may have expired more than a tick ago and still be linked.
     pub(super) fn is_behind(&self, now: Instant) -> bool {
-        self.linked > 0 && self.tick + 1 < now.as_millis() / TICK_MILLIS
+        self.linked > 0 && self.tick + 1 < self.expiry_time(now).as_millis() / TICK_MILLIS
     }
 
     /// All linked items, roughly in the order of their deadlines: slots are not sorted within.

@@ -5,7 +5,7 @@
 //! copied: the header, a packed collection, ranges of a string, and blocks (see `block_undo`).
 //!
 //! The caller keeps other requests away from these keys, so several transactions can be open at
-//! once. Snapshots wait at such a key, and `withheld` keeps the write-ahead log consistent.
+//! once. `withheld` keeps the write-ahead log consistent.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,11 +17,9 @@ use crate::item::{self, HAS_TTL, Head};
 use crate::items::Items;
 use crate::keyspace::{Keyspace, naming};
 use crate::observers::Observers;
-use crate::observers::snapshot::Uncommitted;
 use ringlane_types::Budget;
 use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::Key;
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::request::{ItemRef, Request};
 use ringlane_types::time::{Deadline, Instant};
@@ -38,12 +36,14 @@ const RANGES_MAX: usize = 256;
 /// Log records that cost as much of a budget as one key.
 const LOGGED_BYTES_PER_KEY: usize = 512;
 
-/// The keys of one shard that a transaction has written. It must end in `Shard::commit` or
+/// The keys of one shard that a transaction has used and written. It must end in `Shard::commit` or
 /// `Shard::roll_back`.
 #[derive(Debug, Default)]
 pub struct UndoLog {
     /// The last key. Each entry names the one before.
     last: Option<KeyHash>,
+    /// The last of its [keys in use](crate::keys_in_use).
+    pub(super) last_used: Option<KeyHash>,
     /// The overdraft of its writes, which the transaction's first write decides.
     pub overdraft: Option<Overdraft>,
 }
@@ -58,17 +58,10 @@ impl UndoLog {
 /// The undo data of all open transactions.
 #[derive(Default)]
 pub(crate) struct Undo {
-    entries: BTreeMap<Position, Box<Entry>>,
+    entries: BTreeMap<u64, Box<Entry>>,
     bytes: usize,
     /// Replaces the limit that follows from the memory.
     pub(super) bytes_max: Option<usize>,
-}
-
-/// Orders keys as a snapshot visits them.
-type Position = (u64, u64);
-
-fn position(hash: KeyHash) -> Position {
-    (hash.bucket_bits().reverse_bits().into(), hash.to_bits())
 }
 
 struct Entry {
@@ -76,8 +69,6 @@ struct Entry {
     previous: Option<KeyHash>,
     /// `None` if the key did not exist.
     old: Option<OldItem>,
-    /// A snapshot must record a deletion if the key stays missing.
-    owes_deletion: bool,
     /// A commit has paused at this key.
     is_committing: bool,
     bytes: usize,
@@ -93,33 +84,20 @@ enum OldValue {
     /// Overwritten ranges with their offsets, oldest first.
     String(Vec<(usize, Vec<u8>)>),
     Packed(Vec<u8>),
-    /// A large collection, which `is_frozen` if a snapshot was writing it.
-    Blocks {
-        is_frozen: bool,
-    },
-}
-
-impl Uncommitted for Undo {
-    fn contains(&self, hash: KeyHash) -> bool {
-        self.entries.contains_key(&position(hash))
-    }
-
-    fn overlaps(&self, range: Range<u64>) -> bool {
-        self.entries.range((range.start, 0)..(range.end, 0)).next().is_some()
-    }
-
-    fn defer_deletion(&mut self, hash: KeyHash) -> bool {
-        self.entries.get_mut(&position(hash)).map(|entry| entry.owes_deletion = true).is_some()
-    }
+    /// A large collection.
+    Blocks,
 }
 
 impl Undo {
+    /// Whether the key has uncommitted changes.
+    pub(crate) fn contains(&self, hash: KeyHash) -> bool {
+        self.entries.contains_key(&hash.to_bits())
+    }
+
     fn any_key(&self) -> Option<KeyHash> {
-        self.entries.keys().next().map(|(_, bits)| KeyHash::from_bits(*bits))
+        self.entries.keys().next().map(|bits| KeyHash::from_bits(*bits))
     }
-}
 
-impl Undo {
     /// Adds the request's key to `log`, with its live item if it has one.
     pub(super) fn save_key(
         &mut self,
@@ -137,12 +115,11 @@ impl Undo {
             key: request.key.into(),
             previous: log.last.replace(request.hash),
             old,
-            owes_deletion: false,
             is_committing: false,
             bytes: ENTRY_BYTES + request.key.len() + copied,
         };
         self.bytes += entry.bytes;
-        self.entries.insert(position(request.hash), Box::new(entry));
+        self.entries.insert(request.hash.to_bits(), Box::new(entry));
     }
 
     /// Saves a range of a pinned string. Returns whether the range may be overwritten in place.
@@ -163,7 +140,7 @@ impl Undo {
             copy.extend_from_slice(&part[within(range.start)..within(range.end)]);
             start += part.len();
         }
-        let entry = self.entries.get_mut(&position(hash)).expect("checked above");
+        let entry = self.entries.get_mut(&hash.to_bits()).expect("checked above");
         match &mut entry.old {
             Some(OldItem { head, value: OldValue::String(ranges), .. })
                 if head.item == item && ranges.len() < RANGES_MAX =>
@@ -190,27 +167,27 @@ impl Undo {
         keys: &mut Keyspace<'_>,
     ) -> bool {
         while let Some(hash) = log.last.filter(|_| !budget.is_spent()) {
-            let Some(entry) = self.entries.remove(&position(hash)) else {
+            let Some(entry) = self.entries.remove(&hash.to_bits()) else {
                 log.last = None;
                 break;
             };
-            if let Some(OldItem { head, value: OldValue::Blocks { .. }, .. }) = entry.old {
+            if let Some(OldItem { head, value: OldValue::Blocks, .. }) = entry.old {
                 if !keys
                     .changing(|keys| keys.observers.release_blocks(head.item, budget, keys.items))
                 {
-                    self.entries.insert(position(hash), entry);
+                    self.entries.insert(hash.to_bits(), entry);
                     break;
                 }
                 let logged = keys.observers.release_records(hash, keys.items, keys.versions);
                 budget.spend((logged / LOGGED_BYTES_PER_KEY) as u32);
             }
             budget.spend(1);
-            log.last = self.close_entry(hash, &entry, keys.items, keys.observers);
+            log.last = self.close_entry(&entry, keys.items, keys.observers);
         }
-        if let Some(next) = log.last.and_then(|hash| self.entries.get_mut(&position(hash))) {
+        if let Some(next) = log.last.and_then(|hash| self.entries.get_mut(&hash.to_bits())) {
             next.is_committing = true;
         }
-        log.last.is_none()
+        log.last.is_none() && keys.items.keys_in_use.release(&mut log.last_used, budget)
     }
 
     pub(crate) fn roll_back(
@@ -223,7 +200,7 @@ impl Undo {
         keys: &mut Keyspace<'_>,
     ) -> bool {
         while let Some(hash) = log.last.filter(|_| !budget.is_spent()) {
-            let Some(entry) = self.entries.remove(&position(hash)) else {
+            let Some(entry) = self.entries.remove(&hash.to_bits()) else {
                 log.last = None;
                 break;
             };
@@ -232,15 +209,19 @@ impl Undo {
             keys.changing(|keys| restore_key(hash, &entry, now, allocator, expiry, keys));
             let logged = keys.observers.journal_position(keys.items, keys.versions) - before;
             budget.spend(2 + (logged / LOGGED_BYTES_PER_KEY) as u32);
-            log.last = self.close_entry(hash, &entry, keys.items, keys.observers);
+            log.last = self.close_entry(&entry, keys.items, keys.observers);
         }
-        log.last.is_none()
+        log.last.is_none() && keys.items.keys_in_use.release(&mut log.last_used, budget)
     }
 
     /// Commits all open transactions, before their items are cleared.
     pub(super) fn commit_all(&mut self, keys: &mut Keyspace<'_>) {
         while let last @ Some(_) = self.any_key() {
-            self.commit(&mut UndoLog { last, overdraft: None }, &mut { Budget::UNLIMITED }, keys);
+            self.commit(
+                &mut UndoLog { last, ..UndoLog::default() },
+                &mut { Budget::UNLIMITED },
+                keys,
+            );
         }
     }
 
@@ -252,16 +233,16 @@ impl Undo {
         keys: &mut Keyspace<'_>,
     ) {
         let committing = self.entries.iter().filter(|(_, entry)| entry.is_committing);
-        for hash in Vec::from_iter(committing.map(|((_, bits), _)| KeyHash::from_bits(*bits))) {
+        for hash in Vec::from_iter(committing.map(|(bits, _)| KeyHash::from_bits(*bits))) {
             self.commit(
-                &mut UndoLog { last: Some(hash), overdraft: None },
+                &mut UndoLog { last: Some(hash), ..UndoLog::default() },
                 &mut { Budget::UNLIMITED },
                 keys,
             );
         }
         while let last @ Some(_) = self.any_key() {
             self.roll_back(
-                &mut UndoLog { last, overdraft: None },
+                &mut UndoLog { last, ..UndoLog::default() },
                 &mut { Budget::UNLIMITED },
                 now,
                 allocator,
@@ -274,16 +255,12 @@ impl Undo {
     /// Releases what an entry holds, and returns the previous key of its log.
     fn close_entry(
         &mut self,
-        hash: KeyHash,
         entry: &Entry,
         items: &mut Items,
         observers: &mut Observers,
     ) -> Option<KeyHash> {
         if let Some(old) = &entry.old {
             items.changing(|items| items.unpin(old.head.item, observers));
-        }
-        if entry.owes_deletion {
-            observers.resume_deletion(Key { database: hash.database(), bytes: &entry.key });
         }
         self.bytes -= entry.bytes;
         if self.entries.is_empty() {
@@ -304,8 +281,7 @@ fn save_item(request: &Request<'_>, head: Head, keys: &mut Keyspace<'_>) -> OldI
             keys.items,
             keys.versions,
         );
-        let is_frozen = keys.observers.is_frozen(request.full_key());
-        OldValue::Blocks { is_frozen }
+        OldValue::Blocks
     } else {
         OldValue::Packed(keys.items.value_of(&head).to_vec())
     };
@@ -368,7 +344,7 @@ fn restore_item(
             memory[at..at + packed.len()].copy_from_slice(packed);
             item::set_value_bytes(memory, head.item, packed.len());
         }
-        OldValue::Blocks { .. } => {
+        OldValue::Blocks => {
             let bytes = keys.observers.restore_blocks(head, keys.items).min(u32::MAX as usize);
             item::set_large_bytes(keys.items.memory_mut(), head, bytes as u32);
         }
@@ -384,9 +360,6 @@ fn restore_item(
     if !allocator.revive(request, head.item, now, keys) {
         keys.counters.evictions += 1;
         return false;
-    }
-    if let OldValue::Blocks { is_frozen: true } = old.value {
-        keys.observers.refreeze(request.full_key(), head.chain(keys.items.memory()));
     }
     if keys.items.type_of(head) == ValueType::Hash {
         expiry.record(request.hash, now);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use crate::shard_model::Input;
 use commands::Elements;
 use naive::Naive;
-use ringlane_shard::{CollectionState, Continuation, Eviction, Shard, ShardConfig, Thresholds};
+use ringlane_shard::{Continuation, Eviction, Shard, ShardConfig, Thresholds};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::DataItem;
 use ringlane_types::hash::HashSecret;
@@ -152,8 +152,8 @@ impl Pair {
         self.shard = replayed;
         self.compare_all();
         let mut records = Vec::new();
-        self.shard.begin_save();
-        while self.shard.save_slice(&mut records, self.now, |_| CollectionState::Whole) {}
+        self.shard.begin_save(self.now);
+        while self.shard.save_slice(&mut records, self.now) {}
         loaded.load_records(&records, self.now, drop);
         self.shard = loaded;
         self.compare_all();

@@ -103,8 +103,8 @@ struct Process {
     saving: Option<(JournalBase, Vec<CoreRecords>)>,
 }
 
-/// What a core has saved so far, and whether there is more.
-type CoreRecords = (Vec<u8>, bool);
+/// What a core has saved so far and, once it has begun, whether there is more.
+type CoreRecords = (Vec<u8>, Option<bool>);
 
 impl Process {
     fn begin(
@@ -327,18 +327,20 @@ impl Life {
                 && self.process.writer.rotate(base.id, origin).is_ok()
             {
                 let engines = &mut self.process.cores.engines;
-                engines.iter_mut().for_each(|engine| engine.shard_mut().begin_save());
-                self.process.saving = Some((base, vec![(Vec::new(), true); engines.len()]));
+                engines.iter_mut().for_each(|engine| engine.request_save(self.now));
+                self.process.saving = Some((base, vec![(Vec::new(), None); engines.len()]));
             }
             return;
         };
         let (engine, (records, has_more)) =
             (&mut self.process.cores.engines[core], &mut files[core]);
+        *has_more = has_more.or_else(|| engine.take_save_start().map(|_| true));
+        let Some(has_more) = has_more else { return };
         engine.shard_mut().save_removals(records, self.now).expect("there are few");
         for _ in 0..self.chance.below(24) {
-            *has_more = *has_more && engine.save_slice(records, self.now, false);
+            *has_more = *has_more && engine.save_slice(records, self.now);
         }
-        if files.iter().all(|(_, has_more)| !has_more) && self.is_whole() {
+        if files.iter().all(|(_, has_more)| *has_more == Some(false)) && self.is_whole() {
             self.end_snapshot();
         }
     }
@@ -346,11 +348,10 @@ impl Life {
     fn end_snapshot(&mut self) {
         let (base, files) = self.process.saving.take().expect("it was begun");
         let engines = self.process.cores.engines.iter_mut();
-        let close =
-            |(engine, (mut records, _)): (&mut ringlane_engine::Engine, (Vec<u8>, bool))| {
-                engine.shard_mut().save_removals(&mut records, self.now).expect("there are few");
-                (records, engine.end_save().expect("it was begun"))
-            };
+        let close = |(engine, (mut records, _)): (&mut ringlane_engine::Engine, CoreRecords)| {
+            engine.shard_mut().save_removals(&mut records, self.now).expect("there are few");
+            (records, engine.end_save().expect("it was begun"))
+        };
         let saved = Saved { base, files: engines.zip(files).map(close).collect() };
         // A disk that lies loses snapshots too.
         if self.write(true) && self.fault != DiskFault::Lying {

@@ -72,6 +72,19 @@ impl<'b> Call<'b> {
             && (self.function != KeyCommand::XAdd || !self.trims())
     }
 
+    /// Whether the call adds or changes several elements one by one, so that memory can run out
+    /// between two of them. Pushes and stream commands take back their own changes.
+    pub fn may_fail_midway(&self) -> bool {
+        use KeyCommand::*;
+        let arguments_of_one = match self.function {
+            SAdd => 1,
+            HSet | HMSet | ZAdd => 2,
+            GeoAdd | HSetEx | HGetEx | HExpire | HPExpire | HExpireAt | HPExpireAt => 3,
+            _ => return false,
+        };
+        { self.arguments }.nth(arguments_of_one).is_some()
+    }
+
     /// Whether an XADD may have a trimming option, which follows the time and NOMKSTREAM.
     fn trims(&self) -> bool {
         let is_option =

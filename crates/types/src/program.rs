@@ -12,6 +12,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
+use crate::channel::Publication;
 use crate::key::Database;
 use crate::key_event::KeyEvent;
 use crate::request::{Operation, Response};
@@ -48,6 +49,11 @@ pub trait Program: Debug + Send {
         crate::limit_errors::reports_limit(reply)
     }
 
+    /// Takes the messages that a finished program has published on a standalone node.
+    fn take_publications(&mut self) -> Vec<Publication> {
+        Vec::new()
+    }
+
     /// The only core at which [`Program::next`] may be called, if a part of its state cannot travel.
     fn home(&self) -> Option<u32> {
         None
@@ -57,8 +63,10 @@ pub trait Program: Debug + Send {
 /// What a program may use.
 #[derive(Clone, Copy, Debug)]
 pub struct ProgramContext {
-    /// The time.
+    /// The time at which the program's commands execute. It stands still in a transaction.
     pub now: Instant,
+    /// The time of the core, by which the program's running time is measured.
+    pub present: Instant,
     /// Bytes that the program may hold, including its reply.
     pub capacity: usize,
     /// The maximum capacity that [`ProgramStep::NeedsCapacity`] can obtain.

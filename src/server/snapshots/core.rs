@@ -5,11 +5,13 @@
 
 use std::mem;
 use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::Duration;
 
 use crate::server::node::Node;
 use loading::Load;
-use ringlane_engine::{Engine, LoadingState};
+use ringlane_engine::{Engine, LoadingState, SaveStart};
 use ringlane_metrics::stats::persistence::LoadTally;
+use ringlane_shard::SaveBacklog;
 use ringlane_snapshot::CoreSummary;
 use ringlane_types::time::Instant;
 
@@ -25,6 +27,9 @@ const BATCHES_AWAY: usize = 3;
 /// Bytes of deletions that may wait for the snapshot writer. Beyond that, the snapshot is
 /// abandoned.
 const DELETION_BYTES_MAX: usize = 16 << 20;
+/// How long clients pause for a snapshot writer that returns no batch, before the snapshot is
+/// abandoned.
+const STALL_MAX: Duration = Duration::from_secs(2);
 
 /// An instruction from the snapshot writer to a core.
 pub(super) enum Order {
@@ -59,15 +64,15 @@ pub(super) struct LoadTerms {
 
 /// A message from a core to the snapshot writer during a snapshot.
 pub(super) enum Handover {
-    /// The core has started, at this change count. Later changes may be missing.
-    Begun(u64),
+    /// The core has started. Later changes may be missing.
+    Begun(SaveStart),
     /// Records of this core.
     Batch(usize, Vec<u8>),
-    /// The core has scanned all keys. Only deletions follow.
+    /// The core has scanned all keys. Only the deletions of a cluster node follow.
     Walked,
     /// Nothing follows from this core.
     Closed(usize, Box<CoreSummary>),
-    /// The core had to drop deletions.
+    /// Keys have changed faster than the core could hand over their records.
     Overrun,
 }
 
@@ -78,6 +83,8 @@ pub(in crate::server) struct CoreSnapshots {
     serves: Option<Sender<()>>,
     load: Option<Load>,
     save: Option<Save>,
+    /// The backlog that the node knows of.
+    backlog: SaveBacklog,
 }
 
 /// A snapshot under way.
@@ -88,14 +95,27 @@ struct Save {
     deletion_bytes: usize,
     /// Empty batch buffers.
     spare: Vec<Vec<u8>>,
+    is_new: bool,
+    has_begun: bool,
     is_walked: bool,
+    /// Since when the backlog has been full without a batch being handed over.
+    stalled_since: Option<Instant>,
 }
 
 impl CoreSnapshots {
     /// Creates a core's state and the sender for its orders.
     pub(super) fn new(serves: Sender<()>) -> (Sender<Order>, Self) {
         let (sender, orders) = mpsc::channel();
-        (sender, Self { orders, serves: Some(serves), load: None, save: None })
+        (
+            sender,
+            Self {
+                orders,
+                serves: Some(serves),
+                load: None,
+                save: None,
+                backlog: SaveBacklog::Short,
+            },
+        )
     }
 
     /// Executes pending orders. Returns true if a snapshot is in progress.
@@ -106,7 +126,7 @@ impl CoreSnapshots {
         {
             self.obey(order, engine, now);
         }
-        self.save.is_some()
+        self.save.is_some() || self.backlog != SaveBacklog::Short
     }
 
     /// Takes part in the last snapshot, when the core has stopped serving.
@@ -117,22 +137,27 @@ impl CoreSnapshots {
         while let Ok(order) = self.orders.recv() {
             self.obey(order, engine, node.clock.now());
             self.load = None;
-            while self.advance(engine, node.clock.now()) {}
+            while self.advance(engine, node, node.clock.now()) {}
         }
     }
 
     fn obey(&mut self, order: Order, engine: &mut Engine, now: Instant) {
         match order {
             Order::Save(snapshot_writer) => {
-                engine.shard_mut().begin_save();
-                let _ = snapshot_writer.send(Handover::Begun(engine.shard().change_count()));
+                match self.serves {
+                    Some(_) => engine.request_save(now),
+                    None => engine.begin_last_save(now),
+                }
                 let (batch, spare) = (Vec::new(), vec![Vec::new(); BATCHES_AWAY]);
                 self.save = Some(Save {
                     snapshot_writer,
                     batch,
                     deletion_bytes: 0,
                     spare,
+                    is_new: true,
+                    has_begun: false,
                     is_walked: false,
+                    stalled_since: None,
                 });
             }
             Order::Written(batch) => {
@@ -173,22 +198,45 @@ impl CoreSnapshots {
 
     /// Adds the deletions of this turn, whether or not the snapshot writer has capacity.
     fn record_deletions(&mut self, engine: &mut Engine, now: Instant) {
-        let Some(save) = &mut self.save else { return };
+        let Some(save) = self.save.as_mut().filter(|it| it.has_begun) else { return };
         let before = save.batch.len();
         let recorded = engine.shard_mut().save_removals(&mut save.batch, now);
         save.deletion_bytes += save.batch.len() - before;
-        if recorded.is_err() || save.deletion_bytes > DELETION_BYTES_MAX {
+        let has_stalled = save.stalled_since.is_some_and(|since| now.since(since) > STALL_MAX);
+        if recorded.is_err() || save.deletion_bytes > DELETION_BYTES_MAX || has_stalled {
             let _ = save.snapshot_writer.send(Handover::Overrun);
             self.abandon(engine);
         }
     }
 
     /// Writes a slice, and hands over a batch that is full. True if there is more to do at once.
-    pub(in crate::server) fn advance(&mut self, engine: &mut Engine, now: Instant) -> bool {
+    pub(in crate::server) fn advance(
+        &mut self,
+        engine: &mut Engine,
+        node: &Node,
+        now: Instant,
+    ) -> bool {
+        let has_more = self.write_slice(engine, now);
+        let backlog = engine.shard().save_backlog();
+        super::shared(node).record_backlog(mem::replace(&mut self.backlog, backlog), backlog);
+        if let Some(save) = &mut self.save {
+            save.stalled_since =
+                (backlog == SaveBacklog::Full).then(|| save.stalled_since.unwrap_or(now));
+        }
+        has_more
+    }
+
+    fn write_slice(&mut self, engine: &mut Engine, now: Instant) -> bool {
+        if let Some(save) = self.save.as_mut().filter(|it| !it.has_begun) {
+            // The first core needs a turn to send the transaction that begins the snapshot.
+            let Some(start) = engine.take_save_start() else { return mem::take(&mut save.is_new) };
+            save.has_begun = true;
+            let _ = save.snapshot_writer.send(Handover::Begun(start));
+        }
         self.record_deletions(engine, now);
         let Some(save) = &mut self.save else { return false };
         if !save.is_walked && save.batch.len() < BATCH_BYTES {
-            save.is_walked = !engine.save_slice(&mut save.batch, now, self.serves.is_none());
+            save.is_walked = !engine.save_slice(&mut save.batch, now);
             if save.is_walked {
                 let _ = save.snapshot_writer.send(Handover::Walked);
             }
@@ -197,7 +245,7 @@ impl CoreSnapshots {
             && let Some(empty) = save.spare.pop()
         {
             let batch = mem::replace(&mut save.batch, empty);
-            save.deletion_bytes = 0;
+            (save.deletion_bytes, save.stalled_since) = (0, None);
             let _ =
                 save.snapshot_writer.send(Handover::Batch(engine.config().core as usize, batch));
         }

@@ -38,6 +38,13 @@ pub(super) struct Replayed {
     surplus: Databases,
 }
 
+impl Replayed {
+    /// Whether any part of the log followed the snapshot.
+    pub(super) fn has_segments(&self) -> bool {
+        self.recovery.bytes() > 0
+    }
+}
+
 impl SnapshotWriter {
     /// Plans the replay and records what it cannot restore. Drops a snapshot before a log gap.
     fn plan_replay(

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::SnapshotWriter;
 use super::verdict::{Cause, Omission};
 use crate::server::node::Node;
+use crate::server::scripts;
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_snapshot::SnapshotManifest;
 
@@ -55,6 +56,25 @@ impl SnapshotWriter {
             let texts: Vec<_> = omissions.into_iter().map(|omission| omission.text).collect();
             node.stored.set_aside(config, number, false, &texts.join("; "))?;
         }
+        if manifest.is_some() {
+            self.restore_libraries(
+                node,
+                number,
+                replayed.as_ref().is_some_and(|it| it.has_segments()),
+            );
+        }
         replayed.map_or(Ok(()), |replayed| self.resume_journal(node, replayed))
+    }
+
+    /// Loads the function libraries of snapshot `number`, unless a log goes with newer ones.
+    fn restore_libraries(&self, node: &Node, number: u64, has_log: bool) {
+        let home = &self.config.directory;
+        let snapshots = super::directory::generations(home).unwrap_or_default();
+        if let Some(scripts) = &node.scripts
+            && let Some(snapshot) = snapshots.iter().find(|it| it.number == number)
+            && !(has_log && home.join(scripts::LIBRARIES).exists())
+        {
+            scripts::load_from_snapshot(scripts, &snapshot.path, home);
+        }
     }
 }

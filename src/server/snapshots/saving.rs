@@ -1,8 +1,8 @@
 //! Takes a snapshot: writes the cores' batches of records at a limited rate, and returns the
 //! buffers to the cores.
 //!
-//! Cores keep recording deletions until the last core has scanned all its keys, so that a key
-//! deleted by then is absent from the snapshot, whichever core owned it.
+//! The cores of a cluster node keep recording deletions until the last core has scanned all its keys,
+//! so that a key deleted by then is absent from the snapshot, whichever core owned it.
 
 use std::io;
 use std::sync::mpsc;
@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use super::core::{Handover, Order, emptied};
 use super::{LOOK_EVERY, SnapshotWriter, pending_flush, shared};
 use crate::server::node::Node;
-use ringlane_config::size::Size;
+use crate::server::scripts;
+use ringlane_engine::SaveStart;
 use ringlane_snapshot::{
     BatchWriter, CoreFile, FORMAT_VERSION, FORMAT_VERSION_MIN, SnapshotManifest, SnapshotOrigin,
 };
@@ -27,6 +28,8 @@ const BURST: Duration = Duration::from_millis(20);
 pub(super) enum Unsaved {
     /// The node is stopping, and the final snapshot supersedes this one.
     Overtaken,
+    /// Keys have changed faster than their records could be written.
+    Overrun,
     /// Saving failed, for the given reason.
     Failed(String),
 }
@@ -44,18 +47,16 @@ impl SnapshotWriter {
         node: &Node,
         is_final: bool,
     ) -> Result<SnapshotManifest, Unsaved> {
-        let mut changes = 0;
-        let saved = self.write(node, is_final, &mut changes).and_then(|manifest| {
-            node.scripts
-                .iter()
-                .try_for_each(|it| crate::server::scripts::save(it, &self.config.directory))?;
+        let mut start = SaveStart { changes: 0, libraries: None };
+        let saved = self.write(node, is_final, &mut start).and_then(|manifest| {
+            node.scripts.iter().try_for_each(|it| scripts::save(it, &self.config.directory))?;
             Ok((manifest, self.directory.commit()?))
         });
         let (manifest, path) = saved.inspect_err(|_| {
             self.order_all(node, || Order::Abandon);
             let _ = self.directory.discard();
         })?;
-        shared(node).state().status.changes_saved = changes;
+        shared(node).state().status.changes_saved = start.changes;
         log::info!(kind = "snapshot";
             "saved {} items ({:.1} MiB) in {:.2} s to {}",
             manifest.total(|file| file.summary.items),
@@ -76,7 +77,7 @@ impl SnapshotWriter {
         &self,
         node: &Node,
         is_final: bool,
-        changes: &mut u64,
+        start: &mut SaveStart,
     ) -> Result<SnapshotManifest, Unsaved> {
         let (id, begun, path) = (random_seed(), node.clock.now(), self.directory.begin()?);
         let format =
@@ -88,7 +89,11 @@ impl SnapshotWriter {
         };
         let mut writers = (0..self.orders.len()).map(open).collect::<io::Result<Vec<_>>>()?;
         self.mark_snapshot(id, is_final)?;
-        let files = self.collect(node, &mut writers, is_final, changes)?;
+        let files = self.collect(node, &mut writers, is_final, start)?;
+        if let Some(scripts) = &node.scripts {
+            let libraries = start.libraries.take().unwrap_or_else(|| scripts.dump());
+            directory::replace(&path.join(scripts::LIBRARIES), &libraries)?;
+        }
         self.cover_snapshot(is_final)?;
         let manifest = SnapshotManifest {
             // Higher than that of the files if the upgrade was finalized meanwhile.
@@ -111,13 +116,13 @@ impl SnapshotWriter {
         Ok(manifest)
     }
 
-    /// Writes all cores' records and end markers. Sums their initial change counts in `changes`.
+    /// Writes all cores' records and end markers. Merges what they knew at first into `start`.
     fn collect(
         &self,
         node: &Node,
         writers: &mut [BatchWriter<DirectWriter>],
         is_final: bool,
-        changes: &mut u64,
+        start: &mut SaveStart,
     ) -> Result<Vec<CoreFile>, Unsaved> {
         let (sender, handovers) = mpsc::channel();
         self.order_all(node, || Order::Save(sender.clone()));
@@ -130,8 +135,11 @@ impl SnapshotWriter {
             if pending_flush(node).is_some() {
                 return Err(Unsaved::Failed("the disk of the write-ahead log is full".into()));
             }
+            if shared(node).is_urgent() {
+                due = Instant::now();
+            }
             if let Some(early) = due.checked_duration_since(Instant::now()).filter(|_| !is_final) {
-                std::thread::sleep(early.min(LOOK_EVERY));
+                std::thread::sleep(early.min(BURST));
                 continue;
             }
             match handovers.recv_timeout(LOOK_EVERY) {
@@ -141,7 +149,10 @@ impl SnapshotWriter {
                     let share = bytes as f64 / self.config.bytes_per_second as f64;
                     due = due.max(Instant::now() - BURST) + Duration::from_secs_f64(share);
                 }
-                Ok(Handover::Begun(count)) => *changes += count,
+                Ok(Handover::Begun(SaveStart { changes, libraries })) => {
+                    start.changes += changes;
+                    start.libraries = start.libraries.take().or(libraries);
+                }
                 Ok(Handover::Walked) => {
                     walking -= 1;
                     if walking == 0 {
@@ -151,13 +162,7 @@ impl SnapshotWriter {
                 Ok(Handover::Closed(core, summary)) => {
                     files[core] = Some(writers[core].finish(*summary)?)
                 }
-                Ok(Handover::Overrun) => {
-                    return Err(Unsaved::Failed(format!(
-                        "keys went faster than their deletions could be written; raise --snapshot-rate \
-                         from {}, or use a faster disk",
-                        Size(self.config.bytes_per_second)
-                    )));
-                }
+                Ok(Handover::Overrun) => return Err(Unsaved::Overrun),
                 Err(_) => {}
             }
         }

@@ -36,7 +36,7 @@ impl Worker {
         let snapshots = edge(&mut self.edges, number).snapshots.as_mut().expect("checked above");
         let engine = self.group.core_mut(number).engine_mut();
         let has_more = match saves {
-            true => snapshots.advance(engine, now),
+            true => snapshots.advance(engine, &self.node, now),
             false => snapshots.load_in_turn(engine, &self.node, now),
         };
         if has_more {

@@ -55,6 +55,12 @@ impl Interests {
     }
 }
 
+impl ringlane_engine::Subscriptions for Interests {
+    fn may_subscribe(&self, core: u32, slot: usize) -> bool {
+        self.of(core).wants(slot)
+    }
+}
+
 /// The channel slots that one core is interested in.
 #[derive(Debug)]
 pub(crate) struct Interest([AtomicU64; INTEREST_SLOTS.div_ceil(64)]);

@@ -5,7 +5,9 @@ use std::mem;
 
 use super::Participant;
 use super::keyspace::{Access, CoreKeys, Halt};
+use super::messages::encoded;
 use super::rollback::UNDO_FULL;
+use super::time::encode_postponed;
 use super::{OWN, Part, Pause, Phase, Transaction, Verdict};
 use ringlane_programs::{CommandQueue, Finish};
 use ringlane_shard::Continuation;
@@ -21,18 +23,26 @@ struct PartQueue<'t> {
     transaction: &'t mut Transaction,
     end: usize,
     item_bytes_max: usize,
+    /// The next request, if its time has been postponed.
+    postponed: Vec<u8>,
 }
 
 impl PartQueue<'_> {
     /// Skips the requests that only check or lock a key.
     fn skip_to_command(&mut self) {
-        let Transaction { parts, due, position, number, .. } = &mut *self.transaction;
-        let Part { watched, requests, planned, .. } = &parts[*due];
+        let Transaction { parts, due, position, number, times, .. } = &mut *self.transaction;
+        let Part { watched, requests, planned, relative, .. } = &parts[*due];
         while *number < self.end
             && (*number < watched.len() || planned.claims.binary_search(number).is_ok())
         {
             *position = requests.at(*position).expect("a check or claim is a request").1;
             *number += 1;
+        }
+        self.postponed.clear();
+        if times.delay() != 0 && relative.binary_search(number).is_ok() {
+            let (message, _) = requests.at(*position).expect("the request has been recorded");
+            let request = codec::decode_request(message).expect(OWN);
+            encode_postponed(request, times.delay(), &mut self.postponed);
         }
     }
 }
@@ -42,6 +52,7 @@ impl CommandQueue for PartQueue<'_> {
         let Transaction { parts, due, position, number, capacity, reply_capacity, .. } =
             &*self.transaction;
         let (message, _) = parts[*due].requests.at(*position).filter(|_| *number < self.end)?;
+        let message = if self.postponed.is_empty() { message } else { &self.postponed };
         let limit = ReplyLimit::of(if self.can_roll_back() { *reply_capacity } else { *capacity });
         Some(codec::decode_request(message).expect(OWN).with_reply_limit(limit))
     }
@@ -53,6 +64,11 @@ impl CommandQueue for PartQueue<'_> {
         match response {
             Response::ReplyTooLarge { value_bytes, .. } if transaction.is_continuation => {
                 transaction.verdict = Verdict::NeedsCapacity(*value_bytes as usize);
+            }
+            Response::Data(EncodedResp([b'-', b'O', b'O', b'M', ..]))
+                if transaction.is_continuation =>
+            {
+                (transaction.verdict, transaction.failure) = (Verdict::Failed, encoded(response));
             }
             response => replies.push_reply(response),
         }
@@ -113,12 +129,11 @@ impl Participant<'_> {
         let recorded = self.storage.shard.changes_recorded();
         let mut outcome = Ok(());
         match (transaction.verdict, transaction.on_all_keys) {
-            (Verdict::Executed, Some(what)) => self.execute_on_all_keys(what),
+            (Verdict::Executed, Some(what)) => self.execute_on_all_keys(what, now),
             (Verdict::Executed, None) => match &transaction.plan {
                 Some(plan) => self.rearrange_databases(&plan.databases),
                 None => outcome = self.execute_until(transaction, usize::MAX, now, budget),
             },
-            (_, Some(_)) => self.transactions.locks.reopen(),
             _ => {
                 if let Some(databases) = transaction.databases_at_last_flush() {
                     self.rearrange_databases(&databases);
@@ -147,7 +162,7 @@ impl Participant<'_> {
         let access = match transaction.is_watch {
             true => Access::Watch { can_pause: !is_short },
             false => Access::Part {
-                undo: transaction.can_roll_back().then_some(&mut undo),
+                undo: transaction.keeps_undo().then_some(&mut undo),
                 continuation: &mut continuation,
                 // A short transaction has no locks, so it cannot pause.
                 can_pause: !is_short,
@@ -159,10 +174,12 @@ impl Participant<'_> {
             },
         };
         // The requests got the default TTL and their databases when they were planned.
+        let context = self.router.program_context(now, 0, 0);
         let context =
-            ProgramContext { default_ttl: None, ..self.router.program_context(now, 0, 0) };
+            ProgramContext { default_ttl: None, now: transaction.times.at(now), ..context };
         let (client, databases) = (transaction.client, &DatabaseMap::default());
-        let queue = &mut PartQueue { transaction, end, item_bytes_max: context.reply_bytes_max };
+        let (item_bytes_max, postponed) = (context.reply_bytes_max, Vec::new());
+        let queue = &mut PartQueue { transaction, end, item_bytes_max, postponed };
         queue.skip_to_command();
         let keys = &mut CoreKeys { participant: self, client, context, databases, access, budget };
         let outcome = executor.run_queue(queue, keys);

@@ -55,12 +55,14 @@ pub(crate) struct Execution {
     watched: Vec<Watched>,
     /// The database selected when the transaction begins.
     database: Database,
-    /// The time at which all commands execute.
+    /// The time against which the commands are planned.
     now: Instant,
     /// Whether all conditions have been planned.
     has_conditions: bool,
     /// An already planned command reads keys only when its reply is due.
     has_looked: bool,
+    /// An already planned command subscribes or unsubscribes, which takes effect with its reply.
+    has_subscribed: bool,
     /// The header of the reply array has been written.
     is_begun: bool,
     /// The command is a read that no write has overlapped yet.
@@ -328,8 +330,8 @@ impl Engine {
         transaction.may_split_by_key = matches!(purpose, Purpose::StoreAll | Purpose::DeleteAll);
         let is_read =
             purpose == Purpose::MultiKey && form.command.spec().command.access == Access::Read;
-        transaction.capacity_max =
-            if is_read { multi_key::ATOMIC_REPLY_BYTES_MAX } else { reply_bytes_max(context) };
+        (transaction.capacity_max, transaction.times.planned) =
+            (reply_bytes_max(context), context.now);
         session.upcoming = InputState::Transaction(Box::new(Execution {
             purpose,
             form,
@@ -340,6 +342,7 @@ impl Engine {
             now: context.now,
             has_conditions: false,
             has_looked: false,
+            has_subscribed: false,
             is_begun: false,
             may_scatter: is_read,
             position: 0,
@@ -361,7 +364,6 @@ impl Engine {
         let InputState::Transaction(mut execution) = upcoming else {
             panic!("there is no transaction");
         };
-        let context = &Context { now: execution.now, ..*context };
         if let (Purpose::Program, Stage::Replying(done)) = (execution.purpose, &execution.stage)
             && done.has_failed()
             && let Some(call) = execution.form.command.program(Arguments(&execution.commands))
@@ -378,6 +380,7 @@ impl Engine {
             session.execution()?;
             return self.go_on_with_transaction(session, context, out, outbox);
         }
+        let (present, context) = (context.now, &Context { now: execution.now, ..*context });
         let stop = loop {
             match &execution.stage {
                 Stage::Planning(_) => {
@@ -394,10 +397,10 @@ impl Engine {
                     let is_reserved = outbox.reserve(CAPACITY_BYTES, Claim::Usual);
                     execution.reserved = if is_reserved { CAPACITY_BYTES } else { 0 };
                     let capacity = execution.reserved.max(CAPACITY_BYTES_MIN);
-                    self.send_off(&mut execution, (capacity, Some(session)), context.now, outbox);
+                    self.send_off(&mut execution, (capacity, Some(session)), present, outbox);
                 }
                 Stage::AwaitingCapacity(..) => {
-                    if !self.grant_capacity(&mut execution, context.now, outbox) {
+                    if !self.grant_capacity(&mut execution, present, outbox) {
                         break Stop::HeldBack;
                     }
                 }
@@ -487,7 +490,7 @@ impl Engine {
         {
             return execution.on_complete(transaction);
         }
-        if execution.may_scatter && transaction.parts.len() > 1 {
+        if execution.may_scatter && transaction.parts.len() > 1 && transaction.plan.is_none() {
             let send = |core, piece| outbox.transact(core, piece);
             let scattered = Scattered::new(transaction, &self.transactions.spanning_writes, send);
             execution.stage = Stage::Scattered(scattered);
@@ -583,6 +586,7 @@ fn await_script(
         now,
         has_conditions: false,
         has_looked: false,
+        has_subscribed: false,
         is_begun: false,
         may_scatter: false,
         position: 0,

@@ -1,13 +1,8 @@
-//! Transactions on all keys of the node: flushes (FLUSHALL, FLUSHDB, `flush_all`) and SWAPDB.
+//! Transactions on all keys of the node: flushes (FLUSHALL, FLUSHDB, `flush_all`), SWAPDB, and the
+//! start of a snapshot.
 //!
-//! Such a transaction visits all cores in ascending order (the *way up*), and then in descending
-//! order (the *way down*). On the way up it waits at each core until no transaction holds locks
-//! there, and closes the core to further transactions. On the way down each core is flushed and
-//! reopened. Any other transaction therefore finishes everywhere before the first core is flushed,
-//! or starts on a core that has been flushed. The same holds for SWAPDB.
-//!
-//! There is no deadlock, because cores are visited in the same order as by all transactions. Plain
-//! requests do not wait, and may find one core flushed before another. A client sees all keys of
+//! Such a transaction locks each core entirely on its way up. On its way down each core is flushed
+//! and unlocked, so no client finds one core flushed and another not. A client sees all keys of
 //! swapped databases in either the old or the new database, because the client's own core holds the
 //! mapping.
 //!
@@ -17,8 +12,7 @@
 //! That requires ordering each transaction before or after the flush when some of its cores have
 //! already decided.
 
-use super::Participant;
-use super::{Pause, Transaction};
+use super::{Participant, Transaction, Transactions};
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_types::DatabaseMap;
 use ringlane_types::key::{Database, Databases};
@@ -31,6 +25,8 @@ pub(super) enum OnAllKeys {
     Flush(Databases, Begins),
     /// Swaps two databases.
     Swap([Database; 2]),
+    /// Begins the snapshot with this number.
+    Snapshot(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +39,20 @@ pub(super) enum Begins {
     At(Instant),
     /// Immediately, because the recorded time has come. No client waits.
     AsRecorded,
+}
+
+impl OnAllKeys {
+    /// Whether the transaction changes keys, instead of only scheduling a flush.
+    pub(super) fn needs_locks(self) -> bool {
+        !matches!(self, Self::Flush(_, Begins::At(_)))
+    }
+}
+
+impl Transactions {
+    /// Begins a transaction on all `cores` for which no client waits. This must be the first core.
+    pub(super) fn begin_unasked(&mut self, what: OnAllKeys, cores: u32) {
+        self.locking.push_back(Transaction::on_all_keys(ClientRef::default(), what, cores));
+    }
 }
 
 impl Transaction {
@@ -90,29 +100,21 @@ impl Transaction {
 
     /// Whether no client waits for the transaction to finish.
     pub(super) fn is_unasked(&self) -> bool {
-        matches!(self.on_all_keys, Some(OnAllKeys::Flush(_, Begins::AsRecorded)))
+        matches!(
+            self.on_all_keys,
+            Some(OnAllKeys::Flush(_, Begins::AsRecorded) | OnAllKeys::Snapshot(_))
+        )
     }
 }
 
 impl Participant<'_> {
-    /// Closes this core to further transactions, once no transaction holds locks here.
-    pub(super) fn close_for(&mut self, what: OnAllKeys) -> Result<(), Pause> {
-        if matches!(what, OnAllKeys::Flush(_, Begins::At(_))) {
-            return Ok(());
-        }
-        if !self.transactions.locks.are_none() {
-            return Err(Pause::Locked);
-        }
-        self.transactions.locks.close();
-        Ok(())
-    }
-
-    /// Executes or schedules the flush or swap on this core, and reopens the core.
-    pub(super) fn execute_on_all_keys(&mut self, what: OnAllKeys) {
+    /// Executes or schedules the flush or swap on this core.
+    pub(super) fn execute_on_all_keys(&mut self, what: OnAllKeys, now: Instant) {
         match what {
+            OnAllKeys::Snapshot(number) => self.begin_snapshot(number, now),
             OnAllKeys::Flush(databases, Begins::At(at)) => {
                 let recorded = &mut self.transactions.recorded_flushes;
-                return recorded.extend(databases.iter().map(|database| (database, at)));
+                recorded.extend(databases.iter().map(|database| (database, at)));
             }
             OnAllKeys::Flush(databases, Begins::Now | Begins::Forced) => self.flush_now(databases),
             OnAllKeys::Flush(databases, Begins::AsRecorded) => {
@@ -124,7 +126,6 @@ impl Participant<'_> {
                 self.rearrange_databases(&order);
             }
         }
-        self.transactions.locks.reopen();
     }
 
     /// Flushes `databases` on this core, and cancels their delayed flushes.
@@ -155,9 +156,7 @@ impl Participant<'_> {
         });
         if due != Databases::NONE {
             let flush = OnAllKeys::Flush(due, Begins::AsRecorded);
-            let nobody = ClientRef::default();
-            let cores = self.router.config().core_count;
-            self.transactions.locking.push_back(Transaction::on_all_keys(nobody, flush, cores));
+            self.transactions.begin_unasked(flush, self.router.config().core_count);
         }
     }
 }

@@ -131,10 +131,14 @@ impl CoreKeys<'_, '_> {
     fn execute_held(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Step {
         let (undo, slices) = match &mut self.access {
             Access::Watch { .. } => return self.inspect(&asked.request, response),
-            Access::Inline(undo) => (Some(&mut **undo), None),
+            Access::Inline(undo) => {
+                self.participant.storage.shard.use_key(undo, asked.request.hash);
+                (Some(&mut **undo), None)
+            }
             Access::Locked { parts, continuation } => {
                 let here = place_of(parts, self.participant.router.core());
                 parts[here].undo.overdraft = parts.iter().find_map(|part| part.undo.overdraft);
+                self.participant.storage.shard.use_key(&mut parts[here].undo, asked.request.hash);
                 (Some(&mut parts[here].undo), Some((continuation, Continuation::sliced as _)))
             }
             Access::Part { undo, continuation, begin, .. } => {

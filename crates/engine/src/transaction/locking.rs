@@ -19,13 +19,18 @@ impl Participant<'_> {
         let needs_locks = !transaction.is_short();
         let client = transaction.client;
         let is_exclusive = transaction.is_exclusive();
-        if is_exclusive && self.transactions.locks.yields_turn() {
+        let needs_all = is_exclusive && transaction.parts[transaction.due].locked_at.is_none();
+        if needs_all && self.transactions.locks.yields_turn() {
             return Err(Pause::Turn);
         }
-        if is_exclusive && !self.transactions.locks.take_all(client) {
+        if needs_all && !self.transactions.locks.take_all(client) {
             return Err(Pause::Locked);
         }
+        transaction.times.record_locking(now);
         let part = &mut transaction.parts[transaction.due];
+        if needs_locks {
+            self.hold_expiry(&mut part.locked_at, now);
+        }
         while let Some((message, next)) = part.requests.at(transaction.position) {
             if needs_locks && budget.is_spent() {
                 return Err(Pause::Turn);
@@ -44,6 +49,9 @@ impl Participant<'_> {
                 }
                 part.locked = next;
             }
+            if needs_locks || part.writes {
+                self.storage.shard.use_key(&mut part.undo, request.hash);
+            }
             if transaction.plan.as_ref().is_some_and(|plan| !plan.programs.is_alone()) {
                 let (_, held) = self.look_at(&request, now);
                 part.planned.held.push(held as u32);
@@ -53,6 +61,9 @@ impl Participant<'_> {
                 if !watched.holds(found, || self.storage.shard.removals_of(request.hash)) {
                     transaction.verdict = Verdict::Changed;
                     return Ok(());
+                }
+                if let WatchedState::Item(_, deadline) = found {
+                    transaction.times.record_watched(deadline);
                 }
             } else if !transaction.is_continuation && transaction.plan.is_none() {
                 let most = self.router.item_bytes_max();
@@ -110,7 +121,8 @@ impl Participant<'_> {
         if transaction.is_exclusive() {
             self.transactions.locks.give_back_all();
         }
-        let part = &transaction.parts[transaction.due];
+        let part = &mut transaction.parts[transaction.due];
+        self.release_expiry(&mut part.locked_at);
         while transaction.position < part.locked {
             if budget.is_spent() {
                 return Err(Pause::Turn);

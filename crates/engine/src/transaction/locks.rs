@@ -1,7 +1,6 @@
 //! The lock table of a core: the keys that transactions hold until they finish.
 //!
-//! A lock has one of three scopes: one key; all keys, for a script; or all keys against other
-//! transactions only, for a flush, so that plain requests do not wait while the flush does.
+//! A lock covers one key, or all keys of the core, as for a script or a flush.
 
 use std::collections::HashMap;
 
@@ -14,8 +13,6 @@ pub(crate) struct Locks {
     owners: HashMap<KeyHash, ClientRef, ahash::RandomState>,
     /// The client that has locked all keys, including keys that do not exist yet.
     owner_of_all: Option<ClientRef>,
-    /// A flush or SWAPDB has passed this core, and no other transaction may lock until it returns.
-    is_closed: bool,
     /// The lock on all keys was released, and has not been requested since.
     owes_turn: bool,
     /// Collections that programs change piece by piece: the last [`PARTIAL_MAX`] of each owner.
@@ -27,7 +24,6 @@ impl Locks {
         Self {
             owners: HashMap::with_hasher(secret.table_hasher()),
             owner_of_all: None,
-            is_closed: false,
             owes_turn: false,
             partial: Vec::new(),
         }
@@ -39,19 +35,9 @@ impl Locks {
         self.owners.is_empty() & self.owner_of_all.is_none()
     }
 
-    /// Whether other transactions must wait for a flush or SWAPDB.
-    pub(super) fn is_closed(&self) -> bool {
-        self.is_closed
-    }
-
-    /// Locks all keys against other transactions.
-    pub(super) fn close(&mut self) {
-        assert!(self.are_none(), "a core is closed only after its last lock is released");
-        self.is_closed = true;
-    }
-
-    pub(super) fn reopen(&mut self) {
-        self.is_closed = false;
+    /// Whether one owner has locked all keys.
+    pub(super) fn are_all_taken(&self) -> bool {
+        self.owner_of_all.is_some()
     }
 
     /// Whether any owner has locked the key with this hash.
@@ -76,10 +62,13 @@ impl Locks {
         self.owner_of_all.is_none() && *self.owners.entry(hash).or_insert(owner) == owner
     }
 
-    /// Locks all keys for `owner`, which may already hold them. Returns false if another owner
-    /// holds any key.
+    /// Locks all keys for `owner`. Returns false if any key is locked.
     pub(super) fn take_all(&mut self, owner: ClientRef) -> bool {
-        self.owners.is_empty() && *self.owner_of_all.get_or_insert(owner) == owner
+        let is_free = self.are_none();
+        if is_free {
+            self.owner_of_all = Some(owner);
+        }
+        is_free
     }
 
     /// Records one of several requests by `owner` that form a single change. A collection that it

@@ -5,20 +5,21 @@
 
 use std::time::Duration;
 
-use super::decoded;
 use super::journaling::Journaling;
+use super::{Transaction, decoded};
 use crate::Engine;
 use crate::cluster::NoPeers;
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster::version::Version;
 use ringlane_journal::{JournalReplay, JournalTurn};
-use ringlane_shard::{CollectionState, DatabaseNotes};
+use ringlane_shard::DatabaseNotes;
 use ringlane_snapshot::CoreSummary;
 use ringlane_types::DatabaseMap;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Databases};
-use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::request::Request;
+use ringlane_types::time::Instant;
 
 /// How often recovery metadata is logged. Must be shorter than the period for which it stays valid.
 const MARK_EVERY: Duration = Duration::from_secs(1);
@@ -104,52 +105,26 @@ impl Engine {
         }
     }
 
-    /// Appends the records of the next slice of a snapshot that the shard has begun. False after the last one.
-    /// If the core `has_stopped`, open transactions are rolled back, and a collection that a single
-    /// command has left half changed is left out.
-    pub fn save_slice(&mut self, out: &mut Vec<u8>, now: Instant, has_stopped: bool) -> bool {
-        if self.transactions.saved_until.is_none() {
-            self.transactions.saved_until = Some(self.storage.current_until(now));
-        }
-        if has_stopped {
-            // Every program has an undo log, so no partial result remains.
-            self.transactions.locks.record_all_whole();
-            self.storage.shard.roll_back_all(now);
-        }
-        let changing: Vec<_> = self.unfinished_keys().collect();
-        let is_changing =
-            |hash| changing.contains(&hash) || self.transactions.locks.is_partial(hash);
-        self.storage.shard.save_slice(out, now, |hash| match is_changing(hash) {
-            false => CollectionState::Whole,
-            true if has_stopped => CollectionState::Torn,
-            true => CollectionState::Changing,
-        })
-    }
-
     /// The collections that a long command has partly processed. The locks track those of programs.
     pub fn unfinished_keys(&self) -> impl Iterator<Item = KeyHash> {
+        self.unfinished_requests().map(|(_, request)| request.hash)
+    }
+
+    /// The collections that a long command has partly changed, and that no rollback restores.
+    pub(super) fn torn_keys(&self) -> Vec<(Vec<u8>, KeyHash)> {
+        let torn = self
+            .unfinished_requests()
+            .filter(|(it, request)| !it.keeps_undo() && request.operation.may_change());
+        torn.map(|(_, request)| (request.key.to_vec(), request.hash)).collect()
+    }
+
+    fn unfinished_requests(&self) -> impl Iterator<Item = (&Transaction, Request<'_>)> {
         let transactions = &self.transactions;
         let here = transactions.executing.iter().chain(&transactions.locking);
         here.filter(|it| it.unfinished.is_some() && !it.is_in_program()).map(|it| {
             let (message, _) = it.parts[it.due].requests.at(it.position).expect("it has begun");
-            decoded(message, self.router.databases()).hash
+            (&**it, decoded(message, self.router.databases()))
         })
-    }
-
-    /// Ends the snapshot, if there is one, and returns this core's summary for the manifest.
-    pub fn end_save(&mut self) -> Option<CoreSummary> {
-        let (until, horizon) =
-            (self.transactions.saved_until.take(), self.storage.shard.saved_horizon());
-        let mut summary = self.storage.shard.end_save()?;
-        summary.recovery_metadata =
-            self.storage.recovery_metadata_as_of(until.unwrap_or_default(), horizon);
-        for stored in Database::all() {
-            summary.shown[stored.index()] = self.router.databases().shown(stored);
-        }
-        for (database, at) in &self.transactions.recorded_flushes {
-            summary.flush_due[database.index()] = Deadline::at(*at);
-        }
-        Some(summary)
     }
 
     /// Drops all that was loaded of a snapshot.

@@ -14,10 +14,13 @@
 //! client while keys are locked.
 
 use super::Participant;
+use super::flush::OnAllKeys;
 use super::program::Programs;
+use super::publishing::Publications;
 use super::{Part, Pause, Phase, SHORT_REPLY_BYTES, Transaction, Verdict, decoded, place_of};
 use ringlane_types::Budget;
 use ringlane_types::DatabaseMap;
+use ringlane_types::channel::Publication;
 use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::Role;
@@ -30,6 +33,7 @@ const ALL_KEYS_REQUESTS: u32 = 64;
 pub(super) struct Plan {
     pub(super) steps: Vec<PlanStep>,
     pub(super) programs: Programs,
+    pub(super) publications: Publications,
     /// The first step of the last stage.
     stage: usize,
     /// The current step and, for a step on all keys, the number of cores that have executed it.
@@ -89,7 +93,7 @@ impl Plan {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        size_of_val(&self.steps[..]) + self.programs.bytes()
+        size_of_val(&self.steps[..]) + self.programs.bytes() + self.publications.bytes()
     }
 
     /// Appends a step that runs the program with this number.
@@ -97,11 +101,14 @@ impl Plan {
         self.steps.push(PlanStep::Program(number));
     }
 
-    /// Whether the plan consists only of read-only programs.
+    /// Whether the plan changes nothing beyond what the requests of the parts change.
     pub(super) fn only_reads(&self) -> bool {
-        let reads =
-            |step: &PlanStep| matches!(*step, PlanStep::Program(it) if !self.programs.writes(it));
-        !self.steps.is_empty() && self.steps.iter().all(reads) && self.databases.is_identity()
+        let reads = |step: &PlanStep| match *step {
+            PlanStep::Requests { .. } => true,
+            PlanStep::Program(number) => !self.programs.writes(number),
+            PlanStep::Flush(_) => false,
+        };
+        self.steps.iter().all(reads) && self.databases.is_identity()
     }
 }
 
@@ -141,6 +148,20 @@ impl Transaction {
     /// Whether the transaction locks whole cores instead of single keys.
     pub(super) fn is_exclusive(&self) -> bool {
         self.plan.as_ref().is_some_and(|plan| plan.is_exclusive)
+            || self.on_all_keys.is_some_and(OnAllKeys::needs_locks)
+    }
+
+    /// Adds a PUBLISH command. A transaction without keys begins on the core `here`.
+    pub(super) fn push_publication(&mut self, publication: Publication, here: u32) {
+        if self.parts.is_empty() {
+            self.part(here);
+        }
+        if self.plan.is_none() {
+            // Later requests may share the steps of the earlier ones.
+            self.begin_stage().stage = 0;
+        }
+        let plan = self.plan.as_mut().expect("it has just got one");
+        plan.publications.push_command(plan.programs.count(), publication);
     }
 
     /// Whether the current step is a program.
@@ -217,6 +238,9 @@ impl Participant<'_> {
             let (due, visited) = plan.due;
             let goes_on = transaction.verdict == Verdict::Executed;
             let Some(&step) = plan.steps.get(due).filter(|_| goes_on) else {
+                if goes_on && let Some(core) = self.publish(&mut plan.publications, budget)? {
+                    return Ok(core);
+                }
                 // All parts are locked, so the way down can start at this core and wrap around.
                 let count = transaction.parts.len();
                 let here = transaction.parts.iter().position(|it| it.core == self.router.core());

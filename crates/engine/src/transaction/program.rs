@@ -98,6 +98,11 @@ impl Programs {
         self.replies.bytes() + unclaimed + claims.sum::<usize>()
     }
 
+    /// The number of programs.
+    pub(super) fn count(&self) -> usize {
+        self.running.len()
+    }
+
     /// Whether the program with this number may write.
     pub(super) fn writes(&self, number: usize) -> bool {
         self.running[number].needs.writes
@@ -169,8 +174,11 @@ impl Transaction {
             self.verdict = Verdict::NeedsCapacity(bytes);
             return 1;
         }
-        let Programs { running, replies, .. } = self.programs();
-        running[number].program = None;
+        let plan = self.plan.as_mut().expect("programs are steps");
+        let Programs { running, replies, .. } = &mut plan.programs;
+        if let Some(mut program) = running[number].program.take() {
+            plan.publications.insert_script(number, program.take_publications());
+        }
         let (executor, before) = (std::mem::take(&mut running[number].executor), replies.bytes());
         replies.push_reply(&executor.reply());
         let bytes = replies.bytes() - before;
@@ -391,13 +399,14 @@ impl Participant<'_> {
     /// more capacity.
     pub(super) fn context_in(&self, transaction: &mut Transaction, now: Instant) -> ProgramContext {
         let Transaction { capacity, capacity_max, reply_capacity, .. } = *transaction;
-        match transaction.programs().is_alone {
+        let context = match transaction.programs().is_alone {
             true => self.router.program_context(now, capacity, capacity_max),
             false => ProgramContext {
                 reply_bytes_max: reply_capacity,
                 ..self.router.program_context(now, reply_capacity, reply_capacity)
             },
-        }
+        };
+        ProgramContext { now: transaction.times.at(now), ..context }
     }
 
     /// Starts a transaction immediately if it is one program on a few local keys and no other
@@ -406,8 +415,7 @@ impl Participant<'_> {
         let is_alone = transaction.plan.as_ref().is_some_and(|it| it.programs.is_alone);
         let is_few =
             matches!(&transaction.parts[..], [part] if part.requests.count() <= KEYS_AT_ONCE);
-        let is_held_back = self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding)
-            || self.storage.shard.snapshot_awaits_commit();
+        let is_held_back = self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding);
         if !is_alone || !is_few || is_held_back || transaction.is_exclusive() {
             return 0;
         }

@@ -6,13 +6,14 @@
 
 use super::Participant;
 use super::messages::encoded;
-use super::{Pause, Transaction, Verdict};
+use super::{OWN, Pause, Transaction, Verdict};
 use crate::storage::Storage;
 use ringlane_shard::UndoLog;
 use ringlane_types::Budget;
+use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::limit_errors::LONG_REPLY;
-use ringlane_types::request::Response;
+use ringlane_types::request::{Operation, Response};
 use ringlane_types::time::Instant;
 
 pub(super) const LONG_REPLIES: &[u8] =
@@ -26,6 +27,16 @@ impl Transaction {
     /// Whether a limit aborts the transaction. A single command on one key fails on its own.
     pub(super) fn can_roll_back(&self) -> bool {
         !self.is_continuation && !self.is_watch && (self.wait.is_none() || self.plan.is_some())
+    }
+
+    /// Whether writes are saved for a rollback. A single command needs that if it can fail midway.
+    pub(super) fn keeps_undo(&self) -> bool {
+        let may_fail_midway = |message| {
+            let request = codec::decode_request(message).expect(OWN);
+            matches!(request.operation, Operation::Call(call) if call.may_fail_midway())
+        };
+        self.can_roll_back()
+            || self.is_continuation && self.parts[0].requests.iter().any(may_fail_midway)
     }
 
     /// Aborts the transaction. The client gets `reason` as its only reply.
@@ -76,6 +87,7 @@ impl Participant<'_> {
     ) -> Result<(), Pause> {
         // A short transaction has no locks, so it cannot pause.
         let budget = if transaction.is_short() { &mut { Budget::UNLIMITED } } else { budget };
+        let now = transaction.times.at(now);
         let undo = &mut transaction.parts[transaction.due].undo;
         let is_settled = match transaction.verdict {
             Verdict::Failed => self.storage.shard.roll_back(undo, budget, now),

@@ -44,6 +44,7 @@ impl Transaction {
     pub(super) fn is_spanning_write(&self) -> bool {
         self.parts.len() > 1
             && (self.parts.iter().any(|part| part.writes)
+                || self.has_all_keys()
                 || self.plan.as_ref().is_some_and(|plan| !plan.only_reads()))
     }
 }

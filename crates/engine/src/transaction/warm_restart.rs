@@ -34,13 +34,13 @@ impl Participant<'_> {
         let outcome = self.advance_in_journal(transaction, now, budget);
         if self.storage.shard.is_persistent() {
             let here = &self.transactions;
-            let is_closed = here.locks.is_closed();
             // A dispatched flush stays in the saved state until all cores have executed it.
-            let is_flushing = is_closed || here.locking.iter().any(|it| it.is_unasked());
+            let is_flushing =
+                here.locks.are_all_taken() || here.locking.iter().any(|it| it.is_unasked());
             if !is_flushing && (transaction.has_all_keys() || transaction.plan.is_some()) {
                 self.keep_notes();
             }
-            self.storage.shard.hold_change(is_closed || !self.transactions.locks.are_none());
+            self.storage.shard.hold_change(!self.transactions.locks.are_none());
         }
         outcome
     }

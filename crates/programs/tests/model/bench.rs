@@ -71,6 +71,7 @@ impl Bench {
         let (reply_bytes_max, hash_seed, core_count) = (1 << 20, 1, 3);
         let mut context = ProgramContext {
             now: NOW,
+            present: NOW,
             capacity,
             capacity_max,
             reply_bytes_max,

@@ -305,7 +305,7 @@ impl Allocator {
         now: Instant,
         keys: &mut Keyspace<'_>,
     ) -> bool {
-        match keys.items.view(now).chunk_state(chunk) {
+        match keys.items.view_for_moves(now).chunk_state(chunk) {
             ChunkState::Unevictable if item::kind(keys.items.memory(), chunk) == Kind::Free => {
                 return true;
             }

@@ -7,7 +7,6 @@ use crate::Shard;
 use crate::item::{self, Head};
 use crate::keyspace::{keyspace, naming};
 use crate::observers::dirty::{DirtyEntry, Load, PATIENCE, first_due};
-use crate::observers::snapshot::Uncommitted;
 use crate::versions::tokens::item_of;
 use ringlane_journal::{Delta, JournalRecord, KeyState};
 use ringlane_types::backing::{DIRTY, WorkEntry, WorkKind, WorkOutcome, WriteMode, is_dirty};

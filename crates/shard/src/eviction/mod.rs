@@ -27,6 +27,7 @@ use sweep::Order;
 
 use super::flush::Flush;
 use super::item::{self, Head, Kind};
+use super::keys_in_use::KeysInUse;
 use super::pins::Pins;
 use super::slab::Slab;
 use super::ttl_wheel::TtlWheel;
@@ -221,6 +222,9 @@ pub(super) struct EvictionView<'a> {
     pub(super) slab: &'a Slab,
     pub(super) wheel: &'a TtlWheel,
     pub(super) pins: &'a Pins,
+    pub(super) keys_in_use: &'a KeysInUse,
+    /// The caller evicts no live item, so the item of a key in use counts as one.
+    pub(super) only_moves: bool,
     /// The item that an operation in progress still needs; `ItemRef(0)` for none.
     pub(super) guard: ItemRef,
     pub(super) flush: &'a Flush,
@@ -258,13 +262,25 @@ impl EvictionView<'_> {
         if head.item == self.guard || !head.is_item() || held && self.pins.is_pinned(head.item) {
             return ChunkState::Unevictable;
         }
+        if !self.keys_in_use.is_empty() && self.is_in_use(head.item) {
+            return if self.only_moves { ChunkState::Live(head) } else { ChunkState::Unevictable };
+        }
         if self.is_dead(&head) { ChunkState::Dead(head) } else { ChunkState::Live(head) }
+    }
+
+    /// Whether a running transaction uses the key of `item`.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn is_in_use(&self, item: ItemRef) -> bool {
+        let (memory, head) = (self.slab.memory(), Head::read(self.slab.memory(), item));
+        head.is_item() && self.keys_in_use.contains(head.hash(memory, self.hash_secret))
     }
 
     #[inline]
     pub(super) fn is_dead(&self, head: &Head) -> bool {
         self.flush.is_flushed(head, self.slab.memory())
-            || head.has(item::HAS_TTL) && self.wheel.deadline_of(head, self.slab).is_past(self.now)
+            || head.has(item::HAS_TTL)
+                && self.wheel.deadline_of(head, self.slab).is_past(self.wheel.expiry_time(self.now))
     }
 
     /// How long ago the item was used, in units of 8 ms.

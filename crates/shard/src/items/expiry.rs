@@ -57,8 +57,14 @@ impl Items {
         }
     }
 
+    /// See [`Shard::hold_expiry`](crate::Shard::hold_expiry).
+    pub(crate) fn hold_expiry(&mut self, time: Option<Instant>) {
+        self.wheel.hold(time);
+    }
+
     /// Takes the next expired item out of the wheel. The caller removes the item.
     pub(crate) fn next_expired(&mut self, now: Instant, budget: &mut Budget) -> Option<Head> {
+        let now = self.wheel.expiry_time(now);
         loop {
             let item = self.wheel.next_expired(self.slab.memory_mut(), now, budget)?;
             let head = Head::read(self.slab.memory(), item);
@@ -71,6 +77,7 @@ impl Items {
     }
 
     pub(crate) fn rewind_wheel(&mut self, former: Instant, now: Instant) {
+        self.present = now;
         // The wheel recomputes all codes from the old ones, which may be coarse.
         let mut exact = Vec::new();
         if self.slab.has_distant_deadlines() {

@@ -123,6 +123,7 @@ impl Items {
     ) {
         debug_assert!(self.may_change());
         self.index.insert(self.slab.memory_mut(), request.hash, item);
+        self.mark_saved(item);
         if !deadline.is_never() {
             self.wheel.link(self.slab.memory_mut(), item);
         }

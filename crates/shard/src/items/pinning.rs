@@ -154,16 +154,22 @@ impl Items {
         self.slab.page(self.slab.page_of(item)).held > 0 && self.pins.is_pinned(item)
     }
 
-    /// Whether a page has blocks of a collection that is in use by a command, staged or pinned.
-    /// Blocks are too many to hold individually.
-    pub(crate) fn has_blocks_at_work(&self, page: u32) -> bool {
-        let memory = self.slab.memory();
-        let is_at_work = |chunk| {
-            let owner = item::piece_head(memory, chunk);
-            item::kind(memory, chunk) == item::Kind::Piece
-                && ([ItemRef(0), self.guard].contains(&owner) || self.pins.stays(memory, owner))
+    /// Whether a page has chunks of a key in use, or blocks of a collection that is in use by a
+    /// command, staged or pinned. These are too many to hold individually.
+    pub(crate) fn has_chunks_at_work(&self, page: u32) -> bool {
+        let (memory, view) = (self.slab.memory(), self.view(self.present));
+        let is_in_use = |item| !self.keys_in_use.is_empty() && view.is_in_use(item);
+        let is_at_work = |chunk| match item::kind(memory, chunk) {
+            item::Kind::Piece => {
+                let owner = item::piece_head(memory, chunk);
+                [ItemRef(0), self.guard].contains(&owner)
+                    || self.pins.stays(memory, owner)
+                    || is_in_use(owner)
+            }
+            item::Kind::Item => is_in_use(chunk),
+            item::Kind::Free | item::Kind::Staged => false,
         };
-        (self.is_working || !self.chains.is_empty())
+        (self.is_working || !self.chains.is_empty() || !self.keys_in_use.is_empty())
             && (0..self.slab.page(page).fresh).any(|chunk| is_at_work(self.slab.chunk(page, chunk)))
     }
 

@@ -72,5 +72,8 @@ impl Items {
     pub(crate) fn repoint(&mut self, hash: KeyHash, from: ItemRef, to: ItemRef) {
         let entry = self.find_again(hash, from);
         self.index.replace(self.slab.memory_mut(), entry, to);
+        if let Some(marks) = &mut self.saved_marks {
+            marks.copy(from, to);
+        }
     }
 }

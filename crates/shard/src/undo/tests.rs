@@ -2,7 +2,7 @@ use std::rc::Rc;
 
 use super::*;
 use crate::observers::snapshot::visit_records;
-use crate::{CollectionState, Eviction, Shard, ShardConfig};
+use crate::{Eviction, Shard, ShardConfig};
 use ringlane_types::Budget;
 use ringlane_types::call::KeyCommand::{self, *};
 use ringlane_types::call::{Arguments, Call};
@@ -105,7 +105,7 @@ impl Node {
     fn begin_snapshot(&mut self) {
         self.end_turn();
         self.log.clear();
-        self.shard.begin_save();
+        self.shard.begin_save(NOW);
     }
 
     /// Returns whether the snapshot has more to write.
@@ -113,7 +113,7 @@ impl Node {
         self.shard.take_journal_records(|records, _| self.log.extend_from_slice(records));
         self.shard.observers.is_saving() && {
             self.shard.save_removals(&mut self.snapshot, NOW).unwrap();
-            self.shard.save_slice(&mut self.snapshot, NOW, |_| CollectionState::Whole)
+            self.shard.save_slice(&mut self.snapshot, NOW)
         }
     }
 

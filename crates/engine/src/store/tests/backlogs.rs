@@ -3,7 +3,7 @@
 
 use super::*;
 use ringlane_cluster::delta::SentDelta;
-use ringlane_shard::{CollectionState, MemoryLoss, PersistentMemory};
+use ringlane_shard::{MemoryLoss, PersistentMemory};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::EncodedResp;
 use ringlane_types::request::ReplyLimit;
@@ -147,8 +147,8 @@ fn an_insertion_that_finds_no_memory_leaves_the_version_before() {
 fn a_snapshot_has_no_part_of_a_backlog() {
     let (mut bench, mut records) = (empty().filled(), Vec::new());
     bench.begin(KeyCommand::LRem, &["0", "usual"]);
-    bench.shard.begin_save();
-    while bench.shard.save_slice(&mut records, START, |_| CollectionState::Whole) {}
+    bench.shard.begin_save(START);
+    while bench.shard.save_slice(&mut records, START) {}
     let mut loaded = empty();
     loaded.shard.load_records(&records, START, drop);
     assert!(loaded.has_length(601) && loaded.version("k") == Some(nth(2)));

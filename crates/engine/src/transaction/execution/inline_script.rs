@@ -11,14 +11,17 @@ use arrayvec::ArrayVec;
 use super::scripting::{InlineScript, Runner, ScriptCall, ScriptHost, ScriptProgram, needs_node};
 use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, script_transaction};
 use crate::transaction::keyspace::{Access, CoreKeys, Halt};
+use crate::transaction::publishing::deliver;
 use crate::transaction::{Phase, Transaction, place_of};
 use crate::{BoundedOutput, Engine, Outbox, Session};
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_programs::{Executor, Keyspace, ProgramRequest};
 use ringlane_protocol::Context;
 use ringlane_protocol::resp::{RespCommand, RespForm, TransactionCommand};
+use ringlane_pubsub::slot_of;
 use ringlane_shard::UndoLog;
 use ringlane_types::call::Arguments;
+use ringlane_types::channel::Publication;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
 use ringlane_types::program::{CoreView, ProgramContext, Visit};
@@ -141,9 +144,7 @@ impl Engine {
 
     /// Whether a script could begin on this core now.
     fn is_free_for_script(&self) -> bool {
-        self.transactions.are_none()
-            && self.transactions.journal_admits()
-            && !self.storage.shard.snapshot_awaits_commit()
+        self.transactions.are_none() && self.transactions.journal_admits()
     }
 
     /// Checks that a scripting command can begin at once, and lists its `cores`.
@@ -269,9 +270,9 @@ impl Engine {
                 let engine = self.or_neighbour(core, outbox);
                 engine.transactions.locks.record_all_whole();
                 engine.storage.commit_or_roll_back_now(undo, runner.is_aborted(), context.now);
-                let is_held = engine.transactions.locks.is_closed() || engine.has_locks();
-                engine.storage.shard.hold_change(is_held);
+                engine.storage.shard.hold_change(engine.has_locks());
             }
+            self.publish_inline(session, &runner.take_publications(), out, outbox);
             host.end(home, runner);
             executor.reset(call.database);
             self.inline_executor = executor;
@@ -279,7 +280,8 @@ impl Engine {
         }
         let mut transaction = script_transaction(context, outbox);
         let program = ScriptProgram::of(Arc::clone(host), home, runner);
-        self.take_over(&mut transaction, &call, (program, executor), cores.take(), outbox);
+        let started = (program, executor, context.now);
+        self.take_over(&mut transaction, &call, started, cores.take(), outbox);
         let engine = self.or_neighbour(home, outbox);
         if engine.storage.shard.journal_position() > logged {
             engine.participate(|it| it.open_in_journal(&mut transaction));
@@ -289,12 +291,38 @@ impl Engine {
         Ok(())
     }
 
+    /// Delivers the messages of a script that has finished inline. It has counted their receivers,
+    /// so it would have become a transaction if another thread had any.
+    #[inline]
+    fn publish_inline(
+        &mut self,
+        session: &mut Session,
+        messages: &[Publication],
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        for message in messages {
+            self.pubsub.counters.messages_published += 1;
+            session.spend(deliver(&mut self.pubsub, message).1);
+            let others =
+                (0..self.router.config().core_count).filter(|it| *it != self.router.core());
+            for core in others {
+                if outbox.may_subscribe(core, slot_of(message.channel()))
+                    && let Some(neighbour) = outbox.neighbour(core, true)
+                {
+                    session.spend(deliver(&mut neighbour.pubsub, message).1);
+                }
+            }
+            self.deliver(session, out);
+        }
+    }
+
     /// Puts the transaction of a script that started inline into the state it would have reached.
     fn take_over(
         &mut self,
         transaction: &mut Transaction,
         call: &ScriptCall<Arguments<'_>>,
-        (program, executor): (ScriptProgram, Executor),
+        (program, executor, now): (ScriptProgram, Executor, Instant),
         cores: InlineCores,
         outbox: &mut impl Outbox,
     ) {
@@ -306,13 +334,16 @@ impl Engine {
         transaction.leave_program_alone();
         transaction.start(CAPACITY_BYTES_MIN);
         transaction.enter(Phase::Following);
+        transaction.times.record_locking(now);
         *transaction.programs().running(0).1 = executor;
         assert_eq!(transaction.parts.len(), cores.len(), "the script has the cores that it locks");
         for (core, undo) in cores {
-            let locks = &mut self.or_neighbour(core, outbox).transactions.locks;
+            let engine = self.or_neighbour(core, outbox);
+            let locks = &mut engine.transactions.locks;
             assert!(locks.take_all(transaction.client), "no other transaction has had a turn");
             let place = place_of(&transaction.parts, core);
             transaction.parts[place].undo = undo;
+            engine.participate(|it| it.hold_expiry(&mut transaction.parts[place].locked_at, now));
         }
     }
 }

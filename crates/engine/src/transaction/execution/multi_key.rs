@@ -2,13 +2,14 @@
 //!
 //! If this thread runs all cores and nothing is locked, a short command executes key by key on the
 //! usual request path, without a pause. Any other is a transaction of one command, and a read is
-//! [scattered](super::super::scatter). A read whose reply is very long is streamed key by key
-//! instead, and is then not atomic. Neither is a command that may have to wait for a database.
+//! [scattered](super::super::scatter). Only a command that may have to wait for a database is not
+//! atomic. KEYS and DBSIZE are transactions too, so that they see no other one half done.
 
 use super::resp;
 use crate::defer::COPIED_BYTES_MAX;
-use crate::{Engine, Outbox, Session};
-use ringlane_protocol::resp::RespCommand;
+use crate::{BoundedOutput, Engine, Outbox, Session};
+use ringlane_protocol::resp::{RespCommand, RespQuery, TransactionCommand};
+use ringlane_protocol::{AdminCommand, Context, ReplyContext, ReplyForm};
 use ringlane_types::backing::WriteMode;
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Access;
@@ -17,10 +18,39 @@ use ringlane_types::key::Key;
 /// Maximum arguments and bytes of a command that executes without a pause.
 const AT_ONCE_ARGUMENTS: u32 = 512;
 const AT_ONCE_BYTES: usize = 256 << 10;
-/// The longest reply to a read that is collected whole.
-pub(super) const ATOMIC_REPLY_BYTES_MAX: usize = 8 << 20;
 
 impl Engine {
+    /// Begins KEYS or DBSIZE as a transaction. Returns false for a command that the node executes.
+    #[cold]
+    pub(crate) fn begins_tour(
+        &mut self,
+        session: &mut Session,
+        (command, reply_context): (&AdminCommand<'_>, &ReplyContext<'_>),
+        context: &Context<'_>,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) -> bool {
+        let (AdminCommand::Resp(query), ReplyForm::Resp(form), None) =
+            (command, reply_context.form, &self.storage.cluster)
+        else {
+            return false;
+        };
+        let mut arguments = Vec::new();
+        match (form.command, query) {
+            (RespCommand::DbSize, RespQuery::ItemCount(_)) => {}
+            (RespCommand::Keys, RespQuery::Keys(_, pattern))
+                if !self.transaction_rules.forbids_listings =>
+            {
+                Arguments::push(&mut arguments, pattern);
+            }
+            _ => return false,
+        }
+        let count = u32::from(!arguments.is_empty());
+        let command = TransactionCommand::MultiKey(form.command, Arguments(&arguments), count);
+        self.begin_planning(session, (command, form), context, out, outbox);
+        true
+    }
+
     /// Whether a command has a key that may have to wait for the database, which no transaction can.
     #[cold]
     fn must_wait_by_key(

@@ -1,15 +1,19 @@
 //! Translates a connection's commands into the requests of a transaction, as many as the work
 //! budget of one event-loop iteration allows.
 
+use std::time::Duration;
+
+use super::super::time::time_of;
 use super::super::{Transaction, Verdict};
 use super::dependent::{Dependent, check_write};
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::transaction::Planner;
 use crate::{Session, quantum};
-use ringlane_protocol::resp::{RespForm, TransactionCommand, Watched};
+use ringlane_protocol::resp::{ChannelCommand, RespDecoder, RespForm, TransactionCommand, Watched};
 use ringlane_protocol::{Context, ImmediateReply, ReplyContext, ReplyForm, Step};
 use ringlane_types::DatabaseMap;
 use ringlane_types::backing::BackingError;
+use ringlane_types::channel::Publication;
 use ringlane_types::command::Access;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::limit_errors::is_limit_error;
@@ -108,7 +112,7 @@ impl Planner<'_> {
             let store = Store { refusal_removes: false, ..Store::set(value) };
             request.operation = Operation::Store(store);
         }
-        self.plan_request(request, transaction, context);
+        self.plan_request(request, false, transaction, context);
         true
     }
 
@@ -127,14 +131,16 @@ impl Planner<'_> {
             decoder.forget_keys();
         }
         let chosen = decoder.database();
-        match decoder.next_planned(&commands[*position..], context) {
+        let rest = &commands[*position..];
+        match decoder.next_planned(rest, context) {
             Step::Request { consumed, request, reply_context, .. } => {
                 *position += consumed;
+                let is_relative = self.has_relative_time(decoder, rest, &request, context);
                 check_write(*has_looked && request.operation.may_change())?;
                 if form.is_tracked() && reads(&reply_context) {
                     session.record_read(self.pubsub, request.key);
                 }
-                self.plan_request(request, transaction, context);
+                self.plan_request(request, is_relative, transaction, context);
             }
             Step::Reply { reply: ImmediateReply::Bytes(reply_context), .. }
                 if is_limit_error(reply_context) =>
@@ -143,7 +149,11 @@ impl Planner<'_> {
                     String::from_utf8_lossy(reply_context[1..].trim_ascii_end()).into_owned()
                 );
             }
-            Step::Reply { consumed, .. } | Step::Channel { consumed, .. } => *position += consumed,
+            Step::Reply { consumed, .. } => *position += consumed,
+            Step::Channel { consumed, command, .. } => {
+                *position += consumed;
+                self.plan_on_channel(command, transaction, &mut execution.has_subscribed);
+            }
             Step::Transaction {
                 consumed,
                 command: TransactionCommand::Script(command, arguments),
@@ -196,15 +206,55 @@ impl Planner<'_> {
         session.record_changed_by(self.coordinator, call, database);
     }
 
+    /// Adds a message to the transaction, unless it has to follow a change of the client's own
+    /// subscriptions. Such a message, and any in a cluster, is published when its reply is due.
+    fn plan_on_channel(
+        &self,
+        command: ChannelCommand<'_>,
+        transaction: &mut Transaction,
+        has_subscribed: &mut bool,
+    ) {
+        match command {
+            _ if *has_subscribed || self.coordinator.is_some() => {}
+            ChannelCommand::Publish { kind, channel, message } => {
+                let publication = Publication::new(kind, channel, message);
+                transaction.push_publication(publication, self.router.core());
+            }
+            ChannelCommand::Track(_) => {}
+            _ => *has_subscribed = true,
+        }
+    }
+
+    /// Whether the time in `request` depends on when its `command` is decoded.
+    fn has_relative_time(
+        &self,
+        decoder: &mut RespDecoder,
+        command: &[u8],
+        request: &Request<'_>,
+        context: &Context<'_>,
+    ) -> bool {
+        let time = time_of(&request.operation).filter(|_| self.coordinator.is_none());
+        let later = Context { now: context.now.after(Duration::from_millis(1)), ..*context };
+        time.is_some()
+            && matches!(decoder.next_planned(command, &later),
+                Step::Request { request, .. } if time_of(&request.operation) != time)
+    }
+
     fn plan_request(
         &self,
         mut request: Request<'_>,
+        is_relative: bool,
         transaction: &mut Transaction,
         context: &Context<'_>,
     ) {
+        let (core, time) = (self.router.owner(&request), time_of(&request.operation));
         // The executing core applies the database mapping that is current then.
         self.router.adjust(&mut request, &DatabaseMap::default(), context.now);
-        transaction.push(self.router.owner(&request), &request);
+        if is_relative || time.is_none() && time_of(&request.operation).is_some() {
+            let part = transaction.part(core);
+            part.relative.push(part.requests.count());
+        }
+        transaction.push(core, &request);
     }
 }
 

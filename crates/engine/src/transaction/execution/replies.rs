@@ -9,10 +9,11 @@ use super::dependent::Dependent;
 use super::split_read;
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::defer::write_reply;
-use crate::{BoundedOutput, Engine, Outbox, ParsedRequest, Session, Stop, quantum};
+use crate::{BoundedOutput, Engine, Outbox, Session, Stop, quantum};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{
-    RespForm, RespQuery, TransactionCommand, Watched, encode_list_of, encode_no_list,
+    ChannelCommand, RespForm, RespQuery, TransactionCommand, Watched, encode_list_of,
+    encode_no_list, encode_receivers,
 };
 use ringlane_protocol::{
     AdminCommand, Context, ImmediateReply, ReplyContext, ReplyForm, Step, encode,
@@ -42,8 +43,6 @@ impl Engine {
         let is_changed = transaction.verdict == Verdict::Changed;
         match transaction.verdict {
             Verdict::Executed | Verdict::Changed => {}
-            // The reply is streamed.
-            Verdict::NeedsCapacity(_) if *purpose == Purpose::MultiKey => {}
             Verdict::NeedsCapacity(_) => {
                 out.bytes(LONG_REPLIES);
                 return true;
@@ -156,16 +155,17 @@ impl Engine {
         let Execution { purpose, form, commands, position, stage, .. } = execution;
         let Stage::Replying(transaction) = stage else { unreachable!("it is done") };
         let (rest, is_first) = (&commands[*position..], *position == 0);
-        match next_step(session, *form, rest, context) {
-            Step::Request { consumed, mut request, reply_context, .. }
-                if transaction.verdict != Verdict::Executed =>
-            {
-                *position += consumed;
-                let owner = self.router.owner(&request);
-                self.router.adjust(&mut request, self.router.databases(), context.now);
-                let asked = ParsedRequest { request, reply_context, owner };
-                self.execute_admitted(asked, session, context.now, out, outbox);
+        let planned = context;
+        let now = transaction.times.of_execution().unwrap_or(planned.now);
+        let context = &Context { now, ..*planned };
+        let step = match next_step(session, *form, rest, context) {
+            // An expiry time that has been planned may overflow at the later time.
+            Step::Reply { reply: ImmediateReply::Bytes([b'-', ..]), .. } if now != planned.now => {
+                next_step(session, *form, rest, planned)
             }
+            step => step,
+        };
+        match step {
             Step::Request { consumed, request, reply_context, .. } => {
                 *position += consumed;
                 let response = transaction.next_reply(self.router.owner(&request));
@@ -184,8 +184,20 @@ impl Engine {
                 self.reply_immediately(session, &rest[..consumed], reply, out);
             }
             Step::Channel { consumed, command, reply_context } => {
-                let now = context.now;
-                if !self.execute_on_channel(session, command, &reply_context, now, out, outbox) {
+                let is_publish = matches!(command, ChannelCommand::Publish { .. });
+                if let Some(receivers) = is_publish.then(|| transaction.next_receivers()).flatten()
+                {
+                    if reply_context.form.has_reply() {
+                        session.reply(out, |out| encode_receivers(receivers, out));
+                    }
+                } else if !self.execute_on_channel(
+                    session,
+                    command,
+                    &reply_context,
+                    now,
+                    out,
+                    outbox,
+                ) {
                     // An unsubscribe-all has paused, and is decoded again to continue.
                     return ControlFlow::Continue(());
                 }

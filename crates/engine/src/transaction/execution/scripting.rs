@@ -14,6 +14,7 @@ use ringlane_protocol::resp::RespCommand;
 use ringlane_protocol::{AdminCommand, Limits};
 use ringlane_scripts::Scripts;
 use ringlane_types::call::Arguments;
+use ringlane_types::channel::Publication;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Database;
 use ringlane_types::program::{CoreView, LockScope, Program, ProgramContext, ProgramStep};
@@ -91,6 +92,11 @@ impl ScriptHost {
     /// Lets scripts call INFO and other commands about the node.
     pub fn with_node(self, node: Box<dyn NodeFacts>) -> Self {
         Self { node: Some(node), ..self }
+    }
+
+    /// The payload of FUNCTION DUMP.
+    pub(crate) fn dump_libraries(&self) -> Vec<u8> {
+        self.scripts.dump()
     }
 
     pub(crate) fn set_monitored(&self, is_monitored: bool) {
@@ -274,6 +280,10 @@ impl Program for ScriptProgram {
 
     fn is_aborted(&self, _: &Response<'_>) -> bool {
         self.lent.is_aborted()
+    }
+
+    fn take_publications(&mut self) -> Vec<Publication> {
+        self.lent.runner.as_mut().map(|runner| runner.take_publications()).unwrap_or_default()
     }
 
     fn home(&self) -> Option<u32> {

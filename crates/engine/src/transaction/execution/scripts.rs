@@ -246,7 +246,7 @@ impl Engine {
         if is_wide { LockScope::Node } else { LockScope::Cores }
     }
 
-    /// Writes a script's reply, and publishes its messages.
+    /// Writes a script's reply. In a cluster, also publishes its messages.
     pub(super) fn reply_to_script(
         &mut self,
         session: &mut Session,
@@ -292,7 +292,9 @@ impl Engine {
                 }
                 break;
             };
-            self.execute_on_channel(session, command, &reply_context, context.now, out, outbox);
+            if self.storage.cluster.is_some() {
+                self.execute_on_channel(session, command, &reply_context, context.now, out, outbox);
+            }
             self.commands.call(&reply_context.form);
             messages = &messages[consumed..];
         }

@@ -106,8 +106,8 @@ fn there_is_room_for_what_a_later_command_reads_of_a_result() {
 fn saved(node: &mut Node) -> BTreeMap<String, usize> {
     let (mut records, mut counts) = (Vec::new(), BTreeMap::new());
     for engine in &mut node.engines {
-        engine.shard_mut().begin_save();
-        while engine.save_slice(&mut records, NOW, true) {}
+        engine.begin_last_save(NOW);
+        while engine.save_slice(&mut records, NOW) {}
         engine.end_save();
     }
     for record in SavedRecords::new(&records).flatten().filter(|record| record.item.is_some()) {

@@ -34,6 +34,11 @@ impl Allocator {
         std::mem::replace(&mut self.compaction.overdraft, overdraft)
     }
 
+    /// Whether the following writes load or restore data.
+    pub(crate) fn is_restoring(&self) -> bool {
+        self.compaction.overdraft == Overdraft::Restore
+    }
+
     #[inline]
     pub(crate) fn memory_pressure(&self, items: &Items) -> MemoryPressure {
         let exceeds = |overdraft| items.slab().pages_in_use() > self.pages_with(overdraft, items);

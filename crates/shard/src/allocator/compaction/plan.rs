@@ -160,7 +160,7 @@ fn plan_spill(class: u8, items: &Items) -> Option<Spill> {
 
 /// Whether every chunk of `page` is free or may move.
 fn can_empty(page: u32, now: Instant, items: &Items) -> bool {
-    let view = items.view(now);
+    let view = items.view_for_moves(now);
     (0..items.slab().page(page).fresh).map(|number| items.slab().chunk(page, number)).all(|chunk| {
         item::kind(items.memory(), chunk) == Kind::Free
             || !matches!(view.chunk_state(chunk), ChunkState::Unevictable)

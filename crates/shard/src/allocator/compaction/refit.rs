@@ -45,7 +45,7 @@ impl Allocator {
             let (chunk, class) = (items.slab().chunk(page, number), items.slab().page_class(page));
             number += 1;
             // Blocks grow into their chunks, and the items of collections are costly to move.
-            if let ChunkState::Live(head) = items.view(now).chunk_state(chunk)
+            if let ChunkState::Live(head) = items.view_for_moves(now).chunk_state(chunk)
                 && items.large_collection(&head).is_none()
                 && items.slab().class_for(items.bytes_in_use(chunk, &head)) < class
             {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::item::Head;
 use crate::observers::snapshot::visit_records;
-use crate::{CollectionState, Eviction, LoadOutcome, Shard, ShardConfig};
+use crate::{Eviction, LoadOutcome, Shard, ShardConfig};
 use ringlane_snapshot::saved_elements;
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
@@ -163,8 +163,8 @@ impl Bench {
     /// Takes a snapshot, and calls `between` between its slices.
     fn save(&mut self, mut between: impl FnMut(&mut Self)) -> Vec<u8> {
         let mut records = Vec::new();
-        self.shard.begin_save();
-        while self.shard.save_slice(&mut records, self.now, |_| CollectionState::Whole) {
+        self.shard.begin_save(self.now);
+        while self.shard.save_slice(&mut records, self.now) {
             between(self);
         }
         let summary = self.shard.end_save().unwrap();

@@ -1,4 +1,4 @@
-//! A copy-on-write view of a large collection as it was when the snapshot reached it, while clients
+//! A copy-on-write view of a large collection as it was when a snapshot froze it, while clients
 //! continue to change it.
 //!
 //! The block list is captured at once, and shares memory with the collection's own list until that
@@ -62,6 +62,11 @@ impl Settled {
 }
 
 impl Frozen {
+    /// Bytes of the blocks that have been copied and not yet written.
+    pub(super) fn copied_bytes(&self) -> usize {
+        self.copied_bytes
+    }
+
     /// Estimates the bytes held, assuming that the whole collection changes.
     pub(crate) fn bytes(&self) -> usize {
         self.copied_bytes + 24 * self.blocks.len() + 8 * self.settled.count

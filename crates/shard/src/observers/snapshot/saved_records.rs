@@ -90,7 +90,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::{CollectionState, LiveRecord, Shard, ShardConfig, TombstonePolicy};
+    use crate::{LiveRecord, Shard, ShardConfig, TombstonePolicy};
     use ringlane_snapshot::SavedRecords;
     use ringlane_types::hash::HashSecret;
     use ringlane_types::key::Databases;
@@ -125,8 +125,8 @@ mod tests {
     /// Another shard that has loaded a snapshot of it much later, and the horizon of that snapshot.
     fn reloaded(saved: &mut Shard, now: Instant) -> (Shard, Instant) {
         let (mut out, mut loaded) = (Vec::new(), shard(2));
-        saved.begin_save();
-        while saved.save_slice(&mut out, now, |_| CollectionState::Whole) {}
+        saved.begin_save(now);
+        while saved.save_slice(&mut out, now) {}
         let horizon = saved.saved_horizon();
         let records = SavedRecords::new(&out).map(|it| loaded.load_record(&it.unwrap(), LATER));
         assert_eq!(records.count() as u64, saved.end_save().unwrap().records);

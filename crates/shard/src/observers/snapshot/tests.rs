@@ -1,4 +1,5 @@
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,8 +9,8 @@ use crate::{Eviction, LoadOutcome, Shard, ShardConfig};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::DataWriter;
 use ringlane_types::hash::HashSecret;
-use ringlane_types::key::Database;
-use ringlane_types::request::{Delete, Get, Operation, Request, Response, Store};
+use ringlane_types::key::{Database, Key};
+use ringlane_types::request::{Delete, Get, Operation, Request, Response, Store, StoreMode};
 use ringlane_types::time::Deadline;
 
 const NOW: Instant = Instant::from_millis(1_700_000_000_000);
@@ -47,11 +48,22 @@ fn call(shard: &mut Shard, key: &str, function: KeyCommand, words: &[&str]) -> S
     }
 }
 
-/// The records of a snapshot that no flush has made void. `between` is called between its slices.
-fn save(shard: &mut Shard, mut between: impl FnMut(&mut Shard)) -> Vec<u8> {
+/// The records of a snapshot of one moment. `between` is called between its slices.
+fn save(shard: &mut Shard, between: impl FnMut(&mut Shard)) -> Vec<u8> {
+    shard.begin_save(NOW);
+    finish(shard, between)
+}
+
+/// Like [`save`], for the rolling snapshot of a replicated shard.
+fn save_rolling(shard: &mut Shard, between: impl FnMut(&mut Shard)) -> Vec<u8> {
+    shard.observers.begin_rolling_save(&mut shard.items, &shard.versions);
+    finish(shard, between)
+}
+
+/// The records of the running snapshot that no flush has made void.
+fn finish(shard: &mut Shard, mut between: impl FnMut(&mut Shard)) -> Vec<u8> {
     let (mut all, mut valid) = (Vec::new(), Vec::new());
-    shard.begin_save();
-    while shard.save_slice(&mut all, NOW, |_| CollectionState::Whole) {
+    while shard.save_slice(&mut all, NOW) {
         between(shard);
         shard.save_removals(&mut all, NOW).expect("they are few");
     }
@@ -162,7 +174,7 @@ fn whatever_happens_meanwhile_no_key_is_twice_in_it_none_that_has_gone_and_all_t
         let keys: Vec<_> = (0..2000).map(|number| format!("key {number}")).collect();
         keys.iter().for_each(|key| set(&mut old, key, value(key, 0).as_bytes()));
         let (mut round, buckets) = (0, old.items.index().bucket_count());
-        let saved = save(&mut old, |old| {
+        let saved = save_rolling(&mut old, |old| {
             round += 1;
             for key in keys.iter().skip(round).step_by(97).take(if round < 40 { 99 } else { 0 }) {
                 match round % 2 {
@@ -214,7 +226,7 @@ fn what_changes_between_its_parts_is_not_torn() {
         fill_list(&mut old, "key", 3000);
         let whole = |it: &mut Shard| call(it, "key", KeyCommand::LRange, &["0", "-1"]);
         let mut states = vec![whole(&mut old)];
-        let saved = save(&mut old, |old| {
+        let saved = save_rolling(&mut old, |old| {
             change(old);
             states.push(whole(old));
         });
@@ -223,8 +235,8 @@ fn what_changes_between_its_parts_is_not_torn() {
     }
     let mut old = shard(8, Eviction::Lru, 5);
     set(&mut old, "key", &[1; 200_000]);
-    let saved = save(&mut old, |it| {
-        if it.observers.saving.as_ref().is_some_and(|saving| saving.part.is_some()) {
+    let saved = save_rolling(&mut old, |it| {
+        if matches!(it.observers.scan(), Some(Scan::Rolling(it)) if it.pinned().is_some()) {
             call(it, "key", KeyCommand::SetRange, &["199999", "x"]);
             set(it, "key", &[2; 200_000]);
         }
@@ -237,12 +249,13 @@ fn what_changes_between_its_parts_is_not_torn() {
 fn a_busy_collection_is_written_once_as_it_was_and_in_short_slices() {
     use KeyCommand::*;
     let name = |number: usize| format!("{number:060}");
-    for (add, remove, visit) in [
+    let commands = [
         (RPush, LPop, (LRange, &["0", "-1"][..])),
         (SAdd, SRem, (SMembers, &[])),
         (HSet, HDel, (HGetAll, &[])),
         (ZAdd, ZRem, (ZRange, &["0", "-1", "WITHSCORES"])),
-    ] {
+    ];
+    for (round, (add, remove, visit)) in [commands, commands].concat().into_iter().enumerate() {
         let put = |shard: &mut Shard, number: usize| {
             let (name, other) = (name(number), (number * 7919 % 10_007).to_string());
             match add {
@@ -266,9 +279,12 @@ fn a_busy_collection_is_written_once_as_it_was_and_in_short_slices() {
         }
         ask(&mut old, "gaps", Operation::Delete(Delete::default()));
         let expected = view(&mut old);
-        old.begin_save();
+        match round < commands.len() {
+            true => old.begin_save(NOW),
+            false => old.observers.begin_rolling_save(&mut old.items, &old.versions),
+        }
         let mut before = 0;
-        while old.save_slice(&mut out, NOW, |_| CollectionState::Whole) {
+        while old.save_slice(&mut out, NOW) {
             assert!(out.len() - before < 2 * PART_BYTES, "{add:?}");
             before = out.len();
             if before == 0 {
@@ -356,13 +372,114 @@ fn while_it_loads_a_shard_shows_only_what_clients_wrote_and_that_stays() {
 }
 
 #[test]
-fn a_collection_that_a_command_is_changing_is_waited_for_or_left_out() {
-    let (mut old, mut out) = (shard(8, Eviction::Lru, 7), Vec::new());
+fn a_collection_that_a_stopped_command_has_torn_is_left_out() {
+    let mut old = shard(8, Eviction::Lru, 7);
     fill_list(&mut old, "key", 3);
-    old.begin_save();
-    assert!((0..100).all(|_| old.save_slice(&mut out, NOW, |_| CollectionState::Changing)));
-    while old.save_slice(&mut out, NOW, |_| CollectionState::Torn) {}
-    assert!(records(&out).all(|record| record.item.is_none()));
+    fill_list(&mut old, "whole", 3);
+    old.begin_save(NOW);
+    old.leave_unsaved(b"key", old.hash_key(b"key"));
+    let saved = finish(&mut old, |_| {});
+    assert_eq!(Vec::from_iter(records(&saved).map(|record| record.key.bytes)), [b"whole"]);
+}
+
+/// The version, expiry time and content of each live key.
+fn contents(shard: &Shard) -> BTreeMap<Vec<u8>, (u64, Deadline, Vec<u8>)> {
+    let (mut keys, mut cursor) = (Vec::new(), Some(0));
+    while let Some(from) = cursor {
+        cursor = shard.scan_records(from, 1000, NOW, |key, _| keys.push(key.bytes.to_vec()));
+    }
+    let state = |key: Vec<u8>| {
+        let (head, mut content) = (shard.items.find_alive(Key::from(&key[..]), NOW)?, Vec::new());
+        visit_records(&head, NOW, &mut Vec::new(), &shard.items, &shard.versions, |it| {
+            content.extend_from_slice(it.content);
+        });
+        Some((key, (head.version, shard.items.deadline_of(&head), content)))
+    };
+    keys.into_iter().filter_map(state).collect()
+}
+
+/// Makes a change to one of 600 strings or lists of any size, which `random` selects.
+fn change(shard: &mut Shard, random: u64) {
+    let [number, kind, size] = [8, 24, 40].map(|shift| (random >> shift) as u16 as usize);
+    let (key, is_list) = (&format!("key {}", number % 600), number % 3 == 0);
+    let value = &size.to_string().repeat([1, 1, 1, 30, 30, 30, 900, 9000][size % 8]);
+    let touch = Some(Deadline::from_millis(NOW.as_millis() + 5000 + size as u64));
+    match kind % 8 {
+        0 => _ = ask(shard, key, Operation::Delete(Delete::default())),
+        1 => _ = ask(shard, key, Operation::Get(Get { touch, ..Get::default() })),
+        2 if is_list => _ = call(shard, key, KeyCommand::LPop, &["5"]),
+        _ if is_list => {
+            _ = call(shard, key, KeyCommand::RPush, &[&value[..value.len().min(900)]; 4])
+        }
+        2 => _ = call(shard, key, KeyCommand::SetRange, &["3", "range"]),
+        3 => {
+            let append = Store { mode: StoreMode::Append, ..Store::set(b"appended") };
+            ask(shard, key, Operation::Store(append));
+        }
+        _ => set(shard, key, value.as_bytes()),
+    }
+}
+
+#[test]
+fn a_snapshot_holds_the_moment_of_its_start_whatever_happens_meanwhile() {
+    for seed in 0..12_u64 {
+        let (mut old, mut random) = (shard(32, Eviction::None, seed), seed);
+        let mut next = || {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(99);
+            random >> 8
+        };
+        for round in 0..3000 {
+            change(&mut old, next());
+            if round == 1000 {
+                old.flush(Databases::ALL);
+            }
+        }
+        let (expected, mut slices) = (contents(&old), 0);
+        let saved = save(&mut old, |old| {
+            slices += 1;
+            (0..10).for_each(|_| change(old, next()));
+            if seed % 2 == 0 && [3, 9].contains(&slices) {
+                old.flush(Databases::only(Database::FIRST));
+            }
+            old.reassign_page(1 + slices % 8, 20);
+            old.maintain(NOW, 64);
+        });
+        old.check_invariants();
+        assert!(slices > 9 && expected.len() > 400, "{slices} {}", expected.len());
+        let firsts = records(&saved).filter(|it| it.item.is_some_and(|it| it.is_first));
+        assert_eq!(firsts.count(), expected.len(), "seed {seed}");
+        assert!(contents(&load(&saved, shard(32, Eviction::None, 99))) == expected, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_backlog_that_nobody_takes_grows_long_then_full_and_then_loses_the_snapshot() {
+    let (mut old, mut levels) = (shard(32, Eviction::None, 16), Vec::new());
+    (0..2000).for_each(|number| set(&mut old, &number.to_string(), &[1; 10_000]));
+    old.begin_save(NOW);
+    let lost = (0..2000).position(|number| {
+        set(&mut old, &number.to_string(), b"new");
+        levels.push(old.save_backlog());
+        old.save_removals(&mut Vec::new(), NOW).is_err()
+    });
+    levels.dedup();
+    assert_eq!(levels, [SaveBacklog::Short, SaveBacklog::Long, SaveBacklog::Full]);
+    assert!(matches!(lost, Some(800..1700)), "{lost:?}");
+}
+
+#[test]
+fn flushes_that_clear_the_index_lose_the_snapshot_of_a_moment() {
+    let mut old = shard(8, Eviction::Lru, 10);
+    fill_list(&mut old, "list", 3000);
+    old.begin_save(NOW);
+    call(&mut old, "list", KeyCommand::LPop, &[]);
+    for number in 0..20 {
+        set(&mut old, &number.to_string(), b"old");
+        old.flush(Databases::ALL);
+    }
+    assert_eq!(old.save_removals(&mut Vec::new(), NOW), Err(SnapshotLost));
+    old.end_save();
+    old.check_invariants();
 }
 
 #[test]
@@ -380,7 +497,7 @@ fn an_item_for_whose_end_there_is_no_room_is_dropped_as_a_whole() {
 fn flushes_that_clear_the_index_end_the_walk() {
     let mut old = shard(8, Eviction::Lru, 10);
     (0..5000).for_each(|number| set(&mut old, &format!("key {number}"), b"old"));
-    let saved = save(&mut old, |it| {
+    let saved = save_rolling(&mut old, |it| {
         for _ in 0..20 {
             set(it, "one", b"old");
             it.flush(Databases::ALL);

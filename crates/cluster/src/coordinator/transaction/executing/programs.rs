@@ -180,6 +180,7 @@ impl StepRunner<'_> {
         let capacity = CAPACITY_TIMES * self.settings.transaction_bytes_max;
         ProgramContext {
             now: turn.now,
+            present: turn.now,
             capacity,
             capacity_max: capacity,
             reply_bytes_max: self.settings.transaction_bytes_max,

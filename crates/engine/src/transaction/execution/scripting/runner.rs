@@ -22,6 +22,7 @@ use ringlane_protocol::{
 };
 use ringlane_scripts::{ScriptRun, ScriptStep, Scripts};
 use ringlane_types::call::Arguments;
+use ringlane_types::channel::Publication;
 use ringlane_types::command::Categories;
 use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::key::Key;
@@ -48,6 +49,8 @@ const SHORT_BYTES: usize = 256;
 const KEPT_BYTES: usize = 64 << 10;
 /// How often a script's limits are checked while the time is spent in its commands.
 const WATCH_PERIOD: Duration = Duration::from_millis(10);
+/// How long TIME stands still in a script. As in Redis, a script that waits for it ends after all.
+const FROZEN_TIME_MAX: Duration = Duration::from_secs(5);
 const TOO_LONG: &str = "OOM the answer of a command is longer than --script-memory allows";
 const ABORTED: &str = "ERR the script was aborted";
 const NOT_ALLOWED: &str = "ERR This command is not allowed from script";
@@ -68,6 +71,8 @@ pub(crate) struct Runner {
     /// The form of the pending reply, and the time of its request.
     form: ReplyForm,
     now: Instant,
+    /// See [`ProgramContext::present`].
+    present: Instant,
     /// When the script's limits are checked next.
     watch_at: Option<Instant>,
     /// Merges the responses of a multi-key command. If one response is an error, `failure` holds it
@@ -79,6 +84,8 @@ pub(crate) struct Runner {
     is_nested_done: bool,
     /// The messages that the script has published so far.
     messages: Vec<u8>,
+    /// The same messages on a standalone node, where the script's transaction delivers them.
+    publications: Vec<Publication>,
     /// The commands that the script has called while a client uses MONITOR.
     calls: Vec<u8>,
     /// The first command denied to the script's user, for ACL LOG.
@@ -135,12 +142,14 @@ impl Runner {
             position: 0,
             form: ReplyForm::Resp(RespForm::new(RespCommand::Eval, false)),
             now: Instant::default(),
+            present: Instant::default(),
             watch_at: None,
             parts: Pipeline::default(),
             failure: Vec::new(),
             nested: None,
             is_nested_done: false,
             messages: Vec::new(),
+            publications: Vec::new(),
             calls: Vec::new(),
             denied: Vec::new(),
             is_reply_unchecked: false,
@@ -183,6 +192,12 @@ impl Runner {
         self.is_aborted
     }
 
+    /// As [`Program::take_publications`].
+    pub(crate) fn take_publications(&mut self) -> Vec<Publication> {
+        let publications = mem::take(&mut self.publications);
+        if self.is_aborted { Vec::new() } else { publications }
+    }
+
     /// Frees the last script's resources. Returns false if it is unfinished, which prevents reuse.
     pub(super) fn end(&mut self) -> bool {
         self.run.shrink();
@@ -191,6 +206,7 @@ impl Runner {
         }
         // A coordinator may abandon a finished script before taking these.
         (self.messages, self.calls, self.denied, self.watch_at) = Default::default();
+        self.publications = Vec::new();
         self.run.is_done()
     }
 
@@ -200,8 +216,8 @@ impl Runner {
         host: &'p ScriptHost,
         context: &ProgramContext,
     ) -> ProgramStep<'p> {
-        self.now = context.now;
-        if self.now >= *self.watch_at.get_or_insert_with(|| context.now.after(WATCH_PERIOD))
+        (self.now, self.present) = (context.now, context.present);
+        if self.present >= *self.watch_at.get_or_insert_with(|| context.present.after(WATCH_PERIOD))
             && !self.run.is_done()
         {
             self.watch_at = None;
@@ -256,6 +272,9 @@ impl Runner {
         self.scratch.reset();
         self.position = 0;
         let command = self.decoder.admit_scripted(&self.command, self.run.wants_version3());
+        if command == Ok(RespCommand::Time) && self.present.since(self.now) > FROZEN_TIME_MAX {
+            self.now = self.present;
+        }
         let admitted = command.and_then(|command| {
             let is_message = matches!(command, RespCommand::Publish | RespCommand::SPublish);
             let writes = command.spec().command.categories.contain(Categories::WRITE);
@@ -313,13 +332,16 @@ impl Runner {
                 DataWriter(out).error("OOM the messages of a script exceed --script-memory");
             }
             Step::Channel {
-                command: ChannelCommand::Publish { kind, channel, .. },
+                command: ChannelCommand::Publish { kind, channel, message },
                 reply_context,
                 ..
             } => {
                 self.form = reply_context.form;
                 // The message is sent when the script ends, to the subscribers that are counted now.
                 self.messages.extend_from_slice(rest);
+                if self.scope > LockScope::Keys {
+                    self.publications.push(Publication::new(kind, channel, message));
+                }
                 let may_subscribe = |core: &u32| {
                     self.scope > LockScope::Keys
                         && host.node.as_ref().is_none_or(|it| it.may_subscribe(*core, channel))
@@ -340,9 +362,12 @@ impl Runner {
             Step::Admin { command: Resp(AwaitLog { .. }), .. } => out.extend(b"*2\r\n:0\r\n:0\r\n"),
             Step::Transaction { reply_context, .. } | Step::Admin { reply_context, .. } => {
                 self.form = reply_context.form;
-                let Poll::Ready(nested) =
-                    nested_of(&step, &self.decoder, (self.scope, self.database), (host, self.now))
-                else {
+                let Poll::Ready(nested) = nested_of(
+                    &step,
+                    &self.decoder,
+                    (self.scope, self.database),
+                    (host, self.present),
+                ) else {
                     return ProgramStep::Worked(u32::MAX);
                 };
                 match nested {

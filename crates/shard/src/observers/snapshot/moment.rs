@@ -1,0 +1,279 @@
+//! Saves the items of a standalone shard as they were at one *moment*, while clients change them.
+//!
+//! An item that the scan has not reached is saved just before its first change or removal, and then
+//! [marked](crate::items::saved_marks). A short item is copied into a *backlog* of records. A long
+//! string is pinned, and a large collection is pinned and [frozen](super::frozen). An item that is
+//! evicted first is left out, as if it had been evicted before the moment.
+//!
+//! The backlog is written before the scan continues. As it grows, the node first lifts the rate limit
+//! and then pauses its clients: see [`SaveBacklog`].
+
+use std::collections::{HashMap, VecDeque};
+
+use super::frozen::{Frozen, freeze, preserve_frozen, put_frozen};
+use super::{END, PART_BYTES, SHORT_BYTES, SLICE_BUCKETS, SLICE_BYTES, put_part, saved_item};
+use crate::item::{self, HAS_TTL, Head};
+use crate::items::Items;
+use crate::prefetch::prefetch;
+use ringlane_collections::BlockId;
+use ringlane_snapshot::{CoreSummary, SavedItem};
+use ringlane_types::ValueType;
+use ringlane_types::hash::KeyHash;
+use ringlane_types::request::ItemRef;
+use ringlane_types::time::Instant;
+
+/// The backlog may take this share of the shard's memory limit, and at least this much.
+const LIMIT_DIVISOR: usize = 16;
+const LIMIT_BYTES_MIN: usize = 4 << 20;
+/// A backlog that grows to this multiple of its limit, although clients pause, loses the snapshot.
+const LOST_TIMES: usize = 4;
+/// Bytes of the backlog that one slice takes. They only have to be copied.
+const BACKLOG_SLICE_BYTES: usize = 256 << 10;
+/// The bookkeeping for a pinned item.
+const PINNED_BYTES: usize = 2 << 10;
+
+/// How much a snapshot has saved ahead of its scan and not yet handed over.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SaveBacklog {
+    /// Little or nothing.
+    #[default]
+    Short,
+    /// It should be written without regard to a rate limit.
+    Long,
+    /// Clients should pause until some has been written.
+    Full,
+}
+
+/// The state of a snapshot of one moment.
+pub(super) struct Moment {
+    /// Keys whose reversed hash is below this have been scanned.
+    position: u64,
+    /// The latest time that the shard has seen.
+    now: Instant,
+    /// Whole records, in buffers of about [`PART_BYTES`].
+    records: VecDeque<Vec<u8>>,
+    /// The items that are written in parts, one after another.
+    pinned: VecDeque<Pinned>,
+    frozen: HashMap<u32, Frozen, ahash::RandomState>,
+    /// Heap memory of `records`, `pinned` and the copied blocks.
+    heap_bytes: usize,
+    /// The size of the pinned values that have changed, and so may take memory twice.
+    changed_bytes: usize,
+    limit_bytes: usize,
+    pub(super) is_lost: bool,
+    pub(super) summary: CoreSummary,
+}
+
+struct Pinned {
+    item: ItemRef,
+    changed_bytes: usize,
+    /// `None` for a collection.
+    string: Option<PinnedString>,
+}
+
+/// A long string. Its bytes stay, but its metadata can change and bytes can be appended.
+struct PinnedString {
+    saved: SavedItem,
+    written: usize,
+    length: usize,
+}
+
+impl Moment {
+    pub(super) fn begin(now: Instant, items: &mut Items) -> Self {
+        items.begin_moment();
+        let mut summary = CoreSummary::default();
+        summary.memory_bytes = super::memory_bytes(items);
+        Self {
+            position: 0,
+            now,
+            records: VecDeque::new(),
+            pinned: VecDeque::new(),
+            frozen: HashMap::with_hasher(items.hash_secret().table_hasher()),
+            heap_bytes: 0,
+            changed_bytes: 0,
+            limit_bytes: LIMIT_BYTES_MIN.max(items.slab().limit_bytes() / LIMIT_DIVISOR),
+            is_lost: false,
+            summary,
+        }
+    }
+
+    pub(super) fn backlog(&self) -> SaveBacklog {
+        match self.heap_bytes + self.changed_bytes {
+            _ if self.heap_bytes > self.limit_bytes => SaveBacklog::Full,
+            bytes if bytes > self.limit_bytes / 4 => SaveBacklog::Long,
+            _ => SaveBacklog::Short,
+        }
+    }
+
+    /// Whether background work may add to the backlog without making it long.
+    pub(super) fn has_spare_capacity(&self) -> bool {
+        self.heap_bytes + self.changed_bytes < self.limit_bytes / 8
+    }
+
+    /// Gives up what has not been written. Returns the items that the caller must unpin.
+    pub(super) fn abandon(&mut self) -> impl Iterator<Item = ItemRef> + use<> {
+        self.is_lost |= self.position < END || !self.pinned.is_empty() || !self.records.is_empty();
+        (self.position, self.heap_bytes, self.changed_bytes) = (END, 0, 0);
+        self.records.clear();
+        self.frozen.clear();
+        std::mem::take(&mut self.pinned).into_iter().map(|pinned| pinned.item)
+    }
+
+    pub(super) fn record_time(&mut self, now: Instant) {
+        self.now = self.now.max(now);
+    }
+
+    /// Whether the scan has yet to reach the key with this hash.
+    pub(super) fn is_ahead(&self, hash: KeyHash) -> bool {
+        !self.is_lost && u64::from(hash.bucket_bits().reverse_bits()) >= self.position
+    }
+
+    /// Saves an item that [is ahead](Self::is_ahead) of the scan, before it changes.
+    pub(super) fn preserve(&mut self, head: &Head, items: &mut Items) {
+        if !self.needs(head, items) {
+            return;
+        }
+        items.mark_saved(head.item);
+        if is_short(head, items) {
+            if self.records.back().is_none_or(|records| records.len() >= PART_BYTES) {
+                self.records.push_back(Vec::new());
+            }
+            let records = self.records.back_mut().expect("one has just been added");
+            let before = records.capacity();
+            put_part(&mut self.summary, head, 0, records, self.now, items);
+            self.heap_bytes += records.capacity() - before;
+        } else {
+            self.pin(head, head.value_bytes(items.memory()), items);
+        }
+        self.is_lost |= self.heap_bytes > LOST_TIMES * self.limit_bytes;
+    }
+
+    /// Copies a block of a frozen collection before it changes.
+    pub(super) fn preserve_block(
+        &mut self,
+        owner: ItemRef,
+        block: BlockId,
+        is_new: bool,
+        items: &Items,
+    ) {
+        if let Some(frozen) = self.frozen.get_mut(&owner.0).filter(|_| !self.is_lost) {
+            let before = frozen.copied_bytes();
+            preserve_frozen(frozen, owner, block, is_new, items);
+            self.heap_bytes += frozen.copied_bytes() - before;
+            self.is_lost |= self.heap_bytes > LOST_TIMES * self.limit_bytes;
+        }
+    }
+
+    /// Whether an item existed at the moment, has not been saved, and has not expired since.
+    fn needs(&self, head: &Head, items: &Items) -> bool {
+        // A running transaction may still prolong an item that has expired for other clients.
+        let has_expired =
+            head.has(HAS_TTL) && items.deadline_of(head).is_past(items.expiry_time(self.now));
+        items.is_of_moment(head) && !has_expired
+    }
+
+    fn pin(&mut self, head: &Head, changed_bytes: usize, items: &mut Items) {
+        items.pin_exempt(head.item);
+        let chain = head.chain(items.memory()).filter(|_| items.type_of(head) != ValueType::String);
+        if let Some(chain) = chain {
+            self.frozen.insert(head.item.0, freeze(head, chain, self.now, items));
+        }
+        let string = chain.is_none().then(|| PinnedString {
+            saved: saved_item(head, self.now, items),
+            written: 0,
+            length: head.value_bytes(items.memory()),
+        });
+        self.pinned.push_back(Pinned { item: head.item, changed_bytes, string });
+        self.heap_bytes += PINNED_BYTES;
+        self.changed_bytes += changed_bytes;
+    }
+
+    /// Whether any item is still to be written.
+    pub(super) fn has_more(&self) -> bool {
+        self.position < END || !self.pinned.is_empty() || !self.records.is_empty()
+    }
+
+    /// Appends the next records. Returns an item that has been finished, which the caller must unpin.
+    pub(super) fn put_slice(&mut self, out: &mut Vec<u8>, items: &mut Items) -> Option<ItemRef> {
+        let start = out.len();
+        while out.len() - start < BACKLOG_SLICE_BYTES
+            && let Some(records) = self.records.pop_front()
+        {
+            self.heap_bytes -= records.capacity();
+            out.extend_from_slice(&records);
+        }
+        let full = out.len() + SLICE_BYTES;
+        for _ in 0..SLICE_BUCKETS {
+            if !self.pinned.is_empty() {
+                return self.put_pinned(out, items);
+            }
+            if self.position == END || out.len() >= full {
+                break;
+            }
+            self.put_bucket(out, items);
+        }
+        None
+    }
+
+    fn put_bucket(&mut self, out: &mut Vec<u8>, items: &mut Items) {
+        let (memory, mut long) = (items.memory(), Vec::new());
+        let (bucket, bits) = items.index().bucket_with((self.position as u32).reverse_bits());
+        self.position += END >> bits;
+        items.index().visit_bucket(memory, bucket, |item| prefetch(memory, item::offset(item)));
+        items.index().visit_bucket(memory, bucket, |item| match Head::read(memory, item) {
+            head if !self.needs(&head, items) => {}
+            head if !is_short(&head, items) => long.push(head),
+            head => _ = put_part(&mut self.summary, &head, 0, out, self.now, items),
+        });
+        long.iter().for_each(|head| self.pin(head, 0, items));
+    }
+
+    /// Appends a part of the first pinned item, and returns the item after its last part.
+    fn put_pinned(&mut self, out: &mut Vec<u8>, items: &Items) -> Option<ItemRef> {
+        let Pinned { item, string, .. } = self.pinned.front_mut().expect("there is one");
+        let head = Head::read(items.memory(), *item);
+        let has_more = match string {
+            Some(string) => string.put_part(&head, &mut self.summary, out, items),
+            None => {
+                let frozen = self.frozen.get_mut(&item.0).expect("a pinned collection is frozen");
+                let (before, key) = (frozen.copied_bytes(), head.full_key(items.memory()));
+                let has_more = put_frozen((frozen, key), &mut self.summary, out, items);
+                self.heap_bytes -= before - frozen.copied_bytes();
+                has_more
+            }
+        };
+        let done = self.pinned.pop_front_if(|_| !has_more)?;
+        let copied = self.frozen.remove(&done.item.0).map_or(0, |frozen| frozen.copied_bytes());
+        self.heap_bytes -= PINNED_BYTES + copied;
+        self.changed_bytes -= done.changed_bytes;
+        Some(done.item)
+    }
+}
+
+impl PinnedString {
+    /// Appends the next part. False after the last one.
+    fn put_part(
+        &mut self,
+        head: &Head,
+        summary: &mut CoreSummary,
+        out: &mut Vec<u8>,
+        items: &Items,
+    ) -> bool {
+        let (start, range) = (out.len(), self.written..self.length.min(self.written + PART_BYTES));
+        (self.saved.is_first, self.saved.is_last) = (range.start == 0, range.end == self.length);
+        self.written = range.end;
+        self.saved.put(head.full_key(items.memory()), out, |out| {
+            super::put_range(head, range, out, items);
+            self.saved.is_last
+        });
+        summary.count(&self.saved, out.len() - start);
+        !self.saved.is_last
+    }
+}
+
+/// Whether an item is saved as one record, and at once.
+fn is_short(head: &Head, items: &Items) -> bool {
+    let is_packed = items.type_of(head) != ValueType::String;
+    head.chain(items.memory()).is_none()
+        && (is_packed || head.value_bytes(items.memory()) <= SHORT_BYTES)
+}
