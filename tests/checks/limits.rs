@@ -75,6 +75,7 @@ enum Disturbance {
     Leave,
     Crash,
     Partition,
+    Pause,
 }
 
 impl Limits {
@@ -137,6 +138,10 @@ impl Check for Limits {
         steps.insert(random.random_range(0..=steps.len()), store);
         if *self == Self::Cluster && number % PARTS < 4 {
             steps.splice(0..0, purge_during_disturbance(number));
+        } else if *self == Self::Cluster && number % PARTS == 4 {
+            // More bytes than the link to the paused node can queue.
+            let store = Step::Store { numbers: 0..64, bytes: 400_000 };
+            steps.extend([Step::Disturb(Disturbance::Pause), store, Step::Audit]);
         }
         let eviction = Eviction::NAMES[number as usize % Eviction::NAMES.len()].1;
         Case { setup: Setup { seed: random.random(), eviction, vocabulary }, steps }
@@ -247,9 +252,11 @@ impl Disturbance {
             Self::Leave => simulation.leave(1),
             Self::Crash => simulation.inject(Fault::Crash, 1, Duration::from_millis(100)),
             Self::Partition => simulation.inject(Fault::Partition, 1, Duration::from_secs(1)),
+            Self::Pause => simulation.inject(Fault::Pause, 1, Duration::from_secs(1)),
         };
         assert!(has_begun, "a case has one disturbance");
-        let has_changed = |it: &Simulation| it.epoch() > epoch || matches!(self, Self::Partition);
+        let has_changed =
+            |it: &Simulation| it.epoch() > epoch || matches!(self, Self::Partition | Self::Pause);
         simulation.wait_for("the members change", has_changed).unwrap();
     }
 }
