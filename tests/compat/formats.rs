@@ -177,6 +177,7 @@ fn list_files(directory: &Path, listings: &mut Listings) {
             _ if bytes.starts_with(b"RLMEMORY") => memory(&bytes, listings),
             _ if bytes.starts_with(b"RLJOURNL") => log(&bytes, listings),
             "limits" => assert_eq!(bytes, LIMITS_1, "a new layout needs a new version"),
+            "log-newest-0000000001" => assert_eq!(bytes, b"", "only the name has a meaning"),
             "lock" | "log-lock" | "seed" => {}
             other => panic!("{other} is a new kind of file: give it a version and a fixture"),
         }
