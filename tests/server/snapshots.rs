@@ -268,6 +268,21 @@ fn a_snapshot_holds_the_keys_and_functions_of_the_moment_when_it_began() {
 }
 
 #[test]
+fn a_delayed_flush_that_falls_due_while_a_snapshot_waits_is_not_lost() {
+    let directory = scratch("flush-behind-snapshot");
+    let server = start(&directory, &[]);
+    fill(&server, 0..100, 8);
+    assert_eq!(server.connect().ask("flush_all 1"), "OK");
+    let mut slow = server.connect();
+    let script = "local t = os.clock() while os.clock() - t < 2.2 do end";
+    slow.send(&[resp::command(&["PING"]), resp::command(&["EVAL", script, "0"])].concat());
+    assert_eq!(slow.line(), "+PONG");
+    converse(&server, &[("SAVE", "+OK")]);
+    drop(server);
+    converse(&start(&directory, &[]), &[("DBSIZE", ":0")]);
+}
+
+#[test]
 fn writes_that_outrun_a_snapshot_lift_its_rate_limit() {
     let directory = scratch("outrun");
     let server = start(&directory, &["-m", "256", "--snapshot-rate", "1MiB"]);

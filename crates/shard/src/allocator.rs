@@ -359,8 +359,8 @@ impl Allocator {
                 keys.items.view(now).chunk_state(chunk)
             {
                 keys.observers.end_readings_of(&head, keys.items);
-                // A snapshot would pin a long value that has been flushed. It is evicted instead.
-                keys.items.mark_saved(head.item);
+                // A snapshot must not pin a long value that has been flushed.
+                keys.observers.forgo_pinning(&head, keys.items);
                 self.evict(&head, now, keys);
                 // The blocks of a large collection would be freed later.
                 keys.items.free_removed(&mut { Budget::UNLIMITED });

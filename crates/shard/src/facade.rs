@@ -509,7 +509,7 @@ impl Shard {
 
     /// How much the running snapshot has saved ahead of its scan.
     pub fn save_backlog(&self) -> SaveBacklog {
-        self.observers.save_backlog()
+        self.observers.save_backlog(self.allocator.evicts_any_key(), &self.items)
     }
 
     /// Counts the removals of a key that is missing now. Returns the count so far.

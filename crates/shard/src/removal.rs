@@ -57,7 +57,7 @@ impl Items {
     #[inline(never)]
     fn withdraw_watched(&mut self, head: &Head, reason: RemovalReason, observers: &mut Observers) {
         if matches!(reason, RemovalReason::Removed | RemovalReason::Flushed) {
-            observers.save_before_removal(head, self);
+            observers.save_before_removal(head, reason, self);
         }
         self.detach(head);
         observers.record_removal(head, reason, self);

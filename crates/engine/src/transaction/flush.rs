@@ -49,6 +49,15 @@ impl OnAllKeys {
 }
 
 impl Transactions {
+    /// The databases of the delayed flushes that are due, and wait for their first lock.
+    pub(super) fn waiting_flushes(&self) -> impl Iterator<Item = Database> {
+        let databases = self.locking.iter().filter_map(|it| match it.on_all_keys? {
+            OnAllKeys::Flush(databases, Begins::AsRecorded) => Some(databases),
+            _ => None,
+        });
+        databases.flat_map(|databases| databases.iter())
+    }
+
     /// Begins a transaction on all `cores` for which no client waits. This must be the first core.
     pub(super) fn begin_unasked(&mut self, what: OnAllKeys, cores: u32) {
         self.locking.push_back(Transaction::on_all_keys(ClientRef::default(), what, cores));

@@ -9,7 +9,7 @@ use super::flush::OnAllKeys;
 use crate::Engine;
 use ringlane_journal::JournalLayout;
 use ringlane_snapshot::CoreSummary;
-use ringlane_types::time::Instant;
+use ringlane_types::time::{Deadline, Instant};
 
 /// A core's snapshots. Every core gets the same requests, so a number names the same one on all.
 #[derive(Default)]
@@ -46,7 +46,11 @@ impl Participant<'_> {
         let is_last = self.router.core() + 1 == self.router.config().core_count;
         let scripts = self.scripts.filter(|_| is_last && is_standalone);
         let libraries = scripts.map(|host| host.dump_libraries());
-        let layout = is_standalone.then(|| self.layout());
+        let mut layout = is_standalone.then(|| self.layout());
+        if let Some(layout) = &mut layout {
+            let overdue = self.transactions.waiting_flushes();
+            overdue.for_each(|it| layout.flush_due[it.index()] = Deadline::at(now));
+        }
         let snapshots = &mut self.transactions.snapshots;
         (snapshots.begun, snapshots.layout, snapshots.saved_until) = (number, layout, None);
         snapshots.start = Some(SaveStart { changes: self.storage.shard.change_count(), libraries });

@@ -157,11 +157,21 @@ impl Observers {
     }
 
     /// Saves an item that is about to be deleted or reclaimed, if the snapshot still needs it.
-    pub(crate) fn save_before_removal(&mut self, head: &Head, items: &mut Items) {
-        if let Some(Scan::Moment(moment)) = self.scan_mut()
-            && moment.is_ahead(items.hash_of(head))
-        {
-            moment.preserve(head, items);
+    pub(crate) fn save_before_removal(
+        &mut self,
+        head: &Head,
+        reason: RemovalReason,
+        items: &mut Items,
+    ) {
+        if let Some(Scan::Moment(moment)) = self.scan_mut() {
+            moment.preserve_removed(head, reason, items);
+        }
+    }
+
+    /// Gives up the snapshot if it would pin this flushed item, whose page has to become free.
+    pub(crate) fn forgo_pinning(&mut self, head: &Head, items: &Items) {
+        if let Some(Scan::Moment(moment)) = self.scan_mut() {
+            moment.is_lost |= items.is_flushed(head) && moment.would_pin(head, items);
         }
     }
 
@@ -172,9 +182,9 @@ impl Observers {
         }
     }
 
-    pub(crate) fn save_backlog(&self) -> SaveBacklog {
+    pub(crate) fn save_backlog(&self, evicts: bool, items: &Items) -> SaveBacklog {
         match self.scan() {
-            Some(Scan::Moment(moment)) => moment.backlog(),
+            Some(Scan::Moment(moment)) => moment.backlog(evicts, items),
             _ => SaveBacklog::Short,
         }
     }

@@ -6,7 +6,8 @@
 //! evicted first is left out, as if it had been evicted before the moment.
 //!
 //! The backlog is written before the scan continues. As it grows, the node first lifts the rate limit
-//! and then pauses its clients: see [`SaveBacklog`].
+//! and then pauses its clients: see [`SaveBacklog`]. A pinned value keeps its slab memory after its key
+//! has gone, so clients also pause before such values take the memory of live keys.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -14,6 +15,7 @@ use super::frozen::{Frozen, freeze, preserve_frozen, put_frozen};
 use super::{END, PART_BYTES, SHORT_BYTES, SLICE_BUCKETS, SLICE_BYTES, put_part, saved_item};
 use crate::item::{self, HAS_TTL, Head};
 use crate::items::Items;
+use crate::items::linking::RemovalReason;
 use crate::prefetch::prefetch;
 use ringlane_collections::BlockId;
 use ringlane_snapshot::{CoreSummary, SavedItem};
@@ -53,22 +55,26 @@ pub(super) struct Moment {
     /// Whole records, in buffers of about [`PART_BYTES`].
     records: VecDeque<Vec<u8>>,
     /// The items that are written in parts, one after another.
-    pinned: VecDeque<Pinned>,
-    frozen: HashMap<u32, Frozen, ahash::RandomState>,
+    queue: VecDeque<ItemRef>,
+    pinned: HashMap<u32, Pinned, ahash::RandomState>,
     /// Heap memory of `records`, `pinned` and the copied blocks.
     heap_bytes: usize,
-    /// The size of the pinned values that have changed, and so may take memory twice.
-    changed_bytes: usize,
+    /// The size of the pinned values that have been deleted or replaced.
+    removed_bytes: usize,
     limit_bytes: usize,
     pub(super) is_lost: bool,
     pub(super) summary: CoreSummary,
 }
 
 struct Pinned {
-    item: ItemRef,
-    changed_bytes: usize,
-    /// `None` for a collection.
-    string: Option<PinnedString>,
+    value: PinnedValue,
+    /// Its share of [`Moment::removed_bytes`].
+    removed_bytes: usize,
+}
+
+enum PinnedValue {
+    String(PinnedString),
+    Collection(Box<Frozen>),
 }
 
 /// A long string. Its bytes stay, but its metadata can change and bytes can be appended.
@@ -87,19 +93,24 @@ impl Moment {
             position: 0,
             now,
             records: VecDeque::new(),
-            pinned: VecDeque::new(),
-            frozen: HashMap::with_hasher(items.hash_secret().table_hasher()),
+            queue: VecDeque::new(),
+            pinned: HashMap::with_hasher(items.hash_secret().table_hasher()),
             heap_bytes: 0,
-            changed_bytes: 0,
+            removed_bytes: 0,
             limit_bytes: LIMIT_BYTES_MIN.max(items.slab().limit_bytes() / LIMIT_DIVISOR),
             is_lost: false,
             summary,
         }
     }
 
-    pub(super) fn backlog(&self) -> SaveBacklog {
-        match self.heap_bytes + self.changed_bytes {
-            _ if self.heap_bytes > self.limit_bytes => SaveBacklog::Full,
+    /// The state of the backlog, on a shard whose policy `evicts` any key or not.
+    pub(super) fn backlog(&self, evicts: bool, items: &Items) -> SaveBacklog {
+        // A full cache has no free page, and gives up a few of its oldest keys instead.
+        let spare = free_bytes(items) + if evicts { self.limit_bytes / 8 } else { 0 };
+        match self.heap_bytes + self.removed_bytes {
+            _ if self.heap_bytes > self.limit_bytes || self.removed_bytes > spare => {
+                SaveBacklog::Full
+            }
             bytes if bytes > self.limit_bytes / 4 => SaveBacklog::Long,
             _ => SaveBacklog::Short,
         }
@@ -107,16 +118,16 @@ impl Moment {
 
     /// Whether background work may add to the backlog without making it long.
     pub(super) fn has_spare_capacity(&self) -> bool {
-        self.heap_bytes + self.changed_bytes < self.limit_bytes / 8
+        self.heap_bytes + self.removed_bytes < self.limit_bytes / 8
     }
 
     /// Gives up what has not been written. Returns the items that the caller must unpin.
     pub(super) fn abandon(&mut self) -> impl Iterator<Item = ItemRef> + use<> {
-        self.is_lost |= self.position < END || !self.pinned.is_empty() || !self.records.is_empty();
-        (self.position, self.heap_bytes, self.changed_bytes) = (END, 0, 0);
+        self.is_lost |= self.has_more();
+        (self.position, self.heap_bytes, self.removed_bytes) = (END, 0, 0);
         self.records.clear();
-        self.frozen.clear();
-        std::mem::take(&mut self.pinned).into_iter().map(|pinned| pinned.item)
+        self.pinned.clear();
+        std::mem::take(&mut self.queue).into_iter()
     }
 
     pub(super) fn record_time(&mut self, now: Instant) {
@@ -143,9 +154,34 @@ impl Moment {
             put_part(&mut self.summary, head, 0, records, self.now, items);
             self.heap_bytes += records.capacity() - before;
         } else {
-            self.pin(head, head.value_bytes(items.memory()), items);
+            self.pin(head, items);
         }
         self.is_lost |= self.heap_bytes > LOST_TIMES * self.limit_bytes;
+    }
+
+    /// Saves an item that is about to be deleted, replaced or reclaimed after a flush.
+    pub(super) fn preserve_removed(
+        &mut self,
+        head: &Head,
+        reason: RemovalReason,
+        items: &mut Items,
+    ) {
+        // Clients expect the memory of flushed keys to be free. The next attempt lacks them.
+        self.is_lost |= reason == RemovalReason::Flushed
+            && free_bytes(items) < self.limit_bytes
+            && self.would_pin(head, items);
+        if self.is_ahead(items.hash_of(head)) {
+            self.preserve(head, items);
+        }
+        if let Some(pinned) = self.pinned.get_mut(&head.item.0).filter(|it| it.removed_bytes == 0) {
+            pinned.removed_bytes = head.value_bytes(items.memory());
+            self.removed_bytes += pinned.removed_bytes;
+        }
+    }
+
+    /// Whether saving an item now would keep its memory in use.
+    pub(super) fn would_pin(&self, head: &Head, items: &Items) -> bool {
+        !is_short(head, items) && self.is_ahead(items.hash_of(head)) && self.needs(head, items)
     }
 
     /// Copies a block of a frozen collection before it changes.
@@ -156,7 +192,8 @@ impl Moment {
         is_new: bool,
         items: &Items,
     ) {
-        if let Some(frozen) = self.frozen.get_mut(&owner.0).filter(|_| !self.is_lost) {
+        let value = self.pinned.get_mut(&owner.0).map(|pinned| &mut pinned.value);
+        if let Some(PinnedValue::Collection(frozen)) = value.filter(|_| !self.is_lost) {
             let before = frozen.copied_bytes();
             preserve_frozen(frozen, owner, block, is_new, items);
             self.heap_bytes += frozen.copied_bytes() - before;
@@ -172,25 +209,25 @@ impl Moment {
         items.is_of_moment(head) && !has_expired
     }
 
-    fn pin(&mut self, head: &Head, changed_bytes: usize, items: &mut Items) {
+    fn pin(&mut self, head: &Head, items: &mut Items) {
         items.pin_exempt(head.item);
         let chain = head.chain(items.memory()).filter(|_| items.type_of(head) != ValueType::String);
-        if let Some(chain) = chain {
-            self.frozen.insert(head.item.0, freeze(head, chain, self.now, items));
-        }
-        let string = chain.is_none().then(|| PinnedString {
-            saved: saved_item(head, self.now, items),
-            written: 0,
-            length: head.value_bytes(items.memory()),
-        });
-        self.pinned.push_back(Pinned { item: head.item, changed_bytes, string });
+        let value = match chain {
+            Some(chain) => PinnedValue::Collection(Box::new(freeze(head, chain, self.now, items))),
+            None => PinnedValue::String(PinnedString {
+                saved: saved_item(head, self.now, items),
+                written: 0,
+                length: head.value_bytes(items.memory()),
+            }),
+        };
+        self.queue.push_back(head.item);
+        self.pinned.insert(head.item.0, Pinned { value, removed_bytes: 0 });
         self.heap_bytes += PINNED_BYTES;
-        self.changed_bytes += changed_bytes;
     }
 
     /// Whether any item is still to be written.
     pub(super) fn has_more(&self) -> bool {
-        self.position < END || !self.pinned.is_empty() || !self.records.is_empty()
+        self.position < END || !self.queue.is_empty() || !self.records.is_empty()
     }
 
     /// Appends the next records. Returns an item that has been finished, which the caller must unpin.
@@ -204,7 +241,7 @@ impl Moment {
         }
         let full = out.len() + SLICE_BYTES;
         for _ in 0..SLICE_BUCKETS {
-            if !self.pinned.is_empty() {
+            if !self.queue.is_empty() {
                 return self.put_pinned(out, items);
             }
             if self.position == END || out.len() >= full {
@@ -225,28 +262,30 @@ impl Moment {
             head if !is_short(&head, items) => long.push(head),
             head => _ = put_part(&mut self.summary, &head, 0, out, self.now, items),
         });
-        long.iter().for_each(|head| self.pin(head, 0, items));
+        long.iter().for_each(|head| self.pin(head, items));
     }
 
     /// Appends a part of the first pinned item, and returns the item after its last part.
     fn put_pinned(&mut self, out: &mut Vec<u8>, items: &Items) -> Option<ItemRef> {
-        let Pinned { item, string, .. } = self.pinned.front_mut().expect("there is one");
-        let head = Head::read(items.memory(), *item);
-        let has_more = match string {
-            Some(string) => string.put_part(&head, &mut self.summary, out, items),
-            None => {
-                let frozen = self.frozen.get_mut(&item.0).expect("a pinned collection is frozen");
+        let item = *self.queue.front().expect("there is one");
+        let head = Head::read(items.memory(), item);
+        let pinned = self.pinned.get_mut(&item.0).expect("a queued item is pinned");
+        let has_more = match &mut pinned.value {
+            PinnedValue::String(string) => string.put_part(&head, &mut self.summary, out, items),
+            PinnedValue::Collection(frozen) => {
                 let (before, key) = (frozen.copied_bytes(), head.full_key(items.memory()));
                 let has_more = put_frozen((frozen, key), &mut self.summary, out, items);
-                self.heap_bytes -= before - frozen.copied_bytes();
+                self.heap_bytes -= before - if has_more { frozen.copied_bytes() } else { 0 };
                 has_more
             }
         };
-        let done = self.pinned.pop_front_if(|_| !has_more)?;
-        let copied = self.frozen.remove(&done.item.0).map_or(0, |frozen| frozen.copied_bytes());
-        self.heap_bytes -= PINNED_BYTES + copied;
-        self.changed_bytes -= done.changed_bytes;
-        Some(done.item)
+        if has_more {
+            return None;
+        }
+        self.heap_bytes -= PINNED_BYTES;
+        self.removed_bytes -= pinned.removed_bytes;
+        self.pinned.remove(&item.0);
+        self.queue.pop_front()
     }
 }
 
@@ -269,6 +308,10 @@ impl PinnedString {
         summary.count(&self.saved, out.len() - start);
         !self.saved.is_last
     }
+}
+
+fn free_bytes(items: &Items) -> usize {
+    items.slab().pages_free() as usize * items.slab().page_bytes()
 }
 
 /// Whether an item is saved as one record, and at once.

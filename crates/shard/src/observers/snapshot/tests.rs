@@ -468,6 +468,35 @@ fn a_backlog_that_nobody_takes_grows_long_then_full_and_then_loses_the_snapshot(
 }
 
 #[test]
+fn replaced_long_values_pause_clients_before_they_take_the_memory_of_live_keys() {
+    let mut old = shard(32, Eviction::Lru, 17);
+    (0..220).for_each(|number| set(&mut old, &number.to_string(), &[1; 100_000]));
+    old.begin_save(NOW);
+    let mut saved = Vec::new();
+    for number in 0..220 {
+        while old.save_backlog() == SaveBacklog::Full {
+            old.save_slice(&mut saved, NOW);
+        }
+        set(&mut old, &number.to_string(), &[2; 100_000]);
+    }
+    while old.save_slice(&mut saved, NOW) {}
+    assert_eq!((old.counters.evictions, old.end_save().unwrap().items), (0, 220));
+}
+
+#[test]
+fn a_flush_of_a_full_shard_frees_its_long_values_and_loses_the_snapshot() {
+    let mut old = shard(32, Eviction::None, 18);
+    let store = Operation::Store(Store::set(&[1; 100_000]));
+    let is_refused =
+        |it: usize| matches!(ask(&mut old, &it.to_string(), store), Response::OutOfMemory);
+    assert!((0..400).any(is_refused));
+    old.begin_save(NOW);
+    old.flush(Databases::ALL);
+    (0..5000).for_each(|number| set(&mut old, &format!("new {number}"), &[2; 3000]));
+    assert_eq!(old.save_removals(&mut Vec::new(), NOW), Err(SnapshotLost));
+}
+
+#[test]
 fn flushes_that_clear_the_index_lose_the_snapshot_of_a_moment() {
     let mut old = shard(8, Eviction::Lru, 10);
     fill_list(&mut old, "list", 3000);
