@@ -242,7 +242,7 @@ impl CoreView for CoreKeys<'_, '_> {
     ) -> Option<u64> {
         let (shard, database) = (&self.participant.storage.shard, self.stored(database));
         shard.scan_records(position, count, self.context.now, |key, record| {
-            if record.item.is_some() && key.database == database {
+            if record.item.is_some_and(|it| !it.is_placeholder()) && key.database == database {
                 visit(key.bytes, record.value_type);
             }
         })

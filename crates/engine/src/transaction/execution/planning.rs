@@ -179,6 +179,9 @@ impl Planner<'_> {
                 }
                 let planned = (&mut **transaction, has_looked);
                 self.plan_dependent(dependent, chosen, planned, context)?;
+                if execution.purpose == Purpose::MultiKey {
+                    transaction.leave_program_alone();
+                }
                 session.spend(quantum::of_words(consumed));
             }
             Step::Incomplete => {

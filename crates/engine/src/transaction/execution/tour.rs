@@ -47,6 +47,8 @@ pub(super) struct Tour {
     count: usize,
     /// The keys that were found, and finally the reply.
     bytes: Vec<u8>,
+    /// Bytes of found keys that have exceeded the capacity. The tour then only measures its reply.
+    dropped_bytes: usize,
 }
 
 impl Tour {
@@ -56,7 +58,7 @@ impl Tour {
         cores: impl DoubleEndedIterator<Item = u32>,
     ) -> Self {
         let (pattern, cores) = (pattern.map(<[u8]>::to_vec), cores.rev().collect());
-        Self { task, pattern, cores, position: 0, count: 0, bytes: Vec::new() }
+        Self { task, pattern, cores, position: 0, count: 0, bytes: Vec::new(), dropped_bytes: 0 }
     }
 
     /// The tour of a command on a node with this many `cores`, if the command is one.
@@ -156,14 +158,26 @@ impl Tour {
 
 impl Program for Tour {
     fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
+        let found_bytes = self.dropped_bytes + self.bytes.len();
+        if found_bytes > context.capacity {
+            (self.dropped_bytes, self.bytes) = (found_bytes, Vec::new());
+        }
         match self.cores.last() {
-            _ if self.bytes.len() > context.capacity_max => {
+            _ if found_bytes > context.capacity_max => {
                 self.bytes.clear();
                 DataWriter(&mut self.bytes).error(LONG_REPLY);
             }
             Some(&core) if !self.has_enough() => {
                 let commits = matches!(self.task, Task::Flush(_) | Task::Swap(_));
                 return ProgramStep::Visit(Visit { core, commits });
+            }
+            // Only KEYS outside a transaction starts with less than the maximum.
+            _ if self.dropped_bytes > 0 => {
+                (self.count, self.dropped_bytes) = (0, 0);
+                self.cores = (0..context.core_count).rev().collect();
+                // Keys may be added before the next attempt.
+                let bytes = found_bytes + found_bytes / 8;
+                return ProgramStep::NeedsCapacity(bytes.min(context.capacity_max));
             }
             _ => self.write_reply(),
         }
