@@ -339,3 +339,22 @@ fn compare_with_redis(batches: usize, batch: impl Fn(&mut Random) -> Vec<Vec<Str
         }
     }
 }
+
+#[test]
+fn bitop_selects_bits_and_a_union_counts_its_sources() {
+    use crate::rollback::{exec, run};
+    let server = crate::scripting::start(&[]);
+    let client = &mut server.connect();
+    // The low bits of the digits: a has 0011 and 0001, b has 0110, and c has 0010.
+    run(client, "MSET a 31 b 6 c 2");
+    for (operation, bytes) in
+        [("DIFF", [0x01, 0x31]), ("DIFF1", [0x04, 0]), ("ANDOR", [0x32, 0]), ("ONE", [0x05, 0x31])]
+    {
+        let reply = exec(client, &format!("BITOP {operation} out a b missing c; GET out"));
+        assert_eq!(reply.as_bytes(), [&b":2 "[..], &bytes].concat(), "{operation}");
+    }
+    assert!(run(client, "BITOP DIFF out a").contains("at least two source keys"));
+    exec(client, "ZADD y 5 both 7 one; SADD z both");
+    assert_eq!(run(client, "ZUNION 2 y z AGGREGATE COUNT WITHSCORES"), "one 1 both 2");
+    assert_eq!(run(client, "ZINTER 2 y z WEIGHTS 2 3 AGGREGATE COUNT WITHSCORES"), "both 5");
+}

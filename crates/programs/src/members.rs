@@ -22,12 +22,19 @@ pub(crate) enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum, with 1 in place of each score.
+    Count,
 }
 
 impl Aggregate {
+    /// What a member with this score contributes from a set with this weight.
+    pub(crate) fn weighted(self, score: f64, weight: f64) -> f64 {
+        if matches!(self, Self::Count) { weight } else { weight * score }
+    }
+
     pub(crate) fn of(self, first: f64, second: f64) -> f64 {
         match self {
-            Self::Sum => or_zero(first + second),
+            Self::Sum | Self::Count => or_zero(first + second),
             Self::Min if second < first => second,
             Self::Max if second > first => second,
             Self::Min | Self::Max => first,

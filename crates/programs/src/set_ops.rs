@@ -21,8 +21,12 @@ use ringlane_types::program::{ProgramCall, ProgramKind};
 
 /// The size of the members, in bytes, above which they are accumulated in the target key.
 const GATHERED_BYTES_MAX: usize = 256 << 10;
-const AGGREGATES: [(&str, Aggregate); 3] =
-    [("SUM", Aggregate::Sum), ("MIN", Aggregate::Min), ("MAX", Aggregate::Max)];
+const AGGREGATES: [(&str, Aggregate); 4] = [
+    ("SUM", Aggregate::Sum),
+    ("MIN", Aggregate::Min),
+    ("MAX", Aggregate::Max),
+    ("COUNT", Aggregate::Count),
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operator {
@@ -191,7 +195,9 @@ impl Algebra {
         self.batch = self.reader.read(requester)?;
         self.is_long |= !self.reader.is_done();
         let weight = self.sources[self.reading].weight;
-        self.batch.iter_mut().for_each(|it| it.score = or_zero(weight * it.score));
+        self.batch
+            .iter_mut()
+            .for_each(|it| it.score = or_zero(self.aggregate.weighted(it.score, weight)));
         if self.operator == Operator::Union { self.gather(requester) } else { Ok(Due::LookUp(1)) }
     }
 
@@ -204,7 +210,8 @@ impl Algebra {
         self.batch.retain_mut(|element| {
             let other = found.next().flatten();
             if let Some(score) = other {
-                element.score = self.aggregate.of(element.score, source.weight * score);
+                let weighted = self.aggregate.weighted(score, source.weight);
+                element.score = self.aggregate.of(element.score, weighted);
             }
             other.is_some() == (self.operator == Operator::Intersection)
         });

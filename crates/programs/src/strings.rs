@@ -21,6 +21,9 @@ const BYTES_PER_REQUEST: usize = 512;
 #[derive(Debug)]
 pub(crate) struct BitOp {
     operation: BitOperation,
+    selection: Option<BitSelection>,
+    /// The first source, or for ONE the bits that several sources have.
+    other: Option<Vec<u8>>,
     target: Vec<u8>,
     /// The source keys as arguments, and the offset of the first that has not been read.
     sources: Vec<u8>,
@@ -29,21 +32,88 @@ pub(crate) struct BitOp {
     result_bytes: usize,
 }
 
+/// An operation of BITOP that selects bits by the union of its sources.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BitSelection {
+    /// Bits of the first source that no other has.
+    Diff,
+    /// Bits of any other source that the first lacks.
+    Diff1,
+    /// Bits of the first source that any other has too.
+    AndOr,
+    /// Bits of exactly one source.
+    One,
+}
+
+const BIT_SELECTIONS: [(&str, BitSelection); 4] = [
+    ("DIFF", BitSelection::Diff),
+    ("DIFF1", BitSelection::Diff1),
+    ("ANDOR", BitSelection::AndOr),
+    ("ONE", BitSelection::One),
+];
+
 impl BitOp {
     pub(crate) fn new(ProgramCall { mut arguments, .. }: ProgramCall<'_>) -> Step<Self> {
-        let operation = BitOperation::named(word(&mut arguments)?).ok_or(SYNTAX)?;
+        let name = word(&mut arguments)?;
+        let selection = BIT_SELECTIONS.into_iter().find(|(it, _)| is(name, it)).map(|(_, it)| it);
+        let operation = selection.map(|_| BitOperation::Or).or(BitOperation::named(name));
+        let operation = operation.ok_or(SYNTAX)?;
         let target = word(&mut arguments)?.to_vec();
         if operation == BitOperation::Not && arguments.take(2).count() != 1 {
             return Err(Stop::refused("ERR BITOP NOT must be called with a single source key."));
         }
+        if arguments.take(2).count() < 2 {
+            match selection {
+                Some(BitSelection::Diff) => Err(Stop::refused(
+                    "ERR BITOP DIFF must be called with at least two source keys.",
+                )),
+                Some(BitSelection::Diff1) => Err(Stop::refused(
+                    "ERR BITOP DIFF1 must be called with at least two source keys.",
+                )),
+                Some(BitSelection::AndOr) => Err(Stop::refused(
+                    "ERR BITOP ANDOR must be called with at least two source keys.",
+                )),
+                Some(BitSelection::One) | None => Ok(()),
+            }?;
+        }
         Ok(Self {
             operation,
+            selection,
+            other: None,
             target,
             sources: arguments.0.to_vec(),
             next: 0,
             combined: None,
             result_bytes: 0,
         })
+    }
+
+    fn add_source(&mut self, value: Vec<u8>) {
+        match (self.selection, &self.combined) {
+            (Some(BitSelection::One), Some(union)) => {
+                let repeated = Vec::from_iter(union.iter().zip(&value).map(|(old, new)| old & new));
+                combine_bits(BitOperation::Or, &mut self.other, &repeated);
+            }
+            (None | Some(BitSelection::One), _) => {}
+            _ if self.other.is_none() => return self.other = Some(value),
+            _ => {}
+        }
+        combine_bits(self.operation, &mut self.combined, &value);
+    }
+
+    fn take_result(&mut self) -> Vec<u8> {
+        let mut result = self.combined.take().unwrap_or_default();
+        let Some(selection) = self.selection else { return result };
+        let other = self.other.take().unwrap_or_default().into_iter().chain(std::iter::repeat(0));
+        result.resize(self.result_bytes, 0);
+        for (union, other) in result.iter_mut().zip(other) {
+            *union = match selection {
+                BitSelection::Diff => other & !*union,
+                BitSelection::Diff1 | BitSelection::One => *union & !other,
+                BitSelection::AndOr => other & *union,
+            };
+        }
+        result
     }
 }
 
@@ -55,15 +125,15 @@ impl Work for BitOp {
                 Reply::Missing => Vec::new(),
                 reply => reply.data()?,
             };
-            combine_bits(self.operation, &mut self.combined, &value);
             self.result_bytes = self.result_bytes.max(value.len());
             requester.work += value.len() / BYTES_PER_REQUEST;
             self.next = self.sources.len() - rest.0.len();
+            self.add_source(value);
             return Ok(());
         }
         match self.result_bytes {
             0 => requester.delete(&self.target, EventOverride::AsUsual)?,
-            _ => requester.set(&self.target, || self.combined.take().unwrap_or_default())?,
+            _ => requester.set(&self.target.clone(), || self.take_result())?,
         }
         Err(Stop::count(self.result_bytes))
     }

@@ -28,10 +28,13 @@ pub fn difference(command: RespCommand) -> &'static str {
         MSet => "In a cluster, atomic only on one tag with strict quorums.",
         BitCount => "`START` without `END` is from Valkey 8.",
         Save => "Needs `--snapshot-dir`. Blocks only its client.",
-        BgSave => "Needs `--snapshot-dir`. [Not point-in-time](../persistence.md#snapshots).",
+        BgSave => {
+            "Needs `--snapshot-dir`. In a cluster it is [not point-in-time](../persistence.md#snapshots)."
+        }
         BgRewriteAof => "Needs `--log-dir`.",
         Rename | RenameNx | Move => "Needs memory for a copy. A cluster needs one tag.",
-        Copy | BitOp | MSetNx => "A cluster needs one tag.",
+        BitOp => "Also has `DIFF`, `DIFF1`, `ANDOR` and `ONE` of Redis 8. A cluster needs one tag.",
+        Copy | MSetNx => "A cluster needs one tag.",
         Dump => "Ringlane's own format.",
         Restore | RestoreAsking => "Also Redis' format. `IDLETIME` and `FREQ` are ignored.",
         ObjectFreq => "0 to 31 with `--eviction lfu`, 0 to 3 with `s3fifo`, otherwise an error.",
