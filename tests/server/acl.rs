@@ -4,6 +4,7 @@
 mod admin;
 mod binary;
 mod console;
+mod from_redis;
 mod http;
 mod monitor;
 mod quotas;
@@ -280,7 +281,9 @@ fn connections_end_with_the_rights_of_their_user() {
     assert_eq!(scene.redis("new", "LLEN own, LLEN a, LLEN b, PING"), ":0 -NOPERM -NOPERM -NOPERM");
     let log = scene.redis("root", "ACL LOG");
     assert!(
-        log.contains("count :2 $6 reason $3 key $6 object $4 llen $8 username $3 new"),
+        log.contains(
+            ":2 $6 reason $3 key $7 context $8 toplevel $6 object $4 llen $8 username $3 new"
+        ),
         "{log}"
     );
     let [mut new, mut shop, mut root] = ["new", "shop", "root"].map(waiting);

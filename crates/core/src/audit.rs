@@ -10,7 +10,11 @@ const ENTRIES_MAX: usize = 128;
 
 /// The ACL log, newest entry first.
 #[derive(Debug, Default)]
-pub struct AuditLog(VecDeque<Entry>);
+pub struct AuditLog {
+    entries: VecDeque<Entry>,
+    /// The number of entries that have ever been created.
+    created: i64,
+}
 
 /// A denied login or command.
 #[derive(Debug, PartialEq, Eq)]
@@ -26,28 +30,39 @@ pub struct AuditEvent {
 #[derive(Debug)]
 struct Entry {
     event: AuditEvent,
+    id: i64,
     count: u64,
+    first: Instant,
     last: Instant,
 }
 
 impl AuditLog {
     /// Records `count` more occurrences of `event`.
     pub fn record(&mut self, event: AuditEvent, count: u64, now: Instant) {
-        let same = self.0.iter().position(|entry| entry.event == event);
-        let earlier = same.and_then(|at| self.0.remove(at)).map_or(0, |entry| entry.count);
-        self.0.truncate(ENTRIES_MAX - 1);
-        self.0.push_front(Entry { event, count: earlier + count, last: now });
+        let same = self.entries.iter().position(|entry| entry.event == event);
+        let entry = same.and_then(|at| self.entries.remove(at)).unwrap_or_else(|| {
+            self.created += 1;
+            Entry { event, id: self.created - 1, count: 0, first: now, last: now }
+        });
+        self.entries.truncate(ENTRIES_MAX - 1);
+        self.entries.push_front(Entry { count: entry.count + count, last: now, ..entry });
+    }
+
+    /// Removes all entries.
+    pub fn reset(&mut self) {
+        self.entries.clear();
     }
 
     /// Writes the latest entries, under Redis' names.
     pub fn write(&self, entries: usize, now: Instant, reply: &mut DataWriter<'_>) {
-        reply.list(self.0.len().min(entries));
-        for Entry { event, count, last } in self.0.iter().take(entries) {
-            reply.map(6);
+        reply.list(self.entries.len().min(entries));
+        for Entry { event, id, count, first, last } in self.entries.iter().take(entries) {
+            reply.map(10);
             reply.bytes(b"count");
             reply.integer(*count as i64);
             for (name, value) in [
                 ("reason", event.reason.as_bytes()),
+                ("context", b"toplevel"),
                 ("object", event.command.to_lowercase().as_bytes()),
                 ("username", &event.user),
                 ("age-seconds", now.since(*last).as_secs_f64().to_string().as_bytes()),
@@ -55,6 +70,14 @@ impl AuditLog {
             ] {
                 reply.bytes(name.as_bytes());
                 reply.bytes(value);
+            }
+            for (name, number) in [
+                ("entry-id", *id),
+                ("timestamp-created", first.as_millis() as i64),
+                ("timestamp-last-updated", last.as_millis() as i64),
+            ] {
+                reply.bytes(name.as_bytes());
+                reply.integer(number);
             }
         }
     }

@@ -4,9 +4,20 @@ use crate::MEMCACHED_COMMANDS;
 use crate::compact::OPCODES;
 use crate::resp::RESP_COMMANDS;
 
-/// Whether any protocol has a command of this name, ignoring case.
+/// Commands of Redis and Valkey that a node lacks. Existing ACLs name them, mostly to deny them.
+const ABSENT: &str = "acl|load acl|save client|import-source cluster|addslots cluster|addslotsrange \
+    cluster|bumpepoch cluster|cancelslotmigrations cluster|delslots cluster|delslotsrange \
+    cluster|failover cluster|flushslot cluster|flushslots cluster|forget cluster|getslotmigrations \
+    cluster|links cluster|meet cluster|migrateslots cluster|replicas cluster|replicate cluster|reset \
+    cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|slaves cluster|slot-stats \
+    cluster|syncslots clusterscan commandlog commandlog|get commandlog|help commandlog|len \
+    commandlog|reset debug failover latency|graph migrate module|load module|loadex module|unload \
+    pfdebug pfselftest psync replconf script|debug sync xackdel xdelex";
+
+/// Whether an ACL rule may name this command, ignoring case: any protocol has it, or Redis does.
 pub fn is_command(name: &str) -> bool {
     let compact = OPCODES.iter().map(|spec| &spec.command);
     let resp = RESP_COMMANDS.iter().map(|spec| &spec.command);
     resp.chain(MEMCACHED_COMMANDS).chain(compact).any(|spec| spec.name.eq_ignore_ascii_case(name))
+        || ABSENT.split(' ').any(|absent| absent.eq_ignore_ascii_case(name))
 }

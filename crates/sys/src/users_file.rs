@@ -1,5 +1,5 @@
-//! Parses the users file, in memcached's format or as TOML, and creates and verifies Argon2
-//! password hashes (RFC 9106).
+//! Parses the users file, in memcached's or Redis' format or as TOML, and creates and verifies
+//! Argon2 password hashes (RFC 9106).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -43,8 +43,47 @@ pub fn read_users(path: &Path) -> Result<Users, String> {
     let bytes = secret_file::as_text(&bytes)?;
     match path.extension().is_some_and(|extension| extension == "toml") {
         true => parse_toml(&bytes),
+        false if is_redis_acl(&bytes) => parse_redis_acl(&bytes),
         false => Users::parse(&bytes).map_err(|error| error.to_string()),
     }
+}
+
+/// The words of each line that is neither empty nor a comment, with the line's number.
+fn lines_of(bytes: &[u8]) -> impl Iterator<Item = (Vec<&[u8]>, usize)> {
+    let lines = bytes.split(|&byte| byte == b'\n').map(|line| {
+        Vec::from_iter(line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()))
+    });
+    lines.zip(1..).filter(|(words, _)| words.first().is_some_and(|first| !first.starts_with(b"#")))
+}
+
+/// Whether a file begins like Redis' `aclfile`, and not with a `user:password` line.
+fn is_redis_acl(bytes: &[u8]) -> bool {
+    let first = lines_of(bytes).next().unwrap_or_default().0;
+    matches!(first[..], [b"user", name, rule, ..] if !name.contains(&b':') && is_first_rule(rule))
+}
+
+/// Whether the third word of a line is an ACL rule, rather than the end of a name and a password.
+fn is_first_rule(word: &[u8]) -> bool {
+    !word.contains(&b':') || b"~%&>".contains(&word[0])
+}
+
+/// The users in the contents of Redis' `aclfile`: lines of `user NAME RULE...`.
+fn parse_redis_acl(bytes: &[u8]) -> Result<Users, String> {
+    let mut users = Users::default();
+    for (words, number) in lines_of(bytes) {
+        let [b"user", name, rules @ ..] = &words[..] else {
+            return Err(format!("is wrong in line {number}: write user NAME RULE..."));
+        };
+        if users.describe(name).is_some() {
+            return Err(format!("is wrong in line {number}: an earlier line has the same user"));
+        }
+        users.set(name, rules.iter().copied(), is_command).map_err(|why| {
+            let why =
+                why.replacen("ERR ", "", 1).replacen("Error in ACL SETUSER modifier", "rule", 1);
+            format!("is wrong in line {number}: {why}")
+        })?;
+    }
+    Ok(users)
 }
 
 /// The users in the contents of a TOML file.

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use sha2::{Digest, Sha256};
+
 /// The user of a client that names none, as in Redis.
 pub const DEFAULT_USER: &[u8] = b"default";
 /// Stands for the default user in an AUTH that names no user, on a connection that has not had to
@@ -57,12 +59,23 @@ impl<'b> Credentials<'b> {
     }
 
     fn hash(&self) -> blake3::Hash {
-        let mut hasher = blake3::Hasher::new_derive_key("ringlane login 1");
-        hasher.update(&(self.user.len() as u64).to_le_bytes());
-        hasher.update(self.user);
-        hasher.update(self.password);
-        hasher.finalize()
+        fast_hash(self.user, &Sha256::digest(self.password).into())
     }
+}
+
+/// The fast hash of a password with this SHA-256 digest, by which Redis' ACL rules can name it.
+fn fast_hash(user: &[u8], digest: &[u8; 32]) -> blake3::Hash {
+    let mut hasher = blake3::Hasher::new_derive_key("ringlane login 2");
+    hasher.update(digest);
+    hasher.update(user);
+    hasher.finalize()
+}
+
+/// Parses a SHA-256 digest from 64 lower-case hexadecimal digits.
+fn parse_digest(digits: &[u8]) -> Option<[u8; 32]> {
+    let value = |digit: &u8| b"0123456789abcdef".iter().position(|it| it == digit);
+    let byte = |pair: &[u8]| Some((value(&pair[0])? << 4 | value(pair.get(1)?)?) as u8);
+    digits.chunks(2).map(byte).collect::<Option<Vec<u8>>>()?.try_into().ok()
 }
 
 /// Credentials without the password itself.
@@ -139,27 +152,34 @@ impl Account {
         if rule.len() > PASSWORD_BYTES_MAX + 1 {
             return Err("it is too long");
         }
-        let password = || Credentials { user: &self.user.name, password: &rule[1..] }.hash();
+        let digest = match rule {
+            [b'#' | b'!', digits @ ..] => parse_digest(digits)
+                .ok_or("a password hash has exactly 64 lower-case hexadecimal digits")?,
+            _ => Sha256::digest(rule.get(1..).unwrap_or_default()).into(),
+        };
+        let password = fast_hash(&self.user.name, &digest);
         match &rule.to_ascii_lowercase()[..] {
             b"on" => self.is_enabled = true,
             b"off" => self.is_enabled = false,
-            [b'>', ..] if self.fast_hashes.contains(&password()) => {}
-            [b'>', ..] if self.fast_hashes.len() >= PASSWORDS_MAX => {
+            // RESTORE always validates its payload, and a user has no selectors.
+            b"sanitize-payload" | b"skip-sanitize-payload" | b"clearselectors" => {}
+            [b'>' | b'#', ..] if self.fast_hashes.contains(&password) => {}
+            [b'>' | b'#', ..] if self.fast_hashes.len() >= PASSWORDS_MAX => {
                 return Err("too many passwords");
             }
-            [b'>', _, ..] => {
-                self.fast_hashes.push(password());
+            [b'>' | b'#', _, ..] => {
+                self.fast_hashes.push(password);
                 self.is_open = false;
             }
-            [b'<', ..] if !self.slow_hashes.is_empty() => {
+            [b'<' | b'!', ..] if !self.slow_hashes.is_empty() => {
                 return Err(
                     "a hash of the file may be of the same password: resetpass removes all",
                 );
             }
-            [b'<', ..] if !self.fast_hashes.contains(&password()) => {
+            [b'<' | b'!', ..] if !self.fast_hashes.contains(&password) => {
                 return Err("no such password has been used: resetpass removes all");
             }
-            [b'<', ..] => self.fast_hashes.retain(|known| *known != password()),
+            [b'<' | b'!', ..] => self.fast_hashes.retain(|known| *known != password),
             word @ (b"resetpass" | b"nopass") => {
                 (self.fast_hashes, self.slow_hashes) = (Vec::new(), Vec::new());
                 self.is_open = word == b"nopass";

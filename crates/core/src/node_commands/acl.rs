@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use log::Level;
 
 use super::command_plan::CommandPlan;
-use crate::audit::{AuditEvent, AuditLog};
+use crate::audit::AuditEvent;
 use crate::clients::Clients;
 use crate::context::CoreContext;
 use crate::node::SharedNode;
@@ -82,7 +82,7 @@ fn reply_to_acl(
         }
         AclQuery::Log(entries) => cx.node.audit().write(entries, cx.now, reply),
         AclQuery::ResetLog => {
-            *cx.node.audit() = AuditLog::default();
+            cx.node.audit().reset();
             reply.word("OK");
         }
     }
@@ -95,15 +95,15 @@ fn write_user(user: &User, flags: &[&str], reply: &mut DataWriter<'_>) {
     reply.bytes(b"flags");
     reply.set(flags.len());
     flags.iter().for_each(|flag| reply.bytes(flag.as_bytes()));
+    reply.bytes(b"passwords");
+    reply.list(0);
     for (field, signs) in [("commands", ['+', '-']), ("keys", ['~', '%']), ("channels", ['&'; 2])] {
         let rules: Vec<_> = rules.split(' ').filter(|rule| rule.starts_with(signs)).collect();
         reply.bytes(field.as_bytes());
         reply.bytes(rules.join(" ").as_bytes());
     }
-    for field in ["passwords", "selectors"] {
-        reply.bytes(field.as_bytes());
-        reply.list(0);
-    }
+    reply.bytes(b"selectors");
+    reply.list(0);
 }
 
 fn set_user<'r>(

@@ -158,8 +158,8 @@ fn describe_client(engine: &Engine, now: Instant, connection: &Connection, line:
     let _ = write!(
         line,
         "id={} addr={address} laddr={listen_address} fd={} name={} age={} idle={} flags={flags} \
-         db={database} sub={channels} psub={patterns} ssub={shard_channels} qbuf={} obl={} omem={} \
-         tot-mem={} events={}",
+         db={database} sub={channels} psub={patterns} ssub={shard_channels} qbuf={} \
+         qbuf-free=0 argv-mem=0 obl={} oll=0 omem={} tot-mem={} events={}",
         client_id(engine.config().core, connection.token),
         connection.fd(),
         String::from_utf8_lossy(&about.name),

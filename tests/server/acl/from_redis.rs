@@ -1,0 +1,39 @@
+//! Tests that the ACLs of an existing Redis load, and that its clients can read the replies.
+
+use std::os::unix::fs::PermissionsExt;
+
+use ringlane_harness::Server;
+
+use crate::lifecycle::scratch;
+use crate::rollback::run;
+use crate::snapshots::text;
+
+/// The SHA-256 digest of `abc`, from FIPS 180.
+const DIGEST: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+
+#[test]
+fn an_acl_file_of_redis_loads_with_hashes_and_commands_that_do_not_exist_here() {
+    let path = scratch("redis-acl").join("users.acl");
+    let file = format!(
+        "user app on sanitize-payload #{DIGEST} ~app:* resetchannels +@all -debug -acl|save\n\
+         user default off\n"
+    );
+    std::fs::write(&path, file).unwrap();
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
+    let server = Server::listening(&["--auth-file", text(&path)]);
+    let client = &mut server.connect();
+    assert!(run(client, &format!("AUTH app {DIGEST}")).starts_with("-WRONGPASS"));
+    assert_eq!(run(client, "AUTH app abc"), "+OK");
+    assert_eq!(run(client, "SET app:1 1"), "+OK");
+    assert!(run(client, "SET other 1").starts_with("-NOPERM"));
+    assert_eq!(run(client, &format!("ACL SETUSER new on >abc !{DIGEST}")), "+OK");
+    assert!(run(client, "AUTH new abc").starts_with("-WRONGPASS"));
+    for rule in ["#abc", "-flushal"] {
+        assert!(run(client, &format!("ACL SETUSER new {rule}")).starts_with("-ERR"), "{rule}");
+    }
+    let user = run(client, "ACL GETUSER app");
+    assert!(user.starts_with("flags on passwords  commands +@all -debug"), "{user}");
+    let entry = run(client, "ACL LOG 1");
+    assert!(entry.starts_with("count :1 reason auth context toplevel object"), "{entry}");
+    assert!(entry.contains(" entry-id :2 timestamp-created :"), "{entry}");
+}
