@@ -43,6 +43,7 @@ mod service_manager;
 mod snapshots;
 mod stored_data;
 mod stream_persistence;
+mod subscribers;
 mod tls;
 mod warm_restart;
 mod write_ahead_log;

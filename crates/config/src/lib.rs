@@ -307,14 +307,15 @@ pub struct Queues {
     pub words_max: u32,
     /// Data blocks of at least this many bytes are received straight into their item.
     pub body_bytes_streamed: u32,
-    /// Bytes of a core's table of channels and patterns with their subscribers; beyond, a subscription
-    /// is refused with an error.
+    /// Bytes of a core's table of channels and patterns with their subscribers, unless a quarter of
+    /// the core's memory is more; beyond, a subscription is refused with an error.
     pub subscription_bytes_max: u32,
     /// Different patterns that connections of a core may subscribe to; a further one is refused with an
     /// error. Each message is compared with all of them.
     pub patterns_max: u32,
     /// Bytes of messages that may wait for one subscriber. One that falls further behind is closed. All
-    /// of a core may have a quarter of its connection memory wait; beyond, the slowest are closed.
+    /// of a core may have a quarter of its connection memory wait, or an eighth of the node's; beyond,
+    /// the slowest are closed.
     pub subscriber_bytes_max: u64,
 }
 
@@ -334,7 +335,7 @@ impl Default for Queues {
             body_bytes_streamed: limits.body_bytes_streamed,
             subscription_bytes_max: 28 << 20,
             patterns_max: 65_536,
-            subscriber_bytes_max: 8 << 20,
+            subscriber_bytes_max: 32 << 20,
         }
     }
 }

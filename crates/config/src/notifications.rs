@@ -17,11 +17,13 @@ impl Config {
     /// The limits of each core's subscriptions.
     pub fn pubsub(&self) -> PubSubLimits {
         PubSubLimits {
-            table_bytes_max: self.queues.subscription_bytes_max as usize,
+            table_bytes_max: u64::from(self.queues.subscription_bytes_max)
+                .max(self.shard().memory_bytes / 4) as usize,
             tracked_bytes_max: (self.tracking_memory_bytes / self.core_count() as u64) as usize,
             patterns_max: self.queues.patterns_max as usize,
             subscriber_bytes_max: self.queues.subscriber_bytes_max as usize,
-            waiting_bytes_max: self.core_connection_memory() / 4,
+            waiting_bytes_max: (self.core_connection_memory() / 4)
+                .max(self.connection_memory_bytes as usize / 8),
         }
     }
 }

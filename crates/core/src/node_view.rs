@@ -106,6 +106,7 @@ impl NodeView {
         engine.shard_mut().set_items_max(new.core_items_max(core));
         engine.shard_mut().set_thresholds(new.thresholds);
         engine.shard_mut().set_memcached_limit(new.item_bytes_max);
+        engine.pubsub_mut().set_subscriber_limit(new.pubsub().subscriber_bytes_max);
         engine.set_default_ttl(new.default_ttl);
         engine.set_oom(new.starved_bytes.is_some());
         if let Some(scripts) = &self.node.scripts {

@@ -183,6 +183,11 @@ impl Default for PubSub {
 }
 
 impl PubSub {
+    /// Changes the bytes that may be queued for one subscriber.
+    pub fn set_subscriber_limit(&mut self, bytes: usize) {
+        self.limits.subscriber_bytes_max = bytes;
+    }
+
     /// An empty table with these limits.
     pub fn new(limits: PubSubLimits) -> Self {
         Self {

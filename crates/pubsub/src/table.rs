@@ -66,6 +66,8 @@ struct Channel {
     kind: ChannelKind,
     name: Arc<[u8]>,
     subscribers: Vec<u32>,
+    /// The index of a pattern in the list of patterns.
+    pattern_place: u32,
 }
 
 /// The position of a subscription in both lists.
@@ -210,6 +212,7 @@ impl Table {
                 let pattern = Pattern::new(name).ok_or(Refused::TooComplex)?;
                 let id = self.open(kind, name);
                 self.pattern_bytes = pattern_bytes;
+                self.channels[id as usize].pattern_place = self.patterns.len() as u32;
                 self.patterns.push((id, pattern));
                 id
             }
@@ -265,20 +268,24 @@ impl Table {
         let name: Arc<[u8]> = name.into();
         self.name_bytes += name.len();
         self.interest.gain(slot(kind, &name));
-        let channel = Channel { kind, name: name.clone(), subscribers: Vec::new() };
+        let channel =
+            Channel { kind, name: name.clone(), subscribers: Vec::new(), pattern_place: 0 };
         let id = self.channels.insert(channel) as u32;
         self.ids[kind as usize].insert(name, id);
         id
     }
 
     fn close(&mut self, channel: u32) {
-        let Channel { kind, name, .. } = self.channels.remove(channel as usize);
+        let Channel { kind, name, pattern_place, .. } = self.channels.remove(channel as usize);
         self.name_bytes -= name.len();
         self.interest.lose(slot(kind, &name));
         self.ids[kind as usize].remove(&*name);
         if kind == ChannelKind::Pattern {
             self.pattern_bytes -= name.len();
-            self.patterns.retain(|(id, _)| *id != channel);
+            self.patterns.swap_remove(pattern_place as usize);
+            if let Some((moved, _)) = self.patterns.get(pattern_place as usize) {
+                self.channels[*moved as usize].pattern_place = pattern_place;
+            }
         }
         if self.channels.is_empty() && self.channels.capacity() > CHANNELS_KEPT {
             self.channels.shrink_to_fit();

@@ -16,8 +16,8 @@ fn change(config: &Config, wanted: &[(&str, &str)]) -> Result<Config, String> {
 
 #[test]
 fn each_setting_changes_alone_and_can_be_given_as_it_is_shown() {
-    let values = "2GiB 7 lfu 4 5 6 7 8 9 10 11 3 0 1500ms 60 20000 5 0 AKE 3 2 8MiB 9 1500ms 1MiB \
-                  0s -1 3 debug";
+    let values = "2GiB 7 lfu 4 5 6 7 8 9 10 11 3 0 1500ms 60 20000 16MiB 5 0 AKE 3 2 8MiB 9 \
+                  1500ms 1MiB 0s -1 3 debug";
     assert_eq!(values.split(' ').count(), LIVE.len());
     for (setting, value) in LIVE.iter().zip(values.split(' ')) {
         let new = change(&member(), &[(setting.name, value)]).expect(setting.name);

@@ -66,6 +66,29 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     memory_size(text.as_bytes()).ok_or_else(|| "argument must be a memory value".into())
 }
 
+/// The hard limit of class `pubsub` in a value of `client-output-buffer-limit`.
+///
+/// Other clients are paused instead of disconnected, and a soft limit has no counterpart.
+pub fn subscriber_limit(text: &str) -> Result<String, String> {
+    /// Stands for no limit. The connection memory is used up first.
+    const UNLIMITED: u64 = 1 << 40;
+    let (words, mut limit) = (Vec::from_iter(text.split_whitespace()), None);
+    for class in words.chunks(4) {
+        let [name, hard, soft, seconds] = class else {
+            return Err("Wrong number of arguments in buffer limit configuration.".into());
+        };
+        let (hard, _, _) = (bytes(hard)?, bytes(soft)?, integer_between(seconds, 0, i64::MAX)?);
+        match name.to_ascii_lowercase().as_str() {
+            "pubsub" => limit = Some(if hard == 0 { UNLIMITED } else { hard }),
+            "normal" | "slave" | "replica" => {}
+            _ => return Err("Invalid client class specified in buffer limit configuration.".into()),
+        }
+    }
+    let limit =
+        limit.ok_or("only the class pubsub has a limit: other clients are paused instead")?;
+    Ok(format!("{limit}B"))
+}
+
 /// Our name for one of Redis' eviction policies.
 pub fn policy(text: &str) -> Result<String, String> {
     by_name(&REDIS_POLICIES, text, ONE_OF).map(|policy| policy.name().into())

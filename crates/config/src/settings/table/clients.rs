@@ -84,11 +84,12 @@ pub(super) static ROWS: &[Setting] = &[
         .part_of("per client"),
     setting("subscriber-queue", Connections, field!(queues.subscriber_bytes_max, SIZE))
         .help("A subscriber whose backlog of messages exceeds this is disconnected")
-        .default("8MiB")
+        .default("32MiB")
+        .live()
         .redis(
             &["client-output-buffer-limit"],
             |it| format!("normal 0 0 0 slave 0 0 0 pubsub {} 0 0", it.queues.subscriber_bytes_max),
-            Set::Immutable,
+            Set::Value(crate::settings::redis::subscriber_limit),
         )
         .line("subscriber queue"),
     setting("tracking-memory", Connections, field!(tracking_memory_bytes, SIZE))
@@ -108,8 +109,8 @@ pub(super) static ROWS: &[Setting] = &[
     setting("auth-file", Authentication, AUTH_FILE)
         .short('Y')
         .help(
-            "Require a login from this file (mode 600): `user:password` lines, or ACLs in a \
-             `.toml` file",
+            "Require a login from this file (mode 600): `user:password` lines, Redis' ACL file, \
+             or ACLs in a `.toml` file",
         )
         .line_with("users", users)
         .line_means("The users who may log in, on the client ports and the admin port"),
