@@ -155,17 +155,9 @@ impl Engine {
         let Execution { purpose, form, commands, position, stage, .. } = execution;
         let Stage::Replying(transaction) = stage else { unreachable!("it is done") };
         let (rest, is_first) = (&commands[*position..], *position == 0);
-        let planned = context;
-        let now = transaction.times.of_execution().unwrap_or(planned.now);
-        let context = &Context { now, ..*planned };
-        let step = match next_step(session, *form, rest, context) {
-            // An expiry time that has been planned may overflow at the later time.
-            Step::Reply { reply: ImmediateReply::Bytes([b'-', ..]), .. } if now != planned.now => {
-                next_step(session, *form, rest, planned)
-            }
-            step => step,
-        };
-        match step {
+        let (planned, now) = (context.now, transaction.times.of_execution().unwrap_or(context.now));
+        let context = &Context { now, ..*context };
+        match next_planned_step(session, *form, rest, planned, context) {
             Step::Request { consumed, request, reply_context, .. } => {
                 *position += consumed;
                 let response = transaction.next_reply(self.router.owner(&request));
@@ -184,20 +176,9 @@ impl Engine {
                 self.reply_immediately(session, &rest[..consumed], reply, out);
             }
             Step::Channel { consumed, command, reply_context } => {
-                let is_publish = matches!(command, ChannelCommand::Publish { .. });
-                if let Some(receivers) = is_publish.then(|| transaction.next_receivers()).flatten()
+                if !reply_to_published(session, (command, &reply_context), transaction, out)
+                    && !self.execute_on_channel(session, command, &reply_context, now, out, outbox)
                 {
-                    if reply_context.form.has_reply() {
-                        session.reply(out, |out| encode_receivers(receivers, out));
-                    }
-                } else if !self.execute_on_channel(
-                    session,
-                    command,
-                    &reply_context,
-                    now,
-                    out,
-                    outbox,
-                ) {
                     // An unsubscribe-all has paused, and is decoded again to continue.
                     return ControlFlow::Continue(());
                 }
@@ -328,6 +309,39 @@ fn next_step<'b>(
     let step = resp(&mut session.decoder).next_collected(commands, context);
     // Replies that wait in the pipeline are written elsewhere, so suppress them in the step.
     if form.has_reply() { step } else { step.without_reply() }
+}
+
+/// Like [`next_step`], for a command that was planned at the earlier time `planned`.
+fn next_planned_step<'b>(
+    session: &mut Session,
+    form: RespForm,
+    commands: &'b [u8],
+    planned: Instant,
+    context: &Context<'b>,
+) -> Step<'b> {
+    match next_step(session, form, commands, context) {
+        // An expiry time that was valid then may overflow now.
+        Step::Reply { reply: ImmediateReply::Bytes([b'-', ..]), .. } if context.now != planned => {
+            next_step(session, form, commands, &Context { now: planned, ..*context })
+        }
+        step => step,
+    }
+}
+
+/// Writes the reply to a PUBLISH whose message the transaction has delivered. False for any other
+/// command.
+fn reply_to_published(
+    session: &mut Session,
+    (command, reply_context): (ChannelCommand<'_>, &ReplyContext<'_>),
+    transaction: &mut Transaction,
+    out: &mut impl BoundedOutput,
+) -> bool {
+    let ChannelCommand::Publish { .. } = command else { return false };
+    let Some(receivers) = transaction.next_receivers() else { return false };
+    if reply_context.form.has_reply() {
+        session.reply(out, |out| encode_receivers(receivers, out));
+    }
+    true
 }
 
 /// Passes an admin command to the node as if newly arrived, copied to the turn's scratch memory.

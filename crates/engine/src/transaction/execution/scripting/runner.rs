@@ -339,18 +339,13 @@ impl Runner {
                 self.form = reply_context.form;
                 // The message is sent when the script ends, to the subscribers that are counted now.
                 self.messages.extend_from_slice(rest);
-                if self.scope > LockScope::Keys {
-                    self.publications.push(Publication::new(kind, channel, message));
+                let publication = (self.scope > LockScope::Keys)
+                    .then(|| Publication::new(kind, channel, message));
+                match publication.as_ref().and_then(|it| receiver_tour(it, host)) {
+                    Some(tour) => self.nested = Some(Box::new(tour)),
+                    None => DataWriter(out).integer(0),
                 }
-                let may_subscribe = |core: &u32| {
-                    self.scope > LockScope::Keys
-                        && host.node.as_ref().is_none_or(|it| it.may_subscribe(*core, channel))
-                };
-                let cores: Vec<_> = (0..host.pools.len() as u32).filter(may_subscribe).collect();
-                match cores.is_empty() {
-                    true => DataWriter(out).integer(0),
-                    false => self.nested = Some(Box::new(Tour::of_publish(kind, channel, cores))),
-                }
+                self.publications.extend(publication);
             }
             Step::Admin { command: AdminCommand::Denied(denial), reply_context, .. } => {
                 encode_admin(&reply_context, AdminReply::Forbidden(denial), out);
@@ -460,6 +455,15 @@ impl Runner {
         prepend_section(WITH_CALLS, &self.calls, &mut self.run.buffer);
         ProgramStep::Done(Response::Data(EncodedResp(&self.run.buffer)))
     }
+}
+
+/// The tour that counts the receivers of a message, if any core may have some.
+fn receiver_tour(message: &Publication, host: &ScriptHost) -> Option<Tour> {
+    let channel = message.channel();
+    let may_subscribe =
+        |core: &u32| host.node.as_ref().is_none_or(|it| it.may_subscribe(*core, channel));
+    let cores: Vec<_> = (0..host.pools.len() as u32).filter(may_subscribe).collect();
+    (!cores.is_empty()).then(|| Tour::of_publish(message.kind, channel, cores))
 }
 
 /// The program of a script's command that is no request, or else the command's encoded reply.
