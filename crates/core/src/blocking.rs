@@ -5,7 +5,8 @@
 //! the nodes that coordinate their writes. When a key gets elements, its owner wakes the
 //! longest-waiting client, whose home runs another round. So elements are popped only for a client
 //! that is still connected, and by an ordinary request: no wait queue holds an element, and no
-//! element is lost with a node.
+//! element is lost with a node. On a standalone node, the key is *promised* until that round has
+//! ended: other commands that could see or take its elements start again afterwards.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -66,9 +67,9 @@ pub(crate) struct BlockedPops {
     /// Connection memory that each client waits for, to pop a long element; by wait id.
     for_capacity: BTreeMap<u64, u32>,
     queues: KeyQueues,
-    /// Pops from keys that a transaction has locked, retried once per turn. As messages to this
-    /// core they would starve the message that ends the transaction.
-    postponed: Vec<WaitMessage>,
+    /// Pops that wait for a lock, or for this many of the shard's tickets, retried once per turn. As
+    /// messages to this core they would starve the message that ends the transaction.
+    postponed: Vec<(u64, WaitMessage)>,
     /// Pop attempts that returned to this core in this turn.
     attempts: VecDeque<Box<Transaction>>,
     /// Notes to send to other nodes at the end of the turn.
@@ -175,21 +176,36 @@ impl BlockedPops {
         mesh: &mut Mesh,
     ) {
         match message {
-            WaitMessage::Pop { waiter, function, key, allowance: reply_limit } => {
-                let Some(outcome) =
-                    self.queues.pop(cx.engine, cx.now, waiter, &key, function, reply_limit)
-                else {
-                    let again = WaitMessage::Pop { waiter, function, key, allowance: reply_limit };
-                    return self.postponed.push(again);
-                };
-                mesh.send(waiter.core.into(), CoreMessage::Wait(outcome));
-                self.queues.call_next(cx.engine, cx.now, &key, mesh);
+            WaitMessage::Pop { .. } => {
+                self.pop_after(cx, cx.engine.issued_tickets(), message, mesh)
             }
             WaitMessage::OverAllowance { id, bytes } => self.await_capacity(cx.clients, id, bytes),
             WaitMessage::Popped { id, element } => {
                 self.take_element(cx, id, element.as_deref(), mesh)
             }
             WaitMessage::Note(note) => self.on_wait_note(cx, note, mesh),
+        }
+    }
+
+    /// Executes a [`WaitMessage::Pop`] once the shard has served this many `tickets`.
+    fn pop_after(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        tickets: u64,
+        pop: WaitMessage,
+        mesh: &mut Mesh,
+    ) {
+        let WaitMessage::Pop { waiter, function, ref key, allowance: reply_limit } = pop else {
+            unreachable!("only pops are postponed");
+        };
+        if cx.engine.has_served_tickets(tickets)
+            && let Some(outcome) =
+                self.queues.pop(cx.engine, cx.now, waiter, key, function, reply_limit)
+        {
+            mesh.send(waiter.core.into(), CoreMessage::Wait(outcome));
+            self.queues.call_next(cx.engine, cx.now, key, mesh);
+        } else {
+            self.postponed.push((tickets, pop));
         }
     }
 
@@ -202,8 +218,8 @@ impl BlockedPops {
         links: Option<&mut LinkTable>,
     ) -> bool {
         if !self.postponed.is_empty() {
-            for message in std::mem::take(&mut self.postponed) {
-                self.on_wait(cx, message, mesh);
+            for (tickets, pop) in std::mem::take(&mut self.postponed) {
+                self.pop_after(cx, tickets, pop, mesh);
             }
         }
         while let Some(transaction) = self.attempts.pop_front() {

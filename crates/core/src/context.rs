@@ -59,6 +59,7 @@ impl<'c> CoreContext<'c> {
 
     /// Completes a request with the response of another core.
     pub(crate) fn complete(&mut self, to: ReplyTo, response: &Response<'_>) {
+        self.engine.record_response(|core| to.requester(core));
         let failure = self.clients.complete(to, response, self.engine.monitor(), self.now);
         self.engine.commands_mut().end(failure);
     }

@@ -11,6 +11,10 @@
 //! still respond. Responses are always accepted; a request is accepted only if there is capacity
 //! for its response.
 //!
+//! The requests of a turn take a ticket of each shard, and a shard serves its lanes in the order of
+//! those tickets ([`Sequencer`]). A core also has lanes to itself, for requests that must keep
+//! their place in that order.
+//!
 //! A turn visits only the cores that it has messages for or from, so its cost does not grow with
 //! the number of cores.
 //!
@@ -25,24 +29,24 @@ use std::os::fd::RawFd;
 use std::sync::Arc;
 
 use super::core_message::{CoreMessage, ReplyTo};
-use ringlane_engine::cluster::PeerOutbox;
-use ringlane_engine::{CoreRequest, Engine, WORK_WEIGHT};
+use ringlane_engine::Sequencer;
 use ringlane_io::{CoreSet, Host, SharedCoreSet};
 use ringlane_metrics::latency::LatencyHistogram;
 use ringlane_pubsub::{ChangedKey, ChangedKeys};
 use ringlane_types::channel::Publication;
 use ringlane_types::codec;
 use ringlane_types::request::{Consistency, Request, Response};
-use ringlane_types::time::Instant;
 
 mod deprecated;
 mod interest;
 mod lane;
 mod message_lane;
+mod serving;
 
 pub(crate) use interest::Interests;
-use lane::{HEAD_BYTES, Head, Receiver, Sender, lane};
+use lane::{Head, Receiver, RequestReceiver, RequestSender, Sender, lane, request_lane};
 pub use message_lane::MessageLane;
+use serving::DueTickets;
 
 /// One core's ends of the queues between cores.
 pub struct Mesh {
@@ -58,6 +62,12 @@ pub struct Mesh {
     incoming: CoreSet,
     /// The cores for which messages may be collected.
     outgoing: CoreSet,
+    pub(crate) sequencer: Sequencer,
+    /// The cores whose collected requests have no ticket yet.
+    unticketed: CoreSet,
+    /// Whether the order among those requests matters.
+    are_ordered: bool,
+    due: DueTickets,
     pub(crate) interests: Arc<Interests>,
     /// Whether keyspace notifications are enabled in this turn.
     reports_events: bool,
@@ -73,16 +83,16 @@ pub struct Mesh {
 }
 
 struct Peer {
-    requests_out: Sender,
+    requests_out: RequestSender,
     replies_out: Sender,
-    requests_in: Receiver,
+    requests_in: RequestReceiver,
     replies_in: Receiver,
 }
 
 impl Peer {
     #[inline]
     fn has_arrivals(&self) -> bool {
-        self.requests_in.has_more() || self.replies_in.has_more()
+        !self.requests_in.tickets.is_empty() || self.replies_in.has_more()
     }
 }
 
@@ -91,6 +101,7 @@ impl Peer {
 pub fn build(core_count: usize, ring_bytes: usize, host: &Host) -> (Vec<Mesh>, Vec<MessageLane>) {
     let interests = Arc::new(Interests::new(core_count));
     let senders: Arc<[_]> = (0..core_count).map(|_| SharedCoreSet::default()).collect();
+    let sequencer = Sequencer::new(core_count);
     let mut meshes: Vec<Mesh> = (0..core_count)
         .map(|core| Mesh {
             staged_bytes_max: ring_bytes,
@@ -100,6 +111,10 @@ pub fn build(core_count: usize, ring_bytes: usize, host: &Host) -> (Vec<Mesh>, V
             senders: senders.clone(),
             incoming: CoreSet::default(),
             outgoing: CoreSet::default(),
+            sequencer: sequencer.clone(),
+            unticketed: CoreSet::default(),
+            are_ordered: false,
+            due: DueTickets::default(),
             interests: interests.clone(),
             reports_events: false,
             sleepers: Vec::new(),
@@ -111,9 +126,12 @@ pub fn build(core_count: usize, ring_bytes: usize, host: &Host) -> (Vec<Mesh>, V
         })
         .collect();
     for one in 0..core_count {
+        let (requests_out, requests_in) = request_lane(ring_bytes, host);
+        let (replies_out, replies_in) = lane(ring_bytes, host);
+        meshes[one].peers[one] = Some(Peer { requests_out, replies_out, requests_in, replies_in });
         for other in one + 1..core_count {
-            let (requests_there, requests_there_in) = lane(ring_bytes, host);
-            let (requests_back, requests_back_in) = lane(ring_bytes, host);
+            let (requests_there, requests_there_in) = request_lane(ring_bytes, host);
+            let (requests_back, requests_back_in) = request_lane(ring_bytes, host);
             let (replies_there, replies_there_in) = lane(ring_bytes, host);
             let (replies_back, replies_back_in) = lane(ring_bytes, host);
             let (near, far) = MessageLane::pair_among(core_count);
@@ -148,8 +166,6 @@ pub fn build(core_count: usize, ring_bytes: usize, host: &Host) -> (Vec<Mesh>, V
 const TURN_BYTES: usize = 256 << 10;
 /// A response counts as at least this many bytes: handling it takes as long as copying this many.
 const REPLY_BYTES_MIN: usize = 128;
-/// Maximum requests of other cores per turn, including the work of their evictions and moves.
-const REQUESTS_PER_TURN: usize = 2048;
 
 impl Mesh {
     /// Number of cores.
@@ -161,7 +177,7 @@ impl Mesh {
     #[inline]
     fn peer(&mut self, core: u32) -> &mut Peer {
         self.outgoing.insert(core as usize);
-        self.peers[core as usize].as_mut().expect("no core sends to itself")
+        self.peers[core as usize].as_mut().expect("all cores are connected")
     }
 
     /// The cores whose messages may wait here.
@@ -181,11 +197,36 @@ impl Mesh {
         request: &Request<'_>,
     ) {
         let bytes = codec::encoded_request_bytes(request);
-        let limit = self.staged_bytes_max;
-        let sender = &mut self.peer(core).requests_out;
         let head = Head { to, consistency };
-        sender.stage(head, bytes, |place| codec::encode_request(request, place));
-        self.full |= sender.staged_bytes() > limit;
+        self.stage_request(core, head, bytes, |place| codec::encode_request(request, place));
+    }
+
+    /// Collects a transaction's claim on keys of `core`.
+    pub(crate) fn claim(&mut self, core: u32, claim: &[u8]) {
+        let nobody = ReplyTo::of(&Default::default());
+        let head = Head { to: nobody, consistency: Consistency::default() };
+        self.stage_request(core, head, claim.len(), |place| place.copy_from_slice(claim));
+        self.require_order();
+    }
+
+    #[inline]
+    fn stage_request(
+        &mut self,
+        core: u32,
+        head: Head,
+        bytes: usize,
+        encode: impl FnOnce(&mut [u8]),
+    ) {
+        self.unticketed.insert(core as usize);
+        let peer = self.peers[core as usize].as_mut().expect("all cores are connected");
+        peer.requests_out.stage(head, bytes, encode);
+        self.full |= peer.requests_out.messages.staged_bytes() > self.staged_bytes_max;
+    }
+
+    /// See [`Outbox::require_order`](ringlane_engine::Outbox::require_order).
+    #[inline]
+    pub(crate) fn require_order(&mut self) {
+        self.are_ordered = true;
     }
 
     /// The mesh index of the control executor.
@@ -251,7 +292,7 @@ impl Mesh {
     /// Moves the sampled queue latencies of buffers from other cores to `times`.
     pub fn take_queue_times(&mut self, times: &mut LatencyHistogram) {
         for peer in self.peers.iter_mut().flatten() {
-            times.take_from(&mut peer.requests_in.queue_times);
+            times.take_from(&mut peer.requests_in.messages.queue_times);
             times.take_from(&mut peer.replies_in.queue_times);
         }
     }
@@ -272,27 +313,32 @@ impl Mesh {
         // A lane from which messages were taken may owe its sender a notification.
         let mut cores = std::mem::take(&mut self.outgoing);
         cores |= &self.incoming;
+        if !self.unticketed.is_empty() {
+            cores |= &self.unticketed;
+            self.take_tickets();
+        }
         for core in cores {
-            let (Some(peer), Some(lane)) = (&mut self.peers[core], &mut self.lanes[core]) else {
-                unreachable!("no core sends to itself");
-            };
+            let peer = self.peers[core].as_mut().expect("all cores are connected");
+            let mut lane = self.lanes[core].as_mut();
             let mut published = peer.requests_out.publish();
             published |= peer.replies_out.publish();
-            published |= lane.publish();
-            if published && self.senders[core].insert(self.core as usize) {
+            published |= lane.as_mut().is_some_and(|lane| lane.publish());
+            if core == self.core as usize {
+                self.incoming.insert(core);
+            } else if published && self.senders[core].insert(self.core as usize) {
                 self.sleepers.extend(self.host.notify(core));
             }
-            if peer.requests_out.staged_bytes() > 0
+            if peer.requests_out.is_behind()
                 || peer.replies_out.staged_bytes() > 0
-                || lane.is_behind()
+                || lane.as_ref().is_some_and(|lane| lane.is_behind())
             {
                 behind = true;
                 self.outgoing.insert(core);
             }
-            if !peer.has_arrivals() && !lane.has_arrivals() {
+            if !peer.has_arrivals() && !lane.is_some_and(|lane| lane.has_arrivals()) {
                 self.incoming.remove(core);
             }
-            self.full |= peer.requests_out.staged_bytes() > self.staged_bytes_max;
+            self.full |= peer.requests_out.messages.staged_bytes() > self.staged_bytes_max;
         }
         // Messages that do not fit wait without keeping this core awake: the control executor
         // signals when it has consumed some.
@@ -300,6 +346,15 @@ impl Mesh {
             self.host.wake(self.peers.len());
         }
         behind
+    }
+
+    /// Gives the collected requests their place in the node's order.
+    fn take_tickets(&mut self) {
+        let Self { sequencer, unticketed, are_ordered, peers, .. } = self;
+        sequencer.issue(std::mem::take(unticketed), std::mem::take(are_ordered), |core, number| {
+            let peer = peers[core].as_mut().expect("all cores are connected");
+            peer.requests_out.attach_ticket(number);
+        });
     }
 
     /// The net ring of a core that was asleep when something was published for it, to wake it by a
@@ -318,75 +373,26 @@ impl Mesh {
         !self.senders[self.core as usize].is_empty()
             || self.incoming.clone().any(has_sent)
             || self.lanes.last().into_iter().flatten().any(MessageLane::has_arrivals)
-            || !self.own.is_empty()
+            || self.has_own()
     }
 
     /// Whether messages for other cores, or for this one, have been collected.
     #[inline]
     pub(crate) fn has_collected(&self) -> bool {
-        !self.outgoing.is_empty() || self.has_own()
+        !self.outgoing.is_empty() || !self.unticketed.is_empty() || !self.own.is_empty()
     }
 
-    /// Whether this core has sent a message to itself.
+    /// Whether this core has collected requests for itself.
+    #[inline]
+    pub(crate) fn has_collected_own(&self) -> bool {
+        self.unticketed.contains(self.core as usize)
+    }
+
+    /// Whether there is work of which no other core notifies this one: its messages to itself, and
+    /// requests that are due.
     #[inline]
     pub(crate) fn has_own(&self) -> bool {
-        !self.own.is_empty()
-    }
-
-    /// Executes requests of other cores, while there is capacity for the responses, up to the
-    /// turn's limit. Responses from other nodes follow later, through [`Mesh::reply`]. Returns the
-    /// number of requests.
-    pub fn serve(
-        &mut self,
-        engine: &mut Engine,
-        now: Instant,
-        links: &mut impl PeerOutbox,
-    ) -> usize {
-        let mut served = 0;
-        let work = engine.shard().work();
-        for core in self.poll_senders() {
-            let left = &mut self.serve_bytes_left;
-            let Some(Peer { requests_in, replies_out, .. }) = &mut self.peers[core] else {
-                continue;
-            };
-            while *left > 0
-                && is_turn_short(served, engine, work)
-                && replies_out.staged_bytes() <= self.staged_bytes_max
-                && !engine.is_saturated()
-                && requests_in.take()
-            {
-                // The requester may have enabled change notifications just before.
-                let events = self.reports_events;
-                if !engine.shard().is_followed() && self.interests.want_changes(events) {
-                    engine.shard_mut().track_changes(true);
-                }
-                self.outgoing.insert(core);
-                let mut handled_bytes = 0;
-                let requests = requests_in.messages().map(|(Head { to, consistency }, message)| {
-                    CoreRequest { requester: to.requester(core as u32), consistency, message }
-                });
-                let awaits_lock = engine.serve(
-                    requests,
-                    now,
-                    links,
-                    #[inline(always)]
-                    |asked, response| {
-                        served += 1;
-                        handled_bytes += HEAD_BYTES + asked.message.len();
-                        let reply_bytes = response.map_or(0, |response| {
-                            stage(replies_out, ReplyTo::of(&asked.requester), response)
-                        });
-                        *left = left.saturating_sub(asked.message.len() + reply_bytes);
-                        *left > 0
-                    },
-                );
-                requests_in.advance(handled_bytes);
-                if awaits_lock {
-                    break;
-                }
-            }
-        }
-        served
+        !self.own.is_empty() || self.due.has_next() || self.incoming.contains(self.core as usize)
     }
 
     /// Queues a response for a core whose request did not complete at once.
@@ -482,13 +488,6 @@ impl Mesh {
             _ => staged.push_back(CoreMessage::Receivers(vec![(to, receivers)])),
         }
     }
-}
-
-/// Whether more requests of other cores may be executed in a turn that has executed this many,
-/// given the shard's `work` at its start.
-fn is_turn_short(served: usize, engine: &Engine, work: u32) -> bool {
-    let work = engine.shard().work().wrapping_sub(work);
-    served + (WORK_WEIGHT * work) as usize <= REQUESTS_PER_TURN
 }
 
 /// Queues a response and returns its length in bytes.

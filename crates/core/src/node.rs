@@ -62,8 +62,6 @@ pub struct SharedNode {
     pub scripts: Option<Arc<Scripts>>,
     /// The statistics that scripts can read.
     pub(crate) script_stats: crate::published_stats::PublishedStats,
-    /// The count of atomic writes on several cores.
-    pub(crate) spanning_writes: ringlane_engine::SpanningWrites,
     /// Statistics of each core.
     pub cores: Box<[CoreLoad]>,
     /// The number of threads that are to run the cores.
@@ -188,7 +186,6 @@ impl SharedNode {
             quotas: Quotas::default(),
             watchers: Watchers::default(),
             script_stats: Default::default(),
-            spanning_writes: Default::default(),
             knobs: Mutex::new(MemcachedKnobs { detail, ..MemcachedKnobs::default() }),
             log_limiter: Mutex::new(LogLimiter::new()),
             members: Mutex::new(None),

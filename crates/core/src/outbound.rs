@@ -114,6 +114,15 @@ impl Outbox for ConnectionOutbox<'_, '_> {
         self.outbound.mesh.request(core, to, consistency, request);
     }
 
+    #[inline]
+    fn require_order(&mut self) {
+        self.outbound.mesh.require_order();
+    }
+
+    fn claim(&mut self, core: u32, claim: &[u8]) {
+        self.outbound.mesh.claim(core, claim);
+    }
+
     fn requires_login(&self) -> bool {
         self.node.requires_login()
     }

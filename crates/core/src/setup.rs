@@ -62,7 +62,6 @@ pub fn engine(
     if !config.permissions.dump {
         engine.forbid_listings();
     }
-    engine.share_spanning_writes(node.spanning_writes.clone());
     engine.response_hooks_mut().hides_cas = !config.permissions.cas;
     engine.response_hooks_mut().prefixes = config.prefix_delimiter.map(|delimiter| {
         let mut prefixes = PrefixCounters::new(delimiter);

@@ -90,6 +90,7 @@ pub(crate) fn advance(
     links: Option<&mut LinkTable>,
 ) -> bool {
     let here = cx.engine.config().core;
+    cx.engine.send_claims(cx.now, |core, claim| mesh.claim(core, claim));
     let mut home = Vec::new();
     let mut budget = Budget::new(REQUESTS_PER_TURN);
     let mut pass_on = |core, transaction| {

@@ -104,6 +104,9 @@ impl Core {
         engine.share_subscriptions(mesh.interests.clone());
         let number = engine.config().core as usize;
         let cluster = CoreCluster::new(number as u16, &node).map(Box::new);
+        if cluster.is_none() {
+            engine.share_sequencer(mesh.sequencer.clone());
+        }
         let journal = node.journal.clone().map(journaling::CoreJournal::new);
         Self {
             has_remote_work: cluster.is_some() || engine.has_backed_keys(),
@@ -200,6 +203,9 @@ impl Core {
     /// Serves other cores, and resumes the requests that have waited for them. False
     /// if a budget is used up, so that this turn should have no other.
     pub(crate) fn exchange(&mut self, neighbours: &mut dyn Neighbours) -> bool {
+        if self.mesh.has_collected_own() {
+            self.publish_early();
+        }
         let mut worked = self.serve_cores();
         worked |= self.take_messages();
         self.core.end_part(StallCause::Requests);
@@ -241,7 +247,7 @@ impl Core {
     }
 
     /// Publishes the messages of an exchange, so that the other cores of the thread can handle them
-    /// in this turn. True if the core has sent a message to itself.
+    /// in this turn. True if the core has work for another exchange.
     #[inline]
     pub(crate) fn publish_early(&mut self) -> bool {
         if self.mesh.has_collected() {
@@ -253,7 +259,7 @@ impl Core {
             self.publish();
             self.record_outcome(false, more);
         }
-        self.mesh.has_own()
+        self.mesh.has_own() || self.engine().has_unblocked()
     }
 
     /// Ends a turn: does a slice of background work, and requests the sends.
@@ -291,10 +297,10 @@ impl Core {
         });
     }
 
-    /// Whether messages of other cores wait here.
+    /// Whether messages of other cores wait here, or requests that have got their locks.
     #[inline]
     pub(crate) fn has_arrivals(&self) -> bool {
-        self.mesh.has_arrivals()
+        self.mesh.has_arrivals() || self.engine().has_unblocked()
     }
 
     /// The time until the core has work without any event, apart from its heartbeat.
@@ -341,20 +347,19 @@ impl Core {
         engine.sweep_fields(now) || has_more
     }
 
-    /// Takes the responses of other cores and executes their requests. False if there were none.
+    /// Executes the requests of the mesh, and takes its responses. False if there were none.
     #[inline]
     fn serve_cores(&mut self) -> bool {
         let scheduler = self.core.scheduler();
         let must_wait =
             scheduler.is_held_back() || self.is_log_overrun() && scheduler.is_paused(self.now());
         let cx = &mut self.core.context();
-        let replied = self.mesh.replies(|to, response| cx.complete(to, response)) > 0;
         let served = match &mut self.cluster {
             _ if must_wait => 0,
             None => self.mesh.serve(cx.engine, cx.now, &mut NoPeers),
             Some(cluster) => self.mesh.serve(cx.engine, cx.now, &mut cluster.links),
         };
-        replied || served > 0
+        self.mesh.replies(|to, response| cx.complete(to, response)) + served > 0
     }
 
     /// Sends the turn's output to other cores, clients and other nodes. True if work is left.
@@ -489,8 +494,8 @@ impl Core {
         self.await_journal();
         let is_late = self.node().stopping_for() > Duration::from_secs(4);
         // A collection that a long command has only partly changed cannot be saved.
-        (self.core.context().clients.table().count() == 0 && !self.core.engine().has_locks()
-            || is_late)
+        let is_busy = self.engine().is_contended() || self.engine().has_pipelined_writes();
+        (self.core.context().clients.table().count() == 0 && !is_busy || is_late)
             && self.core.engine().unfinished_keys().next().is_none()
             && !self.core.engine().shard().is_mid_transaction()
     }

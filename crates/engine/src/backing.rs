@@ -12,7 +12,6 @@
 use std::mem;
 
 use crate::cluster::{PeerOutbox, ReplicaRequest};
-use crate::defer::defer;
 use crate::response_hooks::count_prefix;
 use crate::storage::{CLUSTERED, STANDALONE};
 use crate::{Engine, Outbox, ParsedRequest, Session};
@@ -87,10 +86,11 @@ impl Engine {
         self.traffic.forwarded += u64::from(!is_own);
         self.commands.call(&reply_context.form);
         if pipeline.conflicts(order) {
-            return defer(&request, &reply_context, None, pipeline);
+            return pipeline.defer(&reply_context, order, None, &request);
         }
-        let sequence =
-            self.reserve_slot::<true>(&mut request, order, &reply_context, pipeline, outbox);
+        // It may wait for the database, and so be overtaken.
+        let (allowed, _) = self.limit_reply(&mut request, pipeline, outbox);
+        let sequence = pipeline.reserve_allowed(&reply_context, allowed, order);
         self.storage.hooks.record_awaited(sequence, &request);
         let consistency = reply_context.form.consistency(pipeline.consistency);
         match is_own {

@@ -201,6 +201,11 @@ impl BlockedClients {
         is_awaited
     }
 
+    /// Whether a client has been woken to take elements from a key, and has not done so yet.
+    pub fn has_woken(&self, key: &KeyBuf) -> bool {
+        self.by_key.get(key).is_some_and(|list| matches!(list.turn, Some((_, Some(_)))))
+    }
+
     /// Returns when [`BlockedClients::take_due`] will next return a key.
     #[inline]
     pub fn next_due(&self) -> Option<Instant> {

@@ -48,7 +48,8 @@ impl Engine {
     ) -> Option<Stop<'static>> {
         if let ChannelCommand::Publish { channel, message, .. } = command {
             // Subscribers must find what the connection has written before the message.
-            if session.pipeline.has_writes() {
+            let is_serial = self.storage.cluster.is_none();
+            if session.pipeline.has_writes() || is_serial && session.pipeline.has_loose() {
                 return Some(Stop::HeldBack);
             }
             let mut waits = false;
@@ -239,9 +240,10 @@ impl Engine {
         }
         // The message's bytes are held until the last core has responded.
         let allowed = Allowed { bytes: message.len() as u32, reserved: 0, alone: false };
+        let order = if self.storage.cluster.is_none() { Order::BARRIER } else { Order::default() };
         let mut sequences = (1..=others.len() + nodes).map(|number| {
             let reply_context = ReplyContext { form: part(number), key: &[], tail: &[] };
-            session.pipeline.reserve_allowed(&reply_context, allowed, Order::default())
+            session.pipeline.reserve_allowed(&reply_context, allowed, order)
         });
         if !others.is_empty() {
             let publication = Publication::new(kind, channel, message);

@@ -1,7 +1,8 @@
 //! Applies backpressure to reads: postpones a read whose value exceeds the *reply limit*, the
 //! largest reply that its connection can currently buffer.
 //!
-//! Later requests that must not overtake such a read are postponed too.
+//! Later requests that must not overtake such a read are postponed too. For a Redis client of a
+//! standalone node, whose requests are *serial*, that is every request.
 
 use super::cluster::ReplicaRequest;
 use super::{BoundedOutput, Engine, Outbox, ParsedRequest, Session};
@@ -9,7 +10,7 @@ use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::pipeline::{
     Allowed, Claim, Completion, Deferred, Order, Pipeline, REPLY_LIMIT_BYTES_MIN,
 };
-use ringlane_protocol::{Output, ReplyContext, encode};
+use ringlane_protocol::{Output, ReplyContext, ReplyForm, encode};
 use ringlane_ring::Point;
 use ringlane_types::codec;
 use ringlane_types::request::{
@@ -42,11 +43,20 @@ pub enum Awaited {
 }
 
 impl Engine {
+    /// Which earlier and later requests of its connection a request must not be reordered with.
+    #[inline]
+    pub(super) fn order_of(&self, request: &Request<'_>, form: ReplyForm) -> Order {
+        let is_serial = matches!(form, ReplyForm::Resp(_))
+            && self.storage.cluster.is_none()
+            && !self.is_backed(request);
+        if is_serial { Order::of(request).serial() } else { Order::of(request) }
+    }
+
     /// Adds a request that another core or node serves to the pipeline, and sets its reply limit if
     /// the response may hold a value. The returned number identifies the request to
     /// [`Pipeline::complete`].
     #[inline(never)]
-    pub(super) fn wait(
+    fn wait(
         &self,
         request: &mut Request<'_>,
         order: Order,
@@ -54,36 +64,88 @@ impl Engine {
         pipeline: &mut Pipeline,
         outbox: &mut impl Outbox,
     ) -> u32 {
-        self.reserve_slot::<false>(request, order, reply_context, pipeline, outbox)
+        let (allowed, is_limited) = self.limit_reply(request, pipeline, outbox);
+        let is_loose = is_limited || self.storage.may_be_overtaken();
+        pipeline.reserve_allowed(reply_context, allowed, order.loose_if(is_loose))
     }
 
-    /// Like `wait`. A request for a backed key may wait for the database, and so be overtaken.
-    #[inline(always)]
-    pub(super) fn reserve_slot<const IS_BACKED: bool>(
-        &self,
+    /// Like `wait`, for a serial request.
+    #[inline(never)]
+    fn wait_in_series(
+        &mut self,
         request: &mut Request<'_>,
         order: Order,
         reply_context: &ReplyContext<'_>,
         pipeline: &mut Pipeline,
         outbox: &mut impl Outbox,
     ) -> u32 {
-        let mut allowed = Allowed::default();
-        let mut is_loose = IS_BACKED || self.storage.may_be_overtaken();
-        let may_be_long = request.operation.is_on_collection();
-        let is_limited = self.needs_reply_limit(&mut request.operation);
-        if let Some(reply_limit) = request.operation.reply_limit().filter(|_| is_limited) {
-            let bytes_max = self.pipeline_bytes_max(outbox);
-            allowed = pipeline.reply_limit(bytes_max, |bytes, claim| outbox.reserve(bytes, claim));
-            if allowed.bytes < self.router.config().shard.item_bytes_max || may_be_long {
-                *reply_limit = ReplyLimit(allowed.bytes);
-                is_loose = true;
-            }
+        let is_held = self.transactions.is_held_by_journal();
+        let is_get = !order.changes() && matches!(request.operation, Operation::Get(_));
+        let is_unlimited =
+            is_get && pipeline.expects_write() && !is_held && outbox.pressure_level() == 0;
+        let (allowed, is_limited) = match is_unlimited {
+            true => (Allowed::default(), false),
+            false => self.limit_reply(request, pipeline, outbox),
+        };
+        let order = order.loose_if(is_limited || is_held);
+        let sequence = pipeline.reserve_serial(reply_context, allowed, order, request);
+        self.record_serial(sequence, order, pipeline, outbox);
+        sequence
+    }
+
+    /// Prepares for sending the serial request `sequence` through the mesh.
+    #[inline]
+    pub(super) fn record_serial(
+        &mut self,
+        sequence: u32,
+        order: Order,
+        pipeline: &Pipeline,
+        outbox: &mut impl Outbox,
+    ) {
+        if sequence != pipeline.replied() {
+            outbox.require_order();
         }
-        pipeline.reserve_allowed(
-            reply_context,
-            allowed,
-            if is_loose { order } else { order.fixed() },
-        )
+        if order.changes() {
+            self.record_sent_write(|| outbox.requester(sequence));
+        }
+    }
+
+    /// Sets the reply limit of a request whose response may hold a value. Returns the limit, and
+    /// whether the request may return unexecuted.
+    #[inline(always)]
+    pub(super) fn limit_reply(
+        &self,
+        request: &mut Request<'_>,
+        pipeline: &Pipeline,
+        outbox: &mut impl Outbox,
+    ) -> (Allowed, bool) {
+        let may_be_long = request.operation.is_on_collection();
+        let needs_limit = self.needs_reply_limit(&mut request.operation);
+        let Some(reply_limit) = request.operation.reply_limit().filter(|_| needs_limit) else {
+            return (Allowed::default(), false);
+        };
+        let bytes_max = self.pipeline_bytes_max(outbox);
+        let allowed = pipeline.reply_limit(bytes_max, |bytes, claim| outbox.reserve(bytes, claim));
+        let is_limited = allowed.bytes < self.router.config().shard.item_bytes_max || may_be_long;
+        if is_limited {
+            *reply_limit = ReplyLimit(allowed.bytes);
+        }
+        (allowed, is_limited)
+    }
+
+    /// Whether a request for a key of this core would overtake others if it executed now.
+    #[inline]
+    fn must_queue(&self, request: &Request<'_>) -> bool {
+        self.transactions.locks.hold(request.hash) || self.transactions.tickets.are_pending()
+    }
+
+    /// Whether a request must be put off until a blocked client has taken its elements.
+    #[inline]
+    pub(super) fn yields_to_blocked(&self, request: &Request<'_>) -> bool {
+        self.storage.shard.is_promised(request.hash)
+            && self.storage.cluster.is_none()
+            && request.operation.is_on_collection()
+            && !request.operation.is_short_write()
     }
 
     /// Executes or forwards a request that may have to wait for other requests of its connection.
@@ -100,14 +162,17 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) {
         self.commands.call(&reply_context.form);
-        let order = Order::of(request);
+        let order = self.order_of(request, reply_context.form);
         if pipeline.conflicts(order) {
-            return defer(request, reply_context, None, pipeline);
+            return pipeline.defer(reply_context, order, None, request);
         }
-        if is_here {
-            return self.execute_limited(request, reply_context, pipeline, now, out);
+        if is_here && (!order.is_serial() || pipeline.is_empty() && !self.must_queue(request)) {
+            return self.execute_limited(request, order, reply_context, pipeline, now, out);
         }
-        let sequence = self.wait(request, order, reply_context, pipeline, outbox);
+        let sequence = match order.is_serial() {
+            true => self.wait_in_series(request, order, reply_context, pipeline, outbox),
+            false => self.wait(request, order, reply_context, pipeline, outbox),
+        };
         self.storage.hooks.record_awaited(sequence, request);
         let consistency = reply_context.form.consistency(pipeline.consistency);
         match point {
@@ -127,21 +192,25 @@ impl Engine {
     /// Executes a request for a key with this node as the sole replica, when the reply cannot be
     /// written at once, or not directly from the item.
     #[inline(never)]
-    pub(super) fn execute_limited(
+    fn execute_limited(
         &mut self,
         request: &mut Request<'_>,
+        order: Order,
         reply_context: &ReplyContext<'_>,
         pipeline: &mut Pipeline,
         now: Instant,
         out: &mut impl BoundedOutput,
     ) {
+        if self.yields_to_blocked(request) {
+            return pipeline.defer(reply_context, order, Some(0), request);
+        }
         if let Some(reply_limit) = request.operation.reply_limit() {
             *reply_limit = ReplyLimit(COPIED_BYTES_MAX);
         }
         let mut failure = Failure::default();
         self.storage.execute_standalone(request, now, |response| match response {
             Response::ReplyTooLarge { value_bytes, .. } => {
-                defer(request, reply_context, Some(*value_bytes), pipeline);
+                pipeline.defer(reply_context, order, Some(*value_bytes), request);
             }
             response => {
                 failure = Failure::of(&reply_context.form, response);
@@ -204,11 +273,11 @@ impl Engine {
             && !out.is_full()
         {
             from = position + 1;
-            let deferred = pipeline.deferred(position);
-            let mut request = codec::decode_request(&deferred.request).expect("encoded by a core");
+            let (deferred, order) = (pipeline.deferred(position), pipeline.order(position));
             if pipeline.is_behind(position) || needs_slices(deferred) {
                 continue;
             }
+            let mut request = codec::decode_request(&deferred.request).expect("encoded by a core");
             let owner = self.router.owner(&request);
             let mut point = None;
             if owner == self.router.core() && self.storage.cluster.is_some() {
@@ -217,15 +286,20 @@ impl Engine {
                 point = self.storage.point(request.full_key());
                 point.take_if(|at| self.storage.is_sole_replica(at));
             }
-            let is_read = self.needs_reply_limit(&mut request.operation);
-            let (is_own, is_backed) = (owner == self.router.core(), self.is_backed(&request));
-            let in_place = is_own && point.is_none() && !is_backed;
-            if in_place && position > 0 && !deferred.form().may_overtake() {
+            let is_local = owner == self.router.core() && point.is_none();
+            let is_local = is_local && !self.is_backed(&request);
+            // A serial request holds up later ones, so it waits only to spare a long value's copy.
+            let may_wait = !order.is_serial() || deferred.value_bytes > Some(COPIED_BYTES_MAX);
+            if is_local && position > 0 && may_wait && !deferred.form().may_overtake() {
                 continue;
             }
-            if in_place {
+            let is_queued = match order.is_serial() {
+                true => position > 0 || self.must_queue(&request),
+                false => self.transactions.locks.hold(request.hash),
+            };
+            if is_local && !is_queued {
                 let has_done_much = self.storage.shard.work().wrapping_sub(work) > WORK_MAX;
-                if has_done_much || self.transactions.locks.hold(request.hash) {
+                if has_done_much || self.yields_to_blocked(&request) {
                     return Awaited::Others;
                 }
                 let Some(reply_limit) = self.allow_here(&mut request, deferred, outbox) else {
@@ -237,39 +311,63 @@ impl Engine {
                 from = 0;
                 continue;
             }
-            if outbox.is_full() || (point.is_some() && self.storage.is_saturated()) {
-                return Awaited::Others;
-            }
-            let allowed = match is_read.then(|| self.allow(pipeline, position, outbox)) {
-                None => Allowed::default(),
-                Some(Ok(allowed)) => allowed,
-                Some(Err(awaited)) => return awaited,
-            };
-            let limited = is_read
-                && (allowed.bytes < self.router.config().shard.item_bytes_max
-                    || request.operation.is_on_collection());
-            let is_loose = limited || is_backed || self.storage.may_be_overtaken();
-            let (sequence, deferred) = pipeline.undefer(position, allowed, is_loose);
-            let request = codec::decode_request(&deferred.request).expect("decoded above");
-            // A request whose value length is known has been sent, and recorded, before.
-            if deferred.value_bytes.is_none() {
-                self.storage.hooks.record_awaited(sequence, &request);
-            }
-            let reply_limit = if limited { ReplyLimit(allowed.bytes) } else { ReplyLimit::FULL };
-            let request = &request.with_reply_limit(reply_limit);
-            let consistency = deferred.form().consistency(pipeline.consistency);
-            match point {
-                _ if is_own && is_backed => {
-                    self.begin_backed(outbox.requester(sequence), consistency, request, now);
-                }
-                None => outbox.send(owner, sequence, consistency, request),
-                Some(point) => {
-                    let demand = ReplicaRequest { request, consistency, point };
-                    self.storage.ask_replicas(outbox.requester(sequence), demand, now, outbox);
-                }
+            if let Err(awaited) = self.send_deferred(position, point, pipeline, now, outbox) {
+                return awaited;
             }
         }
         Awaited::Connection
+    }
+
+    /// Sends the deferred request at `position` to the core of its key, or to the replicas at `point`.
+    fn send_deferred(
+        &mut self,
+        position: usize,
+        point: Option<Point>,
+        pipeline: &mut Pipeline,
+        now: Instant,
+        outbox: &mut impl Outbox,
+    ) -> Result<(), Awaited> {
+        if outbox.is_full() || (point.is_some() && self.storage.is_saturated()) {
+            return Err(Awaited::Others);
+        }
+        let (deferred, order) = (pipeline.deferred(position), pipeline.order(position));
+        let mut request = codec::decode_request(&deferred.request).expect("encoded by a core");
+        let (owner, is_backed) = (self.router.owner(&request), self.is_backed(&request));
+        let is_own = owner == self.router.core();
+        let is_read = self.needs_reply_limit(&mut request.operation);
+        let allowed =
+            if is_read { self.allow(pipeline, position, outbox)? } else { Allowed::default() };
+        let limited = is_read
+            && (allowed.bytes < self.router.config().shard.item_bytes_max
+                || request.operation.is_on_collection());
+        let holds_others = match order.is_serial() {
+            true => self.transactions.is_held_by_journal(),
+            // Later requests for a key of this core could execute at once.
+            false => is_backed || is_own && point.is_none() || self.storage.may_be_overtaken(),
+        };
+        let (sequence, deferred) = pipeline.undefer(position, allowed, limited || holds_others);
+        let request = codec::decode_request(&deferred.request).expect("decoded above");
+        // A request whose value length is known has been sent, and recorded, before.
+        if deferred.value_bytes.is_none() {
+            self.storage.hooks.record_awaited(sequence, &request);
+        }
+        if order.is_serial() {
+            self.record_serial(sequence, order, pipeline, outbox);
+        }
+        let reply_limit = if limited { ReplyLimit(allowed.bytes) } else { ReplyLimit::FULL };
+        let request = &request.with_reply_limit(reply_limit);
+        let consistency = deferred.form().consistency(pipeline.consistency);
+        match point {
+            _ if is_own && is_backed => {
+                self.begin_backed(outbox.requester(sequence), consistency, request, now);
+            }
+            None => outbox.send(owner, sequence, consistency, request),
+            Some(point) => {
+                let demand = ReplicaRequest { request, consistency, point };
+                self.storage.ask_replicas(outbox.requester(sequence), demand, now, outbox);
+            }
+        }
+        Ok(())
     }
 
     /// Returns the reply limit for the deferred read at `position`, which goes to another core or
@@ -374,17 +472,6 @@ impl<O: Output> Output for Copied<'_, O> {
     fn value(&mut self, value: &Value<'_>, _item: Option<ItemRef>) {
         self.0.value(value, None);
     }
-}
-
-/// Defers a read whose value has `value_bytes` bytes, or a request that must stay in order.
-#[cold]
-pub(super) fn defer(
-    request: &Request<'_>,
-    reply_context: &ReplyContext<'_>,
-    value_bytes: Option<u32>,
-    pipeline: &mut Pipeline,
-) {
-    pipeline.defer(reply_context, Order::of(request), value_bytes, encoded(request));
 }
 
 /// Encodes a request, so that it can outlive its input buffer.

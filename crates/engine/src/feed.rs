@@ -3,14 +3,13 @@
 
 use arrayvec::ArrayVec;
 
-use crate::defer::defer;
 use crate::storage::{CLUSTERED, STANDALONE};
 use crate::{
     BATCH, Batch, BoundedOutput, Engine, EngineConfig, InputState, Outbox, ParsedRequest, Progress,
     Session, Stop, WORK_WEIGHT, quantum, timing,
 };
 use ringlane_protocol::command_stats::CommandId;
-use ringlane_protocol::pipeline::{Order, Pipeline};
+use ringlane_protocol::pipeline::Pipeline;
 use ringlane_protocol::resp::TransactionCommand;
 use ringlane_protocol::{AdminCommand, Context, ImmediateReply, ReplyContext, Step, probable_key};
 use ringlane_ring::Point;
@@ -80,8 +79,10 @@ impl Engine {
                 (self.storage.shard.work(), timing::before_batch(&self.commands, &batch, outbox));
             // One unit is always charged for a non-request step, even if there is none.
             let mut taken = batch.len() as u32 + 1 + quantum::of_input(at - begun);
-            if self.has_locks() {
-                self.execute_among_locks(&mut batch, session, context.now, out, outbox);
+            if self.has_locks()
+                || self.transactions.tickets.are_pending() && session.redis_decoder().is_some()
+            {
+                self.execute_contended(&mut batch, session, context.now, out, outbox);
             } else if self.storage.cluster.is_none() {
                 let pipeline = &mut session.pipeline;
                 let work = self.execute_batch::<STANDALONE>(
@@ -208,7 +209,7 @@ impl Engine {
                     value_bytes,
                     trailer_bytes,
                 }) => {
-                    if session.pipeline.conflicts(Order::of(&request)) {
+                    if session.pipeline.conflicts(self.order_of(&request, reply_context.form)) {
                         return session.stop_before(at, Stop::HeldBack);
                     }
                     self.storage.hooks.monitor_step(
@@ -407,11 +408,9 @@ impl Engine {
         neighbour_work
     }
 
-    /// Executes a batch while transactions hold locks on this core. Requests for locked keys are
-    /// deferred.
-    #[cold]
+    /// Executes a batch while this core [is contended](Engine::is_contended).
     #[inline(never)]
-    fn execute_among_locks(
+    fn execute_contended(
         &mut self,
         batch: &mut Batch<'_>,
         session: &mut Session,
@@ -424,11 +423,13 @@ impl Engine {
             let is_here = asked.owner == self.router.core();
             self.traffic.taken += 1;
             self.traffic.forwarded += u64::from(!is_here);
-            if is_here && self.transactions.locks.hold(asked.request.hash) {
-                self.commands.call(&asked.reply_context.form);
-                defer(&asked.request, &asked.reply_context, None, pipeline);
-            } else {
-                self.execute_in_order(asked, (is_here, None), pipeline, now, out, outbox);
+            let is_locked = is_here && self.transactions.locks.hold(asked.request.hash);
+            match is_locked.then(|| self.order_of(&asked.request, asked.reply_context.form)) {
+                Some(order) if !order.is_serial() => {
+                    self.commands.call(&asked.reply_context.form);
+                    pipeline.defer(&asked.reply_context, order, None, &asked.request);
+                }
+                _ => self.execute_in_order(asked, (is_here, None), pipeline, now, out, outbox),
             }
         }
     }
@@ -455,7 +456,7 @@ impl Engine {
             Some(_) if !self.has_locks() => {
                 self.execute_clustered(batch, session, now, out, outbox)
             }
-            _ => self.execute_among_locks(batch, session, now, out, outbox),
+            _ => self.execute_contended(batch, session, now, out, outbox),
         }
     }
 }

@@ -57,12 +57,14 @@ mod hot_key_sampler;
 mod login;
 mod neighbours;
 mod output;
+mod pipelined_writes;
 mod prefixes;
 mod progress;
 mod quantum;
 mod recovery_metadata;
 mod response_hooks;
 mod router;
+mod sequencer;
 mod serve;
 mod storage;
 pub mod store;
@@ -90,7 +92,8 @@ pub use progress::{Progress, Stop};
 pub use quantum::WORK_WEIGHT;
 pub use response_hooks::{Monitor, ResponseHooks, Tap, WATCHERS_MAX, WatchedClient};
 use router::Router;
-pub use serve::CoreRequest;
+pub use sequencer::Sequencer;
+pub use serve::{CoreRequest, Served};
 pub use storage::Outcome;
 use storage::Storage;
 use streaming::StreamingBody;
@@ -99,17 +102,26 @@ pub use tracking::Invalidated;
 pub use traffic::Traffic;
 use transaction::execution::Execution;
 pub use transaction::execution::{Convoy, NodeFacts, ScriptHost};
-pub use transaction::{
-    PartialReply, SaveStart, SpanningWrites, Subscriptions, Transaction, WaitAttempt,
-};
+pub use transaction::{PartialReply, SaveStart, Subscriptions, Transaction, WaitAttempt};
 use transaction::{TransactionRules, Transactions};
 
 /// Accepts requests for other cores.
 pub trait Outbox: PeerOutbox {
-    /// Sends `request` with a consistency level to core `core`. The response returns under
+    /// Sends `request` with a consistency level to core `core`, which may be this one. The response returns under
     /// `sequence` to the connection being fed. The request is always accepted: one batch may exceed
     /// the limit of [`Outbox::is_full`].
     fn send(&mut self, core: u32, sequence: u32, consistency: Consistency, request: &Request<'_>);
+
+    /// Requires this turn's requests to have one place in the [order](Sequencer) of all their
+    /// shards, because some follow others of their connection.
+    #[inline]
+    fn require_order(&mut self) {}
+
+    /// Sends a transaction's claim to core `core`, in order with the requests, for
+    /// [`Engine::serve`].
+    fn claim(&mut self, _core: u32, _claim: &[u8]) {
+        unreachable!("the engine has no sequencer");
+    }
 
     /// The shard of core `core`, if that is another core which this thread runs.
     #[inline]
@@ -322,7 +334,7 @@ impl Engine {
             admission: Admission::default(),
             has_adjustments: config.default_ttl.is_some(),
             backing: None,
-            transactions: Transactions::new(&config.hash_secret),
+            transactions: Transactions::new(config.core, &config.hash_secret),
             transaction_rules: TransactionRules::default(),
             scripts: None,
             inline_executor: Executor::default(),

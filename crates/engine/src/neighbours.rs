@@ -2,7 +2,7 @@
 //! same thread, so that a lightly loaded node costs what one core costs.
 //!
 //! This is only a shortcut. A request takes the mesh whenever the neighbour's other state could
-//! matter: locks, loading, watchers, change notifications, a cluster, or a long reply.
+//! matter: locks, earlier tickets, loading, watchers, change notifications, a cluster, or a long reply.
 
 use arrayvec::ArrayVec;
 
@@ -48,7 +48,10 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> Option<u32> {
         let neighbour = outbox.neighbour(*owner, request.operation.may_change())?;
-        if neighbour.has_locks() || !neighbour.allows_shortcut() || !self.allows_shortcut() {
+        if neighbour.is_contended() || !neighbour.allows_shortcut() || !self.allows_shortcut() {
+            return None;
+        }
+        if neighbour.yields_to_blocked(request) {
             return None;
         }
         // A value cannot be sent from its item, which only its own core may pin.

@@ -7,6 +7,8 @@
 use arrayvec::ArrayVec;
 
 use crate::cluster::{PeerOutbox, ReplicaRequest};
+use crate::transaction::claims::is_claim;
+use crate::transaction::locks::QueuedRequest;
 use crate::{BATCH, Engine, LoadingState, Outcome};
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_ring::Point;
@@ -27,6 +29,17 @@ pub struct CoreRequest<'b> {
     pub message: &'b [u8],
 }
 
+/// The result of [`Engine::serve`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Served {
+    /// The next message has to wait for a transaction, and so have all behind it.
+    pub is_blocked: bool,
+    /// The keys that a transaction has claimed. Each costs about as much as a request.
+    pub claimed_keys: usize,
+}
+
+const OWN: &str = "cores of one process encode requests alike";
+
 /// Adds the encoded request to a response that is over the reply limit. `completed` stores that copy.
 #[inline(always)]
 fn with_request<'r, 'b>(
@@ -43,27 +56,32 @@ fn with_request<'r, 'b>(
 }
 
 impl Engine {
-    /// Executes up to one batch of `requests`. Calls `reply` for each request in order, with the
-    /// response, or with `None` if [`Engine::take_replies`] will deliver it; `reply` returns
-    /// whether to continue. A response over the reply limit includes the request. Returns whether
-    /// execution stopped at a key that a transaction has locked.
+    /// Executes up to one batch of `requests`, or applies one claim. Calls `reply` for each message
+    /// in order, with the response, or with `None` if there is none yet; `reply` returns whether to
+    /// continue. [`Engine::take_replies`] or [`Engine::serve_queued`] delivers later responses. A
+    /// response over the reply limit includes the request.
     pub fn serve<'b>(
         &mut self,
         requests: impl Iterator<Item = CoreRequest<'b>>,
         now: Instant,
         links: &mut (impl PeerOutbox + ?Sized),
         mut reply: impl FnMut(&CoreRequest<'b>, Option<&Response<'_>>) -> bool,
-    ) -> bool {
-        let (has_locks, is_followed) = (self.has_locks(), self.storage.shard.is_followed());
+    ) -> Served {
+        let has_locks = self.has_locks();
         let mut batch = ArrayVec::<(CoreRequest<'b>, Request<'b>), BATCH>::new();
         for asked in requests.take(BATCH) {
             // Fast path: a plain GET, by far the most common request, is built in place.
             if let Some((key, hash, reply_limit)) = codec::decode_plain_get(asked.message) {
                 let operation = Operation::Get(Get { reply_limit, ..Get::default() });
                 batch.push((asked, Request { key, hash, operation }));
+            } else if is_claim(asked.message) {
+                if !batch.is_empty() {
+                    break;
+                }
+                let keys = self.apply_claim(asked.message).inspect(|_| _ = reply(&asked, None));
+                return Served { is_blocked: keys.is_none(), claimed_keys: keys.unwrap_or(0) };
             } else {
-                let request = codec::decode_request(asked.message);
-                batch.push((asked, request.expect("cores of one process encode requests alike")));
+                batch.push((asked, codec::decode_request(asked.message).expect(OWN)));
                 // End the batch: the caller checks whether to yield only between batches.
                 if let Some((_, Request { operation: Operation::Call(call), .. })) = batch.last()
                     && call.may_take_long()
@@ -83,38 +101,85 @@ impl Engine {
         }
         let mut points = points.into_iter();
         for (asked, request) in &batch {
-            if has_locks && self.transactions.locks.hold(request.hash) {
-                return true;
-            }
-            let (mut is_executed, mut goes_on) = (false, true);
-            let recorded = if is_followed { self.storage.shard.changes_recorded() } else { 0 };
-            let placed = (points.next(), request);
-            let requester = || asked.requester;
-            let outcome = self.execute(
-                requester,
-                asked.consistency,
-                placed,
-                now,
-                links,
-                #[inline(always)]
-                |response| {
-                    is_executed = response.is_executed();
-                    goes_on = reply(asked, Some(with_request(response, asked.message, &mut None)));
-                },
-            );
-            if outcome == Outcome::Pending {
-                goes_on = reply(asked, None);
-            }
-            if is_followed {
-                self.storage.shard.set_change_origin(recorded, asked.requester.number());
-            }
-            // Requests that other nodes serve are counted when their responses arrive.
-            self.traffic.served += u64::from(is_executed);
+            let point = points.next();
+            let goes_on = if !has_locks || !self.transactions.locks.hold(request.hash) {
+                self.serve_one(asked, (point, request), now, links, &mut reply)
+            } else if self.transactions.locks.admits_request() {
+                let CoreRequest { requester, consistency, message } = *asked;
+                let queued = QueuedRequest { requester, consistency, message: message.to_vec() };
+                self.transactions.locks.queue_request(request.hash, queued);
+                reply(asked, None)
+            } else {
+                return Served { is_blocked: true, claimed_keys: 0 };
+            };
             if !goes_on {
                 break;
             }
         }
-        false
+        Served::default()
+    }
+
+    /// Executes one request that has waited for a lock, and calls `reply` as [`Engine::serve`] does.
+    /// Returns false if there is none.
+    #[inline(never)]
+    pub fn serve_queued(
+        &mut self,
+        now: Instant,
+        links: &mut (impl PeerOutbox + ?Sized),
+        reply: &mut dyn FnMut(&CoreRequest<'_>, Option<&Response<'_>>),
+    ) -> bool {
+        let Some(QueuedRequest { requester, consistency, message }) =
+            self.transactions.locks.take_request()
+        else {
+            return false;
+        };
+        let request = codec::decode_request(&message).expect(OWN);
+        let placed = (self.storage.point(request.full_key()), &request);
+        let asked = CoreRequest { requester, consistency, message: &message };
+        self.serve_one(&asked, placed, now, links, &mut |asked, response| {
+            reply(asked, response);
+            true
+        })
+    }
+
+    /// Executes a request whose key is not locked. Returns the result of `reply`.
+    #[inline(always)]
+    fn serve_one<'b>(
+        &mut self,
+        asked: &CoreRequest<'b>,
+        placed: (Option<Point>, &Request<'_>),
+        now: Instant,
+        links: &mut (impl PeerOutbox + ?Sized),
+        reply: &mut impl FnMut(&CoreRequest<'b>, Option<&Response<'_>>) -> bool,
+    ) -> bool {
+        if self.yields_to_blocked(placed.1) {
+            let put_off = Response::ReplyTooLarge { value_bytes: 0, request: asked.message };
+            return reply(asked, Some(&put_off));
+        }
+        let (mut is_executed, mut goes_on) = (false, true);
+        let is_followed = self.storage.shard.is_followed();
+        let recorded = if is_followed { self.storage.shard.changes_recorded() } else { 0 };
+        let outcome = self.execute(
+            || asked.requester,
+            asked.consistency,
+            placed,
+            now,
+            links,
+            #[inline(always)]
+            |response| {
+                is_executed = response.is_executed();
+                goes_on = reply(asked, Some(with_request(response, asked.message, &mut None)));
+            },
+        );
+        if outcome == Outcome::Pending {
+            goes_on = reply(asked, None);
+        }
+        if is_followed {
+            self.storage.shard.set_change_origin(recorded, asked.requester.number());
+        }
+        // Requests that other nodes serve are counted when their responses arrive.
+        self.traffic.served += u64::from(is_executed && asked.requester.core != self.router.core());
+        goes_on
     }
 
     /// Executes `request` for a key of this core at position `point` of the ring, if there is one

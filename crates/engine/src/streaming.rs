@@ -17,10 +17,10 @@ use std::ops::RangeInclusive;
 use arrayvec::ArrayVec;
 
 use crate::defer::encoded;
-use crate::transaction::locks::Locks;
+use crate::transaction::Transactions;
 use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::command_stats::Failure;
-use ringlane_protocol::pipeline::{Allowed, Completion, Order};
+use ringlane_protocol::pipeline::{Allowed, Completion, Order, Pipeline};
 use ringlane_protocol::{Context, ReplyContext, ReplyForm};
 use ringlane_shard::{Shard, StageRefusal, Staging};
 use ringlane_types::codec;
@@ -45,6 +45,9 @@ pub(crate) struct StreamingBody {
     /// When the expiry time was computed, if the TTL starts once the value arrives, as in Redis.
     ttl_since: Option<Instant>,
     target: Target,
+    order: Order,
+    /// The tickets of this core's shard that precede the store, once its value is complete.
+    tickets: Option<u64>,
     /// A part of the item is lent for a direct receive: see [`Engine::lend_target`].
     is_lent: bool,
     /// Received bytes of the value.
@@ -190,13 +193,16 @@ impl Engine {
             false => Target::Buffer(Vec::new()),
         };
         let is_loose = has_options || self.storage.may_be_overtaken() || self.is_backed(request);
-        let order = if is_loose { Order::of(request) } else { Order::of(request).fixed() };
+        let order = self.order_of(request, reply_context.form);
+        let order = order.loose_if(is_loose || self.transactions.is_held_by_journal());
         session.upcoming = InputState::Value(Box::new(StreamingBody {
             request: encoded(request),
             sequence: session.pipeline.reserve_allowed(reply_context, Allowed::default(), order),
             consistency: reply_context.form.consistency(session.pipeline.consistency),
             ttl_since: matches!(reply_context.form, ReplyForm::Resp(_)).then_some(now),
             target,
+            order,
+            tickets: None,
             is_lent: false,
             arrived: 0,
             value_bytes: value_bytes as usize,
@@ -281,7 +287,7 @@ impl Engine {
             if !value.is_complete() {
                 return Some(Stop::NeedInput);
             }
-            if self.has_locks() && value.is_locked(&self.transactions.locks) {
+            if value.must_wait(&self.transactions, &session.pipeline) {
                 return Some(Stop::HeldBack);
             }
             let decoder = session.decoder.with_options_of_value();
@@ -403,6 +409,9 @@ impl Engine {
         if owner != self.router.core() {
             self.traffic.forwarded += 1;
             self.storage.hooks.record_awaited(sequence, &request);
+            if arrived.order.is_serial() {
+                self.record_serial(sequence, arrived.order, &session.pipeline, outbox);
+            }
             return outbox.send(owner, sequence, consistency, &request);
         }
         let requester = outbox.requester(sequence);
@@ -478,11 +487,17 @@ impl StreamingBody {
         self.missing_bytes() == 0
     }
 
-    /// Whether a transaction on this core has locked the store's key.
-    #[cold]
-    fn is_locked(&self, locks: &Locks) -> bool {
+    /// Whether a complete store into this core's shard would overtake a request or a transaction.
+    fn must_wait(&mut self, transactions: &Transactions, pipeline: &Pipeline) -> bool {
+        let Transactions { locks, tickets, .. } = transactions;
+        if self.order.is_serial() && matches!(self.target, Target::Item(..)) {
+            let is_first = pipeline.replied() == self.sequence;
+            if !is_first || !tickets.has_served(*self.tickets.get_or_insert(tickets.issued())) {
+                return true;
+            }
+        }
         // Only this core's keys are in the lock table, so the owner needs no check.
-        locks.hold(codec::decode_request(&self.request).expect(OWN).hash)
+        locks.hold(codec::decode_hash(&self.request).expect(OWN))
     }
 
     /// Consumes the part of `input` that belongs to the value and the end of its data block;

@@ -2,10 +2,10 @@
 //! keys of a node.
 //!
 //! A transaction's requests are known before it starts, because no command sees the reply of
-//! another. The transaction therefore travels between the cores that own its keys. On the *way up*,
-//! in ascending core order, each core locks its keys. On the *way down*, each core executes its
-//! *part* (its share of the requests) and unlocks. The transaction then returns *home*, to the
-//! client's core.
+//! another. The transaction *claims* the locks of its keys, and then travels between the cores that
+//! own them. On the *way up*, in ascending core order, it waits on each core until it has the locks.
+//! On the *way down*, each core executes its *part* (its share of the requests) and unlocks. The
+//! transaction then returns *home*, to the client's core.
 //!
 //! ```text
 //!            core 0      core 1      core 2
@@ -15,9 +15,7 @@
 //!
 //! - Readers see all changes or none: the keys of parts that have yet to execute are locked, for
 //!   reads too.
-//! - There is no deadlock. A transaction waits only for transactions that have passed this core,
-//!   and thus only for higher cores. Of the transactions that have not passed, one at a time takes
-//!   locks.
+//! - There is no deadlock, because all cores grant claims in the same order: see `claims`.
 //! - Reasons to abort (a watched key has changed, the replies are too long) are detected on the way
 //!   up, before any change. A limit that is hit later causes a rollback. Cores that have written
 //!   therefore keep their locks until the lowest core is done, and unlock on a second way up.
@@ -32,8 +30,8 @@
 //! handles cluster mode, and `continuation` runs long single commands.
 //!
 //! Rejected alternatives: always locking whole cores, which is simpler but never lets two
-//! transactions run concurrently; and collecting votes from all cores at once, which deadlocks or
-//! has to retry.
+//! transactions run concurrently; and taking each lock on arrival, which lets a pipeline fall before
+//! the transaction on one core and after it on another.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -41,6 +39,7 @@ use std::sync::Arc;
 use crate::admission::Admission;
 use crate::cluster::PeerOutbox;
 use crate::router::Router;
+use crate::sequencer::Tickets;
 use crate::storage::Storage;
 use crate::{Engine, ScriptHost, Traffic};
 use ringlane_cluster::coordinator::{ClientRef, Coordinator};
@@ -57,6 +56,7 @@ use ringlane_types::time::Instant;
 use ringlane_types::transaction::{ReplySizeEstimate, SHORT_REPLY_BYTES, WatchedState};
 
 mod attempt;
+pub(crate) mod claims;
 mod cluster_continuation;
 mod clustered;
 mod continuation;
@@ -81,6 +81,7 @@ mod time;
 mod warm_restart;
 
 pub use attempt::WaitAttempt;
+use claims::{Claim, Claimants};
 use clustered::{Asking, Replicating};
 pub use continuation::PartialReply;
 use flush::OnAllKeys;
@@ -88,7 +89,6 @@ use locks::Locks;
 use messages::Messages;
 use plan::{PartPlan, Plan};
 pub use publishing::Subscriptions;
-pub use scatter::SpanningWrites;
 pub use snapshot::SaveStart;
 use time::{LockTimes, Times};
 
@@ -124,6 +124,8 @@ pub struct Transaction {
     consistency: Consistency,
     /// The ID of the blocking command, if this is one of its attempts.
     wait: Option<u64>,
+    /// Whether that command has waited, and so may take what is promised to blocked clients.
+    is_woken: bool,
     /// The reply to the continuation may come in parts.
     takes_parts: bool,
     /// Whether the transaction is partly logged in the journal.
@@ -168,7 +170,8 @@ struct Part {
     writes: bool,
     /// Whether any request may traverse a large collection.
     may_take_long: bool,
-    /// The offset in `requests` up to which keys are locked.
+    claim: Claim,
+    /// The offset in `requests` up to which keys are claimed.
     locked: usize,
     /// When the first key was locked.
     locked_at: Option<Instant>,
@@ -185,7 +188,7 @@ struct Part {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// On the way up: locks the keys of the current part.
+    /// On the way up: waits for the locks of the current part, and checks its keys.
     Locking,
     /// After locking: at the last part, estimates the reply sizes of a plan.
     Estimating,
@@ -211,14 +214,9 @@ enum Verdict {
     Failed,
 }
 
-/// Why a transaction pauses on its current core.
+/// A transaction pauses on its current core, because the turn has no time left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pause {
-    /// Another transaction has locked one of its keys.
-    Locked,
-    /// The turn has no time left.
-    Turn,
-}
+struct Pause;
 
 /// The transactions that are at a core.
 pub(crate) struct Transactions {
@@ -226,14 +224,15 @@ pub(crate) struct Transactions {
     lock_times: LockTimes,
     /// The transactions of a cluster, which take no locks.
     pub(crate) replicating: Replicating,
-    /// Transactions on the way up. Only the first takes locks.
-    locking: VecDeque<Box<Transaction>>,
-    /// Transactions that are past the locking phase.
-    executing: VecDeque<Box<Transaction>>,
+    pub(crate) tickets: Tickets,
+    claimants: Claimants,
+    /// The transactions that wait for nothing but time.
+    ready: VecDeque<Box<Transaction>>,
+    /// The number of transactions that no client has asked for; wraps.
+    unasked: u32,
     /// When flushes of databases are due. Only the first core has any.
     recorded_flushes: BTreeMap<Database, Instant>,
     snapshots: snapshot::Snapshots,
-    spanning_writes: SpanningWrites,
     subscriptions: Option<Arc<dyn Subscriptions>>,
     /// The journal state, if the node has a write-ahead log.
     journaling: Option<Box<journaling::Journaling>>,
@@ -275,25 +274,40 @@ struct Participant<'p> {
 }
 
 impl Transactions {
-    pub(crate) fn new(secret: &HashSecret) -> Self {
+    pub(crate) fn new(core: u32, secret: &HashSecret) -> Self {
         Self {
             locks: Locks::new(secret),
             lock_times: LockTimes::default(),
             replicating: Replicating::default(),
-            locking: VecDeque::new(),
-            executing: VecDeque::new(),
+            tickets: Tickets::new(core),
+            claimants: Claimants::new(secret),
+            ready: VecDeque::new(),
+            unasked: 0,
             recorded_flushes: BTreeMap::new(),
             snapshots: Default::default(),
-            spanning_writes: SpanningWrites::default(),
             subscriptions: None,
             journaling: None,
         }
     }
 
-    /// Whether no transaction is queued on this core or holds locks here.
+    /// Whether a transaction could execute at once: no other is here or holds locks, and no request
+    /// with a ticket precedes it.
     fn are_none(&self) -> bool {
-        let are_here = !self.locking.is_empty() || !self.executing.is_empty();
-        !are_here && self.locks.are_none()
+        self.ready.is_empty()
+            && self.claimants.is_empty()
+            && self.locks.are_none()
+            && !self.tickets.are_pending()
+    }
+
+    /// The transactions that are here, apart from those of a cluster.
+    fn iter(&self) -> impl Iterator<Item = &Transaction> {
+        self.ready.iter().map(|it| &**it).chain(self.claimants.iter())
+    }
+
+    /// Whether the write-ahead log waits for a moment at which nothing is partly logged.
+    #[inline]
+    pub(crate) fn is_held_by_journal(&self) -> bool {
+        self.journaling.as_ref().is_some_and(|it| it.is_holding)
     }
 
     /// When the next flush is due.
@@ -324,6 +338,7 @@ impl Transaction {
             in_cluster: Default::default(),
             consistency: Consistency::Configured,
             wait: None,
+            is_woken: false,
             takes_parts: false,
             is_open: false,
             executor: Executor::default(),
@@ -407,7 +422,7 @@ impl Transaction {
         self.times.restart();
         for part in &mut self.parts {
             part.replies = Messages::default();
-            (part.locked, part.read) = (0, 0);
+            (part.claim, part.locked, part.read) = (Claim::None, 0, 0);
         }
         self.rewind();
     }
@@ -429,7 +444,7 @@ impl Transaction {
 
     /// Pauses a long transaction if the turn's budget is spent.
     fn pause_if_long(&self, budget: &Budget) -> Result<(), Pause> {
-        if budget.is_spent() && !self.is_short() { Err(Pause::Turn) } else { Ok(()) }
+        if budget.is_spent() && !self.is_short() { Err(Pause) } else { Ok(()) }
     }
 
     /// Finishes the current part on the way up, and returns the next core. The way down begins at
@@ -437,7 +452,10 @@ impl Transaction {
     fn next_lock_core(&mut self) -> u32 {
         let is_last = self.due + 1 == self.parts.len();
         self.check_watched_expiry();
-        if self.verdict == Verdict::Executed && !is_last {
+        // A claim that was sent ahead must be withdrawn, even if nothing is to execute.
+        if !is_last
+            && (self.verdict == Verdict::Executed || self.parts[self.due + 1].claim == Claim::Sent)
+        {
             self.due += 1;
             self.enter(Phase::Locking);
         } else {
@@ -483,9 +501,9 @@ impl Engine {
             Phase::Locking if self.storage.cluster.is_some() => {
                 self.transactions.replicating.accept(transaction, self.router.pinned());
             }
-            Phase::Locking => self.transactions.locking.push_back(transaction),
+            Phase::Locking => self.transactions.admit(transaction),
             Phase::Following | Phase::Executing | Phase::Unlocking => {
-                self.transactions.executing.push_back(transaction);
+                self.transactions.ready.push_back(transaction);
             }
             phase => unreachable!("{phase:?} begins where the phase before it ends"),
         }
@@ -495,6 +513,12 @@ impl Engine {
     #[inline]
     pub fn has_locks(&self) -> bool {
         !self.transactions.locks.are_none()
+    }
+
+    /// Whether a lock has been released for which a request or a transaction waits.
+    #[inline]
+    pub fn has_unblocked(&self) -> bool {
+        self.transactions.locks.have_unblocked()
     }
 
     fn planner(&mut self) -> Planner<'_> {
@@ -546,11 +570,6 @@ impl Engine {
     /// Refuses KEYS and similar commands inside transactions, for a node that forbids them.
     pub fn forbid_listings(&mut self) {
         self.transaction_rules.forbids_listings = true;
-    }
-
-    /// Shares the node's count of writes that span cores. All cores of a node need the same one.
-    pub fn share_spanning_writes(&mut self, count: SpanningWrites) {
-        self.transactions.spanning_writes = count;
     }
 
     /// Lets transactions skip the cores that have no subscriber for their messages.
@@ -624,43 +643,29 @@ impl Participant<'_> {
         if !self.transactions.recorded_flushes.is_empty() {
             self.begin_recorded_flushes(now);
         }
-        // Executing transactions go first, because others wait for their locks.
-        while let Some(mut transaction) = self.transactions.executing.pop_front() {
-            match self.advance_as_change(&mut transaction, now, budget) {
-                Ok(core) => pass_on(core, transaction),
-                Err(_) => {
-                    self.transactions.executing.push_front(transaction);
-                    return true;
-                }
+        loop {
+            self.transactions.collect_granted();
+            // Transactions that have their locks go first, because others wait for those.
+            let mut transaction = match self.transactions.ready.front() {
+                // Short transactions do not check the budget themselves.
+                Some(_) if budget.is_spent() => return true,
+                Some(_) => self.transactions.ready.pop_front().expect("it is the first"),
+                None => match self.claim_arrived(budget) {
+                    Ok(Some(transaction)) => transaction,
+                    other => return other.is_err(),
+                },
+            };
+            let is_new = transaction.phase == Phase::Locking;
+            let Ok(core) = self.advance_as_change(&mut transaction, now, budget) else {
+                self.transactions.ready.push_front(transaction);
+                return true;
+            };
+            // No request has waited for a transaction that locked and finished in one step.
+            if is_new && transaction.is_done() && transaction.is_exclusive() {
+                self.transactions.locks.yields_turn();
             }
+            pass_on(core, transaction);
         }
-        while let Some(mut transaction) = self.transactions.locking.pop_front() {
-            // Short transactions do not check the budget themselves.
-            let yields = budget.is_spent();
-            if yields || self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding) {
-                self.transactions.locking.push_front(transaction);
-                // The component that holds the transaction back wakes the core later.
-                return yields;
-            }
-            match self.advance_as_change(&mut transaction, now, budget) {
-                Ok(core) => {
-                    // No request has waited for a transaction that locked and finished in one step.
-                    if transaction.is_done() && transaction.is_exclusive() {
-                        self.transactions.locks.yields_turn();
-                    }
-                    pass_on(core, transaction);
-                }
-                Err(pause) => {
-                    let queue = match transaction.phase {
-                        Phase::Locking => &mut self.transactions.locking,
-                        _ => &mut self.transactions.executing,
-                    };
-                    queue.push_front(transaction);
-                    return pause == Pause::Turn;
-                }
-            }
-        }
-        false
     }
 
     /// Runs a transaction's work on this core. Returns the next core.
@@ -672,15 +677,12 @@ impl Participant<'_> {
     ) -> Result<u32, Pause> {
         self.storage.shard.set_present(now);
         if transaction.phase == Phase::Locking {
-            self.lock_part(transaction, now, budget)?;
+            self.check_part(transaction, now, budget)?;
             transaction.enter(Phase::Estimating);
         }
         if transaction.phase == Phase::Estimating {
             transaction.estimate(self.router.item_bytes_max(), budget)?;
             let core = transaction.next_lock_core();
-            if transaction.phase != Phase::Locking && transaction.is_spanning_write() {
-                self.transactions.spanning_writes.record();
-            }
             if core != self.router.core() {
                 return Ok(core);
             }

@@ -17,18 +17,21 @@
 //!
 //! A deferred read executes after requests that followed it. The reordering would be visible only
 //! to a request for the same key, and only if either request changes the key, so such a request is
-//! also deferred until the read is done.
+//! also deferred until the read is done. Redis' clients rely on the order of all their requests: see
+//! `serial`.
 
 use std::collections::VecDeque;
 
 use super::command_stats::Failure;
 use super::gather::{self, Gathered, Outcome};
 use super::{Output, ReplyContext, ReplyForm, encode_gathered};
-use ringlane_types::request::{Consistency, NEEDS_SLICES, Response};
+use ringlane_types::codec;
+use ringlane_types::request::{Consistency, NEEDS_SLICES, Request, Response};
 use ringlane_types::time::Instant;
 
 mod completion;
 mod order;
+mod serial;
 mod sums;
 #[cfg(test)]
 mod tests;
@@ -58,6 +61,10 @@ pub struct Pipeline {
     sums: Sums,
     /// Summary of the slots whose requests may execute after later requests.
     loose: Loose,
+    /// The number of slots that are [`State::Stale`].
+    stale: u16,
+    /// The serial reads that may still go without a reply limit.
+    unlimited_reads: u8,
     /// The completed parts of the command whose reply is due next.
     gathered: Gathered,
     /// The connection's default consistency. Changes only while the pipeline is empty.
@@ -123,6 +130,8 @@ struct Slot {
     begin: usize,
     /// Bytes of this slot in the queue.
     bytes: usize,
+    /// The last of those bytes, which hold the request if it may have to be repeated.
+    request_bytes: u32,
     allowed: Allowed,
     order: Order,
     state: State,
@@ -132,6 +141,8 @@ struct Slot {
 enum State {
     /// Another core is executing the request; the slot's bytes are the key and then the tail.
     Waiting { form: ReplyForm, key_bytes: u8 },
+    /// Like `Waiting`, for a read that has overtaken an earlier request and will be repeated.
+    Stale { form: ReplyForm, key_bytes: u8 },
     /// No core is executing the request; the slot's bytes are as for a waiting slot.
     Deferred(Box<Deferred>),
     /// Complete; the slot's bytes are the reply.
@@ -139,7 +150,7 @@ enum State {
     /// The reply was written out of order, as the client allows.
     Written,
     /// Complete while an earlier request is still pending on a slower core.
-    Early(Vec<u8>),
+    Early { form: ReplyForm, key_bytes: u8, reply: Vec<u8> },
     /// A part of a command that completed while an earlier request is still pending.
     Part { form: ReplyForm, outcome: Outcome },
 }
@@ -174,6 +185,8 @@ impl Default for Pipeline {
             spare: None,
             sums: Sums::default(),
             loose: Loose::default(),
+            stale: 0,
+            unlimited_reads: 0,
             gathered: Gathered::default(),
             consistency: Consistency::Configured,
         }
@@ -190,7 +203,8 @@ impl Slot {
         let State::Waiting { form, key_bytes } = self.state else {
             panic!("completed a request twice");
         };
-        let (key, tail) = bytes[..self.bytes].split_at(key_bytes as usize);
+        let (key, tail) =
+            bytes[..self.bytes - self.request_bytes as usize].split_at(key_bytes as usize);
         ReplyContext { form, key, tail }
     }
 }
@@ -311,6 +325,12 @@ impl Pipeline {
         self.loose.has_writes()
     }
 
+    /// Whether a request may still execute after later ones.
+    #[inline]
+    pub fn has_loose(&self) -> bool {
+        !self.loose.is_empty()
+    }
+
     #[inline(never)]
     fn conflicts_before(&self, position: usize, order: Order) -> bool {
         let earlier = || self.slots.range(..position).rev();
@@ -344,7 +364,7 @@ impl Pipeline {
         let state =
             State::Waiting { form: reply_context.form, key_bytes: reply_context.key.len() as u8 };
         let bytes = reply_context.key.len() + reply_context.tail.len();
-        self.slots.push_back(Slot { begin, bytes, allowed, order, state });
+        self.slots.push_back(Slot { begin, bytes, request_bytes: 0, allowed, order, state });
         self.sums.went(allowed);
         self.loose.add(order);
         sequence
@@ -362,7 +382,14 @@ impl Pipeline {
             _ => {
                 let begin = self.dropped + before;
                 let (allowed, order) = (Allowed::default(), Order::default());
-                self.slots.push_back(Slot { begin, bytes, allowed, order, state: State::Ready });
+                self.slots.push_back(Slot {
+                    begin,
+                    bytes,
+                    request_bytes: 0,
+                    allowed,
+                    order,
+                    state: State::Ready,
+                });
             }
         }
     }
@@ -378,7 +405,7 @@ impl Pipeline {
         let begin = self.dropped + self.bytes.len();
         let (allowed, order) = (Allowed::default(), Order::default());
         let state = State::Part { form, outcome };
-        self.slots.push_back(Slot { begin, bytes: 0, allowed, order, state });
+        self.slots.push_back(Slot { begin, bytes: 0, request_bytes: 0, allowed, order, state });
     }
 
     /// Adds the outcome of the part that is next in order.
@@ -394,18 +421,25 @@ impl Pipeline {
     }
 
     /// Adds a request to be issued later: a read whose value has `value_bytes` bytes, or a request
-    /// that must not overtake an earlier one. `request` is its serialized form.
+    /// that must not overtake an earlier one.
     #[cold]
     pub fn defer(
         &mut self,
         reply_context: &ReplyContext<'_>,
         order: Order,
         value_bytes: Option<u32>,
-        request: Vec<u8>,
+        request: &Request<'_>,
     ) {
-        self.reserve_allowed(reply_context, Allowed::default(), order);
+        match order.is_serial() {
+            true => {
+                self.reserve_serial(reply_context, Allowed::default(), order.deferred(), request)
+            }
+            false => self.reserve_allowed(reply_context, Allowed::default(), order),
+        };
+        let mut message = vec![0; codec::encoded_request_bytes(request)];
+        codec::encode_request(request, &mut message);
         let slot = self.slots.back_mut().expect("just added");
-        self.sums.put_off(slot, value_bytes, request);
+        self.sums.put_off(slot, value_bytes, message);
         if let Some(bytes) = value_bytes {
             self.record_reply((bytes & !NEEDS_SLICES) as usize);
         }
@@ -418,6 +452,11 @@ impl Pipeline {
         }
         let deferred = |slot: &Slot| matches!(slot.state, State::Deferred(_));
         self.slots.iter().skip(from).position(deferred).map(|at| from + at)
+    }
+
+    /// The order of the request at `position`.
+    pub fn order(&self, position: usize) -> Order {
+        self.slots[position].order
     }
 
     /// Whether the deferred request at `position` must wait for an earlier request.
@@ -460,9 +499,10 @@ impl Pipeline {
         self.sums.apart_bytes -= deferred.request.len();
         slot.allowed = allowed;
         self.sums.went(allowed);
-        if !loose {
+        // A request that needs slices becomes a transaction, which gets its place only later.
+        if deferred.value_bytes < Some(NEEDS_SLICES) {
             self.loose.remove(slot.order);
-            slot.order = slot.order.fixed();
+            slot.order = slot.order.issued().loose_if(loose);
             self.loose.add(slot.order);
         }
         (self.first.wrapping_add(position as u32), *deferred)
@@ -489,6 +529,9 @@ impl Pipeline {
             return Failure::default();
         }
         self.record_reply(completion.long_bytes());
+        if self.stale > 0 && self.repeats_if_stale(position, completion) {
+            return Failure::default();
+        }
         if position == 0 {
             self.complete_first(completion, now, out)
         } else {
@@ -541,13 +584,17 @@ impl Pipeline {
             let mut early = spare.unwrap_or_default();
             completion.encode(&reply_context, now, &mut early);
             self.sums.apart_bytes += early.len();
-            State::Early(early)
+            let (form, key_bytes) = (reply_context.form, reply_context.key.len() as u8);
+            State::Early { form, key_bytes, reply: early }
         };
         failure
     }
 
     #[cold]
     fn put_off(&mut self, position: usize, value_bytes: u32, request: &[u8]) {
+        if self.slots[position].order.is_serial() {
+            self.block_from(position);
+        }
         let slot = &mut self.slots[position];
         self.sums.came(std::mem::take(&mut slot.allowed));
         assert!(slot.order.is_loose(), "a read that was not limited came back undone");
@@ -566,10 +613,10 @@ impl Pipeline {
     fn advance(&mut self, out: &mut impl Output) {
         while let Some(slot) = self.slots.front_mut() {
             match &mut slot.state {
-                State::Waiting { .. } | State::Deferred(_) => break,
+                State::Waiting { .. } | State::Stale { .. } | State::Deferred(_) => break,
                 State::Written => {}
                 State::Ready => out.bytes(&self.bytes[self.start as usize..][..slot.bytes]),
-                State::Early(reply) => {
+                State::Early { reply, .. } => {
                     let reply = std::mem::take(reply);
                     self.sums.apart_bytes -= reply.len();
                     out.bytes(&reply);

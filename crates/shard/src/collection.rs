@@ -71,6 +71,8 @@ pub(super) struct Collections {
     read_bytes: Cell<usize>,
     /// Keys on which clients are blocked.
     awaited: HashSet<KeyHash>,
+    /// The keys whose elements a blocked client is about to take.
+    promised: HashSet<KeyHash>,
     /// Awaited keys that received elements.
     filled: Vec<KeyBuf>,
 
@@ -112,6 +114,7 @@ impl Collections {
             commands: 0,
             read_bytes: Cell::new(0),
             awaited: HashSet::new(),
+            promised: HashSet::new(),
             filled: Vec::new(),
 
             lent: None,

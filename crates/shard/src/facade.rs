@@ -629,6 +629,24 @@ impl Shard {
         self.items.removed_streams.get_or_insert_default();
     }
 
+    /// Sets whether a blocked client is about to take a key's elements. An awaited list or sorted set
+    /// is also promised as soon as it gets elements.
+    pub fn promise_elements(&mut self, hash: KeyHash, is_promised: bool) {
+        self.collections.promise_elements(hash, is_promised);
+    }
+
+    /// Whether any key is [promised](Shard::promise_elements).
+    #[inline]
+    pub fn has_promises(&self) -> bool {
+        self.collections.has_promises()
+    }
+
+    /// Whether a key is [promised](Shard::promise_elements).
+    #[inline]
+    pub fn is_promised(&self, hash: KeyHash) -> bool {
+        self.collections.is_promised(hash)
+    }
+
     /// Records that no client is blocked on any key.
     pub fn await_no_elements(&mut self) {
         self.collections.await_no_elements();

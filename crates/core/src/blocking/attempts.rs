@@ -53,8 +53,9 @@ impl BlockedPops {
             }
         };
         let requester = client.to.requester(cx.engine.config().core);
-        let (core, transaction) =
+        let (core, mut transaction) =
             cx.engine.attempt((requester, id), attempt, (reply_limit.0 as usize, capacity_max));
+        transaction.set_woken(client.is_listed);
         mesh.send(core, CoreMessage::Transaction(transaction));
     }
 

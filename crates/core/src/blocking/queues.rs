@@ -131,7 +131,9 @@ impl KeyQueues {
             }
         });
         let hash = engine.stored_hash(key.get());
+        let is_promised = lists.has_woken(key) && engine.coordinator().is_none();
         engine.shard_mut().await_elements(hash, is_awaited);
+        engine.shard_mut().promise_elements(hash, is_promised);
     }
 
     /// Wakes clients of keys that received elements or whose timer has expired. Returns whether

@@ -3,6 +3,7 @@
 
 use super::Clients;
 use crate::connection::Connection;
+use crate::connection::memory::UNCOUNTED_BYTES;
 use crate::core_message::ReplyTo;
 use ringlane_engine::Monitor;
 use ringlane_protocol::command_stats::Failure;
@@ -11,6 +12,9 @@ use ringlane_protocol::{Output, ReplyContext};
 use ringlane_types::data::EncodedResp;
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
+
+/// The reply to a read that had no reply limit, if its value cannot be buffered.
+const NO_MEMORY: &[u8] = b"-OOM connection memory is used up: read the earlier replies first\r\n";
 
 impl Clients {
     /// Completes a request with a response from another core or node, if the connection is still
@@ -23,6 +27,17 @@ impl Clients {
         now: Instant,
     ) -> Failure {
         let Some(connection) = self.table.named(to.token) else { return Failure::default() };
+        let response = match response {
+            Response::Hit(hit)
+                if hit.value_bytes as usize > UNCOUNTED_BYTES
+                    && !hit.value.is_empty()
+                    && connection.session.pipeline.is_unlimited_read(to.sequence)
+                    && !self.memory.admits(to.token.index, hit.value.len()) =>
+            {
+                &Response::Data(EncodedResp(NO_MEMORY))
+            }
+            response => response,
+        };
         if let Some(monitor) = monitor {
             monitor.replied(to.token.index, to.sequence, response);
         }

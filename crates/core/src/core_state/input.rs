@@ -298,12 +298,12 @@ impl CoreState {
     /// Lists a connection whose oldest request was deferred, or waits for memory or a transaction:
     /// no other event may arrive for it.
     fn list_if_deferred(&mut self, index: u32) {
-        let has_locks = self.engine.has_locks();
+        let is_contended = self.engine.is_contended();
         let connection = self.clients.at(index);
         let session = &connection.session;
         let is_deferred = session.pipeline.next_deferred(0) == Some(0)
             || session.awaits_capacity()
-            || (has_locks && session.is_receiving_value());
+            || (is_contended && session.is_receiving_value() && !session.is_amid_value());
         if is_deferred && !connection.lists.contains(List::AwaitingCapacity) {
             self.clients.wake(index);
             self.scheduler.record_backlog();

@@ -1,6 +1,7 @@
 //! A lane: the one-way queue between two cores, which collects messages in buffers and passes each
 //! buffer whole.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use rtrb::{Consumer, Producer, RingBuffer};
@@ -122,6 +123,69 @@ impl Buffer {
         self.used = 0;
         self.capacity.truncate(SPARE_BYTES);
         self.capacity.shrink_to(SPARE_BYTES);
+    }
+}
+
+/// The place of consecutive requests in the order of their shard.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ticket {
+    pub number: u64,
+    /// The length of the requests, heads included.
+    pub bytes: usize,
+}
+
+/// The sender's end of a lane for requests, which may execute only once they have a ticket.
+pub(super) struct RequestSender {
+    pub(super) messages: Sender,
+    tickets: Producer<Ticket>,
+    /// Tickets that the lane has had no space for. Each stands for some messages, which are bounded.
+    backlog: VecDeque<Ticket>,
+    /// Bytes of the messages that have no ticket yet.
+    unticketed_bytes: usize,
+}
+
+/// The receiver's end of a lane for requests.
+pub(super) struct RequestReceiver {
+    pub(super) messages: Receiver,
+    pub(super) tickets: Consumer<Ticket>,
+}
+
+pub(super) fn request_lane(bytes_max: usize, host: &Host) -> (RequestSender, RequestReceiver) {
+    let ((messages, arriving), (tickets, arrived)) =
+        (lane(bytes_max, host), RingBuffer::new(BUFFERS_MIN));
+    let sender = RequestSender { messages, tickets, backlog: VecDeque::new(), unticketed_bytes: 0 };
+    (sender, RequestReceiver { messages: arriving, tickets: arrived })
+}
+
+impl RequestSender {
+    /// See [`Sender::stage`].
+    #[inline]
+    pub(super) fn stage(&mut self, head: Head, bytes: usize, encode: impl FnOnce(&mut [u8])) {
+        self.unticketed_bytes += HEAD_BYTES + bytes;
+        self.messages.stage(head, bytes, encode);
+    }
+
+    /// Gives a ticket to the messages that have none.
+    pub(super) fn attach_ticket(&mut self, number: u64) {
+        let bytes = std::mem::take(&mut self.unticketed_bytes);
+        self.backlog.push_back(Ticket { number, bytes });
+    }
+
+    /// Like [`Sender::publish`], for the messages and their tickets.
+    pub(super) fn publish(&mut self) -> bool {
+        let mut has_published = self.messages.publish();
+        while let Some(&ticket) = self.backlog.front()
+            && self.tickets.push(ticket).is_ok()
+        {
+            self.backlog.pop_front();
+            has_published = true;
+        }
+        has_published
+    }
+
+    /// Whether messages or tickets wait for space in the lane.
+    pub(super) fn is_behind(&self) -> bool {
+        self.messages.staged_bytes() > 0 || !self.backlog.is_empty()
     }
 }
 

@@ -60,6 +60,11 @@ impl Transaction {
         self.wait
     }
 
+    /// Records whether the attempt's client has been waiting. If not, it yields to those that have.
+    pub fn set_woken(&mut self, is_woken: bool) {
+        self.is_woken = is_woken;
+    }
+
     /// Returns the response of a finished attempt.
     ///
     /// # Errors

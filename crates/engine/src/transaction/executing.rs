@@ -191,6 +191,6 @@ impl Participant<'_> {
         }
         (transaction.parts[due].undo, transaction.unfinished) = (undo, continuation);
         transaction.executor = executor;
-        if outcome == Err(Halt::Turn) { Err(Pause::Turn) } else { Ok(()) }
+        if outcome == Err(Halt::Turn) { Err(Pause) } else { Ok(()) }
     }
 }

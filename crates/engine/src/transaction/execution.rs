@@ -21,7 +21,7 @@ pub use convoy::Convoy;
 use scripting::ScriptCall;
 pub use scripting::{NodeFacts, ScriptHost};
 
-use super::scatter::{Scattered, SpanningWrites};
+use super::scatter::Scattered;
 use super::{Phase, Transaction, Verdict};
 use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::pipeline::Claim;
@@ -65,7 +65,7 @@ pub(crate) struct Execution {
     has_subscribed: bool,
     /// The header of the reply array has been written.
     is_begun: bool,
-    /// The command is a read that no write has overlapped yet.
+    /// The command is a read whose parts can execute at the same time.
     may_scatter: bool,
     /// Offset in `commands` up to which planning, or replying, has progressed.
     position: usize,
@@ -102,7 +102,7 @@ enum Stage {
     AwaitingCapacity(Box<Transaction>, usize),
     /// The transaction is in flight.
     Away,
-    /// The parts of a read are in flight, or have just returned.
+    /// The parts of a read are in flight.
     Scattered(Scattered),
     /// The replies are being written.
     Replying(Box<Transaction>),
@@ -164,7 +164,7 @@ impl Session {
     /// Whether a transaction is in flight.
     #[inline]
     pub fn is_transaction_away(&self) -> bool {
-        matches!(self.stage(), Some(Stage::Away | Stage::Scattered(Scattered { away: 1.., .. })))
+        matches!(self.stage(), Some(Stage::Away | Stage::Scattered(_)))
     }
 
     /// Abandons a transaction that is in flight, so that no reply is written for it.
@@ -194,31 +194,21 @@ impl Session {
     /// If the session has no transaction in flight.
     pub fn end_transaction(&mut self, transaction: Box<Transaction>) {
         let InputState::Transaction(execution) = &mut self.upcoming else { panic!("none is away") };
-        match &mut execution.stage {
+        match mem::replace(&mut execution.stage, Stage::Away) {
             Stage::Away => execution.on_complete(transaction),
-            Stage::Scattered(scattered) => scattered.gather(transaction),
+            Stage::Scattered(mut scattered) => {
+                scattered.gather(transaction);
+                match scattered.away {
+                    0 => execution.on_complete(scattered.whole),
+                    _ => execution.stage = Stage::Scattered(scattered),
+                }
+            }
             _ => panic!("each comes home once"),
         }
     }
 }
 
 impl Execution {
-    /// Continues a read whose parts have all returned: with its replies, or with locks if a write
-    /// may have overlapped it.
-    fn end_scatter(&mut self, writes: &SpanningWrites) {
-        let Stage::Scattered(Scattered { whole, writes: before, .. }) =
-            mem::replace(&mut self.stage, Stage::Away)
-        else {
-            unreachable!("the read was scattered");
-        };
-        if whole.verdict != Verdict::Executed || writes.count() == before {
-            return self.on_complete(whole);
-        }
-        let bytes = whole.expected_bytes.max(CAPACITY_BYTES_MIN);
-        (self.may_scatter, self.reserved) = (false, 0);
-        self.stage = Stage::AwaitingCapacity(whole, bytes);
-    }
-
     fn on_complete(&mut self, transaction: Box<Transaction>) {
         assert!(transaction.is_done(), "it goes home last");
         self.stage = match transaction.verdict {
@@ -404,10 +394,7 @@ impl Engine {
                         break Stop::HeldBack;
                     }
                 }
-                Stage::Away | Stage::Scattered(Scattered { away: 1.., .. }) => {
-                    break Stop::HeldBack;
-                }
-                Stage::Scattered(_) => execution.end_scatter(&self.transactions.spanning_writes),
+                Stage::Away | Stage::Scattered(_) => break Stop::HeldBack,
                 Stage::Replying(_) => {
                     let stop = match execution.form.has_reply() {
                         true => self.write_replies(&mut execution, session, context, out, outbox),
@@ -490,11 +477,14 @@ impl Engine {
         {
             return execution.on_complete(transaction);
         }
-        if execution.may_scatter && transaction.parts.len() > 1 && transaction.plan.is_none() {
-            let send = |core, piece| outbox.transact(core, piece);
-            let scattered = Scattered::new(transaction, &self.transactions.spanning_writes, send);
-            execution.stage = Stage::Scattered(scattered);
-            return;
+        if transaction.parts.len() > 1 && self.transactions.admits_claims() {
+            if execution.may_scatter && transaction.plan.is_none() {
+                execution.stage = Stage::Scattered(Scattered::new(transaction, outbox));
+                return;
+            }
+            // Its first core would send them too, but one exchange later.
+            transaction.send_claims(|core, claim| outbox.claim(core, claim));
+            return outbox.transact(core, transaction);
         }
         if self.storage.shard.has_journal() && self.storage.cluster.is_none() {
             // Each request may log a long string.

@@ -1,7 +1,7 @@
 //! Transactions on all keys of the node: flushes (FLUSHALL, FLUSHDB, `flush_all`), SWAPDB, and the
 //! start of a snapshot.
 //!
-//! Such a transaction locks each core entirely on its way up. On its way down each core is flushed
+//! Such a transaction locks each core entirely. On its way down each core is flushed
 //! and unlocked, so no client finds one core flushed and another not. A client sees all keys of
 //! swapped databases in either the old or the new database, because the client's own core holds the
 //! mapping.
@@ -12,7 +12,7 @@
 //! That requires ordering each transaction before or after the flush when some of its cores have
 //! already decided.
 
-use super::{Participant, Transaction, Transactions};
+use super::{Participant, Phase, Transaction, Transactions};
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_types::DatabaseMap;
 use ringlane_types::key::{Database, Databases};
@@ -51,16 +51,21 @@ impl OnAllKeys {
 impl Transactions {
     /// The databases of the delayed flushes that are due, and wait for their first lock.
     pub(super) fn waiting_flushes(&self) -> impl Iterator<Item = Database> {
-        let databases = self.locking.iter().filter_map(|it| match it.on_all_keys? {
-            OnAllKeys::Flush(databases, Begins::AsRecorded) => Some(databases),
-            _ => None,
-        });
+        let databases =
+            self.iter().filter(|it| it.phase == Phase::Locking).filter_map(|it| {
+                match it.on_all_keys? {
+                    OnAllKeys::Flush(databases, Begins::AsRecorded) => Some(databases),
+                    _ => None,
+                }
+            });
         databases.flat_map(|databases| databases.iter())
     }
 
     /// Begins a transaction on all `cores` for which no client waits. This must be the first core.
     pub(super) fn begin_unasked(&mut self, what: OnAllKeys, cores: u32) {
-        self.locking.push_back(Transaction::on_all_keys(ClientRef::default(), what, cores));
+        self.unasked = self.unasked.wrapping_add(1);
+        let nobody = ClientRef { sequence: self.unasked, ..ClientRef::default() };
+        self.admit(Transaction::on_all_keys(nobody, what, cores));
     }
 }
 

@@ -2,10 +2,10 @@
 //! only partly logged, and how flushes and SWAPDB have changed the databases.
 //!
 //! Replay ends at a position where no transaction is partly logged. To make such positions occur, a
-//! caller that waits for one can hold back the transactions that are still taking locks; all other
-//! transactions wait for nothing and finish. A transaction therefore never counts as partly logged
-//! while it takes locks. In that phase it can only cause the expiry of a key, which is an
-//! independent change.
+//! caller that waits for one can hold back the transactions that have not claimed their keys, and
+//! make pipelines send [one write at a time](crate::pipelined_writes). All other transactions finish.
+//! A transaction never counts as partly logged on its way up. In that phase it can only cause the
+//! expiry of a key, which is an independent change.
 //!
 //! While the log cannot be written, a writing transaction is rejected while it takes locks, before
 //! any change. A transaction that is past that point executes to its end.
@@ -13,17 +13,19 @@
 use super::Participant;
 use super::messages::encoded;
 use super::{Pause, Phase, Transaction, Verdict, decoded};
+use crate::pipelined_writes::PipelinedWrites;
 use ringlane_journal::{JournalLayout, JournalTurn};
 use ringlane_shard::Shard;
 use ringlane_types::Budget;
 use ringlane_types::DatabaseMap;
+use ringlane_types::hash::HashSecret;
 use ringlane_types::request::Response;
 use ringlane_types::time::{Deadline, Instant};
 
 /// The state of a core that has a journal.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Journaling {
-    /// Whether transactions are held back from taking locks.
+    /// Whether transactions are held back from claiming their keys.
     pub(super) is_holding: bool,
     pub(super) refuses: bool,
     layout: JournalLayout,
@@ -36,12 +38,26 @@ pub(super) struct Journaling {
     opened: i32,
     /// Whether a cluster transaction was between two slices at the last hand-over.
     was_mid_transaction: bool,
+    pub(super) pipelined: PipelinedWrites,
+    /// [`PipelinedWrites::open`] at the last hand-over.
+    open_pipelines: i32,
 }
 
 impl Journaling {
     /// The state of a journal whose first turn records `layout`.
-    pub(super) fn new(layout: JournalLayout) -> Self {
-        Self { layout, has_new_layout: true, ..Self::default() }
+    pub(super) fn new(layout: JournalLayout, secret: &HashSecret) -> Self {
+        Self {
+            is_holding: false,
+            refuses: false,
+            layout,
+            mark_at: Instant::default(),
+            has_new_layout: true,
+            has_transacted: false,
+            opened: 0,
+            was_mid_transaction: false,
+            pipelined: PipelinedWrites::new(secret),
+            open_pipelines: 0,
+        }
     }
 
     /// Hands over the changes of `shard` since the last call, if there are any.
@@ -55,9 +71,11 @@ impl Journaling {
         let was_mid = std::mem::replace(&mut self.was_mid_transaction, is_mid);
         self.opened += i32::from(is_mid) - i32::from(was_mid);
         self.has_transacted |= is_mid || was_mid;
+        let open = self.pipelined.open();
+        self.opened += open - std::mem::replace(&mut self.open_pipelines, open);
         shard.take_journal_records(|records, next_version| {
             let Journaling { has_new_layout, has_transacted, opened, .. } = *self;
-            if !records.is_empty() || has_new_layout || has_transacted {
+            if !records.is_empty() || has_new_layout || has_transacted || opened != 0 {
                 let layout = has_new_layout.then_some(&self.layout);
                 let is_promised = !self.refuses || has_transacted;
                 hand_over(&JournalTurn {

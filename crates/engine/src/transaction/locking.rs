@@ -1,55 +1,42 @@
-//! Locks and checks a transaction's keys on one core before execution, and unlocks them afterwards.
+//! Checks a transaction's keys on one core once they are locked, and unlocks them after execution.
 
 use super::Participant;
-use super::{Pause, Transaction, Verdict, decoded};
-use ringlane_types::Budget;
+use super::{OWN, Pause, Transaction, Verdict, decoded};
 use ringlane_types::request::{Get, Operation, Request, Response};
 use ringlane_types::time::Instant;
-use ringlane_types::transaction::{ReplySizeEstimate, SHORT_REPLY_BYTES, WatchedState};
+use ringlane_types::transaction::{SHORT_REPLY_BYTES, WatchedState};
+use ringlane_types::{Budget, codec};
 
 impl Participant<'_> {
-    /// Locks the keys of a part, checks the watched keys, and estimates the maximum size of the
-    /// replies.
-    pub(super) fn lock_part(
+    /// Checks the watched keys of a part, and estimates the maximum size of the replies.
+    pub(super) fn check_part(
         &mut self,
         transaction: &mut Transaction,
         now: Instant,
         budget: &mut Budget,
     ) -> Result<(), Pause> {
-        let needs_locks = !transaction.is_short();
-        let client = transaction.client;
-        let is_exclusive = transaction.is_exclusive();
-        let needs_all = is_exclusive && transaction.parts[transaction.due].locked_at.is_none();
-        if needs_all && self.transactions.locks.yields_turn() {
-            return Err(Pause::Turn);
+        if transaction.verdict != Verdict::Executed {
+            return Ok(());
         }
-        if needs_all && !self.transactions.locks.take_all(client) {
-            return Err(Pause::Locked);
-        }
+        let is_long = !transaction.is_short();
+        let yields_to_blocked = !transaction.is_woken && !transaction.is_continuation;
         transaction.times.record_locking(now);
         let part = &mut transaction.parts[transaction.due];
-        if needs_locks {
+        if is_long {
             self.hold_expiry(&mut part.locked_at, now);
         }
         while let Some((message, next)) = part.requests.at(transaction.position) {
-            if needs_locks && budget.is_spent() {
-                return Err(Pause::Turn);
+            if is_long && budget.is_spent() {
+                return Err(Pause);
             }
             budget.spend(1);
             let request = decoded(message, self.router.databases());
-            let locks = &mut self.transactions.locks;
-            if !needs_locks && !locks.admit(request.hash, client) {
-                (transaction.position, transaction.number, transaction.expected_bytes) = (0, 0, 0);
-                transaction.expected = ReplySizeEstimate::default();
-                return Err(Pause::Locked);
+            if yields_to_blocked && self.storage.shard.is_promised(request.hash) {
+                // It starts again, after the blocked client.
+                transaction.verdict = Verdict::NeedsCapacity(transaction.granted);
+                return Ok(());
             }
-            if needs_locks && !is_exclusive {
-                if !locks.take(request.hash, client) {
-                    return Err(Pause::Locked);
-                }
-                part.locked = next;
-            }
-            if needs_locks || part.writes {
+            if is_long || part.writes {
                 self.storage.shard.use_key(&mut part.undo, request.hash);
             }
             if transaction.plan.as_ref().is_some_and(|plan| !plan.programs.is_alone()) {
@@ -125,12 +112,12 @@ impl Participant<'_> {
         self.release_expiry(&mut part.locked_at);
         while transaction.position < part.locked {
             if budget.is_spent() {
-                return Err(Pause::Turn);
+                return Err(Pause);
             }
             budget.spend(1);
             let (message, next) = part.requests.at(transaction.position).expect("it was locked");
-            let request = decoded(message, self.router.databases());
-            self.transactions.locks.give_back(request.hash, transaction.client);
+            let hash = self.router.databases().stored_hash(codec::decode_hash(message).expect(OWN));
+            self.transactions.locks.give_back(hash, transaction.client);
             transaction.position = next;
         }
         Ok(())

@@ -9,6 +9,7 @@ use super::journaling::Journaling;
 use super::{Transaction, decoded};
 use crate::Engine;
 use crate::cluster::NoPeers;
+use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster::version::Version;
@@ -54,7 +55,8 @@ impl Engine {
             // Marks from an earlier run in a cluster must not apply to the records that follow.
             self.storage.shard.mark_journal(&[]);
         }
-        let journaling = Journaling::new(self.participate(|it| it.layout()));
+        let journaling =
+            Journaling::new(self.participate(|it| it.layout()), &self.router.config().hash_secret);
         self.transactions.journaling = Some(Box::new(journaling));
     }
 
@@ -65,6 +67,27 @@ impl Engine {
             self.storage.shard.refuse_writes(refuses);
             self.storage.shard.admit_transactions(!is_holding);
         }
+    }
+
+    /// Records a write of a Redis client that goes through the mesh.
+    #[inline]
+    pub(crate) fn record_sent_write(&mut self, request: impl FnOnce() -> ClientRef) {
+        if let Some(journaling) = &mut self.transactions.journaling {
+            journaling.pipelined.record_sent(request());
+        }
+    }
+
+    /// Records that the response to a `request` of this core's connections has arrived.
+    #[inline]
+    pub fn record_response(&mut self, request: impl FnOnce(u32) -> ClientRef) {
+        if let Some(journaling) = &mut self.transactions.journaling {
+            journaling.pipelined.record_response(request(self.router.core()));
+        }
+    }
+
+    /// Whether the log cannot end here, because the writes of a pipeline are in flight.
+    pub fn has_pipelined_writes(&self) -> bool {
+        self.transactions.journaling.as_ref().is_some_and(|it| it.pipelined.open() > 0)
     }
 
     /// The databases, as clients know them, in which this core holds items.
@@ -119,8 +142,7 @@ impl Engine {
     }
 
     fn unfinished_requests(&self) -> impl Iterator<Item = (&Transaction, Request<'_>)> {
-        let transactions = &self.transactions;
-        let here = transactions.executing.iter().chain(&transactions.locking);
+        let here = self.transactions.ready.iter();
         here.filter(|it| it.unfinished.is_some() && !it.is_in_program()).map(|it| {
             let (message, _) = it.parts[it.due].requests.at(it.position).expect("it has begun");
             (&**it, decoded(message, self.router.databases()))

@@ -1,7 +1,7 @@
 //! Orders the execution of transactions whose commands depend on earlier results on other cores, as
 //! with RENAME or FLUSHALL inside MULTI.
 //!
-//! Such a transaction locks its keys in ascending core order, like any other. It then moves from
+//! Such a transaction first gets all its locks, like any other. It then moves from
 //! core to core in command order, which is its *plan*, and only afterwards unlocks. The transaction
 //! waits for no other in the meantime, so no new deadlock is possible. Independent commands form a
 //! *stage*, which visits each core once.
@@ -196,7 +196,7 @@ impl Transaction {
         let Some(plan) = self.plan.as_mut().filter(|_| is_top) else { return Ok(()) };
         while let Some(&step) = plan.steps.get(plan.due.0) {
             if let PlanStep::Program(number) = step {
-                budget.take_one().then_some(()).ok_or(Pause::Turn)?;
+                budget.take_one().then_some(()).ok_or(Pause)?;
                 let known = (&self.parts[..], &mut self.expected);
                 self.expected_bytes += plan.programs.estimate(number, known, most);
             } else if let PlanStep::Requests { core, end } = step {
@@ -205,7 +205,7 @@ impl Transaction {
                 while let (position, number) = part.planned.cursor
                     && number < end
                 {
-                    budget.take_one().then_some(()).ok_or(Pause::Turn)?;
+                    budget.take_one().then_some(()).ok_or(Pause)?;
                     let (message, next) = part.requests.at(position).expect("as many as its steps");
                     let request = decoded(message, &DatabaseMap::default());
                     let held = || part.planned.held[number] as usize;
@@ -268,11 +268,11 @@ impl Participant<'_> {
                 continue;
             }
             if budget.is_spent() {
-                return Err(Pause::Turn);
+                return Err(Pause);
             }
             if let PlanStep::Flush(databases) = step {
                 if !self.storage.shard.commit(&mut transaction.parts[visited].undo, budget) {
-                    return Err(Pause::Turn);
+                    return Err(Pause);
                 }
                 plan.flushes += usize::from(visited == 0);
                 self.flush_now(databases);

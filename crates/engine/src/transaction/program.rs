@@ -1,8 +1,8 @@
 //! Runs [programs](ringlane_types::program) (multi-key commands as state machines) as steps of a
 //! [transaction](super::plan), alone or within EXEC.
 //!
-//! The transaction first visits the cores in ascending order and locks the program's keys through
-//! *claims*: requests that are never executed. Once all locks are held, it moves to the core of
+//! The transaction claims the program's keys through requests that are never executed.
+//! Once all locks are held, it moves to the core of
 //! each request that the program issues, and waits for no other transaction.
 //!
 //! A program that runs alone starts with little memory for its working data and reply. If that
@@ -390,7 +390,7 @@ impl Participant<'_> {
             }
             Err(Halt::UndoFull) => transaction.abort(&Response::Data(EncodedResp(UNDO_FULL))),
             Err(Halt::Core(core)) => return Ok(Some(core)),
-            Err(Halt::Turn) => return Err(Pause::Turn),
+            Err(Halt::Turn) => return Err(Pause),
         }
         Ok(None)
     }
@@ -415,11 +415,12 @@ impl Participant<'_> {
         let is_alone = transaction.plan.as_ref().is_some_and(|it| it.programs.is_alone);
         let is_few =
             matches!(&transaction.parts[..], [part] if part.requests.count() <= KEYS_AT_ONCE);
-        let is_held_back = self.transactions.journaling.as_ref().is_some_and(|it| it.is_holding);
+        let is_held_back = self.transactions.is_held_by_journal();
         if !is_alone || !is_few || is_held_back || transaction.is_exclusive() {
             return 0;
         }
         let mut budget = Budget::new(REQUESTS_AT_ONCE);
+        assert_eq!(self.claim_part(transaction, &mut budget), Ok(true), "nothing is in its way");
         // The result can be ignored: `accept` resumes the transaction wherever it stopped.
         let _ = self.advance_as_change(transaction, now, &mut budget);
         REQUESTS_AT_ONCE - budget.left()

@@ -93,7 +93,7 @@ impl Participant<'_> {
             if *core == self.router.core() {
                 while let Some(message) = messages.get_mut(*delivered) {
                     if budget.is_spent() {
-                        return Err(Pause::Turn);
+                        return Err(Pause);
                     }
                     let (receivers, cost) = deliver(self.pubsub, &message.publication);
                     message.receivers += receivers;

@@ -93,6 +93,6 @@ impl Participant<'_> {
             Verdict::Failed => self.storage.shard.roll_back(undo, budget, now),
             _ => self.storage.shard.commit(undo, budget),
         };
-        if is_settled { Ok(()) } else { Err(Pause::Turn) }
+        if is_settled { Ok(()) } else { Err(Pause) }
     }
 }

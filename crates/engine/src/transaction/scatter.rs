@@ -1,33 +1,10 @@
 //! Executes a read of several cores' keys, such as MGET, on all those cores at once.
 //!
-//! The read is *scattered* as one transaction for each core, so it takes one round trip and holds no
-//! lock meanwhile. It may see only a part of a write that spans cores. The node therefore counts such
-//! writes, and a read during which the count has changed is repeated as an ordinary transaction. A
-//! write is counted once it has all its locks and before it changes anything, so a read that begins
-//! later waits for it on every core.
-
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+//! The read is *scattered* as one transaction for each core, so it takes one round trip. Their
+//! [claims](super::claims) leave together, so all cores execute it at one place in the node's order.
 
 use super::{Phase, Transaction, Verdict, place_of};
-
-/// The number of atomic writes on several cores that a node has begun.
-#[derive(Clone, Debug, Default)]
-pub struct SpanningWrites(Arc<Count>);
-
-#[derive(Debug, Default)]
-#[repr(align(128))]
-struct Count(AtomicU64);
-
-impl SpanningWrites {
-    pub(crate) fn record(&self) {
-        self.0.0.fetch_add(1, SeqCst);
-    }
-
-    pub(super) fn count(&self) -> u64 {
-        self.0.0.load(SeqCst)
-    }
-}
+use crate::Outbox;
 
 /// A read whose parts are in flight.
 #[derive(Debug)]
@@ -35,38 +12,22 @@ pub(super) struct Scattered {
     pub(super) whole: Box<Transaction>,
     /// The number of parts that have not returned.
     pub(super) away: usize,
-    /// The count of [`SpanningWrites`] before the first part left.
-    pub(super) writes: u64,
-}
-
-impl Transaction {
-    /// Whether the transaction may change keys of several cores.
-    pub(super) fn is_spanning_write(&self) -> bool {
-        self.parts.len() > 1
-            && (self.parts.iter().any(|part| part.writes)
-                || self.has_all_keys()
-                || self.plan.as_ref().is_some_and(|plan| !plan.only_reads()))
-    }
 }
 
 impl Scattered {
-    /// Passes each part of the started transaction `whole` to `send`, with its core.
-    pub(super) fn new(
-        mut whole: Box<Transaction>,
-        writes: &SpanningWrites,
-        mut send: impl FnMut(u32, Box<Transaction>),
-    ) -> Self {
-        let writes = writes.count();
+    /// Sends each part of the started transaction `whole` to its core.
+    pub(super) fn new(mut whole: Box<Transaction>, outbox: &mut impl Outbox) -> Self {
         for part in &mut whole.parts {
             let (mut piece, core) = (Box::new(Transaction::new(whole.client)), part.core);
             piece.parts.push(std::mem::take(part));
             piece.capacity_max = whole.capacity_max;
             piece.start(whole.granted);
+            piece.send_claims(|core, claim| outbox.claim(core, claim));
             part.core = core;
-            send(core, piece);
+            outbox.transact(core, piece);
         }
         whole.enter(Phase::Done);
-        Self { away: whole.parts.len(), whole, writes }
+        Self { away: whole.parts.len(), whole }
     }
 
     /// Takes back a finished part.

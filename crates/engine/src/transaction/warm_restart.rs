@@ -35,12 +35,11 @@ impl Participant<'_> {
         if self.storage.shard.is_persistent() {
             let here = &self.transactions;
             // A dispatched flush stays in the saved state until all cores have executed it.
-            let is_flushing =
-                here.locks.are_all_taken() || here.locking.iter().any(|it| it.is_unasked());
+            let is_flushing = here.locks.are_all_taken() || here.iter().any(|it| it.is_unasked());
             if !is_flushing && (transaction.has_all_keys() || transaction.plan.is_some()) {
                 self.keep_notes();
             }
-            self.storage.shard.hold_change(!self.transactions.locks.are_none());
+            self.storage.shard.hold_change(self.transactions.locks.have_owners());
         }
         outcome
     }

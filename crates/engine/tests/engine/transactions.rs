@@ -19,7 +19,7 @@ use ringlane_testing::node::{NOW, Replies};
 use ringlane_types::Budget;
 use ringlane_types::codec;
 use ringlane_types::hash::HashSecret;
-use ringlane_types::request::{Consistency, Request};
+use ringlane_types::request::{Consistency, Request, Response};
 
 mod flushes;
 mod programs;
@@ -37,6 +37,15 @@ enum Mail {
     Request(ClientRef, Vec<u8>),
     Reply(ClientRef, Vec<u8>),
     Transaction(Box<Transaction>),
+}
+
+impl Mail {
+    /// The response to a request, and the core that it goes to.
+    fn reply(asked: &CoreRequest<'_>, response: &Response<'_>) -> (u32, Self) {
+        let mut bytes = vec![0; codec::encoded_response_bytes(response)];
+        codec::encode_response(response, &mut bytes);
+        (asked.requester.core, Mail::Reply(asked.requester, bytes))
+    }
 }
 
 /// What a client's turn sends, and to whom.
@@ -259,28 +268,22 @@ impl Node {
         let Some(mail) = self.lanes[lane].pop_front() else { return };
         match mail {
             Mail::Request(requester, message) => {
-                let mut reply = None;
                 let request = CoreRequest {
                     requester,
                     consistency: Consistency::default(),
                     message: &message,
                 };
+                let mut mail = Vec::new();
                 let engine = &mut self.engines[core as usize];
-                let is_locked =
-                    engine.serve([request].into_iter(), NOW, &mut NoPeers, |_, response| {
-                        let response = response.expect("no other node has to answer");
-                        let mut bytes = vec![0; codec::encoded_response_bytes(response)];
-                        codec::encode_response(response, &mut bytes);
-                        reply = Some(bytes);
-                        true
-                    });
-                assert_eq!(is_locked, reply.is_none());
-                match reply {
-                    Some(reply) => {
-                        self.post(core, vec![(requester.core, Mail::Reply(requester, reply))])
-                    }
-                    None => self.lanes[lane].push_front(Mail::Request(requester, message)),
+                let served = engine.serve([request].into_iter(), NOW, &mut NoPeers, |asked, it| {
+                    mail.extend(it.map(|response| Mail::reply(asked, response)));
+                    true
+                });
+                assert!(mail.is_empty() || !served.is_blocked);
+                if served.is_blocked {
+                    self.lanes[lane].push_front(Mail::Request(requester, message));
                 }
+                self.post(core, mail);
             }
             Mail::Reply(requester, reply) => {
                 let Client { session, out, .. } = &mut self.clients[requester.connection as usize];
@@ -306,7 +309,11 @@ impl Node {
     fn advance(&mut self, core: u32) {
         let mut mail = Vec::new();
         let mut budget = Budget::new(1 + self.below(6) as u32);
-        self.engines[core as usize].advance_transactions(NOW, &mut budget, |to, transaction| {
+        let engine = &mut self.engines[core as usize];
+        while engine.serve_queued(NOW, &mut NoPeers, &mut |asked, response| {
+            mail.push(Mail::reply(asked, response.expect("no other node has to answer")));
+        }) {}
+        engine.advance_transactions(NOW, &mut budget, |to, transaction| {
             mail.push((to, Mail::Transaction(transaction)));
         });
         self.post(core, mail);

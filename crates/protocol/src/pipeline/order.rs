@@ -4,6 +4,9 @@
 //! bits of their hash. Two requests for the same key conflict only if at least one is a write,
 //! since reads may be reordered.
 //!
+//! *Serial* requests count as requests for one and the same key. A serial request that is deferred
+//! also *blocks*: no later one may be issued before it, not even a read.
+//!
 //! A request that *announces* work, such as LPUSH, also waits for all earlier writes to other keys,
 //! because another client may read those as soon as it sees the announcement.
 
@@ -19,9 +22,14 @@ pub struct Order(u32);
 const LOOSE: u32 = 1;
 const CHANGES: u32 = 2;
 const ANNOUNCES: u32 = 4;
-const FLAGS: u32 = LOOSE | CHANGES | ANNOUNCES;
+const SERIAL: u32 = 8;
+const BLOCKS: u32 = 16;
+const FLAGS: u32 = LOOSE | CHANGES | ANNOUNCES | SERIAL | BLOCKS;
 
 impl Order {
+    /// The order of something that no serial request may overtake.
+    pub const BARRIER: Self = Self(SERIAL | BLOCKS);
+
     /// The order of a request, while it is loose.
     #[inline]
     pub fn of(request: &Request<'_>) -> Self {
@@ -33,10 +41,38 @@ impl Order {
         Self(Self::of_key(request.hash, true).0 | if announces { ANNOUNCES } else { 0 })
     }
 
-    /// The order of the same request once no later request for its key can overtake it.
+    /// The order of the same request, which stays loose only if `is_loose`.
     #[inline]
-    pub fn fixed(self) -> Self {
-        Self(self.0 & !LOOSE)
+    pub fn loose_if(self, is_loose: bool) -> Self {
+        if is_loose { self } else { Self(self.0 & !LOOSE) }
+    }
+
+    /// The order of the same request if it must keep its place among requests for all keys.
+    #[inline]
+    pub fn serial(self) -> Self {
+        Self(self.0 & FLAGS | SERIAL)
+    }
+
+    /// Whether the request is serial.
+    #[inline]
+    pub fn is_serial(self) -> bool {
+        self.0 & SERIAL != 0
+    }
+
+    /// The order of the same request while it has yet to be issued.
+    pub(super) fn deferred(self) -> Self {
+        Self(self.0 | LOOSE | if self.is_serial() { BLOCKS } else { 0 })
+    }
+
+    /// The order of a deferred request once it is issued.
+    pub(super) fn issued(self) -> Self {
+        Self(self.0 & !BLOCKS)
+    }
+
+    /// Whether even a later read must wait for this request.
+    #[inline]
+    fn excludes_reads(self) -> bool {
+        self.0 & (LOOSE | CHANGES) == LOOSE | CHANGES || self.0 & BLOCKS != 0
     }
 
     /// The order of a request for the key with this hash; `changes` is set for a write.
@@ -58,14 +94,14 @@ impl Order {
 
     /// Whether executing the request may change the item.
     #[inline]
-    fn changes(self) -> bool {
+    pub fn changes(self) -> bool {
         self.0 & CHANGES != 0
     }
 
     /// Whether the `later` request must wait for this one, which is for the same key.
     #[inline]
     pub(super) fn conflicts(self, later: Order) -> bool {
-        self.is_loose() && self.tag() == later.tag() && (self.changes() || later.changes())
+        self.tag() == later.tag() && (self.excludes_reads() || self.is_loose() && later.changes())
     }
 
     #[inline]
@@ -98,9 +134,9 @@ pub(super) struct Loose {
     writes: u16,
     /// A bit filter of the loose requests' tags.
     filter: u64,
-    /// The number of loose requests that may change their key.
+    /// The number of requests that a read must wait for.
     changing: u16,
-    /// A bit filter of the loose writes' tags: a read can conflict only with these.
+    /// A bit filter of their tags.
     changing_filter: u64,
 }
 
@@ -119,7 +155,8 @@ impl Loose {
     /// Whether a request may conflict with `order`. If not, the slots need not be scanned.
     #[inline]
     pub(super) fn may_conflict(&self, order: Order) -> bool {
-        self.writes > 0 && (order.announces() || self.changing_filter & order.filter_bit() != 0)
+        self.changing > 0 && self.changing_filter & order.filter_bit() != 0
+            || self.writes > 0 && order.announces()
             || order.changes() && self.filter & order.filter_bit() != 0
     }
 
@@ -130,21 +167,19 @@ impl Loose {
             self.count += 1;
             self.filter |= order.filter_bit();
         }
-        if order.changes() {
-            self.writes += 1;
-            if order.is_loose() {
-                self.changing += 1;
-                self.changing_filter |= order.filter_bit();
-            }
+        self.writes += u16::from(order.changes());
+        if order.excludes_reads() {
+            self.changing += 1;
+            self.changing_filter |= order.filter_bit();
         }
     }
 
     /// Removes a request.
     #[inline]
     pub(super) fn remove(&mut self, order: Order) {
-        if order.changes() {
-            self.writes -= 1;
-            self.changing -= u16::from(order.is_loose());
+        self.writes -= u16::from(order.changes());
+        if order.excludes_reads() {
+            self.changing -= 1;
             if self.changing == 0 {
                 self.changing_filter = 0;
             }

@@ -23,6 +23,25 @@ impl Collections {
 
     pub(crate) fn await_no_elements(&mut self) {
         self.awaited.clear();
+        self.promised.clear();
+    }
+
+    pub(crate) fn promise_elements(&mut self, hash: KeyHash, is_promised: bool) {
+        if is_promised {
+            self.promised.insert(hash);
+        } else {
+            self.promised.remove(&hash);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_promises(&self) -> bool {
+        !self.promised.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn is_promised(&self, hash: KeyHash) -> bool {
+        self.has_promises() && self.promised.contains(&hash)
     }
 
     /// Takes an awaited key that has received elements or lost its stream.
@@ -49,6 +68,9 @@ impl Collections {
             // of a stream.
             self.awaited.remove(&request.hash);
             self.filled.push(request.full_key().into());
+            let is_stream = matches!(request.operation, Operation::Call(call)
+                if call.function.value_type() == ValueType::Stream);
+            self.promise_elements(request.hash, !is_stream);
         }
     }
 }

@@ -312,6 +312,13 @@ pub fn decode_plain_get(message: &[u8]) -> Option<(&[u8], KeyHash, ReplyLimit)> 
     is_whole.then_some((key, KeyHash::from_bits(hash), reply_limit))
 }
 
+/// The hash of a request's key.
+#[inline]
+pub fn decode_hash(message: &[u8]) -> Result<KeyHash, CodecError> {
+    let [_, _, hash @ ..]: [u8; PLAIN_GET_HEAD_BYTES] = Reader::new(message).array()?;
+    Ok(KeyHash::from_bits(u64::from_le_bytes(hash)))
+}
+
 /// The key and hash of a request, which suffice to prefetch its item.
 #[inline]
 pub fn decode_key(message: &[u8]) -> Result<(&[u8], KeyHash), CodecError> {

@@ -39,7 +39,7 @@ pub(super) type InlineCores = ArrayVec<(u32, UndoLog), CORES_MAX>;
 /// Why a scripting command cannot begin at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
-    /// One of its cores has a transaction, or waits for the disk.
+    /// One of its cores has a transaction, or waits for the disk or for a blocked client.
     Busy,
     /// Waiting would not help.
     Other,
@@ -144,7 +144,9 @@ impl Engine {
 
     /// Whether a script could begin on this core now.
     fn is_free_for_script(&self) -> bool {
-        self.transactions.are_none() && self.transactions.journal_admits()
+        self.transactions.are_none()
+            && self.transactions.journal_admits()
+            && !self.storage.shard.has_promises()
     }
 
     /// Checks that a scripting command can begin at once, and lists its `cores`.
@@ -237,9 +239,6 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> Result<(), NeedsNode> {
-        if cores.len() > 1 {
-            self.transactions.spanning_writes.record();
-        }
         // As in a transaction, the interpreter belongs to the last core.
         let (home, _) = *cores.last().expect("a script has a core");
         let logged = self.or_neighbour(home, outbox).storage.shard.journal_position();
@@ -340,7 +339,7 @@ impl Engine {
         for (core, undo) in cores {
             let engine = self.or_neighbour(core, outbox);
             let locks = &mut engine.transactions.locks;
-            assert!(locks.take_all(transaction.client), "no other transaction has had a turn");
+            assert!(locks.claim_all(transaction.client), "no other transaction has had a turn");
             let place = place_of(&transaction.parts, core);
             transaction.parts[place].undo = undo;
             engine.participate(|it| it.hold_expiry(&mut transaction.parts[place].locked_at, now));

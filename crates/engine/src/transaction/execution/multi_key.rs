@@ -81,7 +81,7 @@ impl Engine {
         let is_free = |engine: &Engine| {
             let shard = &engine.storage.shard;
             // The log keeps the changes of several cores together only for a transaction.
-            !engine.has_locks()
+            !engine.is_contended()
                 && (cores == 1 || engine.allows_shortcut() && !(writes && shard.has_journal()))
                 && (command != RespCommand::MSet || shard.can_store(count as usize, AT_ONCE_BYTES))
         };
@@ -115,9 +115,6 @@ impl Engine {
         };
         if command == RespCommand::MGet && has_long_values && { arguments }.any(is_long) {
             return false;
-        }
-        if writes && cores > 1 {
-            self.transactions.spanning_writes.record();
         }
         decoder.split_next();
         true

@@ -1,0 +1,121 @@
+//! Puts the requests that cores send each other into one order, which every shard follows.
+//!
+//! What a core has collected for a shard in one turn takes a *ticket* of that shard, and a shard
+//! serves its tickets in order. A core takes its tickets for all shards in one step, so any two turns
+//! have the same order on every shard that they share. Shards then work in parallel, and the result
+//! is that of one turn after the other, as in Calvin (Thomson et al., SIGMOD 2012).
+//!
+//! ```text
+//! core 0:  SET a, SET b          shard of a:  ticket 7: SET a     ticket 8: GET a
+//! core 1:  GET b, GET a          shard of b:  ticket 3: SET b     ticket 4: GET b
+//! ```
+//!
+//! A request of Redis' protocol executes at once, without a ticket, only if its connection has
+//! nothing in flight and its shard has served every ticket. Otherwise it takes the mesh, also to its
+//! own core. A transaction on several cores has its place in the same order: see
+//! `transaction::claims`. For reads that return unexecuted, see [`ringlane_protocol::pipeline`].
+//!
+//! Rejected alternative: sending a request only when the connection's earlier ones are on the same
+//! core. A pipeline would need a round trip for nearly every request.
+
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+
+use crate::Engine;
+
+/// Issues the tickets of a node's shards.
+#[derive(Clone, Debug)]
+pub struct Sequencer {
+    /// The number of tickets that each shard has issued.
+    issued: Arc<[AtomicU64]>,
+    /// Held while a core takes tickets that must have the same order on all shards.
+    issuing: Arc<Mutex<()>>,
+}
+
+impl Sequencer {
+    /// The sequencer of a node with this many cores.
+    pub fn new(core_count: usize) -> Self {
+        let issued = (0..core_count).map(|_| AtomicU64::new(0)).collect();
+        Self { issued, issuing: Arc::default() }
+    }
+
+    /// Passes a ticket of each of the `cores` to `take`. No shard may learn of its ticket before this
+    /// returns. Unless the requests `are_ordered` among each other, no lock is needed.
+    pub fn issue(
+        &self,
+        cores: impl Iterator<Item = usize>,
+        are_ordered: bool,
+        mut take: impl FnMut(usize, u64),
+    ) {
+        let _issuing = are_ordered.then(|| self.issuing.lock().expect("issuing does not panic"));
+        cores.for_each(|core| take(core, self.issued[core].fetch_add(1, SeqCst)));
+    }
+}
+
+/// How far a shard has come with its tickets.
+#[derive(Debug)]
+pub(crate) struct Tickets {
+    /// Absent in a cluster, whose coordinators order the requests for each key.
+    sequencer: Option<Sequencer>,
+    core: usize,
+    served: u64,
+}
+
+impl Tickets {
+    pub(crate) fn new(core: u32) -> Self {
+        Self { sequencer: None, core: core as usize, served: 0 }
+    }
+
+    /// Whether the shard follows the order of its node.
+    #[inline]
+    pub(crate) fn are_followed(&self) -> bool {
+        self.sequencer.is_some()
+    }
+
+    /// The number of tickets that the shard has issued.
+    #[inline]
+    pub(crate) fn issued(&self) -> u64 {
+        self.sequencer.as_ref().map_or(0, |it| it.issued[self.core].load(SeqCst))
+    }
+
+    /// Whether the shard has served its first `count` tickets.
+    #[inline]
+    pub(crate) fn has_served(&self, count: u64) -> bool {
+        self.served >= count
+    }
+
+    /// Whether the shard has yet to serve a ticket, whose other requests a client may have seen.
+    #[inline]
+    pub(crate) fn are_pending(&self) -> bool {
+        !self.has_served(self.issued())
+    }
+}
+
+impl Engine {
+    /// Makes a standalone node's shard follow the order of `sequencer`.
+    pub fn share_sequencer(&mut self, sequencer: Sequencer) {
+        self.transactions.tickets.sequencer = Some(sequencer);
+    }
+
+    /// Records that [`Engine::serve`] has been given all requests of the first `count` tickets.
+    #[inline]
+    pub fn record_served_tickets(&mut self, count: u64) {
+        self.transactions.tickets.served = count;
+    }
+
+    /// The number of tickets that the shard has issued. What arrives now must follow them.
+    pub fn issued_tickets(&self) -> u64 {
+        self.transactions.tickets.issued()
+    }
+
+    /// Whether the shard has served its first `count` tickets.
+    pub fn has_served_tickets(&self, count: u64) -> bool {
+        self.transactions.tickets.has_served(count)
+    }
+
+    /// Whether a request may have to wait for a lock, or for requests that have a ticket.
+    #[inline]
+    pub fn is_contended(&self) -> bool {
+        self.has_locks() || self.transactions.tickets.are_pending()
+    }
+}
