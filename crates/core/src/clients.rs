@@ -12,10 +12,8 @@ use crate::connection::moving::Detached;
 use crate::connection::table::ConnectionTable;
 use crate::connection::transport::Transport;
 use crate::connection::{Connection, Life, Receive};
-use crate::core_message::ReplyTo;
 use crate::node::SharedNode;
 use ready_lists::ReadyLists;
-use ringlane_cluster::coordinator::ClientRef;
 use ringlane_config::{Config, ListenerKind};
 use ringlane_engine::{Engine, Session};
 use ringlane_io::{Host, IoQueue, IoRequest, SendBuffer, Token, loans};
@@ -72,9 +70,9 @@ impl Clients {
         let (host, layers, memory) =
             (node.host.clone(), node.layers.as_deref(), self.memory.clone());
         let kind = ListenerKind { guarded: kind.guarded || node.requires_login(), ..kind };
-        let connection = self
-            .table
-            .open(|token| Connection::new(socket, kind, host, layers, token, memory, now));
+        let connection = self.table.open(node.next_connection(), |token| {
+            Connection::new(socket, kind, host, layers, token, memory, now)
+        });
         connection.session.is_per_node = node.config.shows_redis_cluster(kind);
         connection
     }
@@ -121,7 +119,9 @@ impl Clients {
         node: &SharedNode,
         now: Instant,
     ) -> &mut Connection {
-        self.table.open(|token| detached.attach(node.host.clone(), token, self.memory.clone(), now))
+        self.table.open(node.next_connection(), |token| {
+            detached.attach(node.host.clone(), token, self.memory.clone(), now)
+        })
     }
 
     /// Makes every connection whose input is held back try again.
@@ -182,12 +182,6 @@ impl Clients {
         let connection = self.table.at(index);
         let holding = connection.holding();
         self.memory.reconcile(index, &mut connection.charge, holding);
-    }
-
-    /// The connection with this CLIENT ID, if this core has it.
-    pub(crate) fn find(&self, id: i64) -> Option<&Connection> {
-        let index = Some(place_of(id).1).filter(|index| *index < self.table.slots())?;
-        self.table.get(index).filter(|it| client_id(self.core, it.token) == id)
     }
 
     /// Closes a connection at the end of the turn, without sending its replies.
@@ -280,16 +274,6 @@ impl Clients {
     }
 }
 
-/// The `CLIENT ID` of a connection: unique on its node, never 0.
-pub(crate) fn client_id(core: u32, token: Token) -> i64 {
-    ReplyTo { token, sequence: 0 }.requester(core).number() as i64
-}
-
-/// The core and the slot encoded in a client id.
-pub(crate) fn place_of(id: i64) -> (u32, u32) {
-    ClientRef::place_of(id as u64)
-}
-
 /// Checks, in builds with debug assertions, that no receive is in flight into the item of a value
 /// that is arriving: the engine writes, stores or frees it next.
 #[inline(always)]
@@ -299,19 +283,5 @@ pub(crate) fn assert_item_free(engine: &Engine, session: &Session) {
             let start = engine.shard().memory().as_ptr().wrapping_add(span.offset as usize);
             loans::assert_free(start, span.bytes as usize, "a value's item is used");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn connections_have_different_numbers() {
-        let token = |index, generation| Token { index, generation };
-        let ids = [(0, token(0, 1)), (1, token(0, 1)), (0, token(1, 1)), (0, token(0, 2))];
-        let ids: std::collections::HashSet<_> =
-            ids.into_iter().map(|(core, token)| client_id(core, token)).collect();
-        assert!(ids.len() == 4 && ids.iter().all(|id| *id > 0));
     }
 }

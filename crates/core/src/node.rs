@@ -62,6 +62,8 @@ pub struct SharedNode {
     pub scripts: Option<Arc<Scripts>>,
     /// The statistics that scripts can read.
     pub(crate) script_stats: crate::published_stats::PublishedStats,
+    /// The number of connections that have been given a `CLIENT ID`.
+    connections_numbered: AtomicU64,
     /// Statistics of each core.
     pub cores: Box<[CoreLoad]>,
     /// The number of threads that are to run the cores.
@@ -185,6 +187,7 @@ impl SharedNode {
             redis_connections: AtomicU32::new(0),
             quotas: Quotas::default(),
             watchers: Watchers::default(),
+            connections_numbered: AtomicU64::new(0),
             script_stats: Default::default(),
             knobs: Mutex::new(MemcachedKnobs { detail, ..MemcachedKnobs::default() }),
             log_limiter: Mutex::new(LogLimiter::new()),
@@ -519,6 +522,11 @@ impl SharedNode {
     /// Whether the node is shutting down.
     pub fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)
+    }
+
+    /// Numbers a new connection, from 1.
+    pub(crate) fn next_connection(&self) -> u64 {
+        self.connections_numbered.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Stops the node because another process at `by` has taken its place in the cluster.

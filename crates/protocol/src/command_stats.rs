@@ -20,6 +20,7 @@ use ringlane_types::time::Instant;
 mod other_codes;
 mod outcomes;
 
+use other_codes::code_number;
 pub use outcomes::{Outcomes, Reads};
 
 /// The protocols, in the order of their tables.
@@ -249,7 +250,7 @@ impl CommandStats {
     fn fail(&mut self, failure: Failure) {
         if let Some((command, error)) = failure.0 {
             self.rare[command.index()].failed += 1;
-            self.errors[error as usize] += 1;
+            self.count_error(error);
         }
     }
 
@@ -309,7 +310,7 @@ impl CommandStats {
             }
         }
         if let Some(error) = error {
-            self.errors[error_code(error)] += 1;
+            self.count_error(code_number(error));
             self.record_code(error);
         }
         command.filter(|_| error.is_none())
@@ -465,7 +466,7 @@ impl Failure {
             }
             _ => b"SERVER_ERROR",
         };
-        Self(Some((command, error_code(error) as u8)))
+        Self(Some((command, code_number(error))))
     }
 }
 

@@ -287,13 +287,22 @@ impl TestNode {
     /// Lets another core, selected by `choice`, respond to some of its pending requests.
     pub fn deliver(&mut self, choice: usize) {
         self.carry();
-        let messages = &mut self.in_transit.messages;
-        if messages.is_empty() {
-            return;
+        let messages = &self.in_transit.messages;
+        if !messages.is_empty() {
+            self.deliver_to(messages[choice % messages.len()].0, 1 + choice % 3);
         }
-        let core = messages[choice % messages.len()].0;
+    }
+
+    /// Whether requests are on their way to `core`.
+    pub fn has_requests_for(&self, core: u32) -> bool {
+        self.in_transit.messages.iter().any(|(to, ..)| *to == core)
+    }
+
+    /// Lets `core` respond to at most `count` of its pending requests, which must fit one batch.
+    pub fn deliver_to(&mut self, core: u32, count: usize) {
+        let messages = &mut self.in_transit.messages;
         let mut batch = Vec::new();
-        while batch.len() <= choice % 3
+        while batch.len() < count
             && let Some(at) = messages.iter().position(|(to, ..)| *to == core)
         {
             batch.extend(messages.remove(at));

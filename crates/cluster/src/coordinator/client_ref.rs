@@ -22,10 +22,4 @@ impl ClientRef {
         let connection = u64::from(self.generation) << 32 | u64::from(self.connection);
         (connection << 8 & i64::MAX as u64 | u64::from(self.core & 0xff)) + 1
     }
-
-    /// Extracts the core and the connection from a connection number.
-    pub fn place_of(number: u64) -> (u32, u32) {
-        let bits = number.wrapping_sub(1);
-        (bits as u32 & 0xff, (bits >> 8) as u32)
-    }
 }

@@ -1,13 +1,25 @@
 //! The table of a core's open connections, indexed by slot.
 
+use std::collections::HashMap;
+
 use super::Connection;
 use ringlane_io::Token;
+
+/// The low bits of a `CLIENT ID`, which hold the core. The others count the node's connections.
+const CORE_BITS: u32 = 8;
+const _: () = assert!(ringlane_config::CORES_MAX <= 1 << CORE_BITS);
+
+/// The core whose connection has, or had, this `CLIENT ID`.
+pub(crate) fn core_of(id: i64) -> u32 {
+    id as u32 & ((1 << CORE_BITS) - 1)
+}
 
 /// The connections. A slot is reused, with another generation.
 #[derive(Default)]
 pub(crate) struct ConnectionTable {
     core: u32,
     slots: Vec<Slot>,
+    by_id: HashMap<i64, u32>,
     free: Vec<u32>,
     open: u32,
 }
@@ -15,6 +27,7 @@ pub(crate) struct ConnectionTable {
 #[derive(Default)]
 struct Slot {
     generation: u32,
+    id: i64,
     connection: Option<Box<Connection>>,
 }
 
@@ -23,14 +36,20 @@ impl ConnectionTable {
         Self { core, ..Self::default() }
     }
 
-    /// Adds the connection that `connect` makes for a token.
-    pub(crate) fn open(&mut self, connect: impl FnOnce(Token) -> Connection) -> &mut Connection {
+    /// Adds the connection that `connect` makes for a token. It is the node's `number`-th, from 1.
+    pub(crate) fn open(
+        &mut self,
+        number: u64,
+        connect: impl FnOnce(Token) -> Connection,
+    ) -> &mut Connection {
         let index = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot::default());
             self.slots.len() as u32 - 1
         });
         let slot = &mut self.slots[index as usize];
         slot.generation = Token::next_generation(slot.generation, self.core);
+        slot.id = (number << CORE_BITS | u64::from(self.core)) as i64;
+        self.by_id.insert(slot.id, index);
         self.open += 1;
         let token = Token { index, generation: slot.generation };
         slot.connection.insert(Box::new(connect(token)))
@@ -42,9 +61,20 @@ impl ConnectionTable {
     /// If there is none.
     pub(crate) fn remove(&mut self, index: u32) -> Box<Connection> {
         let connection = self.slots[index as usize].connection.take().expect("removed once");
+        self.by_id.remove(&self.id_of(index));
         self.free.push(index);
         self.open -= 1;
         connection
+    }
+
+    /// The `CLIENT ID` of the connection in slot `index`. Later connections have greater ones.
+    pub(crate) fn id_of(&self, index: u32) -> i64 {
+        self.slots[index as usize].id
+    }
+
+    /// The connection with this `CLIENT ID`, if this core has it.
+    pub(crate) fn find(&self, id: i64) -> Option<&Connection> {
+        self.get(*self.by_id.get(&id)?)
     }
 
     /// The connection with this token, unless it has been removed.
@@ -86,5 +116,33 @@ impl ConnectionTable {
     /// Number of open connections.
     pub(crate) fn count(&self) -> u32 {
         self.open
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connection::memory::ConnectionMemory;
+    use ringlane_config::ListenerKind;
+    use ringlane_testing::network::MemoryNet;
+    use ringlane_types::time::Instant;
+
+    #[test]
+    fn ids_grow_across_cores_and_are_not_reused_with_their_slots() {
+        let (net, memory) = (MemoryNet::new(1), ConnectionMemory::new(1 << 20, 1 << 10));
+        let mut tables = [0, 255].map(ConnectionTable::new);
+        let mut last = 0;
+        for (number, core) in (1..).zip([1, 0, 1, 0]) {
+            let ([socket, _], table) = (net.connect(), &mut tables[core]);
+            table.open(number, |token| {
+                let (kind, now) = (ListenerKind::PLAIN, Instant::default());
+                Connection::new(socket, kind, net.host(), None, token, memory.clone(), now)
+            });
+            let id = table.id_of(0);
+            assert!(id > last && core_of(id) == table.core && table.find(id).is_some());
+            table.remove(0);
+            assert!(table.find(id).is_none());
+            last = id;
+        }
     }
 }

@@ -241,7 +241,7 @@ impl CoreState {
 
     /// CLIENT UNBLOCK. Returns whether this core has such a client, and the client was blocked.
     fn unblock_client(&mut self, id: i64, is_error: bool) -> bool {
-        let blocked = self.clients.find(id).filter(|it| it.input == Input::AwaitingNode);
+        let blocked = self.clients.table().find(id).filter(|it| it.input == Input::AwaitingNode);
         let Some(token) = blocked.map(|it| it.token) else { return false };
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         self.blocked_pops.unblock(cx.now, token, is_error)

@@ -24,7 +24,6 @@ use super::reloads::plan_reload;
 use super::saves::plan_save;
 use super::{Gather, resp_queries};
 use crate::blocking::replica_waits::replica_query;
-use crate::clients::client_id;
 use crate::connection::Connection;
 use crate::context::CoreContext;
 use crate::core_message::{CoreQuery, ItemsQuery};
@@ -173,7 +172,9 @@ fn plan_clients(
     let filter = ClientFilter::read(action, arguments).expect("checked by the decoder");
     let is_known =
         |name: &[u8]| name == DEFAULT_USER || node.logins().users().describe(name).is_some();
-    match filter.user.as_ref().filter(|name| !is_known(name)) {
+    let mut users =
+        std::iter::once(&filter).chain(&filter.excluded).filter_map(|it| it.user.clone());
+    match users.find(|name| !is_known(name)) {
         Some(name) => {
             let name = name[..name.len().min(128)].escape_ascii();
             CommandPlan::data(|data| data.error(&format!("ERR No such user '{name}'")))
@@ -204,16 +205,15 @@ fn plan_query(
     index: u32,
     form: ReplyForm,
 ) -> CommandPlan {
-    let core = cx.engine.config().core;
+    let id = cx.clients.table().id_of(index);
     let connection = cx.clients.at(index);
-    let (token, listener) = (connection.token, connection.listener);
-    let redis_cluster = cx.node.config.shows_redis_cluster(listener);
+    let redis_cluster = cx.node.config.shows_redis_cluster(connection.listener);
     let version3 = matches!(form, ReplyForm::Resp(form) if form.version3);
     let scope = |wide| if redis_cluster { Scope::Node } else { wide };
     match query {
         RespQuery::Hello => {
             let settings = cx.node.settings();
-            let (id, zone) = (client_id(core, token), settings.zone());
+            let zone = settings.zone();
             CommandPlan::Data(resp_queries::reply_to_hello(id, zone, version3, redis_cluster))
         }
         RespQuery::Redirect(tracking) => {
@@ -225,11 +225,9 @@ fn plan_query(
         }
         RespQuery::KeySlot(key) => CommandPlan::data(|data| data.integer(slot_of(key).into())),
         RespQuery::Cluster(query) => plan_cluster_query(cx.node, connection, query, version3),
-        RespQuery::ClientId => CommandPlan::data(|data| data.integer(client_id(core, token))),
+        RespQuery::ClientId => CommandPlan::data(|data| data.integer(id)),
         RespQuery::ClientInfo => CommandPlan::Data(client_info(cx, index)),
-        RespQuery::Clients(action, arguments) => {
-            plan_clients(cx.node, action, arguments, client_id(core, token))
-        }
+        RespQuery::Clients(action, arguments) => plan_clients(cx.node, action, arguments, id),
         RespQuery::Config(patterns) => {
             CommandPlan::Data(resp_queries::reply_to_config(cx.node, patterns, redis_cluster))
         }

@@ -5,20 +5,24 @@
 //! connections must belong to the same user, so that no user can send unsolicited messages to
 //! another.
 
-use crate::clients::{Clients, client_id, place_of};
+use crate::clients::Clients;
+use crate::connection::table::core_of;
 use crate::context::CoreContext;
 use crate::core_message::{CoreMessage, Recipient, ReplyTo};
 use crate::mesh::Mesh;
 use ringlane_engine::Engine;
 use ringlane_io::Token;
+use ringlane_protocol::Decoder;
 use ringlane_protocol::resp::{Tracking, TrackingMode};
 use ringlane_pubsub::Redirected;
-use ringlane_types::call::Arguments;
+use ringlane_types::call::{Arguments, integer};
 
 /// Maximum bytes of pushes forwarded per turn, and the overhead counted for each push.
 const SENT_BYTES_PER_TURN: usize = 128 << 10;
 const MESSAGE_BYTES: usize = 512;
 
+/// The push that reports a recipient's end, up to that recipient's id.
+const BROKEN: &str = ">2\r\n$21\r\ntracking-redir-broken\r\n:";
 const NO_SUCH_CLIENT: &[u8] = b"-ERR The client ID you want redirect to does not exist\r\n";
 
 /// A client's tracking options, kept while the redirect target is looked up.
@@ -64,21 +68,21 @@ fn recipient(clients: &Clients, id: i64, index: u32) -> Recipient {
 
 /// Returns the recipient's token, if this core has that connection.
 pub(crate) fn find_recipient(clients: &Clients, recipient: &Recipient) -> Option<Token> {
-    let connection = clients.find(recipient.id)?;
+    let connection = clients.table().find(recipient.id)?;
     let user = connection.session.user().map(|user| &user.name[..]);
     (user == recipient.user.as_deref()).then_some(connection.token)
 }
 
 /// Forwards a batch of the pushes that this core's clients have redirected.
 pub(crate) fn send_redirected(engine: &mut Engine, clients: &mut Clients, mesh: &mut Mesh) {
-    let (here, mut bytes) = (engine.config().core, 0);
+    let mut bytes = 0;
     while bytes < SENT_BYTES_PER_TURN
         && let Some(Redirected { from, to, push }) = engine.pubsub_mut().next_redirected()
     {
         bytes += MESSAGE_BYTES + push.len();
         let to = recipient(clients, to, from);
-        let from = Some(client_id(here, clients.at(from).token));
-        mesh.send(place_of(to.id).0, CoreMessage::Redirected { from, to, push: push[..].into() });
+        let from = Some(clients.table().id_of(from));
+        mesh.send(core_of(to.id), CoreMessage::Redirected { from, to, push: push[..].into() });
     }
 }
 
@@ -94,10 +98,16 @@ pub(crate) fn take_redirected(
 ) {
     if let Some(token) = find_recipient(clients, &to) {
         let session = &mut clients.at(token.index).session;
+        if let Some(gone) = push.strip_prefix(BROKEN.as_bytes())
+            && let (Some(id), Decoder::Resp(decoder)) =
+                (integer(gone.trim_ascii()), &mut session.decoder)
+        {
+            decoder.record_broken_redirect(id);
+        }
         engine.take_redirected(session, token.index, push);
     } else if let Some(id) = from {
-        let broken = format!(">2\r\n$21\r\ntracking-redir-broken\r\n:{}\r\n", to.id);
+        let broken = format!("{BROKEN}{}\r\n", to.id);
         let (to, push) = (Recipient { id, ..to }, broken.as_bytes().into());
-        mesh.send(place_of(id).0, CoreMessage::Redirected { from: None, to, push });
+        mesh.send(core_of(id), CoreMessage::Redirected { from: None, to, push });
     }
 }

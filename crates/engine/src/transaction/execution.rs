@@ -434,6 +434,12 @@ impl Engine {
         }
     }
 
+    /// Whether a transaction could begin on this core now, and would not have to start again.
+    #[inline]
+    fn is_free_for_transaction(&self) -> bool {
+        self.transactions.are_none() && !self.storage.shard.has_promises()
+    }
+
     fn grant_capacity(
         &mut self,
         execution: &mut Execution,
@@ -491,7 +497,7 @@ impl Engine {
             let part = &mut transaction.parts[0];
             part.may_take_long |= part.requests.count() > crate::BATCH;
         }
-        let is_free = self.storage.cluster.is_none() && self.transactions.are_none();
+        let is_free = self.storage.cluster.is_none() && self.is_free_for_transaction();
         if core == here && transaction.is_short() && is_free {
             // Watchers are notified when the replies are written, as for a dispatched transaction.
             let client = self.storage.hooks.monitor().and_then(|monitor| monitor.current.take());

@@ -31,7 +31,10 @@ impl Participant<'_> {
             }
             budget.spend(1);
             let request = decoded(message, self.router.databases());
-            if yields_to_blocked && self.storage.shard.is_promised(request.hash) {
+            if self.storage.shard.is_promised(request.hash)
+                && yields_to_blocked
+                && !request.operation.is_short_write()
+            {
                 // It starts again, after the blocked client.
                 transaction.verdict = Verdict::NeedsCapacity(transaction.granted);
                 return Ok(());

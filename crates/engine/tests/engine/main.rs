@@ -2,5 +2,6 @@
 
 mod held_back;
 mod long_values;
+mod pipelines;
 mod transactions;
 mod two_nodes;

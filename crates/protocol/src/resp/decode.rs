@@ -150,6 +150,11 @@ pub struct About {
     prefixes: Vec<Box<[u8]>>,
     /// The id of the connection that receives the invalidations instead; 0 for none.
     redirect: i64,
+    /// That connection was gone when an invalidation was due.
+    is_redirect_broken: bool,
+    /// The client has sent CLIENT NO-EVICT ON, and CLIENT CAPA REDIRECT. Both are only reported.
+    is_no_evict: bool,
+    can_redirect: bool,
     /// The endpoint type to send when the node leaves, if the client has enabled maintenance
     /// notifications.
     moving_endpoint: Option<MovingEndpoint>,

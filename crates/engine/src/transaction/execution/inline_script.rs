@@ -144,9 +144,7 @@ impl Engine {
 
     /// Whether a script could begin on this core now.
     fn is_free_for_script(&self) -> bool {
-        self.transactions.are_none()
-            && self.transactions.journal_admits()
-            && !self.storage.shard.has_promises()
+        self.is_free_for_transaction() && self.transactions.journal_admits()
     }
 
     /// Checks that a scripting command can begin at once, and lists its `cores`.

@@ -70,6 +70,26 @@ impl RespDecoder {
         self.set_client_flags(ClientFlags { tracked, ..self.client_flags() });
     }
 
+    /// Whether the client has this flag of CLIENT LIST, as far as its commands have set it.
+    pub fn has_flag(&self, flag: u8) -> bool {
+        match flag {
+            b'O' => self.is_monitor(),
+            b'x' => self.collected_count().is_some(),
+            b't' => self.is_tracking(),
+            b'R' => self.is_redirect_broken(),
+            b'B' => self.is_broadcast(),
+            b'r' => self.client_flags().is_relaxed,
+            b'e' => self.about.as_ref().is_some_and(|about| about.is_no_evict),
+            b'T' => self.client_flags().leaves_no_trace,
+            _ => false,
+        }
+    }
+
+    /// Whether the client has sent `CLIENT CAPA REDIRECT`.
+    pub fn can_redirect(&self) -> bool {
+        self.about.as_ref().is_some_and(|about| about.can_redirect)
+    }
+
     fn client_flags(&self) -> ClientFlags {
         self.about.as_ref().map_or(ClientFlags::default(), |about| about.client_flags)
     }

@@ -78,7 +78,12 @@ impl RespDecoder {
             | ClientTracking | ClientCaching | ClientTrackingInfo | ClientPause | ClientUnpause
             | ClientUnblock => self.client(call),
             // No reply depends on a capability, and unknown ones are ignored as in Valkey.
-            ClientCapa => Ok(call.word("OK")),
+            ClientCapa => {
+                if arguments.any(|it| it.eq_ignore_ascii_case(b"redirect")) {
+                    self.about.get_or_insert_default().can_redirect = true;
+                }
+                Ok(call.word("OK"))
+            }
             ClientMaintenance => self.choose_notifications(call),
             Ping if self.mode == Mode::Subscriptions => {
                 let message = arguments.next().unwrap_or(b"");
@@ -192,7 +197,9 @@ impl RespDecoder {
             ClientUnpause => {
                 return Ok(call.ask(RespQuery::Pause { millis: 0, is_for_writes: false }));
             }
-            ClientNoEvict => drop(is_on(call.argument()?)?),
+            ClientNoEvict => {
+                self.about.get_or_insert_default().is_no_evict = is_on(call.argument()?)?
+            }
             ClientTracking => return self.choose_tracking(call),
             ClientCaching => self.choose_caching(call.argument()?)?,
             ClientGetRedir => return Ok(call.data(|reply| reply.integer(self.redirect()))),

@@ -130,6 +130,15 @@ fn hex(digits: &[u8; 2]) -> Option<u8> {
     Some((digit(digits[0])? << 4 | digit(digits[1])?) as u8)
 }
 
+/// Whether the words of a line begin an HTTP request, or are its `Host` field.
+fn is_http(mut words: Arguments<'_>) -> bool {
+    const METHODS: [&[u8]; 8] =
+        [b"GET", b"HEAD", b"PUT", b"DELETE", b"OPTIONS", b"PATCH", b"TRACE", b"CONNECT"];
+    let name = words.next().unwrap_or_default();
+    [&b"POST"[..], b"Host:"].iter().any(|word| name.eq_ignore_ascii_case(word))
+        || METHODS.contains(&name) && words.nth(1).is_some_and(|it| it.starts_with(b"HTTP/"))
+}
+
 impl RespDecoder {
     /// Decodes the inline command at the start of `input`.
     #[cold]
@@ -168,10 +177,7 @@ impl RespDecoder {
             return self.close_after("ERR Protocol error: too big inline request", context);
         }
         let arguments = Arguments(context.scratch.alloc_slice_copy(&list));
-        let is_http = |name: &[u8]| {
-            [&b"POST"[..], b"Host:"].iter().any(|word| name.eq_ignore_ascii_case(word))
-        };
-        if { arguments }.next().is_some_and(is_http) {
+        if is_http(arguments) {
             // A cross-protocol attack through a browser. Redis also closes the connection.
             self.mode = Mode::Closing;
             return Step::Close;

@@ -50,6 +50,21 @@ impl RespDecoder {
         self.about.as_ref().filter(|_| self.is_tracking()).map_or(-1, |about| about.redirect)
     }
 
+    /// Records that connection `id`, if it is the one that receives the invalidations, is gone.
+    pub fn record_broken_redirect(&mut self, id: i64) {
+        if self.redirect() == id {
+            self.about.get_or_insert_default().is_redirect_broken = true;
+        }
+    }
+
+    pub(super) fn is_redirect_broken(&self) -> bool {
+        self.about.as_ref().is_some_and(|about| about.is_redirect_broken)
+    }
+
+    pub(super) fn is_broadcast(&self) -> bool {
+        self.tracked().mode == TrackingMode::Broadcast
+    }
+
     /// `CLIENT TRACKING ON|OFF [REDIRECT id] [BCAST] [PREFIX prefix]... [OPTIN] [OPTOUT] [NOLOOP]`
     pub(super) fn choose_tracking<'b>(
         &self,
@@ -144,7 +159,7 @@ impl RespDecoder {
         let Tracking { mode, no_loop, prefixes, redirect } = *tracking;
         self.set_tracked(Tracked { mode, no_loop, is_exception: false });
         let about = self.about.get_or_insert_default();
-        about.redirect = redirect;
+        (about.redirect, about.is_redirect_broken) = (redirect, false);
         if mode == TrackingMode::Broadcast {
             about.prefixes.extend(prefixes.map(Into::into));
             about.prefixes.sort_unstable();
@@ -187,6 +202,7 @@ impl RespDecoder {
             (mode == TrackingMode::OptOut, "optout"),
             (mode == TrackingMode::OptOut && is_exception, "caching-no"),
             (no_loop, "noloop"),
+            (self.is_redirect_broken(), "broken_redirect"),
         ];
         let prefixes = self.about.as_ref().map_or(&[][..], |about| &about.prefixes);
         call.data(|reply| {

@@ -1,0 +1,110 @@
+//! Tests that a Redis client's requests keep their order across cores, step by step.
+
+use ringlane_cluster::coordinator::ClientRef;
+use ringlane_testing::node::{NOW, NodeSettings, TestNode};
+use ringlane_types::key::{Databases, Key};
+use ringlane_types::request::{Get, Operation, Request, Response, Store};
+
+/// A node of two cores, and a key of each. The connection belongs to core 0.
+fn node() -> (TestNode, [String; 2]) {
+    let settings = NodeSettings { core_count: 2, unread_max: usize::MAX, ..Default::default() };
+    let node = TestNode::new(NodeSettings { pipeline_bytes_max: 256 << 10, ..settings });
+    let of_core = |core| {
+        let mut keys = (0..).map(|number| format!("key{number}"));
+        keys.find(|key| node.engines[0].core_of(Key::from(key.as_bytes())) == core).unwrap()
+    };
+    let keys = [of_core(0), of_core(1)];
+    (node, keys)
+}
+
+/// Executes an operation on a key's shard, as another client would. Returns whether it is a hit.
+fn execute(node: &mut TestNode, key: &str, operation: Operation<'_>) -> bool {
+    let full_key = Key::from(key.as_bytes());
+    let core = node.engines[0].core_of(full_key) as usize;
+    let engine = &mut node.engines[core];
+    let request = Request { key: key.as_bytes(), hash: engine.stored_hash(full_key), operation };
+    matches!(engine.shard_mut().execute(&request, NOW), Response::Hit(_))
+}
+
+fn exists(node: &mut TestNode, key: &str) -> bool {
+    execute(node, key, Operation::Get(Get::INSPECT))
+}
+
+fn set(node: &mut TestNode, key: &str, value: &str) {
+    execute(node, key, Operation::Store(Store::set(value.as_bytes())));
+}
+
+fn send(node: &mut TestNode, commands: &str) {
+    node.arrive(format!("{}\r\n", commands.replace("; ", "\r\n")).as_bytes(), 0);
+}
+
+fn finish(node: &mut TestNode) -> String {
+    node.talk(b"", &[], &[0]);
+    String::from_utf8(std::mem::take(&mut node.out.bytes)).unwrap()
+}
+
+#[test]
+fn a_local_write_does_not_overtake_a_forwarded_one() {
+    let (mut node, [here, there]) = node();
+    send(&mut node, &format!("SET {there} 1; SET {here} 1"));
+    assert!(!exists(&mut node, &here), "it must take its place in the node's order");
+    assert_eq!(finish(&mut node), "+OK\r\n+OK\r\n");
+    assert!(exists(&mut node, &here) && exists(&mut node, &there));
+}
+
+#[test]
+fn reads_after_a_read_that_was_put_off_are_repeated() {
+    // The later read returns before the one that is put off, or after it.
+    for first in [1, 0] {
+        let (mut node, [data, pointer]) = node();
+        let version = |number: &str| number.repeat(100_000);
+        set(&mut node, &data, "1");
+        set(&mut node, &pointer, &version("1"));
+        send(&mut node, &format!("GET {pointer}; GET {data}"));
+        node.deliver_to(first, 1);
+        node.deliver_to(1 - first, 1);
+        set(&mut node, &data, "2");
+        set(&mut node, &pointer, &version("2"));
+        let replies = finish(&mut node);
+        assert!(replies.contains(&version("2")), "the long value is read again");
+        assert!(replies.ends_with("\r\n$1\r\n2\r\n"), "the new pointer comes with the new data");
+    }
+}
+
+#[test]
+fn a_write_waits_for_a_read_that_may_be_put_off_until_the_pipeline_is_known_to_be_mixed() {
+    let (mut node, [here, there]) = node();
+    send(&mut node, &format!("GET {there}; SET {here} 1"));
+    assert!(node.session.pipeline.has_deferred() && !node.has_requests_for(0));
+    finish(&mut node);
+    for _ in 0..30 {
+        send(&mut node, &format!("GET {there}; SET {here} 1"));
+        assert_eq!(finish(&mut node), "$-1\r\n+OK\r\n");
+    }
+    send(&mut node, &format!("GET {there}; SET {here} 1"));
+    assert!(!node.session.pipeline.has_deferred() && node.has_requests_for(0));
+}
+
+#[test]
+fn the_log_cannot_end_between_the_writes_of_a_pipeline() {
+    let (mut node, [here, there]) = node();
+    let opened = |node: &mut TestNode| {
+        let mut opened = 0;
+        node.engines[0].end_journal_turn(NOW, |turn| opened = turn.opened);
+        opened
+    };
+    node.engines[0].begin_journal(false, Databases::NONE);
+    send(&mut node, &format!("SET {there} 1"));
+    assert_eq!(opened(&mut node), 0);
+    send(&mut node, &format!("SET {here} 1"));
+    assert_eq!(opened(&mut node), 1);
+    finish(&mut node);
+    for (sequence, change) in [(1, 0), (0, -1)] {
+        node.engines[0].record_response(|_| ClientRef { sequence, ..ClientRef::default() });
+        assert_eq!(opened(&mut node), change);
+    }
+
+    node.engines[0].heed_journal(false, true);
+    send(&mut node, &format!("SET {there} 2; SET {here} 2"));
+    assert!(opened(&mut node) == 0 && !node.has_requests_for(0), "the log waits for its end");
+}
