@@ -2,7 +2,8 @@
 //!
 //! Each snapshot holds the libraries of its moment. A second file beside the snapshots holds the
 //! newest, for a warm restart and for the write-ahead log. That file is written with each snapshot,
-//! and on a node with a log also after each change.
+//! and on a node with a log or persistent memory also after each change. Without snapshots, it is in
+//! the directory of that memory.
 
 use std::fs;
 use std::io;
@@ -11,12 +12,27 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::thread;
 use std::time::Instant;
 
-use ringlane_config::Config;
+use ringlane_config::{Config, MemoryPlace, WarmConfig};
 use ringlane_scripts::{ScriptSettings, Scripts};
 use ringlane_sys::snapshot_directory;
 
 /// The file that holds the payload of FUNCTION DUMP.
 pub(super) const LIBRARIES: &str = "libraries";
+
+/// The settings of a warm restart that must keep the libraries. A cluster node gets them from the
+/// other members.
+fn warm_restart(config: &Config) -> Option<&WarmConfig> {
+    config.warm.as_ref().filter(|_| config.cluster.is_none())
+}
+
+/// The directory of the file with the newest libraries, if the node has one.
+fn home(config: &Config) -> Option<&Path> {
+    match (&config.snapshots, warm_restart(config).map(|warm| &warm.place)) {
+        (Some(snapshots), _) => Some(&snapshots.directory),
+        (None, Some(MemoryPlace::Directory(directory))) => Some(directory),
+        (None, Some(MemoryPlace::FdStore) | None) => None,
+    }
+}
 
 /// Creates the node's script state and loads saved libraries; `None` if scripting is off.
 pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {
@@ -31,7 +47,7 @@ pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {
     let scripts = config.scripts.are_on.then(|| Scripts::new(settings))?;
     scripts.set_busy_after(config.scripts.busy_after);
     let scripts = Arc::new(scripts);
-    if let Some(path) = config.snapshots.as_ref().map(|it| it.directory.join(LIBRARIES)) {
+    if let Some(path) = home(config).map(|it| it.join(LIBRARIES)) {
         let outcome = match fs::read(&path) {
             Ok(dump) => scripts.restore(&dump),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -67,13 +83,15 @@ pub(super) fn load_from_snapshot(scripts: &Arc<Scripts>, snapshot: &Path, home: 
     }
 }
 
-/// Starts the thread that writes changed libraries, if the node logs its writes.
+/// Starts the thread that writes changed libraries, if a crash keeps the node's latest writes.
 ///
 /// # Errors
 /// A sentence that says why the node does not start.
 pub(super) fn keep(scripts: &Arc<Scripts>, config: &Config) -> Result<(), String> {
-    let (Some(snapshots), Some(_)) = (&config.snapshots, &config.journal) else { return Ok(()) };
-    let (kept, directory) = (Arc::clone(scripts), snapshots.directory.clone());
+    let has_log = config.journal.is_some();
+    let directory = home(config).filter(|_| has_log || warm_restart(config).is_some());
+    let Some(directory) = directory.map(Path::to_owned) else { return Ok(()) };
+    let kept = Arc::clone(scripts);
     let keeping = move || {
         loop {
             thread::park();
@@ -81,7 +99,8 @@ pub(super) fn keep(scripts: &Arc<Scripts>, config: &Config) -> Result<(), String
             let outcome = save(&kept, &directory).inspect_err(|error| {
                 log::error!(kind = "log"; "the functions cannot be written to {} ({error})", directory.display());
             });
-            kept.keeping.record_kept(revision, outcome.is_ok());
+            // Only a log promises durability, and hugetlbfs takes no ordinary file.
+            kept.keeping.record_kept(revision, outcome.is_ok() || !has_log);
         }
     };
     let started = thread::Builder::new().name("libraries".into()).spawn(keeping);
@@ -91,7 +110,7 @@ pub(super) fn keep(scripts: &Arc<Scripts>, config: &Config) -> Result<(), String
     Ok(())
 }
 
-/// Writes the libraries to the directory of snapshots, in place of those that are there.
+/// Writes the libraries to `directory`, in place of those that are there.
 pub(super) fn save(scripts: &Scripts, directory: &Path) -> io::Result<()> {
     // The last thread to write must be the last to have dumped.
     static WRITING: Mutex<()> = Mutex::new(());

@@ -313,3 +313,21 @@ fn the_file_descriptor_store_holds_the_memory() {
     python.arg(script).arg(binary()).arg(free_port().to_string());
     require!(run_script(&mut python), "python3");
 }
+
+#[test]
+fn function_libraries_survive_a_crash_with_the_items() {
+    use crate::scripting::ask;
+    const LIBRARY: &str = "#!lua name=kept\nredis.register_function('f', function() return 7 end)";
+    let home = Home::new("libraries");
+    let snapshots = home.other.join("snapshots");
+    for flags in [&[][..], &["--snapshot-dir", text(&snapshots)]] {
+        let server = home.start(flags);
+        assert_eq!(ask(&mut server.connect(), &["FUNCTION", "LOAD", LIBRARY]), "kept");
+        drop(server);
+        let server = home.start(flags);
+        assert_eq!(ask(&mut server.connect(), &["FCALL", "f", "0"]), ":7", "{flags:?}");
+        assert_eq!(ask(&mut server.connect(), &["FUNCTION", "DELETE", "kept"]), "+OK");
+        drop(server);
+        assert!(ask(&mut home.start(flags).connect(), &["FCALL", "f", "0"]).starts_with("-ERR"));
+    }
+}
