@@ -8,12 +8,15 @@ use crate::memory::Memory;
 use crate::progress::PAUSED;
 use crate::ranges::Bound;
 use crate::scores::written;
-use grid::{Area, Point};
+use area::Area;
+use grid::Point;
 use query::{Centre, Query, point, unit};
 use ringlane_types::call::KeyCommand;
 use ringlane_types::data::DataWriter;
 
+mod area;
 mod grid;
+mod polygon;
 mod query;
 
 /// Bytes that a match occupies until it is written to the reply.
@@ -91,7 +94,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
                 Point::of_score(score?)
             }
         };
-        let area = query.area.expect("it was checked");
+        let area = query.area.as_ref().expect("it was checked");
         // The tally counts the cells that have been searched.
         let cells = area.cells(centre);
         while let Some(cell) = cells.get(self.progress.tally) {
@@ -118,7 +121,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     fn search_cell(
         &mut self,
         (from, to): (f64, f64),
-        (query, area, centre): (&Query<'_>, Area, Point),
+        (query, area, centre): (&Query<'_>, &Area, Point),
     ) -> Outcome {
         let most = self.context.reply_bytes_max * 4 / MATCH_BYTES;
         let wanted = query.count.unwrap_or(usize::MAX);
@@ -128,9 +131,12 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         }
         let rank =
             |score| Bound::Score(score, false).rank(&self.collection.elements, self.memory).0;
-        self.for_range(rank(from)..rank(to), false, |rank, element, _, progress| {
-            let matches = &mut progress.matches;
-            if let Some(distance) = area.distance(centre, Point::of_score(score(element))) {
+        let (ranks, budget, mut spent) = (rank(from)..rank(to), self.time_left, 0);
+        self.for_range(ranks.clone(), false, |rank, element, _, progress| {
+            let point = Point::of_score(score(element));
+            let (cost, matches) = (area.cost(point), &mut progress.matches);
+            (spent, progress.searched) = (spent + cost, progress.searched + cost);
+            if let Some(distance) = area.distance(centre, point) {
                 let order = match query.ascends {
                     Some(true) => distance.to_bits(),
                     Some(false) => !distance.to_bits(),
@@ -141,9 +147,16 @@ impl<M: Memory> CommandContext<'_, '_, M> {
                     matches.pop_last();
                 }
             }
-            matches.len() < enough
+            matches.len() < enough && spent <= budget
         })?;
-        if self.progress.matches.len() > most { Err(LONG_REPLY) } else { Ok(()) }
+        self.time_left = self.time_left.saturating_sub(spent);
+        match self.progress.matches.len() {
+            found if found > most => Err(LONG_REPLY),
+            found if found < enough && spent > budget && self.progress.position < ranks.len() => {
+                Err(PAUSED)
+            }
+            _ => Ok(()),
+        }
     }
 }
 

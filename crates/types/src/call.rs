@@ -460,7 +460,7 @@ functions! {
     GeoDist = 168, Read;
     /// Returns the geohashes of members of a sorted set.
     GeoHash = 169, Read;
-    /// Returns the members of a sorted set within a circle or box.
+    /// Returns the members of a sorted set within a circle, box or polygon.
     GeoSearch = 170, Read, MANY;
     /// Returns the geo members within a radius of a point.
     GeoRadius = 171, Read, MANY;

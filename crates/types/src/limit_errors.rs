@@ -21,6 +21,7 @@ pub const LONG_GROUP_NAME: &str = "ERR the name of a group or consumer has at mo
 pub const LONG_COLLECTION_DUMP: &str = "ERR a dump has at most --max-item-size: use a SCAN command";
 pub const MANY_ELEMENTS: &str =
     "ERR too many elements for one command: work on a part, or raise --max-item-size";
+pub const MANY_VERTICES: &str = "ERR a polygon has at most 4096 vertices";
 pub const NOT_IN_CLUSTER: &str = "ERR in a cluster a script cannot call commands about all keys or \
     all subscribers: send the command from the client; nothing was performed";
 pub const COMPLEX_PATTERN: &str = "ERR the pattern is too complex";
@@ -34,6 +35,7 @@ const MESSAGES: &[&str] = &[
     LONG_GROUP_NAME,
     LONG_COLLECTION_DUMP,
     MANY_ELEMENTS,
+    MANY_VERTICES,
     NOT_IN_CLUSTER,
     COMPLEX_PATTERN,
 ];

@@ -14,7 +14,11 @@ pub fn difference(command: RespCommand) -> &'static str {
         | HPExpireTime => "From Redis 7.4.",
         PfAdd => "Uses Redis' format, dense above 3,000 bytes.",
         PfCount => "Does not cache the count in the value.",
-        GeoSearch | GeoRadius | GeoRadiusRo | GeoRadiusByMember | GeoRadiusByMemberRo => {
+        GeoSearch | GeoSearchStore => {
+            "`BYPOLYGON` is from Valkey 9, and takes neither `FROMMEMBER` nor `FROMLONLAT`. Unsorted \
+             and `ANY` results differ."
+        }
+        GeoRadius | GeoRadiusRo | GeoRadiusByMember | GeoRadiusByMemberRo => {
             "Unsorted and `ANY` results differ."
         }
         DelIfEq => "From Valkey 9.",

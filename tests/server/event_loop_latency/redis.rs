@@ -112,7 +112,10 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         GeoPos => &[(FEW, "GEOPOS ranking {members}")],
         GeoHash => &[(FEW, "GEOHASH ranking {members}")],
         GeoDist => &[(FLOOD, "GEODIST ranking member:7 member:7000")],
-        GeoSearch => &[(FEW, "GEOSEARCH ranking FROMMEMBER member:7 BYBOX 9 9 km ASC WITHCOORD")],
+        GeoSearch => &[
+            (FEW, "GEOSEARCH ranking FROMMEMBER member:7 BYBOX 9 9 km ASC WITHCOORD"),
+            (1, "GEOSEARCH ranking BYPOLYGON 4096 {vertices} COUNT 5"),
+        ],
         GeoRadius => &[(FEW, "GEORADIUS ranking 0 0 30000 km COUNT 5")],
         GeoRadiusRo => &[(FEW, "GEORADIUS_RO ranking 0 0 30000 km WITHDIST")],
         GeoRadiusByMember => &[(FEW, "GEORADIUSBYMEMBER ranking member:7 9 km DESC")],
@@ -324,6 +327,14 @@ fn words(word: &str) -> Vec<Vec<u8>> {
     let numbered =
         |count: usize, name: &str| (0..count).map(|n| format!("{name}{n}").into()).collect();
     match word {
+        // A square, 1,024 times, around the corner of the map in which low scores lie.
+        "{vertices}" => {
+            ["-180", "-85.0511287", "-179", "-85.0511287", "-179", "-84", "-180", "-84"]
+                .repeat(1024)
+                .into_iter()
+                .map(Vec::from)
+                .collect()
+        }
         // Nearly the longest key.
         "{key}" => vec![vec![b'k'; 60_000]],
         "{value}" => {

@@ -9,22 +9,15 @@ use std::ops::Range;
 const BITS: u32 = 26;
 const LONGITUDE_MAX: f64 = 180.0;
 /// Where the Web Mercator projection ends.
-const LATITUDE_MAX: f64 = 85.051_128_78;
+pub(super) const LATITUDE_MAX: f64 = 85.051_128_78;
 /// The Earth's radius in metres, as in Redis.
-const EARTH_RADIUS: f64 = 6_372_797.560_856;
+pub(super) const EARTH_RADIUS: f64 = 6_372_797.560_856;
 
 /// A geographic position, in degrees.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Point {
     pub(super) longitude: f64,
     pub(super) latitude: f64,
-}
-
-/// The search area around a centre, in metres.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Area {
-    Circle { radius: f64 },
-    Box { width: f64, height: f64 },
 }
 
 impl Point {
@@ -74,65 +67,38 @@ impl Point {
     }
 }
 
-impl Area {
-    /// Returns the distance of `point` from the centre, if the point is inside the area.
-    pub(super) fn distance(self, centre: Point, point: Point) -> Option<f64> {
-        match self {
-            Self::Circle { radius } => Some(centre.distance(point)).filter(|it| *it <= radius),
-            Self::Box { width, height } => {
-                let corner = Point { latitude: point.latitude, ..centre };
-                let is_inside = corner.distance(centre) <= height / 2.0
-                    && corner.distance(point) <= width / 2.0;
-                is_inside.then(|| centre.distance(point))
-            }
-        }
-    }
-
-    /// Returns disjoint score ranges that cover the area, starting with the centre's cell.
-    pub(super) fn cells(self, centre: Point) -> Vec<Range<f64>> {
-        let (across, up) = self.reach(centre);
-        // The finest grid in which the area ends within the neighbours of its centre's cell.
-        let covers = |bits: &u32| {
-            let cells = f64::from(1 << bits);
-            across <= 2.0 * LONGITUDE_MAX / cells && up <= 2.0 * LATITUDE_MAX / cells
-        };
-        let bits = (1..=BITS).rfind(covers).unwrap_or(1);
-        let column = step_of(centre.longitude, LONGITUDE_MAX, bits) as i64;
-        let row = step_of(centre.latitude, LATITUDE_MAX, bits) as i64;
-        let (last, shift) = ((1 << bits) - 1, 2 * (BITS - bits));
-        let is_reached = |step: i64, (middle, reach, max): (f64, f64, f64)| {
-            let edge = |step: i64| -max + step as f64 / f64::from(1 << bits) * (2.0 * max);
-            edge(step) <= middle + reach && edge(step + 1) >= middle - reach
-        };
-        let mut cells = Vec::new();
-        for (east, north) in
-            [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)]
+/// Returns disjoint score ranges that cover the points within so many degrees of longitude and
+/// latitude from `centre`, starting with the centre's cell.
+pub(super) fn cells_around(centre: Point, (across, up): (f64, f64)) -> Vec<Range<f64>> {
+    const ROUNDING: f64 = 1e-9;
+    let (across, up) = (across + ROUNDING, up + ROUNDING);
+    // The finest grid in which the area ends within the neighbours of its centre's cell.
+    let covers = |bits: &u32| {
+        let cells = f64::from(1 << bits);
+        across <= 2.0 * LONGITUDE_MAX / cells && up <= 2.0 * LATITUDE_MAX / cells
+    };
+    let bits = (1..=BITS).rfind(covers).unwrap_or(1);
+    let column = step_of(centre.longitude, LONGITUDE_MAX, bits) as i64;
+    let row = step_of(centre.latitude, LATITUDE_MAX, bits) as i64;
+    let (last, shift) = ((1 << bits) - 1, 2 * (BITS - bits));
+    let is_reached = |step: i64, (middle, reach, max): (f64, f64, f64)| {
+        let edge = |step: i64| -max + step as f64 / f64::from(1 << bits) * (2.0 * max);
+        edge(step) <= middle + reach && edge(step + 1) >= middle - reach
+    };
+    let mut cells = Vec::new();
+    for (east, north) in
+        [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)]
+    {
+        let first = interleave(((column + east) & last) as u64, ((row + north) & last) as u64);
+        let scores = (first << shift) as f64..((first + 1) << shift) as f64;
+        if is_reached(column + east, (centre.longitude, across, LONGITUDE_MAX))
+            && is_reached(row + north, (centre.latitude, up, LATITUDE_MAX))
+            && !cells.contains(&scores)
         {
-            let first = interleave(((column + east) & last) as u64, ((row + north) & last) as u64);
-            let scores = (first << shift) as f64..((first + 1) << shift) as f64;
-            if is_reached(column + east, (centre.longitude, across, LONGITUDE_MAX))
-                && is_reached(row + north, (centre.latitude, up, LATITUDE_MAX))
-                && !cells.contains(&scores)
-            {
-                cells.push(scores);
-            }
+            cells.push(scores);
         }
-        cells
     }
-
-    /// The area's maximum extent from the centre, in degrees of longitude and latitude.
-    fn reach(self, centre: Point) -> (f64, f64) {
-        const ROUNDING: f64 = 1e-9;
-        let (across, up) = match self {
-            Self::Circle { radius } => (radius, radius),
-            Self::Box { width, height } => (width / 2.0, height / 2.0),
-        };
-        let up = (up / EARTH_RADIUS).to_degrees();
-        // A degree is shortest at the latitude that is nearest to a pole.
-        let narrowest = (centre.latitude.abs() + up).min(LATITUDE_MAX).to_radians().cos();
-        let sine = (across / EARTH_RADIUS / 2.0).min(1.5).sin() / narrowest;
-        (2.0 * sine.min(1.0).asin().to_degrees() + ROUNDING, up + ROUNDING)
-    }
+    cells
 }
 
 /// Quantizes a coordinate to one of `2^bits` steps from `-max` to `max`.
@@ -163,36 +129,11 @@ fn gather(bits: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlane_seeded::prelude::*;
 
     #[test]
     fn palermo_is_where_the_pages_of_redis_have_it() {
         let palermo = Point { longitude: 13.361389, latitude: 38.115556 };
         assert_eq!(palermo.score(), 3_479_099_956_230_698.0);
         assert_eq!(&Point::of_score(palermo.score()).geohash(), b"sqc8b49rny0");
-    }
-
-    proptest! {
-        #[test]
-        fn a_place_inside_an_area_is_in_one_of_its_cells(
-            (longitude, latitude) in (-180.0..=180.0, -85.05..=85.05),
-            scale in 0.0..7.7f64,
-            is_box in any::<bool>(),
-            offsets in prop::collection::vec((-4.0..4.0f64, -1.1..1.1f64), 200),
-        ) {
-            let (centre, metres) = (Point { longitude, latitude }, 10f64.powf(scale));
-            let area = match is_box {
-                true => Area::Box { width: 2.0 * metres, height: metres },
-                false => Area::Circle { radius: metres },
-            };
-            let (cells, degrees) = (area.cells(centre), metres / 111_000.0);
-            for (east, north) in offsets {
-                let longitude = (centre.longitude + east.powi(3) * degrees + 180.0).rem_euclid(360.0) - 180.0;
-                let score = Point { longitude, latitude: (latitude + north * degrees).clamp(-85.05, 85.05) }.score();
-                if area.distance(centre, Point::of_score(score)).is_some() {
-                    prop_assert_eq!(cells.iter().filter(|cell| cell.contains(&score)).count(), 1);
-                }
-            }
-        }
     }
 }

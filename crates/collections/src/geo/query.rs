@@ -1,9 +1,12 @@
 //! Parses the arguments of GEOSEARCH and GEORADIUS.
 
-use super::grid::{Area, Point};
+use super::area::Area;
+use super::grid::Point;
+use super::polygon::{Polygon, VERTICES_MAX};
 use crate::command_context::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::scores::read;
 use ringlane_types::call::{Arguments, KeyCommand, integer};
+use ringlane_types::limit_errors;
 
 const NO_FLOAT: Refusal = "ERR value is not a valid float";
 
@@ -77,6 +80,7 @@ impl<'b> Query<'b> {
                 b"FROMLONLAT" if lacks_centre => query.centre = Some(Centre::Point(point(rest)?)),
                 b"BYRADIUS" if lacks_area => query.read_circle(rest)?,
                 b"BYBOX" if lacks_area => query.read_box(rest)?,
+                b"BYPOLYGON" if lacks_centre && lacks_area => query.read_polygon(rest)?,
                 _ => return Err(SYNTAX),
             }
         }
@@ -96,7 +100,9 @@ impl<'b> Query<'b> {
         }
         self.centre
             .ok_or("ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for GEOSEARCH")?;
-        self.area.ok_or("ERR exactly one of BYRADIUS and BYBOX can be specified for GEOSEARCH")?;
+        self.area.as_ref().ok_or(
+            "ERR exactly one of BYRADIUS, BYBOX and BYPOLYGON can be specified for GEOSEARCH",
+        )?;
         match (self.count, self.takes_any) {
             (None, true) => return Err("ERR the ANY argument requires COUNT argument"),
             (Some(_), false) => self.ascends = self.ascends.or(Some(true)),
@@ -128,6 +134,23 @@ impl<'b> Query<'b> {
         }
         self.unit = unit(rest.next().ok_or(SYNTAX)?)?;
         self.area = Some(Area::Box { width: width * self.unit, height: height * self.unit });
+        Ok(())
+    }
+
+    /// `VERTICES LONGITUDE LATITUDE...`
+    fn read_polygon(&mut self, rest: &mut Arguments<'_>) -> Result<(), Refusal> {
+        const FEW: Refusal = "ERR GEOSEARCH BYPOLYGON must have at least 3 vertices";
+        let count = rest.next().filter(|_| !rest.0.is_empty()).ok_or(SYNTAX)?;
+        let count = integer(count).and_then(|count| i32::try_from(count).ok());
+        let count = count.ok_or("ERR invalid number of vertices")?.max(0) as usize;
+        if count < 3 || { *rest }.nth(2 * count.min(VERTICES_MAX) - 1).is_none() {
+            return Err(FEW);
+        } else if count > VERTICES_MAX {
+            return Err(limit_errors::MANY_VERTICES);
+        }
+        let polygon = Polygon::new((0..count).map(|_| point(rest)).collect::<Result<_, _>>()?);
+        (self.centre, self.unit) = (Some(Centre::Point(polygon.centre())), 1.0);
+        self.area = Some(Area::Polygon(polygon));
         Ok(())
     }
 }

@@ -645,10 +645,10 @@ commands! {
     GeoDist b"GEODIST" -4 "KEY MEMBER MEMBER [M|KM|FT|MI]", Read, Keys::FIRST, Each, READ_GEO => GeoDist;
     /// Returns the geohashes of members.
     GeoHash b"GEOHASH" -2 "KEY [MEMBER...]", Read, Keys::FIRST, Each, READ_GEO => GeoHash;
-    /// Returns the members within a circle or box.
-    GeoSearch b"GEOSEARCH" -7 "KEY FROMMEMBER MEMBER|FROMLONLAT LONGITUDE LATITUDE BYRADIUS RADIUS UNIT|BYBOX WIDTH HEIGHT UNIT [ASC|DESC] [COUNT NUMBER [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]", Read, Keys::FIRST, Each, READ_GEO => GeoSearch;
-    /// Stores the members within a circle or a box.
-    GeoSearchStore b"GEOSEARCHSTORE" -8 "KEY KEY FROMMEMBER MEMBER|FROMLONLAT LONGITUDE LATITUDE BYRADIUS RADIUS UNIT|BYBOX WIDTH HEIGHT UNIT [ASC|DESC] [COUNT NUMBER [ANY]] [STOREDIST]", Write, TWO, All, WRITE_GEO;
+    /// Returns the members within a circle, box or polygon.
+    GeoSearch b"GEOSEARCH" -7 "KEY FROMMEMBER MEMBER|FROMLONLAT LONGITUDE LATITUDE BYRADIUS RADIUS UNIT|BYBOX WIDTH HEIGHT UNIT|BYPOLYGON VERTICES LONGITUDE LATITUDE... [ASC|DESC] [COUNT NUMBER [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]", Read, Keys::FIRST, Each, READ_GEO => GeoSearch;
+    /// Stores the members within a circle, box or polygon.
+    GeoSearchStore b"GEOSEARCHSTORE" -8 "KEY KEY FROMMEMBER MEMBER|FROMLONLAT LONGITUDE LATITUDE BYRADIUS RADIUS UNIT|BYBOX WIDTH HEIGHT UNIT|BYPOLYGON VERTICES LONGITUDE LATITUDE... [ASC|DESC] [COUNT NUMBER [ANY]] [STOREDIST]", Write, TWO, All, WRITE_GEO;
     /// Returns the members around a point.
     GeoRadius b"GEORADIUS" -6 "KEY LONGITUDE LATITUDE RADIUS UNIT [OPTION...] [STORE|STOREDIST KEY]", Read to Write, STORING, Each, WRITE_GEO => GeoRadius;
     /// Returns the members around a point, and never stores them.
