@@ -139,6 +139,28 @@ fn a_long_stream_is_read_in_parts_from_a_node_that_has_missed_it() {
 }
 
 #[test]
+fn entries_are_removed_with_regard_to_their_groups_through_any_node() {
+    let cluster = Cluster::form(3, &THREE_COPIES);
+    let mut clients: Vec<Client> = cluster.up().map(Node::client).collect();
+    for id in 1..=4 {
+        ask(&mut clients[0], &format!("XADD jobs {id} job {}", "v".repeat(2000)));
+    }
+    let steps = [
+        ("XGROUP CREATE jobs g 4", "+OK"),
+        ("XCLAIM jobs g c 0 1 2 3 FORCE JUSTID", "1-0 2-0 3-0"),
+        ("XACKDEL jobs g ACKED IDS 2 2 4", ":1 :-1"),
+        ("XDELEX jobs ACKED IDS 1 1", ":2"),
+        ("XADD jobs MAXLEN 0 ACKED 5 job last", "5-0"),
+        ("XLEN jobs", ":3"),
+        ("XTRIM jobs MAXLEN 2 DELREF", ":1"),
+        ("XPENDING jobs g", ":1 3-0 3-0 c 1"),
+    ];
+    for (number, (line, expected)) in steps.into_iter().enumerate() {
+        assert_eq!(ask(&mut clients[number % 3], line).join(" "), expected, "{line}");
+    }
+}
+
+#[test]
 fn a_group_delivers_each_entry_once_and_outlives_a_node() {
     const ENTRIES: usize = 120;
     let mut cluster = Cluster::form(3, &THREE_COPIES);

@@ -65,7 +65,7 @@ pub use progress::{Pace, SliceProgress};
 pub use relocation::LocatedBlock;
 pub use scores::{read as read_score, written as written_score};
 use sequence::Sequence;
-pub use streams::name_missing_group;
+pub use streams::{Kept, Trim, name_missing_group};
 pub use thresholds::Thresholds;
 
 /// A collection, either packed or stored in blocks.

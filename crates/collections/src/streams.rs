@@ -11,11 +11,11 @@
 
 use std::ops::Range;
 
-use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome, Refusal, SYNTAX};
+use crate::command_context::{CommandContext, Outcome, Refusal, SYNTAX};
 use crate::layout::{push_listed, string};
 use crate::memory::Memory;
 use crate::progress::Removal;
-use ringlane_types::call::{Arguments, integer};
+use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::EventOverride;
@@ -27,32 +27,15 @@ mod floor;
 mod groups;
 mod reports;
 mod rows;
+mod trim;
 
 pub use groups::name_missing_group;
+pub use trim::{Kept, Trim};
 
-/// The most entries that an approximate trim removes by default, as in Redis.
-const TRIMMED_MAX: usize = 10_000;
 const NOT_GREATER: Refusal =
     "ERR The ID specified in XADD is equal or smaller than the target stream top item";
 const EXHAUSTED: Refusal =
     "ERR The stream has exhausted the last possible ID, unable to add more items";
-
-/// The entries that a trim keeps: `MAXLEN` or `MINID`.
-#[derive(Clone, Copy)]
-enum Kept {
-    Newest(usize),
-    From(StreamId),
-}
-
-/// The options of XADD and XTRIM.
-#[derive(Default)]
-struct Trim {
-    kept: Option<Kept>,
-    /// Maximum entries to remove.
-    limit: Option<usize>,
-    is_approximate: bool,
-    only_if_there: bool,
-}
 
 /// Splits an element, or its beginning, into its id and its strings.
 fn entry(element: &[u8]) -> (StreamId, Arguments<'_>) {
@@ -173,48 +156,6 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// Parses the leading options of XADD or XTRIM.
-    fn read_trim(&mut self) -> Result<Trim, Refusal> {
-        let mut trim = Trim::default();
-        loop {
-            let before = self.arguments;
-            match &self.option().unwrap_or_default()[..] {
-                b"NOMKSTREAM" => trim.only_if_there = true,
-                b"LIMIT" => {
-                    let limit = usize::try_from(self.integer()?);
-                    let limit = limit.map_err(|_| "ERR The LIMIT argument must be >= 0.")?;
-                    trim.limit = Some(if limit == 0 { usize::MAX } else { limit });
-                }
-                b"MAXLEN" | b"MINID" if trim.kept.is_some() => {
-                    return Err(
-                        "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
-                    );
-                }
-                option @ (b"MAXLEN" | b"MINID") => {
-                    let mut word = self.argument()?;
-                    trim.is_approximate = word == b"~";
-                    if let b"~" | b"=" = word {
-                        word = self.argument()?;
-                    }
-                    trim.kept = Some(if option == b"MINID" {
-                        Kept::From(parse_id(word, 0)?)
-                    } else {
-                        let count = usize::try_from(integer(word).ok_or(NOT_AN_INTEGER)?);
-                        Kept::Newest(count.map_err(|_| "ERR The MAXLEN argument must be >= 0.")?)
-                    });
-                }
-                _ => {
-                    self.arguments = before;
-                    break;
-                }
-            }
-        }
-        if trim.limit.is_some() && !trim.is_approximate {
-            return Err("ERR syntax error, LIMIT cannot be used without the special ~ option");
-        }
-        Ok(trim)
-    }
-
     /// Returns how many entries a trim removes, counting `added` as an appended entry.
     fn excess(&self, trim: &Trim, added: Option<StreamId>) -> usize {
         let count = self.entries().len() + usize::from(added.is_some());
@@ -224,14 +165,13 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             Some(Kept::From(first)) if added.is_some_and(|id| id < first) => count,
             Some(Kept::From(first)) => self.first_entry_not(|id| id < first) - self.entries().start,
         };
-        let most = if trim.is_approximate { trim.limit.unwrap_or(TRIMMED_MAX) } else { usize::MAX };
-        excess.min(most)
+        excess.min(trim.removed_max())
     }
 
     /// XADD. The first argument is the time, so that a replay has the same outcome on any node.
     pub(crate) fn add_entry(&mut self) -> Outcome {
         let millis = self.integer()? as u64;
-        let trim = self.read_trim()?;
+        let trim = Trim::read(&mut self.arguments)?;
         let (word, words) = (self.arguments.next().unwrap_or_default(), self.arguments);
         let count = words.count();
         if count == 0 || !count.is_multiple_of(2) {
@@ -265,7 +205,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// XTRIM.
     pub(crate) fn trim_entries(&mut self) -> Outcome {
-        let trim = self.read_trim()?;
+        let trim = Trim::read(&mut self.arguments)?;
         if trim.kept.is_none() || trim.only_if_there || !self.arguments.0.is_empty() {
             return Err(SYNTAX);
         }

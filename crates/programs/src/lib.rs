@@ -36,6 +36,7 @@ mod selection;
 mod set_ops;
 mod sort;
 mod stream_read;
+mod stream_removal;
 mod strings;
 mod target;
 
@@ -75,6 +76,7 @@ pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
     let reply_times = match call.kind {
         LMove | RPopLPush | BLPop | BRPop | BZPopMin | BZPopMax => 1,
         XRead | XAwait | XReadGroup | XClaim | XAutoClaim => 4,
+        XDelEx | XAckDel | XAdd | XTrim => 4,
         SInterCard | ZInterCard | PfCount | Move | MSetNx | MSetEx => 0,
         _ if call.target().is_some() => 0,
         Sort | SortRo if { call.arguments }.any(|word| options::is(word, "GET")) => usize::MAX,
@@ -119,6 +121,8 @@ fn begin(call: ProgramCall<'_>) -> Step<Box<dyn Work>> {
         MSetNx | MSetEx => Box::new(strings::MultiSet::new(call)?),
         XClaim => Box::new(claims::Claim::new(call)?),
         XAutoClaim => Box::new(claims::AutoClaim::new(call)?),
+        XDelEx | XAckDel => Box::new(stream_removal::Deletion::new(call)?),
+        XAdd | XTrim => Box::new(stream_removal::Trimming::new(call)?),
         XReadGroup => Box::new(group_read::GroupRead::new(call)?),
         ZRangeStore => Box::new(ranges::RangeStore::new(call)?),
         Sort | SortRo => Box::new(sort::Sort::new(call)?),

@@ -19,10 +19,12 @@ use crate::request::{Operation, Response};
 use crate::time::Instant;
 
 mod call;
+mod references;
 mod stream_reading;
 mod visit;
 
 pub use call::{LockScope, ProgramCall, ProgramKind, is_staging, key_count};
+pub use references::References;
 pub use stream_reading::StreamReading;
 pub use visit::{CoreView, StandaloneCore, Visit};
 

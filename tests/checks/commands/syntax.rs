@@ -64,6 +64,7 @@ const REWRITES: &[(&str, &str, &str)] = &[
     ("GEO", "|BYPOLYGON VERTICES LONGITUDE LATITUDE...", " / BYPOLYGON 3 -1 -1 0.9 LATITUDE LONGITUDE 0.9)"),
     ("GEO", "[OPTION...]", "[WITHDIST] ['COUNT NUMBER] [ASC|DESC]"),
     ("X", "MAXLEN|MINID [=|~] THRESHOLD [LIMIT NUMBER]", "(MAXLEN [=] SCORE / MINID [=] ID / MAXLEN ~ SCORE [LIMIT NUMBER])"),
+    ("X", "IDS COUNT", "IDS REPEATS"),
     ("X", "CONSUMER MILLISECONDS", "CONSUMER 0"),
     ("X", "START END", "- ID|+"),
     ("X", "END START", "ID|+ -"),

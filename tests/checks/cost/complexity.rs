@@ -68,6 +68,14 @@ const RULES: &[Rule] = &[
         commands: "XINFO|GROUPS XINFO|CONSUMERS XINFO|STREAM+FULL XPENDING XGROUP|DESTROY PUBLISH \
             SPUBLISH",
     },
+    // They look for their entries in each group.
+    Rule {
+        complexity: Complexity::Linear,
+        dimension: Neighbours,
+        meters: &[Instructions, Logged, Replicated],
+        commands: "XDELEX+DELREF XDELEX+ACKED XACKDEL+DELREF XACKDEL+ACKED XADD+DELREF XADD+ACKED \
+            XTRIM+DELREF XTRIM+ACKED",
+    },
     // The destination is one of its operands.
     Rule {
         complexity: Complexity::Linear,

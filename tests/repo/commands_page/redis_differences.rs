@@ -48,7 +48,11 @@ pub fn difference(command: RespCommand) -> &'static str {
         FlushDb | FlushAll => "Other clients can briefly see some keys.",
         SwapDb => "Not in a cluster.",
         BLPop | BRPop | BZPopMin | BZPopMax => "Tries its keys one at a time.",
-        XAdd | XTrim => "`~` trims exactly, up to `LIMIT`.",
+        XAdd | XTrim => {
+            "`~` trims exactly, up to `LIMIT`. [`KEEPREF`, `DELREF` and `ACKED`](redis.md#streams) \
+             are from Redis 8.2."
+        }
+        XDelEx | XAckDel => "From Redis 8.2.",
         XInfoStream => "`radix-tree-*` count blocks.",
         Multi => "A nested `MULTI` discards the transaction.",
         Exec => "A cluster [needs one tag](redis.md#transactions).",

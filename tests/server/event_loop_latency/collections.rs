@@ -32,6 +32,11 @@ pub(crate) fn largest_of_groups(command: RespCommand) -> &'static [(usize, &'sta
             &[(1, "{pending}; XCLAIM stream g d 0 1 2 3 FORCE; XCLAIM stream g d 0 {numbers}")]
         }
         XAutoClaim => &[(1, "{pending}; XAUTOCLAIM stream g d 0 0 COUNT 9000")],
+        XDelEx => &[
+            (1, "{pending}; XDELEX stream DELREF IDS 8000 {numbers}"),
+            (1, "{pending}; XTRIM stream MAXLEN 0 ACKED; XTRIM stream MAXLEN 0 DELREF"),
+        ],
+        XAckDel => &[(1, "{pending}; XACKDEL stream g ACKED IDS 8000 {numbers}")],
         XPending => &[(1, "{pending}; XPENDING stream g; XPENDING stream g - + 9000")],
         XGroupCreate => &[(FLOOD, "XGROUP CREATE stream g $ MKSTREAM")],
         XGroupSetId => &[(1, "{pending}; XGROUP SETID stream g 0")],

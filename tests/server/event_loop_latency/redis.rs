@@ -298,7 +298,7 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         | XAdd | XTrim | XDel | XLen | XRange | XRevRange | XRead => collections::largest(command),
         XReadGroup | XAck | XClaim | XAutoClaim | XPending | XGroupCreate | XGroupSetId
         | XGroupDestroy | XGroupCreateConsumer | XGroupDelConsumer | XInfoStream | XInfoGroups
-        | XInfoConsumers => collections::largest_of_groups(command),
+        | XInfoConsumers | XDelEx | XAckDel => collections::largest_of_groups(command),
         XGroup => &[(LONG, "XGROUP {key}")],
         XInfo => &[(LONG, "XINFO {key}")],
         XGroupHelp => &[(FLOOD, "XGROUP HELP")],

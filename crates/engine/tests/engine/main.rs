@@ -3,5 +3,6 @@
 mod held_back;
 mod long_values;
 mod pipelines;
+mod stream_removal;
 mod transactions;
 mod two_nodes;

@@ -2,6 +2,7 @@
 //! for each command forces the code paths of large collections.
 
 mod bench;
+mod stream_removal;
 
 use std::collections::BTreeMap;
 
@@ -218,7 +219,7 @@ fn an_intersection_costs_as_much_as_its_smallest_set() {
 #[test]
 fn xautoclaim_examines_ten_entries_for_each_of_its_count() {
     let mut bench = bench();
-    (1..=2100).for_each(|id| _ = bench.call(XAdd, "s", &format!("1 {id} field value")));
+    (1..=2100).for_each(|id| _ = bench.call(KeyCommand::XAdd, "s", &format!("1 {id} field value")));
     bench.call(XGroupCreate, "s", "1 g 0");
     bench.run(ProgramKind::XReadGroup, "GROUP g first STREAMS s >");
     for count in [1, 13, 50, 64, 100, 200] {

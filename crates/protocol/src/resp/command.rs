@@ -676,11 +676,15 @@ commands! {
     /// Takes members of the first sorted set that has any, and waits for them.
     BZMPop b"BZMPOP" -5 "SECONDS NUMKEYS KEY... MIN|MAX [COUNT NUMBER]", Write, Keys::counted(2), All, WAIT_SORTED_SET, ALLOW_OOM | NULL_ARRAY;
     /// Adds an entry to a stream.
-    XAdd b"XADD" -5 "KEY [NOMKSTREAM] [MAXLEN|MINID [=|~] THRESHOLD [LIMIT NUMBER]] ID FIELD VALUE...", Write, Keys::FIRST, Each, WRITE_STREAM;
+    XAdd b"XADD" -5 "KEY [NOMKSTREAM] [MAXLEN|MINID [=|~] THRESHOLD [LIMIT NUMBER]] [KEEPREF|DELREF|ACKED] ID FIELD VALUE...", Write, Keys::FIRST, Each, WRITE_STREAM;
     /// Removes the oldest entries of a stream.
-    XTrim b"XTRIM" -4 "KEY MAXLEN|MINID [=|~] THRESHOLD [LIMIT NUMBER]", Write, Keys::FIRST, Each, slow(WRITE_STREAM), ALLOW_OOM => XTrim;
+    XTrim b"XTRIM" -4 "KEY MAXLEN|MINID [=|~] THRESHOLD [LIMIT NUMBER] [KEEPREF|DELREF|ACKED]", Write, Keys::FIRST, Each, slow(WRITE_STREAM), ALLOW_OOM;
     /// Removes entries of a stream.
     XDel b"XDEL" -3 "KEY ID...", Write, Keys::FIRST, Each, WRITE_STREAM, ALLOW_OOM => XDel;
+    /// Removes entries of a stream, with regard to its consumer groups.
+    XDelEx b"XDELEX" -5 "KEY [KEEPREF|DELREF|ACKED] IDS COUNT ID...", Write, Keys::FIRST, Each, WRITE_STREAM, ALLOW_OOM;
+    /// Acknowledges entries for a group, and removes them from the stream.
+    XAckDel b"XACKDEL" -6 "KEY GROUP [KEEPREF|DELREF|ACKED] IDS COUNT ID...", Write, Keys::FIRST, Each, WRITE_STREAM, ALLOW_OOM;
     /// Sets the last id and the counters of a stream.
     XSetId b"XSETID" -3 "KEY ID [ENTRIESADDED NUMBER] [MAXDELETEDID ID]", Write, Keys::FIRST, Each, WRITE_STREAM => XSetId;
     /// Returns the number of entries of a stream.

@@ -130,6 +130,10 @@ kinds! {
     MSetEx = 72, "msetex", CountedPairs, None;
     XClaim = 73, "xclaim", One, None;
     XAutoClaim = 74, "xautoclaim", One, None;
+    XDelEx = 75, "xdelex", One, None;
+    XAckDel = 76, "xackdel", One, None;
+    XAdd = 77, "xadd", One, None;
+    XTrim = 78, "xtrim", One, None;
 }
 
 /// The suffix that turns a target's name into its staging key, which holds a large result.
@@ -152,6 +156,7 @@ impl ProgramKind {
         matches!(self, LMove | RPopLPush | SMove | LMPop | ZMPop | XReadGroup)
             || matches!(self, Rename | RenameNx | Move | MSetNx | MSetEx | XClaim | XAutoClaim)
             || matches!(self, BLPop | BRPop | BZPopMin | BZPopMax)
+            || matches!(self, XDelEx | XAckDel | XAdd | XTrim)
     }
 
     /// Whether the command stores one key's value unchanged under another key.

@@ -9,6 +9,7 @@ use crate::resp::RespCommand;
 use crate::resp::options::{Refusal, SYNTAX, Unit, expire_conditions, integer};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::dump::restored;
+use ringlane_types::program::References;
 use ringlane_types::request::{Get as Read, Operation, Store, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -40,12 +41,22 @@ impl<'b> Invocation<'b, '_> {
         Operation::Call(Call::new(KeyCommand::Object, self.list(&[what])))
     }
 
-    /// Builds XADD or a consumer group command. Prepends the time, for replay elsewhere.
-    pub(super) fn on_stream(&self) -> Result<Operation<'b>, Refusal> {
+    /// Builds XADD, XTRIM or a consumer group command. All but XTRIM get the time as their first
+    /// argument, for replay elsewhere.
+    pub(super) fn on_stream(&mut self) -> Result<Operation<'b>, Refusal> {
+        // KEEPREF is the default, and the key commands of logs and older nodes lack the word.
+        if matches!(self.command, RespCommand::XAdd | RespCommand::XTrim)
+            && let Some((_, parts)) = References::split(self.arguments)
+        {
+            self.arguments = Arguments(self.joined(parts));
+        }
         if self.command == RespCommand::XGroupCreate && { self.arguments }.nth(1) == Some(b"-") {
             return Err(ringlane_types::stream_id::INVALID_STREAM_ID.into());
         }
         let function = match self.command {
+            RespCommand::XTrim => {
+                return Ok(Operation::Call(Call::new(KeyCommand::XTrim, self.arguments)));
+            }
             RespCommand::XAdd => KeyCommand::XAdd,
             RespCommand::XAck => KeyCommand::XAck,
             RespCommand::XClaim => KeyCommand::XClaim,
@@ -62,12 +73,16 @@ impl<'b> Invocation<'b, '_> {
         };
         let mut digits = itoa::Buffer::new();
         let time = self.list(&[digits.format(self.context.now.as_millis()).as_bytes()]).0;
-        let all =
-            self.context.scratch.alloc_slice_fill_copy(time.len() + self.arguments.0.len(), 0);
-        let (head, rest) = all.split_at_mut(time.len());
-        head.copy_from_slice(time);
-        rest.copy_from_slice(self.arguments.0);
-        Ok(Operation::Call(Call::new(function, Arguments(all))))
+        Ok(Operation::Call(Call::new(function, Arguments(self.joined([time, self.arguments.0])))))
+    }
+
+    /// Concatenates two slices in the turn's scratch memory.
+    fn joined(&self, [first, second]: [&[u8]; 2]) -> &'b [u8] {
+        let all = self.context.scratch.alloc_slice_fill_copy(first.len() + second.len(), 0);
+        let (head, rest) = all.split_at_mut(first.len());
+        head.copy_from_slice(first);
+        rest.copy_from_slice(second);
+        all
     }
 
     /// `EXPIRE key time [NX|XX|GT|LT]` and its variants

@@ -10,7 +10,7 @@ use crate::resp::{RespCommand, RespQuery, TransactionCommand};
 use crate::{AdminCommand, Step};
 use ringlane_types::call::{Arguments, KeyCommand};
 use ringlane_types::dump;
-use ringlane_types::program::{ProgramCall, ProgramKind};
+use ringlane_types::program::{ProgramCall, ProgramKind, References};
 use ringlane_types::stream_id::StreamId;
 
 macro_rules! same_names {
@@ -40,9 +40,15 @@ impl RespCommand {
         let kind = same_names!(self,
             XRead XReadGroup XClaim XAutoClaim MSetEx LMove RPopLPush SMove LMPop ZMPop SInter SUnion SDiff SInterStore SUnionStore SDiffStore
             SInterCard ZInter ZUnion ZDiff ZInterStore ZUnionStore ZDiffStore ZInterCard ZRangeStore
-            Sort SortRo PfCount PfMerge GeoSearchStore GeoRadius GeoRadiusByMember
+            XDelEx XAckDel XAdd XTrim Sort SortRo PfCount PfMerge GeoSearchStore GeoRadius GeoRadiusByMember
         )?;
         let call = ProgramCall { kind, arguments };
+        if matches!(self, Self::XAdd | Self::XTrim) {
+            // A shard trims as KEEPREF does.
+            let mut options = arguments;
+            options.next();
+            return (References::split(options)?.0 != References::Keep).then_some(call);
+        }
         if self == Self::XClaim {
             // A single id needs only one request.
             let second = { arguments }.nth(5).and_then(|word| StreamId::parse(word, 0));
