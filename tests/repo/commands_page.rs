@@ -35,7 +35,7 @@ Text after the first sentence describes a difference from Redis 7. The
 ";
 
 const UNSUPPORTED_TAIL: &str = "
-Subcommands without a row are also unsupported, as are module commands and `COMMANDLOG`.
+Subcommands without a row are also unsupported, as are module commands.
 ";
 
 /// The sections of Redis commands. A command belongs to the first one whose category it has.

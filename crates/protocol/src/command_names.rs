@@ -10,9 +10,8 @@ const ABSENT: &str = "acl|load acl|save client|import-source cluster|addslots cl
     cluster|failover cluster|flushslot cluster|flushslots cluster|forget cluster|getslotmigrations \
     cluster|links cluster|meet cluster|migrateslots cluster|replicas cluster|replicate cluster|reset \
     cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|slaves cluster|slot-stats \
-    cluster|syncslots clusterscan commandlog commandlog|get commandlog|help commandlog|len \
-    commandlog|reset debug failover latency|graph migrate module|load module|loadex module|unload \
-    pfdebug pfselftest psync replconf script|debug sync";
+    cluster|syncslots clusterscan debug failover latency|graph migrate module|load module|loadex \
+    module|unload pfdebug pfselftest psync replconf script|debug sync";
 
 /// Whether an ACL rule may name this command, ignoring case: any protocol has it, or Redis does.
 pub fn is_command(name: &str) -> bool {

@@ -85,6 +85,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         AclLog => "`object` is always the command; no client details.",
         Monitor => "Covers all protocols. Slow readers miss lines.",
         SlowLogGet => "Covers all protocols, includes waiting time, and shows only the first key.",
+        CommandLog => "From Valkey 8.1. The types `large-request` and `large-reply` get an error.",
         Eval | Script | Functions => "See [Scripts](redis.md#scripts).",
         EvalSha | EvalRo | EvalShaRo | FCall | FCallRo => "As `EVAL`.",
         ScriptShow => "From Valkey 8.",

@@ -54,6 +54,7 @@ fn threshold_and_length_change_while_the_node_runs() {
     assert!(refusal.as_str().is_some_and(|it| it.ends_with("between 0 and 1024 inclusive")));
     redis(&mut client, "CONFIG SET slowlog-max-len 2 slowlog-log-slower-than -1");
     assert_eq!(redis(&mut client, "SLOWLOG LEN"), 2);
+    assert_eq!(redis(&mut client, "COMMANDLOG GET -1 slow"), redis(&mut client, "SLOWLOG GET"));
     assert_eq!(redis(&mut client, "SLOWLOG RESET"), "+OK");
     assert_eq!(redis(&mut client, "SLOWLOG GET"), json!([]));
 }

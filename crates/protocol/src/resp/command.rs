@@ -422,6 +422,8 @@ commands! {
     Monitor b"MONITOR" -1 "[MATCH PATTERN] [USER NAME]", None, Keys::NONE, Each, ADMIN;
     /// Reports slow commands.
     SlowLog b"SLOWLOG" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
+    /// Reports slow commands, under Valkey's name.
+    CommandLog b"COMMANDLOG" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
     /// Reports how long commands took.
     Latency b"LATENCY" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
     /// Reports loaded modules; there are none.
@@ -860,6 +862,14 @@ commands! {
     SlowLogReset "SLOWLOG|RESET" 2 "", None, Keys::NONE, ADMIN, IN_MULTI | IN_SCRIPT;
     /// Describes these subcommands.
     SlowLogHelp "SLOWLOG|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI | IN_SCRIPT;
+    /// Returns the slow commands.
+    CommandLogGet "COMMANDLOG|GET" 4 "COUNT SLOW", None, Keys::NONE, ADMIN, IN_MULTI | IN_SCRIPT;
+    /// Returns their number.
+    CommandLogLen "COMMANDLOG|LEN" 3 "SLOW", None, Keys::NONE, ADMIN, IN_MULTI | IN_SCRIPT;
+    /// Forgets them.
+    CommandLogReset "COMMANDLOG|RESET" 3 "SLOW", None, Keys::NONE, ADMIN, IN_MULTI | IN_SCRIPT;
+    /// Describes these subcommands.
+    CommandLogHelp "COMMANDLOG|HELP" 2 "", None, Keys::NONE, ABOVE, IN_MULTI | IN_SCRIPT;
     /// Returns the latest and the longest stall of each cause.
     LatencyLatest "LATENCY|LATEST" 2 "", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Returns the stalls of one cause.

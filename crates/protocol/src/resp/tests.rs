@@ -272,6 +272,32 @@ fn a_line_has_a_longest_length_however_it_arrives() {
     }
 }
 
+/// The only step of a command whose words are separated by spaces. A reply is shown as text.
+fn only_of(line: &str) -> String {
+    let step = only(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
+    let Some(list) = step.strip_prefix("Bytes([").and_then(|it| it.strip_suffix("])")) else {
+        return step;
+    };
+    list.split(", ").map(|byte| char::from(byte.parse::<u8>().expect("a byte"))).collect()
+}
+
+#[test]
+fn the_command_log_is_the_slow_log_and_has_no_other_type() {
+    for (line, expected) in [
+        ("COMMANDLOG GET 3 slow", "SlowLog(Get(3))"),
+        ("COMMANDLOG GET -1 SLOW", &format!("SlowLog(Get({}))", usize::MAX)),
+        ("COMMANDLOG LEN slow", "SlowLog(Length)"),
+        ("COMMANDLOG RESET slow", "SlowLog(Reset)"),
+        ("COMMANDLOG GET -2 other", "-ERR count should be greater than or equal to -1"),
+        ("COMMANDLOG GET 1 large-reply", "-ERR this server logs no large requests"),
+        ("COMMANDLOG RESET large-request", "-ERR this server logs no large requests"),
+        ("COMMANDLOG LEN other", "-ERR type should be one of the following"),
+        ("COMMANDLOG HELP", "+RESET SLOW"),
+    ] {
+        assert!(only_of(line).contains(expected), "{line}: {}", only_of(line));
+    }
+}
+
 #[test]
 fn each_row_of_the_table_is_decoded() {
     for row in RESP_COMMANDS {

@@ -67,12 +67,13 @@ impl<'b> Invocation<'b, '_> {
             ModuleList => self.data(|reply| reply.list(0)),
             AclHelp | ClientHelp | ClusterHelp | CommandHelp | ConfigHelp | LatencyHelp
             | MemoryHelp | ModuleHelp | ObjectHelp | PubSubHelp | SlowLogHelp | ScriptHelp
-            | FunctionHelp | SentinelHelp | XGroupHelp | XInfoHelp => {
+            | FunctionHelp | SentinelHelp | XGroupHelp | XInfoHelp | CommandLogHelp => {
                 self.data(|reply| introspection::help(self.command, reply))
             }
             SlowLogGet => self.ask(RespQuery::SlowLog(read_slow_count(self.arguments)?)),
             SlowLogLen => self.ask(RespQuery::SlowLog(SlowLogQuery::Length)),
             SlowLogReset => self.ask(RespQuery::SlowLog(SlowLogQuery::Reset)),
+            CommandLogGet | CommandLogLen | CommandLogReset => return self.about_command_log(),
             ConfigSet => self.ask(RespQuery::SetConfig(self.arguments)),
             ConfigRewrite => return Err("ERR this server never writes its configuration".into()),
             ConfigResetStat => self.admin(AdminCommand::Stats { argument: b"reset" }),
@@ -122,6 +123,26 @@ impl<'b> Invocation<'b, '_> {
         {
             true => Ok(self.word("OK")),
             false => Err("ERR nodes replicate within a cluster: see --join".into()),
+        }
+    }
+
+    /// `COMMANDLOG GET count type` and `COMMANDLOG LEN|RESET type`.
+    fn about_command_log(mut self) -> Decoded<'b> {
+        let query = match self.command {
+            RespCommand::CommandLogGet => slow_entries(call::integer(self.argument()?))?,
+            RespCommand::CommandLogLen => SlowLogQuery::Length,
+            _ => SlowLogQuery::Reset,
+        };
+        match &self.argument()?.to_ascii_lowercase()[..] {
+            b"slow" => Ok(self.ask(RespQuery::SlowLog(query))),
+            // These logs would add a comparison to every request.
+            b"large-request" | b"large-reply" => {
+                Err("ERR this server logs no large requests or replies: use the type slow".into())
+            }
+            _ => {
+                Err("ERR type should be one of the following: slow, large-request, large-reply"
+                    .into())
+            }
         }
     }
 
@@ -227,6 +248,11 @@ fn read_slow_count(mut words: Arguments<'_>) -> Result<SlowLogQuery, Refusal> {
                 .into(),
         );
     }
+    slow_entries(count)
+}
+
+/// The query for `count` entries of the slow log, or for all if that is -1.
+fn slow_entries(count: Option<i64>) -> Result<SlowLogQuery, Refusal> {
     let count = count.filter(|count| *count >= -1);
     let count = count.ok_or("ERR count should be greater than or equal to -1")?;
     Ok(SlowLogQuery::Get(usize::try_from(count).unwrap_or(usize::MAX)))
