@@ -1,5 +1,5 @@
 //! Background threads for work that is too slow for a core: reloading settings, users and
-//! certificates, and verifying passwords.
+//! certificates, saving users, and verifying passwords.
 
 use std::io;
 use std::path::Path;
@@ -10,8 +10,10 @@ use log::Level;
 
 use super::node::Node;
 use ringlane_config::reload::{FileChanges, SettingsFile};
+use ringlane_core::shared_users_file::UsersFileJob;
+use ringlane_protocol::resp::UsersFileQuery;
 use ringlane_sys::secret_file::{WATCH_PERIOD, stamp};
-use ringlane_sys::users_file::{read_users, verifies};
+use ringlane_sys::users_file::{read_users, save_users, verifies};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::Users;
 
@@ -19,7 +21,6 @@ use ringlane_types::users::Users;
 /// thread must be ready for the next signal.
 #[derive(Debug)]
 pub(super) struct Reloading {
-    users: SyncSender<()>,
     settings: Option<SyncSender<()>>,
 }
 
@@ -29,13 +30,13 @@ impl Reloading {
     /// # Errors
     /// If no thread can be started.
     pub(super) fn start(node: &Arc<Node>, file: Option<Box<dyn SettingsFile>>) -> io::Result<Self> {
-        // One queued request is enough, because the reload reads the latest file.
-        let (wanted, requests) = mpsc::sync_channel(1);
-        if node.config.auth_file.is_some() {
+        if node.config.auth_file.is_some()
+            && let Some(jobs) = node.users_file.open()
+        {
             let (node, verifier) = (node.clone(), node.clone());
             let verify = move || verifier.verify_passwords();
             std::thread::Builder::new().name("passwords".into()).spawn(verify)?;
-            let read = move || node.poll_users(&requests);
+            let read = move || node.poll_users(&jobs);
             std::thread::Builder::new().name("users".into()).spawn(read)?;
         }
         if node.tls.is_some() {
@@ -46,19 +47,21 @@ impl Reloading {
         let mut settings = None;
         if let Some(mut file) = file {
             node.settings_file.get_or_init(|| file.name());
+            // One queued request is enough, because the reload reads the latest file.
             let (node, (wanted, requests)) = (node.clone(), mpsc::sync_channel(1));
             let read = move || requests.iter().for_each(|()| node.reload_settings(&mut *file));
             std::thread::Builder::new().name("settings".into()).spawn(read)?;
             settings = Some(wanted);
         }
-        Ok(Self { users: wanted, settings })
+        Ok(Self { settings })
     }
 
     /// Requests a reload of all files.
     pub(super) fn request(&self, node: &Node) {
-        for wanted in self.settings.iter().chain([&self.users]) {
+        if let Some(wanted) = &self.settings {
             let _ = wanted.try_send(());
         }
+        node.users_file.request(UsersFileQuery::Load);
         if let Some(tls) = &node.tls {
             tls.request_reload();
         } else if node.users_file().is_none() && self.settings.is_none() {
@@ -116,28 +119,42 @@ impl Node {
         Some((file.path.as_deref()?, &file.users))
     }
 
-    /// Reloads the users file on request, or when it has changed and then stayed unchanged for a
-    /// while: a half-written file would close the connections of the missing users.
-    fn poll_users(&self, requests: &Receiver<()>) {
+    /// Loads or saves the users file on request. Also reloads it when it has changed and then stayed
+    /// unchanged for a while: a half-written file would close the connections of the missing users.
+    fn poll_users(&self, jobs: &Receiver<Arc<UsersFileJob>>) {
         let Some((path, users)) = self.users_file() else { return };
         let (mut read, mut seen, mut listed) = (None, stamp(path), users.clone());
         loop {
-            let is_requested = match requests.recv_timeout(WATCH_PERIOD) {
+            let job = match jobs.recv_timeout(WATCH_PERIOD) {
                 Err(RecvTimeoutError::Disconnected) => return,
-                request => request.is_ok(),
+                job => job.ok(),
             };
             let before = std::mem::replace(&mut seen, stamp(path));
-            if is_requested || (seen == before && seen != read) {
-                read = seen;
-                self.reload_users(&mut listed, is_requested);
+            let outcome = match job.as_ref().map(|job| job.query) {
+                Some(UsersFileQuery::Save) => self.write_users(path, &mut listed),
+                None if seen != before || seen == read => continue,
+                request => {
+                    read = seen;
+                    self.reload_users(path, &mut listed, request.is_some())
+                }
+            };
+            if let Err(why) = &outcome {
+                log::error!(kind = "reload"; "{why}");
+            }
+            if let Some(job) = job {
+                job.outcome.get_or_init(|| outcome);
             }
         }
     }
 
     /// Reloads the users file. An invalid file changes nothing. Neither does a file whose users
     /// equal `listed`, unless `is_requested`: a `touch` must not undo `ACL DELUSER`.
-    fn reload_users(&self, listed: &mut Users, is_requested: bool) {
-        let Some((file, _)) = self.users_file() else { return };
+    fn reload_users(
+        &self,
+        file: &Path,
+        listed: &mut Users,
+        is_requested: bool,
+    ) -> Result<(), String> {
         let path = file.display();
         match read_users(file) {
             Ok(users) if users == *listed && !is_requested => {}
@@ -150,9 +167,17 @@ impl Node {
                 self.announce_user_news();
                 log::info!(kind = "reload"; "reloaded {path}: {count} users");
             }
-            Err(error) => {
-                log::error!(kind = "reload"; "{path} {error}; keeping the previous users")
-            }
+            Err(error) => return Err(format!("{path} {error}; keeping the previous users")),
         }
+        Ok(())
+    }
+
+    /// Saves the users. They become `listed`, so that the new file does not undo later changes.
+    fn write_users(&self, file: &Path, listed: &mut Users) -> Result<(), String> {
+        let (path, users) = (file.display(), self.logins().users().clone());
+        save_users(file, &users).map_err(|error| format!("{path} {error}"))?;
+        log::info!(kind = "reload"; "saved {path}: {} users", users.count());
+        *listed = users;
+        Ok(())
     }
 }

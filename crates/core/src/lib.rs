@@ -45,6 +45,7 @@ mod sending;
 pub mod setup;
 pub mod shared_journal;
 pub mod shared_snapshots;
+pub mod shared_users_file;
 mod stats;
 mod topology;
 mod tracking;

@@ -18,6 +18,7 @@ use super::clock::Clock;
 use super::quota::Quotas;
 use super::shared_journal::SharedJournal;
 use super::shared_snapshots::SharedSnapshots;
+use super::shared_users_file::SharedUsersFile;
 use super::watchers::Watchers;
 use ringlane_cluster::identity::Boot;
 use ringlane_config::{Config, ListenerKind, LogLevel};
@@ -85,6 +86,8 @@ pub struct SharedNode {
     has_users: AtomicBool,
     /// The path of the settings file, for INFO.
     pub settings_file: OnceLock<String>,
+    /// The requests to load or save the users file.
+    pub users_file: SharedUsersFile,
     /// Wakes the thread that verifies passwords.
     pub verification_wanted: Condvar,
     /// Counts changes of users and verified passwords.
@@ -161,6 +164,7 @@ impl SharedNode {
             has_users: AtomicBool::new(users.is_some()),
             logins: Mutex::new(Logins::new(users.unwrap_or_else(Users::open))),
             settings_file: OnceLock::new(),
+            users_file: SharedUsersFile::default(),
             verification_wanted: Condvar::new(),
             snapshots: config.snapshots.as_ref().map(|_| SharedSnapshots::new()),
             scripts,

@@ -5,6 +5,7 @@ use ringlane_cluster::link::Peer;
 use ringlane_metrics::stats::ProcessStats;
 use std::collections::VecDeque;
 use std::fmt::Display;
+use std::sync::Arc;
 
 use slab::Slab;
 
@@ -14,6 +15,7 @@ use crate::core_message::{CoreMessage, CoreQuery, CoreReply, PageRequest, ReplyT
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
 use crate::shared_snapshots::SaveTicket;
+use crate::shared_users_file::UsersFileJob;
 use crate::tracking::redirects::{Redirect, begin_redirect};
 use crate::transactions::send_off_flush;
 use big_keys::reply_big_keys;
@@ -61,6 +63,7 @@ mod saves;
 pub(crate) mod script_facts;
 mod sentinel;
 pub(crate) mod users;
+mod users_file;
 mod walks;
 
 /// Maximum commands that collect statistics at once: each takes tens of KiB per core.
@@ -90,6 +93,8 @@ pub(crate) struct NodeCommands {
     reloads: Vec<(ReplyTo, Reload)>,
     /// Commands that wait for a snapshot, one per connection.
     saves: Vec<(ReplyTo, SaveTicket)>,
+    /// Commands that wait for the users file, one per connection.
+    users_file_jobs: Vec<(ReplyTo, Arc<UsersFileJob>)>,
     /// Delayed replies of a test-only command, with their due times.
     #[cfg(test)]
     later: Vec<(Instant, ReplyTo)>,
@@ -184,6 +189,7 @@ impl NodeCommands {
             Job::Reload(reload) => self.await_reload(cx.clients, to, reload),
             Job::Page(head, user) => pages::request(cx, PageRequest { to, head, user }, mesh),
             Job::Save(ticket) => self.await_save(cx.clients, to, ticket),
+            Job::UsersFile(job) => self.await_users_file(cx.clients, to, job),
             Job::Shared(text) => self.deliver_shared(cx, to, text),
             Job::Walk(walk, scope) => self.begin_walk(cx, to, (walk, scope), mesh),
             Job::Sync(sync) => self.await_sync(cx.clients, to, sync),

@@ -118,7 +118,7 @@ fn needed_for(query: &RespQuery<'_>) -> Categories {
         RespQuery::Acl(super::resp::AclQuery::WhoAmI | super::resp::AclQuery::Password(_)) => {
             Categories::SLOW
         }
-        RespQuery::Acl(_) => ADMIN,
+        RespQuery::Acl(_) | RespQuery::UsersFile(_) => ADMIN,
         RespQuery::Save(_) => ADMIN,
         RespQuery::Histograms(_) | RespQuery::SlowLog(_) => ADMIN,
         RespQuery::AwaitReplicas { .. } => Categories::SLOW,

@@ -5,7 +5,7 @@ use crate::compact::OPCODES;
 use crate::resp::RESP_COMMANDS;
 
 /// Commands of Redis and Valkey that a node lacks. Existing ACLs name them, mostly to deny them.
-const ABSENT: &str = "acl|load acl|save client|import-source cluster|addslots cluster|addslotsrange \
+const ABSENT: &str = "client|import-source cluster|addslots cluster|addslotsrange \
     cluster|bumpepoch cluster|cancelslotmigrations cluster|delslots cluster|delslotsrange \
     cluster|failover cluster|flushslot cluster|flushslots cluster|forget cluster|getslotmigrations \
     cluster|links cluster|meet cluster|migrateslots cluster|replicas cluster|replicate cluster|reset \

@@ -100,6 +100,17 @@ pub enum RespQuery<'b> {
     Cluster(ClusterQuery<'b>),
     /// ACL: users and their permissions.
     Acl(AclQuery<'b>),
+    /// ACL LOAD and ACL SAVE.
+    UsersFile(UsersFileQuery),
+}
+
+/// What is to be done with the users file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UsersFileQuery {
+    /// The file replaces the node's users.
+    Load,
+    /// The node's users replace the file.
+    Save,
 }
 
 /// A subcommand of SENTINEL, with its service name.
@@ -135,6 +146,7 @@ impl RespQuery<'_> {
                     | Self::Redirect(_)
                     | Self::Unblock { .. }
                     | Self::Acl(_)
+                    | Self::UsersFile(_)
                     | Self::Save(
                         SaveQuery::Wait
                             | SaveQuery::Begin

@@ -1,14 +1,16 @@
-//! Parses the users file, in memcached's or Redis' format or as TOML, and creates and verifies
-//! Argon2 password hashes (RFC 9106).
+//! Parses the users file, in memcached's or Redis' format or as TOML, and writes it in Redis'
+//! format. Also creates and verifies Argon2 password hashes (RFC 9106).
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, Write};
 use std::path::Path;
 
 use argon2::password_hash::SaltString;
 use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier};
 use serde::Deserialize;
 
-use crate::secret_file;
+use crate::{secret_file, snapshot_directory};
 use ringlane_protocol::is_command;
 use ringlane_types::users::{Rights, Users};
 
@@ -36,16 +38,61 @@ struct Entry {
 /// # Errors
 /// Why they cannot be read, as the end of a sentence that begins with the file's name.
 pub fn read_users(path: &Path) -> Result<Users, String> {
-    let bytes = secret_file::read(path, FILE_BYTES_MAX)?;
+    parse_users(path, &secret_file::read(path, FILE_BYTES_MAX)?)
+}
+
+/// The users that the file at `path` has with these contents.
+fn parse_users(path: &Path, bytes: &[u8]) -> Result<Users, String> {
     if bytes.len() > FILE_BYTES_MAX {
         return Err(format!("is longer than {FILE_BYTES_MAX} bytes"));
     }
-    let bytes = secret_file::as_text(&bytes)?;
-    match path.extension().is_some_and(|extension| extension == "toml") {
+    let bytes = secret_file::as_text(bytes)?;
+    match is_toml(path) {
         true => parse_toml(&bytes),
         false if is_redis_acl(&bytes) => parse_redis_acl(&bytes),
         false => Users::parse(&bytes).map_err(|error| error.to_string()),
     }
+}
+
+fn is_toml(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "toml")
+}
+
+/// Replaces a file in Redis' format, or a missing one, by `users`. A crash leaves the old or the
+/// new file.
+///
+/// # Errors
+/// Why they cannot be saved, as the end of a sentence that begins with the file's name.
+pub fn save_users(path: &Path, users: &Users) -> Result<(), String> {
+    // The other formats cannot hold a password that is known only by its SHA-256 digest.
+    let old = secret_file::read_public(path, FILE_BYTES_MAX).unwrap_or_default();
+    let old = secret_file::as_text(&old).unwrap_or_default();
+    if is_toml(path) || lines_of(&old).next().is_some() && !is_redis_acl(&old) {
+        return Err("is not an ACL file with lines of `user NAME RULE...`: edit it instead".into());
+    }
+    let contents = users.to_redis_acl();
+    if parse_users(path, &contents).as_ref() != Ok(users) {
+        return Err("could not be read again with these users: it needs at least one, at most \
+            1 MiB, no passwords from another format, and no colon in the first name"
+            .into());
+    }
+    // A symbolic link stays, and its target is replaced.
+    let target = fs::canonicalize(path).or_else(|_| std::path::absolute(path));
+    let outcome = target.and_then(|target| replace(&target, &contents));
+    outcome.map_err(|error| format!("cannot be written ({error})"))
+}
+
+/// Writes and syncs a file that only this user can read, in place of another.
+fn replace(path: &Path, contents: &[u8]) -> io::Result<()> {
+    let mut unfinished = path.as_os_str().to_owned();
+    unfinished.push(format!(".{}.saving", std::process::id()));
+    let _ = fs::remove_file(&unfinished);
+    let mut file = snapshot_directory::create(unfinished.as_ref())?;
+    let written = file.write_all(contents).and_then(|()| file.sync_all());
+    written.and_then(|()| fs::rename(&unfinished, path)).inspect_err(|_| {
+        let _ = fs::remove_file(&unfinished);
+    })?;
+    path.parent().map_or(Ok(()), |directory| fs::File::open(directory)?.sync_all())
 }
 
 /// The words of each line that is neither empty nor a comment, with the line's number.
@@ -176,6 +223,58 @@ mod tests {
         {
             assert!(parse(name, cost).is_err(), "{name} {cost}");
         }
+    }
+
+    /// An empty directory for one test.
+    fn directory(name: &str) -> std::path::PathBuf {
+        let path = std::env::temp_dir().join(format!("ringlane-{name}-{}", std::process::id()));
+        let _ = fs::remove_dir_all(&path);
+        fs::create_dir(&path).unwrap();
+        path
+    }
+
+    #[test]
+    fn saved_users_are_read_again_through_their_link_and_show_no_password() {
+        let directory = directory("saved-users");
+        let (link, target) = (directory.join("link"), directory.join("users.acl"));
+        fs::write(&target, "user old on nopass\n").unwrap();
+        std::os::unix::fs::symlink(&target, &link).unwrap();
+        let users = parse_redis_acl(
+            b"user app on >gone >abc <gone ~app:* %R~prices &news db=0,3 rate=9 +@all -@admin\n\
+              user default off >secret nopass\nuser new\n",
+        );
+        let users = users.unwrap();
+        assert_eq!(save_users(&link, &users), Ok(()));
+        assert_eq!(
+            fs::read_to_string(&target).unwrap(),
+            "user app on #ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad ~app:* \
+             %R~prices &news db=0,3 rate=9 +@all -@admin\nuser default off nopass\nuser new off\n"
+        );
+        assert_eq!(read_users(&link), Ok(users));
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 2);
+        fs::remove_dir_all(directory).unwrap();
+    }
+
+    #[test]
+    fn a_save_that_would_change_the_format_or_the_users_leaves_the_file() {
+        let directory = directory("unsaved-users");
+        let acl = |text: &str| parse_redis_acl(text.as_bytes()).unwrap();
+        for (name, contents, users, why) in [
+            ("users.toml", "", acl("user a on"), "is not an ACL file"),
+            ("plain", "a:secret\n", acl("user a on"), "is not an ACL file"),
+            ("acl", "user a on\n", Users::default(), "could not be read again"),
+            ("acl", "user a on\n", Users::parse(b"a:secret").unwrap(), "could not be read again"),
+            // The file would give all permissions to a user named `user a`.
+            ("acl", "user a on\n", acl("user a:b on"), "could not be read again"),
+        ] {
+            let path = directory.join(name);
+            fs::write(&path, contents).unwrap();
+            assert!(save_users(&path, &users).is_err_and(|it| it.starts_with(why)), "{contents}");
+            assert_eq!(fs::read_to_string(&path).unwrap(), contents);
+        }
+        let missing = save_users(&directory.join("missing/acl"), &acl("user a on"));
+        assert!(missing.is_err_and(|it| it.starts_with("cannot be written")));
+        fs::remove_dir_all(directory).unwrap();
     }
 
     #[test]

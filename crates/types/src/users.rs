@@ -132,6 +132,8 @@ struct Account {
     is_open: bool,
     /// A user may have several passwords, so that clients can change theirs one by one.
     fast_hashes: Vec<blake3::Hash>,
+    /// The SHA-256 digests of the passwords that rules have added, for `ACL SAVE`.
+    digests: Vec<[u8; 32]>,
     /// The slow hashes of passwords that no client has presented yet, in the PHC string format.
     slow_hashes: Vec<Arc<str>>,
 }
@@ -139,7 +141,8 @@ struct Account {
 impl Account {
     fn new(name: &[u8], rights: Arc<Rights>, is_enabled: bool) -> Self {
         let user = User::new(name, rights);
-        Self { user, is_enabled, is_open: false, fast_hashes: Vec::new(), slow_hashes: Vec::new() }
+        let (fast_hashes, digests, slow_hashes) = Default::default();
+        Self { user, is_enabled, is_open: false, fast_hashes, digests, slow_hashes }
     }
 
     /// Applies a rule of `ACL SETUSER` to the account, or to its future `rights`.
@@ -169,6 +172,7 @@ impl Account {
             }
             [b'>' | b'#', _, ..] => {
                 self.fast_hashes.push(password);
+                self.digests.push(digest);
                 self.is_open = false;
             }
             [b'<' | b'!', ..] if !self.slow_hashes.is_empty() => {
@@ -179,9 +183,12 @@ impl Account {
             [b'<' | b'!', ..] if !self.fast_hashes.contains(&password) => {
                 return Err("no such password has been used: resetpass removes all");
             }
-            [b'<' | b'!', ..] => self.fast_hashes.retain(|known| *known != password),
+            [b'<' | b'!', ..] => {
+                self.fast_hashes.retain(|known| *known != password);
+                self.digests.retain(|known| *known != digest);
+            }
             word @ (b"resetpass" | b"nopass") => {
-                (self.fast_hashes, self.slow_hashes) = (Vec::new(), Vec::new());
+                (self.fast_hashes, self.digests, self.slow_hashes) = Default::default();
                 self.is_open = word == b"nopass";
             }
             b"reset" => {
@@ -366,6 +373,22 @@ impl Users {
                 (String::from_utf8_lossy(&user.name), if *is_enabled { "on" } else { "off" });
             format!("user {name} {state}{}{}", if *is_open { " nopass" } else { "" }, user.rights)
         })
+    }
+
+    /// The users as Redis' `aclfile`. It lacks the passwords that no rule has added.
+    pub fn to_redis_acl(&self) -> Vec<u8> {
+        let mut file = Vec::new();
+        for Account { user, is_enabled, is_open, digests, .. } in self.accounts.values() {
+            let mut rules = String::from(if *is_enabled { " on" } else { " off" });
+            rules.extend(is_open.then_some(" nopass"));
+            for digest in digests {
+                rules += " #";
+                rules.extend(digest.map(|byte| format!("{byte:02x}")));
+            }
+            rules += &format!("{}\n", user.rights);
+            file.extend([b"user ", &*user.name, rules.as_bytes()].concat());
+        }
+        file
     }
 
     /// Returns the enabled user with this name, for a client that has authenticated by other means.

@@ -80,7 +80,9 @@ pub fn difference(command: RespCommand) -> &'static str {
         }
         ClusterSlots | ClusterShards | ClusterNodes => "Every node appears as a master.",
         ClusterCountKeysInSlot | ClusterGetKeysInSlot => "Scans the node, including replicas.",
-        AclSetUser | AclDelUser => "This node only, until a restart or reload.",
+        AclSetUser | AclDelUser => "This node only, until a restart or reload, unless saved.",
+        AclLoad => "Reads this node's `--auth-file`.",
+        AclSave => "Needs an `--auth-file` [in Redis' format](../security.md#users).",
         AclList => "Omits password hashes.",
         AclLog => "`object` is always the command; no client details.",
         Monitor => "Covers all protocols. Slow readers miss lines.",

@@ -15,7 +15,7 @@ const DIGEST: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f2
 fn an_acl_file_of_redis_loads_with_hashes_and_commands_that_do_not_exist_here() {
     let path = scratch("redis-acl").join("users.acl");
     let file = format!(
-        "user app on sanitize-payload #{DIGEST} ~app:* resetchannels +@all -debug -acl|save\n\
+        "user app on sanitize-payload #{DIGEST} ~app:* resetchannels +@all -debug -migrate\n\
          user default off\n"
     );
     std::fs::write(&path, file).unwrap();
@@ -36,4 +36,40 @@ fn an_acl_file_of_redis_loads_with_hashes_and_commands_that_do_not_exist_here() 
     let entry = run(client, "ACL LOG 1");
     assert!(entry.starts_with("count :1 reason auth context toplevel object"), "{entry}");
     assert!(entry.contains(" entry-id :2 timestamp-created :"), "{entry}");
+}
+
+#[test]
+fn acl_save_keeps_the_users_for_acl_load_and_for_a_restart() {
+    let path = scratch("acl-save").join("users.acl");
+    std::fs::write(&path, "user root on >secret ~* &* +@all\n").unwrap();
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
+    let server = Server::listening(&["--auth-file", text(&path)]);
+    let client = &mut server.connect();
+    for line in [
+        "AUTH root secret",
+        "ACL SETUSER saved on >abc +ping",
+        "ACL SAVE",
+        "ACL SETUSER unsaved on",
+        "ACL LOAD",
+    ] {
+        assert_eq!(run(client, line), "+OK", "{line}");
+    }
+    assert_eq!(run(client, "ACL USERS"), "root saved");
+    let restarted = Server::listening(&["--auth-file", text(&path)]);
+    assert_eq!(run(&mut restarted.connect(), "AUTH saved abc"), "+OK");
+
+    std::fs::write(&path, "user root on +flushal\n").unwrap();
+    let refusal = run(client, "ACL LOAD");
+    assert!(refusal.starts_with("-ERR") && refusal.contains("wrong in line 1"), "{refusal}");
+    assert_eq!(run(client, "ACL USERS"), "root saved");
+}
+
+#[test]
+fn acl_load_and_acl_save_need_a_file() {
+    let server = Server::listening(&["--requirepass", "secret"]);
+    let client = &mut server.connect();
+    assert_eq!(run(client, "AUTH secret"), "+OK");
+    for line in ["ACL LOAD", "ACL SAVE"] {
+        assert!(run(client, line).contains("not configured to use an ACL file"), "{line}");
+    }
 }

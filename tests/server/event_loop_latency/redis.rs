@@ -285,6 +285,8 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         AclList => &[(FLOOD, "ACL LIST")],
         AclSetUser => &[(LONG, "ACL SETUSER {key} on")],
         AclDelUser => &[(LONG, "ACL DELUSER {key}")],
+        AclLoad => &[(FLOOD, "ACL LOAD")],
+        AclSave => &[(FLOOD, "ACL SAVE")],
         AclLog => &[(FLOOD, "ACL LOG")],
         ModuleList => &[(FLOOD, "MODULE LIST")],
         ConfigGet => {

@@ -12,6 +12,7 @@ use crate::blocking::replica_waits::ReplicaQuery;
 use crate::context::encoded;
 use crate::core_message::{CoreQuery, ItemsQuery};
 use crate::shared_snapshots::SaveTicket;
+use crate::shared_users_file::UsersFileJob;
 use ringlane_io::layer::Reload;
 use ringlane_protocol::watch::WatchFilter;
 use ringlane_protocol::{AdminReply, ReplyForm};
@@ -69,6 +70,8 @@ pub(crate) enum Job {
     Page(Box<[u8]>, Option<Arc<[u8]>>),
     /// The outcome of this snapshot.
     Save(SaveTicket),
+    /// The outcome of loading or saving the users file.
+    UsersFile(Arc<UsersFileJob>),
     /// A reply after one second, for tests.
     #[cfg(test)]
     Later,

@@ -22,6 +22,7 @@ use super::pages::plan_page;
 use super::redis_cluster::{plan_cluster_query, shown_slots};
 use super::reloads::plan_reload;
 use super::saves::plan_save;
+use super::users_file::plan_users_file;
 use super::{Gather, resp_queries};
 use crate::blocking::replica_waits::replica_query;
 use crate::connection::Connection;
@@ -245,6 +246,7 @@ fn plan_query(
             CommandPlan::Data(stalls::reply(&mut cx.node.stalls(), query, cx.now))
         }
         RespQuery::Acl(query) => plan_acl(cx, query, index),
+        RespQuery::UsersFile(query) => plan_users_file(cx.node, query),
         RespQuery::AwaitReplicas { replicas, millis } => replica_query(cx, index, replicas, millis)
             .map_or_else(CommandPlan::Data, CommandPlan::AwaitReplicas),
         RespQuery::Maintenance => CommandPlan::Maintenance,

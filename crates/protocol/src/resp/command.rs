@@ -948,6 +948,10 @@ commands! {
     AclSetUser "ACL|SETUSER" -3 "NAME [RULE...]", None, Keys::NONE, ADMIN;
     /// Removes users.
     AclDelUser "ACL|DELUSER" -3 "NAME...", None, Keys::NONE, ADMIN;
+    /// Replaces the users by those of their file.
+    AclLoad "ACL|LOAD" 2 "", None, Keys::NONE, ADMIN;
+    /// Writes the users to their file.
+    AclSave "ACL|SAVE" 2 "", None, Keys::NONE, ADMIN;
     /// Lists the latest refusals of logins and commands.
     AclLog "ACL|LOG" -2 "[COUNT|RESET]", None, Keys::NONE, ADMIN, IN_MULTI;
     /// Describes these subcommands.

@@ -28,7 +28,7 @@ mod written_keys;
 
 pub use crate::node_query::{
     AclQuery, ChannelQuery, ClientAction, ClusterQuery, PopQuery, ProgramQuery, RespQuery,
-    SLOW_LOG_ENTRIES_MAX, SaveQuery, Scan, SentinelQuery, SlowLogQuery, StallQuery,
+    SLOW_LOG_ENTRIES_MAX, SaveQuery, Scan, SentinelQuery, SlowLogQuery, StallQuery, UsersFileQuery,
 };
 pub use channels::{
     ChannelCommand, Tracking, TrackingMode, encode_confirmation, encode_push, encode_receivers,

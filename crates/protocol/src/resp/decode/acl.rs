@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::invocation::Invocation;
 use super::{About, Decoded, RespDecoder};
+use crate::resp::UsersFileQuery;
 use crate::resp::flags;
 use crate::resp::options::{integer, shown};
 use crate::resp::{AclQuery, RESP_COMMANDS, RespCommand, RespForm, RespQuery, introspection};
@@ -139,6 +140,8 @@ impl<'b> Invocation<'b, '_> {
         let mut rest = all;
         Ok(self.ask(RespQuery::Acl(match (self.command, rest.next()) {
             (AclCat, category) => return self.list_category(category),
+            (AclLoad, _) => return Ok(self.ask(RespQuery::UsersFile(UsersFileQuery::Load))),
+            (AclSave, _) => return Ok(self.ask(RespQuery::UsersFile(UsersFileQuery::Save))),
             (AclWhoAmI, _) => AclQuery::WhoAmI,
             (AclGenPass, _) if rest.next().is_some() => return Err(wrong_number(self.command)),
             (AclGenPass, bits) => match bits.map_or(Ok(256), integer)? {

@@ -91,7 +91,7 @@ impl<'b> Invocation<'b, '_> {
             }
             FlushDb | FlushAll => return self.flush(),
             AclWhoAmI | AclCat | AclUsers | AclList | AclSetUser | AclDelUser | AclLog
-            | AclGenPass | AclGetUser | AclDryRun => {
+            | AclGenPass | AclGetUser | AclDryRun | AclLoad | AclSave => {
                 return self.about_users();
             }
             _ => return self.about_cluster(),

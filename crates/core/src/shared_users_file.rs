@@ -1,0 +1,55 @@
+//! Lets any thread of a node have the users file loaded or saved and read the outcome, without
+//! waiting for the disk.
+
+use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::sync::{Arc, OnceLock};
+
+use ringlane_protocol::resp::UsersFileQuery;
+
+/// Maximum jobs that wait for the file's thread. A further one is refused.
+const JOBS_MAX: usize = 64;
+
+/// The queue to the thread that reads and writes the users file.
+#[derive(Debug, Default)]
+pub struct SharedUsersFile(OnceLock<SyncSender<Arc<UsersFileJob>>>);
+
+/// One load or save of the users file.
+#[derive(Debug)]
+pub struct UsersFileJob {
+    /// What is to be done.
+    pub query: UsersFileQuery,
+    /// Set by the file's thread. An error is a sentence for the client.
+    pub outcome: OnceLock<Result<(), String>>,
+}
+
+impl SharedUsersFile {
+    /// Opens the queue, and returns the end for the file's thread. `None` if it is open already.
+    pub fn open(&self) -> Option<Receiver<Arc<UsersFileJob>>> {
+        let (sender, receiver) = mpsc::sync_channel(JOBS_MAX);
+        self.0.set(sender).is_ok().then_some(receiver)
+    }
+
+    /// Queues a job. `None` if the queue is full, or no thread serves it.
+    pub fn request(&self, query: UsersFileQuery) -> Option<Arc<UsersFileJob>> {
+        let job = Arc::new(UsersFileJob { query, outcome: OnceLock::new() });
+        self.0.get()?.try_send(job.clone()).is_ok().then_some(job)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use UsersFileQuery::{Load, Save};
+
+    #[test]
+    fn jobs_keep_their_order_and_a_full_queue_refuses_at_once() {
+        let file = SharedUsersFile::default();
+        assert!(file.request(Load).is_none());
+        let jobs = file.open().unwrap();
+        let first = file.request(Save).unwrap();
+        assert_eq!(std::iter::from_fn(|| file.request(Load)).count(), JOBS_MAX - 1);
+        jobs.try_recv().unwrap().outcome.set(Ok(())).unwrap();
+        assert_eq!(first.outcome.get(), Some(&Ok(())));
+        assert!(file.request(Load).is_some());
+    }
+}
