@@ -315,6 +315,37 @@ fn a_router_gives_redis_cluster_clients_the_slots_of_the_members() {
 }
 
 #[test]
+fn clusterscan_lists_the_keys_of_all_members_through_any_node() {
+    let flags = ["--redis-port", "6313", "--redis-cluster"];
+    let cluster = form(4, &flags);
+    let router = router_of(&cluster, "r", &flags);
+    let connect =
+        |node: &Node| Client::new(TcpStream::connect((node.address().ip(), 6313)).expect("Redis"));
+    let mut clients = [&router, &cluster.nodes[0], &cluster.nodes[1]].map(connect);
+    let mut keys = Vec::from_iter((0..200).map(|it| format!("{{{}}}{it}", it % 50)));
+    keys.sort();
+    for key in &keys {
+        assert_eq!(say(&mut clients[1], &[&format!("SET {key} 1")]), ["+OK"]);
+    }
+    let mut scan = |options: &str| {
+        let (mut cursor, mut found) = ("0".to_owned(), std::collections::BTreeSet::new());
+        for call in 0.. {
+            let line = format!("CLUSTERSCAN {cursor} {options}");
+            let mut reply = say(&mut clients[call % 3], &[&line]);
+            cursor = reply.remove(0);
+            found.extend(reply);
+            if !cursor.contains('{') {
+                break;
+            }
+        }
+        Vec::from_iter(found)
+    };
+    wait_for("all keys", || scan("COUNT 20") == keys);
+    // The slot of the tag `7`.
+    assert_eq!(scan("SLOT 1716"), ["{7}107", "{7}157", "{7}57", "{7}7"]);
+}
+
+#[test]
 fn settings_without_sense_on_a_router_are_refused() {
     let router = "--cluster-listen 127.0.0.1:7000 --role router";
     for (flags, error) in [

@@ -46,6 +46,7 @@ mod big_keys;
 pub(crate) mod channel_queries;
 pub(crate) mod client_queries;
 pub(crate) mod cluster_flush;
+mod cluster_scan;
 pub(crate) mod command_plan;
 pub(crate) mod keys;
 #[cfg(test)]

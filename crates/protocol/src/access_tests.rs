@@ -132,9 +132,9 @@ fn needed_for(query: &RespQuery<'_>) -> Categories {
         RespQuery::Pop(_) | RespQuery::Await(_) => Categories::BLOCKING,
         RespQuery::Stalls(_) => ADMIN,
         RespQuery::ItemCount(_) | RespQuery::Scan(..) => Categories::KEYSPACE,
-        RespQuery::Cluster(ClusterQuery::KeyCount(..) | ClusterQuery::Keys(..)) => {
-            Categories::KEYSPACE
-        }
+        RespQuery::Cluster(
+            ClusterQuery::KeyCount(..) | ClusterQuery::Keys(..) | ClusterQuery::Scan(..),
+        ) => Categories::KEYSPACE,
         RespQuery::KeySlot(_) | RespQuery::Cluster(_) => Categories::SLOW,
     }
 }

@@ -294,6 +294,8 @@ pub enum ClusterQuery<'b> {
     KeyCount(Database, u16),
     /// GETKEYSINSLOT: at most this many of the keys in a slot on this node.
     Keys(Database, u16, u32),
+    /// CLUSTERSCAN: some keys of a database on any node, in one slot or in all.
+    Scan(Database, Scan<'b>, Option<u16>),
 }
 
 /// PUBSUB subcommands, which report on the channels that have subscribers.

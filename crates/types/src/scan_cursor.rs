@@ -4,6 +4,8 @@
 //! node:16 | core:8 | position:29
 //! ```
 
+use std::fmt;
+
 /// Bits of a position in a shard's scan. They cover 2^28 buckets, half of the largest shard.
 const POSITION_BITS: u32 = 29;
 const CORE_BITS: u32 = 8;
@@ -33,6 +35,40 @@ impl KeyCursor {
     pub fn number(self) -> u64 {
         debug_assert!(self.position >> POSITION_BITS == 0 && self.core >> CORE_BITS == 0);
         (u64::from(self.node) << CORE_BITS | u64::from(self.core)) << POSITION_BITS | self.position
+    }
+}
+
+/// The cursor of CLUSTERSCAN: `0` at the beginning and the end, and else `SLOT-{TAG}-NUMBER`.
+///
+/// Clients route by the hash tag, as with Valkey's cursors. Any node can continue the scan, so the
+/// tag is always one of slot 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClusterCursor {
+    /// The slot to which the scan is limited; 0 if there is none.
+    pub slot: u16,
+    /// The [`KeyCursor::number`].
+    pub number: u64,
+}
+
+const CLUSTER_TAG: &str = "-{06S}-";
+
+impl ClusterCursor {
+    /// Parses what a client sends.
+    pub fn parse(word: &[u8]) -> Option<Self> {
+        if word == b"0" {
+            return Some(Self::default());
+        }
+        let (slot, number) = str::from_utf8(word).ok()?.split_once(CLUSTER_TAG)?;
+        Some(Self { slot: slot.parse().ok()?, number: number.parse().ok()? })
+    }
+}
+
+impl fmt::Display for ClusterCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self { number: 0, .. } => f.write_str("0"),
+            Self { slot, number } => write!(f, "{slot}{CLUSTER_TAG}{number}"),
+        }
     }
 }
 

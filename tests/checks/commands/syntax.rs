@@ -41,6 +41,7 @@ const REWRITES: &[(&str, &str, &str)] = &[
     ("SWAPDB", "NUMBER", "DATABASE"),
     ("SELECT", "NUMBER", "DATABASE"),
     ("SCAN", "TYPE NAME", "TYPE list|string"),
+    ("CLUSTERSCAN", "TYPE NAME] [SLOT", "TYPE list|string] ['SLOT"),
     ("RESTORE", "MILLISECONDS", "0"),
     ("RESTORE", "[IDLETIME SECONDS] [FREQ NUMBER]", "[IDLETIME SECONDS / FREQ NUMBER]"),
     ("SETRANGE", "OFFSET", "POSITION"),

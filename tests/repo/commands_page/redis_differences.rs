@@ -78,6 +78,10 @@ pub fn difference(command: RespCommand) -> &'static str {
             "Needs [`--redis-cluster`](../cluster.md#cluster-aware-clients-of-redis), except for \
              `KEYSLOT`."
         }
+        ClusterScan => {
+            "From Valkey 9.1. Needs [`--redis-cluster`](../cluster.md#cluster-aware-clients-of-redis). \
+             `SLOT` looks at all keys. Not in scripts."
+        }
         ClusterSlots | ClusterShards | ClusterNodes => "Every node appears as a master.",
         ClusterCountKeysInSlot | ClusterGetKeysInSlot => "Scans the node, including replicas.",
         AclSetUser | AclDelUser => "This node only, until a restart or reload, unless saved.",

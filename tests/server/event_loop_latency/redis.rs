@@ -247,6 +247,7 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         ClusterCountKeysInSlot => &[(FEW, "CLUSTER COUNTKEYSINSLOT 1")],
         ClusterGetKeysInSlot => &[(FEW, "CLUSTER GETKEYSINSLOT 1 1000000")],
         ClusterCountFailureReports => &[(LONG, "CLUSTER COUNT-FAILURE-REPORTS {key}")],
+        ClusterScan => &[(FEW, "CLUSTERSCAN 0 COUNT 1000000 SLOT 1")],
         ClusterHelp => &[(FLOOD, "CLUSTER HELP")],
         ObjectHelp => &[(FLOOD, "OBJECT HELP")],
         MemoryHelp => &[(FLOOD, "MEMORY HELP")],
@@ -478,7 +479,7 @@ fn questions_about_slots_are_short_turns() {
     let server = measured(&["-m", "512", "--redis-port", &port.to_string(), "--redis-cluster"]);
     fill(&mut server.connect(), 200_000);
     let address = SocketAddr::new(server.address().ip(), port);
-    for (times, line) in RespCommand::Cluster.subcommands().flat_map(largest) {
+    for (times, line) in RespCommand::Cluster.subcommands().chain([ClusterScan]).flat_map(largest) {
         let last = command(&["PING", "that was all"]);
         let commands = [encode(line).repeat(*times), last].concat();
         let converse = || super::converse_at(address, &commands, b"that was all\r\n");

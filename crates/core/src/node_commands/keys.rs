@@ -52,6 +52,11 @@ impl KeysWalk {
             scan: None,
         }
     }
+
+    /// The cursor for the client, if the walk has stopped at the core `next`.
+    pub(super) fn next_cursor(&self, next: Option<KeyCursor>) -> u64 {
+        next.map_or(0, |next| KeyCursor { position: self.query.position, ..next }.number())
+    }
 }
 
 impl Walk for KeysWalk {
@@ -86,9 +91,7 @@ impl Walk for KeysWalk {
         let mut reply = DataWriter(&mut head);
         if self.left.is_some() {
             reply.list(2);
-            let position = self.query.position;
-            let next = next.map_or(0, |next| KeyCursor { position, ..next }.number());
-            reply.bytes(next.to_string().as_bytes());
+            reply.bytes(self.next_cursor(next).to_string().as_bytes());
         } else if next.is_some() {
             reply.error("ERR the keys exceed --connection-memory: use SCAN");
             return Frame::Instead(head);

@@ -4,6 +4,7 @@ use super::route::Scope;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use super::cluster_scan::ClusterScanWalk;
 use super::command_plan::{CommandPlan, Job};
 use super::keys::SlotKeysWalk;
 use crate::connection::Connection;
@@ -33,7 +34,9 @@ pub(super) fn plan_cluster_query(
         ClusterQuery::Shards => return shared(slot_map(node, connection).shards.text(version3)),
         ClusterQuery::Nodes => return shared(slot_map(node, connection).nodes.text(version3)),
 
-        ClusterQuery::KeyCount(..) | ClusterQuery::Keys(..) if !node.config.permissions.dump => {
+        ClusterQuery::KeyCount(..) | ClusterQuery::Keys(..) | ClusterQuery::Scan(..)
+            if !node.config.permissions.dump =>
+        {
             return CommandPlan::Reply(AdminReply::CacheDumpNotAllowed);
         }
         ClusterQuery::KeyCount(database, slot) => {
@@ -42,6 +45,10 @@ pub(super) fn plan_cluster_query(
         ClusterQuery::Keys(_, _, 0) => reply.list(0),
         ClusterQuery::Keys(database, slot, count) => {
             return CommandPlan::walk(SlotKeysWalk::keys(database, slot, count), Scope::Node);
+        }
+        ClusterQuery::Scan(database, scan, slot) => {
+            let walk = ClusterScanWalk::new(database, scan, slot, node.config.cluster.is_some());
+            return CommandPlan::walk(walk, Scope::Keys);
         }
         ClusterQuery::Info => reply.bytes(slot_map(node, connection).info().as_bytes()),
         ClusterQuery::NodeId => reply.bytes(redis_id(&node_id(node)).as_bytes()),

@@ -328,6 +328,8 @@ commands! {
     Keys b"KEYS" 2 "PATTERN", None, Keys::NONE, Each, SCAN.and(Categories::DANGEROUS), IN_MULTI | IN_SCRIPT;
     /// Iterates over the keys: returns some of them and the next cursor.
     Scan b"SCAN" -2 "CURSOR [MATCH PATTERN] [COUNT NUMBER] [TYPE NAME]", None, Keys::NONE, Each, SCAN, IN_MULTI | IN_SCRIPT;
+    /// Iterates over the keys of all nodes, for clients of Redis Cluster.
+    ClusterScan b"CLUSTERSCAN" -2 "CURSOR [MATCH PATTERN] [COUNT NUMBER] [TYPE NAME] [SLOT SLOT]", None, Keys::NONE, Each, SCAN, IN_MULTI;
     /// Returns a random key.
     RandomKey b"RANDOMKEY" 1 "", None, Keys::NONE, Each, READ_KEY, IN_MULTI | IN_SCRIPT;
     /// Removes all keys.

@@ -219,9 +219,9 @@ fn key_specifications(command: RespCommand, reply: &mut DataWriter<'_>) {
         let last = if keys.last < 0 { keys.last } else { keys.last - keys.first };
         all.push((None, keys.first, range(last, keys.step, 0)));
     }
-    // Clients route by the name of a shard channel as by a key.
+    // Clients route by the name of a shard channel, or by a cursor, as by a key.
     match command {
-        RespCommand::SPublish => all.push((None, 1, range(0, 1, 0))),
+        RespCommand::SPublish | RespCommand::ClusterScan => all.push((None, 1, range(0, 1, 0))),
         RespCommand::SSubscribe | RespCommand::SUnsubscribe => all.push((None, 1, range(-1, 1, 0))),
         _ => {}
     }

@@ -299,6 +299,26 @@ fn the_command_log_is_the_slow_log_and_has_no_other_type() {
 }
 
 #[test]
+fn clusterscan_takes_its_own_cursors_and_one_slot() {
+    for (line, expected) in [
+        ("0", "cursor: 0, pattern: None, value_type: None, count: 10 }, None)"),
+        ("0 slot 9 COUNT 5", "cursor: 0, pattern: None, value_type: None, count: 5 }, Some(9))"),
+        ("9-{06S}-77 SLOT 9", "cursor: 77, pattern: None, value_type: None, count: 10 }, Some(9))"),
+        ("0-{06S}-77 SLOT 9", "-ERR Cursor slot mismatch with SLOT argument"),
+        ("5", "-ERR Invalid cursor"),
+        ("0-{06S}-x", "-ERR Invalid cursor"),
+        ("0 SLOT 16384", "-ERR Invalid or out of range slot"),
+        ("0 SLOT 1 SLOT 2", "-ERR SLOT option can only be specified once"),
+        ("0 SLOT", "-ERR syntax error"),
+        ("x COUNT 0", "-ERR syntax error"),
+    ] {
+        let step = only_of(&format!("CLUSTERSCAN {line}"));
+        assert!(step.contains(expected), "{line}: {step}");
+    }
+    assert!(only_of("SCAN 0 SLOT 1").contains("-ERR syntax error"));
+}
+
+#[test]
 fn each_row_of_the_table_is_decoded() {
     for row in RESP_COMMANDS {
         for more in 0..3 {

@@ -272,10 +272,19 @@ fn checked_pattern(pattern: &[u8]) -> Result<&[u8], Refusal> {
 
 /// `cursor [MATCH pattern] [COUNT number] [TYPE type]`
 fn read_scan(mut words: Arguments<'_>) -> Result<Scan<'_>, Refusal> {
-    /// As in Redis.
-    const COUNT: u32 = 10;
     let cursor = std::str::from_utf8(words.next().ok_or(SYNTAX)?).ok();
     let cursor = cursor.and_then(|cursor| cursor.parse().ok()).ok_or("ERR invalid cursor")?;
+    read_scan_options(cursor, words, |_, _| Err(SYNTAX))
+}
+
+/// Parses the options of SCAN. `other` receives any further option with its value.
+pub(super) fn read_scan_options(
+    cursor: u64,
+    mut words: Arguments<'_>,
+    mut other: impl FnMut(&[u8], &[u8]) -> Result<(), Refusal>,
+) -> Result<Scan<'_>, Refusal> {
+    /// As in Redis.
+    const COUNT: u32 = 10;
     let mut scan = Scan { cursor, pattern: None, value_type: None, count: COUNT };
     while let Some(option) = words.next() {
         let value = words.next().ok_or(SYNTAX)?;
@@ -293,7 +302,7 @@ fn read_scan(mut words: Arguments<'_>) -> Result<Scan<'_>, Refusal> {
                 let unknown = || format!("ERR unknown type name '{}'", shown(value));
                 scan.value_type = Some(ValueType::ALL.into_iter().find(named).ok_or_else(unknown)?);
             }
-            _ => return Err(SYNTAX),
+            option => other(option, value)?,
         }
     }
     Ok(scan)
