@@ -56,6 +56,7 @@ fn filters_select_clients_by_what_they_have_done() {
         ("DB 2", "bd"),
         ("DB 2 NOT-LIB-NAME lib", "d"),
         ("LIB-VER 7", "c"),
+        ("LIB-VER ''", ""),
         ("CAPA r", "b"),
         ("FLAGS ex", "c"),
         ("FLAGS bx", ""),

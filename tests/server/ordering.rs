@@ -77,13 +77,16 @@ fn a_mixed_pipeline_gets_errors_for_the_long_values_that_cannot_be_buffered() {
     TAGS.iter().for_each(|key| assert_eq!(run(client, &format!("SET {key} {value}")), "+OK"));
     let gets = TAGS.map(|key| format!("GET {key}")).join("; ");
     let short = gets.replace("; ", "x; SET written 1; ") + "x";
-    (0..50).for_each(|_| _ = pipeline(client, &short));
-    let replies = pipeline(client, &format!("{}; SET written 2", [&gets[..]; 4].join("; ")));
-    let (last, values) = replies.split_last().unwrap();
-    assert!(values.iter().all(|it| *it == value || it.starts_with("-OOM connection memory")));
-    assert!(values.contains(&value) && last == "+OK");
-    assert!(values.iter().any(|it| *it != value), "24 MiB do not fit");
-    assert!(pipeline(client, &[&gets[..]; 4].join("; ")).iter().all(|it| *it == value));
+    let long = [&gets[..]; 4].join("; ");
+    let mut clients = Vec::from_iter((0..8).map(|_| server.connect()));
+    clients.iter_mut().for_each(|client| (0..50).for_each(|_| _ = pipeline(client, &short)));
+    clients.iter_mut().for_each(|client| _ = send(client, &format!("{long}; INCR sent")));
+    server.wait_for("the pipelines to execute", |it| run(&mut it.connect(), "GET sent") == "8");
+    let replies = clients.iter_mut().flat_map(|client| [(); 25].map(|()| reply(client)));
+    let (values, others): (Vec<_>, Vec<_>) = replies.partition(|it| *it == value);
+    let errors = others.iter().filter(|it| it.starts_with("-OOM connection memory")).count();
+    assert!(errors > 0 && values.len() + errors == 8 * 24, "{errors} errors");
+    assert!(pipeline(client, &long).iter().all(|it| *it == value), "reads alone can wait");
 }
 
 #[test]
@@ -99,12 +102,18 @@ fn no_command_comes_between_a_push_and_the_client_that_waits_for_it() {
             "EVAL return(redis.call('LPOP',KEYS[1])) 1 KEY",
             "$-1",
         ),
+        (
+            "BLPOP KEY 0",
+            "RPUSH KEY job",
+            "MULTI; EVAL return(redis.call('LPOP',KEYS[1])) 1 KEY; EXEC",
+            "$-1",
+        ),
         ("BLMOVE KEY taken LEFT LEFT 0", "RPUSH KEY job", "LPOP KEY", "$-1"),
         ("BLMOVE KEY taken LEFT LEFT 0", "RPUSH KEY job", "BLMOVE KEY other LEFT LEFT 0.01", "*-1"),
         ("BZPOPMIN KEY 0", "ZADD KEY 1 job", "ZPOPMIN KEY", ""),
     ];
-    for flags in [&[][..], &THREADS] {
-        let server = start(flags);
+    for flags in [&["-t", "1"][..], &["--cpus", "0,0"], &["--cpus", "0,0", "--consolidate", "on"]] {
+        let server = Server::start(flags);
         let (waiter, pusher) = (&mut server.connect(), &mut server.connect());
         for (key, (wait, push, steal, nothing)) in
             TAGS.iter().flat_map(|key| waits.map(|it| (key, it)))
@@ -126,4 +135,101 @@ fn no_command_comes_between_a_push_and_the_client_that_waits_for_it() {
             });
         }
     }
+}
+
+/// Runs `check` while `clients` connections repeat `commands`.
+fn beside(server: &Server, clients: usize, commands: &str, check: impl FnOnce()) {
+    let is_done = &AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        for mut client in (0..clients).map(|_| server.connect()) {
+            pipeline(&mut client, commands);
+            scope.spawn(move || {
+                while !is_done.load(Relaxed) {
+                    pipeline(&mut client, commands);
+                }
+            });
+        }
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(check));
+        is_done.store(true, Relaxed);
+        outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    });
+}
+
+#[test]
+fn a_key_that_always_has_blocked_clients_can_be_read() {
+    let server = start(&THREADS);
+    let client = &mut server.connect();
+    assert_eq!(run(client, "RPUSH tokens t t t t t"), ":5");
+    beside(&server, 20, "BLPOP tokens 0; RPUSH tokens t", || {
+        for _ in 0..10 {
+            assert!(run(client, "LLEN tokens")[1..].parse::<u8>().unwrap() <= 5);
+        }
+    });
+}
+
+#[test]
+fn a_key_that_is_always_locked_serves_blocked_clients_and_long_values() {
+    let server = start(&THREADS);
+    let (client, value) = (&mut server.connect(), "v".repeat(300_000));
+    let reads = TAGS.map(|key| format!("TYPE {key}")).join("; ");
+    beside(&server, 16, &format!("MULTI; {reads}; EXEC"), || {
+        for key in TAGS {
+            assert_eq!(run(client, &format!("RPUSH {key} job")), ":1");
+            assert_eq!(run(client, &format!("BLPOP {key} 0")), format!("{key} job"));
+            assert_eq!(run(client, &format!("SET {key} {value} EX 100")), "+OK");
+            assert!(run(client, &format!("GET {key}")) == value);
+        }
+    });
+}
+
+#[test]
+fn a_script_can_be_killed_behind_many_writes() {
+    let server = start(&THREADS);
+    let mut script = server.connect();
+    script.send(&command(&["EVAL", "while true do end", "0"]));
+    let (killer, value) = (&mut server.connect(), "v".repeat(1000));
+    let writes = Vec::from_iter((0..50).map(|key| format!("SET k{key} {value}"))).join("; ");
+    let mut writers = Vec::from_iter((0..80).map(|_| server.connect()));
+    writers.iter_mut().for_each(|writer| _ = send(writer, &writes));
+    ringlane_harness::wait_for("the script to begin", || run(killer, "SCRIPT KILL") == "+OK");
+    assert!(reply(&mut script).contains("killed"), "it has not met its time limit");
+}
+
+#[test]
+fn a_write_that_waits_for_a_swap_goes_to_its_database() {
+    let server = start(&THREADS);
+    let (swapper, mut writers) = (&mut server.connect(), TAGS.map(|_| server.connect()));
+    let slow = "local start = os.clock() while os.clock() < start + 0.3 do end";
+    for words in
+        [&["MULTI"][..], &["EVAL", slow, "0"], &["SWAPDB", "0", "1"], &["SELECT", "1"], &["DBSIZE"]]
+    {
+        swapper.send(&command(words));
+        reply(swapper);
+    }
+    send(swapper, "EXEC");
+    std::thread::sleep(std::time::Duration::from_millis(50));
+    writers
+        .iter_mut()
+        .zip(TAGS)
+        .for_each(|(writer, key)| _ = send(writer, &format!("SET {key} 1")));
+    writers.iter_mut().for_each(|writer| assert_eq!(reply(writer), "+OK"));
+    // Only the writes that came before the transaction have moved.
+    let seen = reply(swapper);
+    assert_eq!(seen.rsplit(' ').next().unwrap(), run(swapper, "DBSIZE"));
+}
+
+#[test]
+fn a_transaction_whose_reply_has_grown_between_two_tries_gets_it() {
+    let server = Server::start(&["-t", "1"]);
+    let [mut script, mut reader, mut writer] = [(); 3].map(|()| server.connect());
+    assert_eq!(run(&mut writer, &format!("SET s {}", "x".repeat(20_000))), "+OK");
+    let slow = "local start = os.clock() while os.clock() < start + 0.3 do end";
+    script.send(&command(&["EVAL", slow, "0"]));
+    for (client, commands) in
+        [(&mut reader, "MGET s s"), (&mut writer, "MULTI; SETRANGE s 50000 y; EXEC")]
+    {
+        std::thread::sleep(std::time::Duration::from_millis(50));
+        send(client, commands);
+    }
+    assert!([40_001, 100_003].contains(&reply(&mut reader).len()));
 }

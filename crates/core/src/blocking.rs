@@ -67,9 +67,6 @@ pub(crate) struct BlockedPops {
     /// Connection memory that each client waits for, to pop a long element; by wait id.
     for_capacity: BTreeMap<u64, u32>,
     queues: KeyQueues,
-    /// Pops that wait for a lock, or for this many of the shard's tickets, retried once per turn. As
-    /// messages to this core they would starve the message that ends the transaction.
-    postponed: Vec<(u64, WaitMessage)>,
     /// Pop attempts that returned to this core in this turn.
     attempts: VecDeque<Box<Transaction>>,
     /// Notes to send to other nodes at the end of the turn.
@@ -176,36 +173,20 @@ impl BlockedPops {
         mesh: &mut Mesh,
     ) {
         match message {
-            WaitMessage::Pop { .. } => {
-                self.pop_after(cx, cx.engine.issued_tickets(), message, mesh)
+            WaitMessage::Pop { waiter, function, key, allowance: reply_limit } => {
+                if !cx.engine.is_free(key.get()) {
+                    return self.queue_pop(cx, waiter, (function, &key), reply_limit, mesh);
+                }
+                let outcome =
+                    self.queues.pop(cx.engine, cx.now, waiter, &key, function, reply_limit);
+                mesh.send(waiter.core.into(), CoreMessage::Wait(outcome));
+                self.queues.call_next(cx.engine, cx.now, &key, mesh);
             }
             WaitMessage::OverAllowance { id, bytes } => self.await_capacity(cx.clients, id, bytes),
             WaitMessage::Popped { id, element } => {
                 self.take_element(cx, id, element.as_deref(), mesh)
             }
             WaitMessage::Note(note) => self.on_wait_note(cx, note, mesh),
-        }
-    }
-
-    /// Executes a [`WaitMessage::Pop`] once the shard has served this many `tickets`.
-    fn pop_after(
-        &mut self,
-        cx: &mut CoreContext<'_>,
-        tickets: u64,
-        pop: WaitMessage,
-        mesh: &mut Mesh,
-    ) {
-        let WaitMessage::Pop { waiter, function, ref key, allowance: reply_limit } = pop else {
-            unreachable!("only pops are postponed");
-        };
-        if cx.engine.has_served_tickets(tickets)
-            && let Some(outcome) =
-                self.queues.pop(cx.engine, cx.now, waiter, key, function, reply_limit)
-        {
-            mesh.send(waiter.core.into(), CoreMessage::Wait(outcome));
-            self.queues.call_next(cx.engine, cx.now, key, mesh);
-        } else {
-            self.postponed.push((tickets, pop));
         }
     }
 
@@ -217,11 +198,6 @@ impl BlockedPops {
         mesh: &mut Mesh,
         links: Option<&mut LinkTable>,
     ) -> bool {
-        if !self.postponed.is_empty() {
-            for (tickets, pop) in std::mem::take(&mut self.postponed) {
-                self.pop_after(cx, tickets, pop, mesh);
-            }
-        }
         while let Some(transaction) = self.attempts.pop_front() {
             self.end_attempt(cx, transaction, mesh);
         }
@@ -238,7 +214,7 @@ impl BlockedPops {
         if let Some(links) = links {
             self.exchange_wait_notes(cx, mesh, links);
         }
-        has_more || !self.postponed.is_empty()
+        has_more
     }
 
     /// Whether memory has become available for a blocked client that waits to pop a long element.

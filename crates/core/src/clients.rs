@@ -70,9 +70,9 @@ impl Clients {
         let (host, layers, memory) =
             (node.host.clone(), node.layers.as_deref(), self.memory.clone());
         let kind = ListenerKind { guarded: kind.guarded || node.requires_login(), ..kind };
-        let connection = self.table.open(node.next_connection(), |token| {
-            Connection::new(socket, kind, host, layers, token, memory, now)
-        });
+        let connection = self
+            .table
+            .open(|token| Connection::new(socket, kind, host, layers, token, memory, now));
         connection.session.is_per_node = node.config.shows_redis_cluster(kind);
         connection
     }
@@ -119,9 +119,7 @@ impl Clients {
         node: &SharedNode,
         now: Instant,
     ) -> &mut Connection {
-        self.table.open(node.next_connection(), |token| {
-            detached.attach(node.host.clone(), token, self.memory.clone(), now)
-        })
+        self.table.open(|token| detached.attach(node.host.clone(), token, self.memory.clone(), now))
     }
 
     /// Makes every connection whose input is held back try again.
@@ -131,6 +129,13 @@ impl Clients {
                 self.wake(index);
             }
         }
+    }
+
+    /// Gives a connection its `CLIENT ID`, when it first sends something or is listed. Cores accept
+    /// at the same time, so the order of accepting is not that in which a client has connected.
+    #[inline]
+    pub(crate) fn number(&mut self, index: u32, node: &SharedNode) {
+        self.table.number(index, || node.next_connection());
     }
 
     /// The slots, for reading.

@@ -72,6 +72,8 @@ pub struct CoreGroup {
     timers: Timers,
     moves: Moves,
     convoy: Convoy,
+    /// A core has written to a neighbour's shard since the group last logged together.
+    has_shared_writes: bool,
     received_bytes: u64,
 }
 
@@ -94,6 +96,7 @@ impl CoreGroup {
             timers: Timers::default(),
             moves: Moves::default(),
             convoy: Convoy::default(),
+            has_shared_writes: false,
             received_bytes: 0,
         }
     }
@@ -175,7 +178,11 @@ impl CoreGroup {
             member.core.begin_turn(now, micros);
         }
         let (running, convoy) = (&mut self.running, &mut self.convoy);
-        (&mut member.core, OtherMembers { below, above, running, convoy, now, micros })
+        let has_shared_writes = &mut self.has_shared_writes;
+        (
+            &mut member.core,
+            OtherMembers { below, above, running, has_shared_writes, convoy, now, micros },
+        )
     }
 
     /// Passes an event to a core, which then needs an exchange.
@@ -227,6 +234,7 @@ impl CoreGroup {
 
     /// Ends a turn: lets the cores exchange their messages and end their turns.
     pub fn end_turn(&mut self) -> TurnOutcome {
+        self.log_shared_writes();
         self.exchange();
         if self.node.journal.is_some() {
             // A reply waits for the log up to its latest record, which may be a neighbour's.
@@ -271,12 +279,31 @@ impl CoreGroup {
                 if !core.exchange(&mut neighbours) {
                     exhausted.insert(number);
                 }
-                if !is_alone && core.publish_early() {
-                    due.insert(number);
+                if !is_alone {
+                    self.log_shared_writes();
+                    if self.core_mut(number).publish_early() {
+                        due.insert(number);
+                    }
                 }
             }
             if !self.has_time_after(round) {
                 break;
+            }
+        }
+    }
+
+    /// Logs the cores' records as one transaction, if a pipeline may have written to several shards.
+    /// This must precede any core's own hand-over to the log.
+    #[inline]
+    fn log_shared_writes(&mut self) {
+        if self.node.journal.is_some() && mem::take(&mut self.has_shared_writes) {
+            let mut cores = self.running.clone().peekable();
+            let mut opened = 1;
+            while let Some(number) = cores.next() {
+                opened -= i32::from(cores.peek().is_none());
+                let core = self.core_mut(number);
+                core.engine_mut().open_in_journal(mem::take(&mut opened));
+                core.append_to_journal();
             }
         }
     }

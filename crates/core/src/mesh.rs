@@ -180,6 +180,11 @@ impl Mesh {
         self.peers[core as usize].as_mut().expect("all cores are connected")
     }
 
+    /// Keeps all responses until [`Mesh::publish`], so that none leaves before its write is logged.
+    pub(crate) fn hold_replies(&mut self) {
+        self.peers.iter_mut().flatten().for_each(|peer| peer.replies_out.is_eager = false);
+    }
+
     /// The cores whose messages may wait here.
     #[inline]
     fn poll_senders(&mut self) -> CoreSet {

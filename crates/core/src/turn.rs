@@ -98,7 +98,7 @@ impl Core {
     pub fn new(
         mut engine: Engine,
         node: Arc<SharedNode>,
-        mesh: Mesh,
+        mut mesh: Mesh,
         listening: Vec<ConnectionStats>,
     ) -> Self {
         engine.share_subscriptions(mesh.interests.clone());
@@ -108,6 +108,9 @@ impl Core {
             engine.share_sequencer(mesh.sequencer.clone());
         }
         let journal = node.journal.clone().map(journaling::CoreJournal::new);
+        if journal.is_some() {
+            mesh.hold_replies();
+        }
         Self {
             has_remote_work: cluster.is_some() || engine.has_backed_keys(),
             core: CoreState::new(engine, node, listening),

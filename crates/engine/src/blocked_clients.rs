@@ -201,6 +201,11 @@ impl BlockedClients {
         is_awaited
     }
 
+    /// Whether a client is queued for elements of this type.
+    pub fn contains(&self, key: &KeyBuf, waiter: Waiter, value_type: ValueType) -> bool {
+        self.by_key.get(key).is_some_and(|it| it.places.contains_key(&(value_type as u8, waiter)))
+    }
+
     /// Whether a client has been woken to take elements from a key, and has not done so yet.
     pub fn has_woken(&self, key: &KeyBuf) -> bool {
         self.by_key.get(key).is_some_and(|list| matches!(list.turn, Some((_, Some(_)))))

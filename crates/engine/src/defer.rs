@@ -13,6 +13,7 @@ use ringlane_protocol::pipeline::{
 use ringlane_protocol::{Output, ReplyContext, ReplyForm, encode};
 use ringlane_ring::Point;
 use ringlane_types::codec;
+use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{
     ItemRef, NEEDS_SLICES, Operation, ReplyLimit, Request, Response, Value,
 };
@@ -135,8 +136,8 @@ impl Engine {
 
     /// Whether a request for a key of this core would overtake others if it executed now.
     #[inline]
-    fn must_queue(&self, request: &Request<'_>) -> bool {
-        self.transactions.locks.hold(request.hash) || self.transactions.tickets.are_pending()
+    pub(super) fn must_queue(&self, hash: KeyHash) -> bool {
+        self.transactions.locks.hold(hash) || self.transactions.tickets.are_pending()
     }
 
     /// Whether a request must be put off until a blocked client has taken its elements.
@@ -164,16 +165,20 @@ impl Engine {
         self.commands.call(&reply_context.form);
         let order = self.order_of(request, reply_context.form);
         if pipeline.conflicts(order) {
-            return pipeline.defer(reply_context, order, None, request);
+            return pipeline.defer(reply_context, order, None, &self.router.unmapped(request));
         }
-        if is_here && (!order.is_serial() || pipeline.is_empty() && !self.must_queue(request)) {
+        if is_here && (!order.is_serial() || pipeline.is_empty() && !self.must_queue(request.hash))
+        {
             return self.execute_limited(request, order, reply_context, pipeline, now, out);
+        }
+        if self.has_adjustments {
+            self.storage.hooks.record_awaited(pipeline.end(), request);
+            *request = self.router.unmapped(request);
         }
         let sequence = match order.is_serial() {
             true => self.wait_in_series(request, order, reply_context, pipeline, outbox),
             false => self.wait(request, order, reply_context, pipeline, outbox),
         };
-        self.storage.hooks.record_awaited(sequence, request);
         let consistency = reply_context.form.consistency(pipeline.consistency);
         match point {
             None => outbox.send(*owner, sequence, consistency, request),
@@ -202,7 +207,7 @@ impl Engine {
         out: &mut impl BoundedOutput,
     ) {
         if self.yields_to_blocked(request) {
-            return pipeline.defer(reply_context, order, Some(0), request);
+            return pipeline.defer(reply_context, order, Some(0), &self.router.unmapped(request));
         }
         if let Some(reply_limit) = request.operation.reply_limit() {
             *reply_limit = ReplyLimit(COPIED_BYTES_MAX);
@@ -210,7 +215,12 @@ impl Engine {
         let mut failure = Failure::default();
         self.storage.execute_standalone(request, now, |response| match response {
             Response::ReplyTooLarge { value_bytes, .. } => {
-                pipeline.defer(reply_context, order, Some(*value_bytes), request);
+                pipeline.defer(
+                    reply_context,
+                    order,
+                    Some(*value_bytes),
+                    &self.router.unmapped(request),
+                );
             }
             response => {
                 failure = Failure::of(&reply_context.form, response);
@@ -277,7 +287,8 @@ impl Engine {
             if pipeline.is_behind(position) || needs_slices(deferred) {
                 continue;
             }
-            let mut request = codec::decode_request(&deferred.request).expect("encoded by a core");
+            let request = codec::decode_request(&deferred.request).expect("encoded by a core");
+            let mut request = self.router.mapped(&request);
             let owner = self.router.owner(&request);
             let mut point = None;
             if owner == self.router.core() && self.storage.cluster.is_some() {
@@ -293,8 +304,11 @@ impl Engine {
             if is_local && position > 0 && may_wait && !deferred.form().may_overtake() {
                 continue;
             }
+            if is_local && self.transactions.locks.are_all_taken() {
+                return Awaited::Others;
+            }
             let is_queued = match order.is_serial() {
-                true => position > 0 || self.must_queue(&request),
+                true => position > 0 || self.must_queue(request.hash),
                 false => self.transactions.locks.hold(request.hash),
             };
             if is_local && !is_queued {
@@ -349,7 +363,7 @@ impl Engine {
         let request = codec::decode_request(&deferred.request).expect("decoded above");
         // A request whose value length is known has been sent, and recorded, before.
         if deferred.value_bytes.is_none() {
-            self.storage.hooks.record_awaited(sequence, &request);
+            self.storage.hooks.record_awaited(sequence, &self.router.mapped(&request));
         }
         if order.is_serial() {
             self.record_serial(sequence, order, pipeline, outbox);
@@ -436,7 +450,7 @@ impl Engine {
         out: &mut impl BoundedOutput,
     ) {
         let request = codec::decode_request(&deferred.request).expect("encoded by this core");
-        let request = &request.with_reply_limit(reply_limit);
+        let request = &self.router.mapped(&request).with_reply_limit(reply_limit);
         let may_pin = self.storage.shard.may_pin();
         let mut failure = Failure::default();
         self.storage.execute_standalone(request, now, |response| {

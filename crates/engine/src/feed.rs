@@ -22,6 +22,10 @@ use ringlane_types::time::Instant;
 /// in small items, and that work is only counted after the batch.
 const BATCH_BYTES: usize = 16 << 10;
 
+/// An input up to this length passes a full outbox, so that SCRIPT KILL and PING get through while
+/// requests pile up behind a script.
+const BRIEF_INPUT_BYTES: usize = 32;
+
 /// Maximum inputs whose first keys are prefetched together; more would thrash the CPU caches.
 const INPUTS_AHEAD_MAX: usize = 128;
 /// Shards smaller than this together fit in the CPU caches and need no prefetching.
@@ -55,7 +59,8 @@ impl Engine {
             let quantum = session.quantum.left() as usize;
             let mut capacity = self.pipeline_capacity(&session.pipeline, outbox).min(quantum);
             if capacity == 0 || out.is_full() || outbox.is_full() {
-                if !session.is_amid_split() {
+                let is_brief = input.len() <= BRIEF_INPUT_BYTES && session.pipeline.is_empty();
+                if !session.is_amid_split() && (capacity == 0 || out.is_full() || !is_brief) {
                     let stop = if quantum == 0 { Stop::QuantumUsed } else { Stop::HeldBack };
                     return Progress { consumed: at, stop };
                 }
@@ -423,11 +428,14 @@ impl Engine {
             let is_here = asked.owner == self.router.core();
             self.traffic.taken += 1;
             self.traffic.forwarded += u64::from(!is_here);
-            let is_locked = is_here && self.transactions.locks.hold(asked.request.hash);
+            let locks = &self.transactions.locks;
+            let is_locked = is_here && locks.hold(asked.request.hash);
             match is_locked.then(|| self.order_of(&asked.request, asked.reply_context.form)) {
-                Some(order) if !order.is_serial() => {
+                // Behind a script, requests wait in their connections, so that they fill no lane.
+                Some(order) if !order.is_serial() || locks.are_all_taken() => {
                     self.commands.call(&asked.reply_context.form);
-                    pipeline.defer(&asked.reply_context, order, None, &asked.request);
+                    let request = self.router.unmapped(&asked.request);
+                    pipeline.defer(&asked.reply_context, order, None, &request);
                 }
                 _ => self.execute_in_order(asked, (is_here, None), pipeline, now, out, outbox),
             }

@@ -99,6 +99,19 @@ impl Router {
         self.databases.stored_hash(self.hash(key))
     }
 
+    /// A request with the client's database number instead of the shard's. Requests wait and travel
+    /// in this form, because databases can be swapped meanwhile.
+    pub(crate) fn unmapped<'r>(&self, request: &Request<'r>) -> Request<'r> {
+        let stored = request.hash.database();
+        let hash = request.hash.in_database(stored).in_database(self.databases.shown(stored));
+        Request { hash, ..*request }
+    }
+
+    /// The inverse of [`Router::unmapped`].
+    pub(crate) fn mapped<'r>(&self, request: &Request<'r>) -> Request<'r> {
+        Request { hash: self.databases.stored_hash(request.hash), ..*request }
+    }
+
     /// Whether parsed requests need [`Router::adjust`] or a corrected owner.
     pub(crate) fn has_adjustments(&self) -> bool {
         self.config.default_ttl.is_some()

@@ -103,16 +103,6 @@ impl Engine {
         self.transactions.tickets.served = count;
     }
 
-    /// The number of tickets that the shard has issued. What arrives now must follow them.
-    pub fn issued_tickets(&self) -> u64 {
-        self.transactions.tickets.issued()
-    }
-
-    /// Whether the shard has served its first `count` tickets.
-    pub fn has_served_tickets(&self, count: u64) -> bool {
-        self.transactions.tickets.has_served(count)
-    }
-
     /// Whether a request may have to wait for a lock, or for requests that have a ticket.
     #[inline]
     pub fn is_contended(&self) -> bool {

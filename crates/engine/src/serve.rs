@@ -25,7 +25,7 @@ pub struct CoreRequest<'b> {
     pub requester: ClientRef,
     /// The consistency.
     pub consistency: Consistency,
-    /// The request as encoded by the codec.
+    /// The request as encoded by the codec, with the client's database number.
     pub message: &'b [u8],
 }
 
@@ -90,6 +90,9 @@ impl Engine {
                 }
             }
         }
+        if self.has_adjustments {
+            batch.iter_mut().for_each(|(_, request)| *request = self.router.mapped(request));
+        }
         self.prefetch(batch.iter().map(|(_, request)| request.hash));
         let mut points = ArrayVec::<Point, BATCH>::new();
         if self.storage.cluster.is_some() {
@@ -133,7 +136,7 @@ impl Engine {
         else {
             return false;
         };
-        let request = codec::decode_request(&message).expect(OWN);
+        let request = self.router.mapped(&codec::decode_request(&message).expect(OWN));
         let placed = (self.storage.point(request.full_key()), &request);
         let asked = CoreRequest { requester, consistency, message: &message };
         self.serve_one(&asked, placed, now, links, &mut |asked, response| {
@@ -214,8 +217,12 @@ impl Engine {
         Outcome::Ready
     }
 
-    /// Executes a key command without arguments on a key of this core, for a blocked client.
-    /// Returns `None` while a transaction has locked the key.
+    /// Whether a key of this core can be used now, without overtaking a request or a transaction.
+    pub fn is_free(&self, key: Key<'_>) -> bool {
+        !self.must_queue(self.router.stored_hash(key))
+    }
+
+    /// Executes a key command without arguments on a [free](Engine::is_free) key, for a blocked client.
     pub fn run_function(
         &mut self,
         key: Key<'_>,
@@ -223,13 +230,12 @@ impl Engine {
         reply_limit: ReplyLimit,
         now: Instant,
         reply: impl FnOnce(&Response<'_>),
-    ) -> Option<()> {
+    ) {
         let hash = self.router.stored_hash(key);
         let operation =
             Operation::Call(Call { reply_limit, ..Call::new(function, Arguments(b"")) });
         let request = Request { key: key.bytes, hash, operation };
-        let is_free = !self.transactions.locks.hold(hash);
-        is_free.then(|| self.storage.execute_standalone(&request, now, reply))
+        self.storage.execute_standalone(&request, now, reply);
     }
 
     /// Removes a slice of the expired fields of hashes. Returns whether more are left.

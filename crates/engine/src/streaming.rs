@@ -287,17 +287,24 @@ impl Engine {
             if !value.is_complete() {
                 return Some(Stop::NeedInput);
             }
-            if value.must_wait(&self.transactions, &session.pipeline) {
+            if value.must_wait(&self.transactions, &session.pipeline, outbox) {
                 return Some(Stop::HeldBack);
             }
             let decoder = session.decoder.with_options_of_value();
             let options = match decoder.map(|it| it.options_of_value(&input[*at..], context)) {
-                Some(None) => return Some(Stop::NeedInput),
+                Some(None) => {
+                    value.tickets = None;
+                    return Some(Stop::NeedInput);
+                }
                 options => options.flatten(),
             };
-            let value = session.take_value();
+            let mut value = session.take_value();
             if matches!(value.target, Target::Buffer(_)) {
                 outbox.end_value();
+            } else if value.is_locked(&self.transactions) {
+                // It joins the key's queue, like a value from another core.
+                let copy = Target::Buffer(self.arrived_value(&value.target).to_vec());
+                mem::replace(&mut value.target, copy).abandon(&mut self.storage.shard);
             }
             if let Some(options) = options {
                 *at += options.consumed;
@@ -406,13 +413,15 @@ impl Engine {
         }
         let owner = self.router.owner(&request);
         self.traffic.taken += 1;
-        if owner != self.router.core() {
-            self.traffic.forwarded += 1;
+        if owner != self.router.core()
+            || arrived.order.is_serial() && matches!(value, Body::Bytes(_))
+        {
+            self.traffic.forwarded += u64::from(owner != self.router.core());
             self.storage.hooks.record_awaited(sequence, &request);
             if arrived.order.is_serial() {
                 self.record_serial(sequence, arrived.order, &session.pipeline, outbox);
             }
-            return outbox.send(owner, sequence, consistency, &request);
+            return outbox.send(owner, sequence, consistency, &self.router.unmapped(&request));
         }
         let requester = outbox.requester(sequence);
         let placed = (self.storage.point(request.full_key()), &request);
@@ -488,16 +497,24 @@ impl StreamingBody {
     }
 
     /// Whether a complete store into this core's shard would overtake a request or a transaction.
-    fn must_wait(&mut self, transactions: &Transactions, pipeline: &Pipeline) -> bool {
+    fn must_wait(
+        &mut self,
+        transactions: &Transactions,
+        pipeline: &Pipeline,
+        outbox: &impl Outbox,
+    ) -> bool {
         let Transactions { locks, tickets, .. } = transactions;
-        if self.order.is_serial() && matches!(self.target, Target::Item(..)) {
-            let is_first = pipeline.replied() == self.sequence;
-            if !is_first || !tickets.has_served(*self.tickets.get_or_insert(tickets.issued())) {
-                return true;
-            }
+        if !self.order.is_serial() || !matches!(self.target, Target::Item(..)) {
+            return self.is_locked(transactions);
         }
+        pipeline.replied() != self.sequence
+            || !tickets.has_served(*self.tickets.get_or_insert(tickets.issued()))
+            || self.is_locked(transactions) && (locks.are_all_taken() || outbox.is_full())
+    }
+
+    fn is_locked(&self, transactions: &Transactions) -> bool {
         // Only this core's keys are in the lock table, so the owner needs no check.
-        locks.hold(codec::decode_hash(&self.request).expect(OWN))
+        transactions.locks.hold(codec::decode_hash(&self.request).expect(OWN))
     }
 
     /// Consumes the part of `input` that belongs to the value and the end of its data block;

@@ -7,7 +7,7 @@
 //! see [`Head::is_typed`].
 
 use std::cell::Cell;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use crate::continuation::Continuation;
 use crate::index::Entry;
@@ -71,8 +71,9 @@ pub(super) struct Collections {
     read_bytes: Cell<usize>,
     /// Keys on which clients are blocked.
     awaited: HashSet<KeyHash>,
-    /// The keys whose elements a blocked client is about to take.
-    promised: HashSet<KeyHash>,
+    /// The keys whose elements a blocked client is about to take, each with the number of times
+    /// that it has been filled since.
+    promised: HashMap<KeyHash, u8>,
     /// Awaited keys that received elements.
     filled: Vec<KeyBuf>,
 
@@ -114,7 +115,7 @@ impl Collections {
             commands: 0,
             read_bytes: Cell::new(0),
             awaited: HashSet::new(),
-            promised: HashSet::new(),
+            promised: HashMap::new(),
             filled: Vec::new(),
 
             lent: None,

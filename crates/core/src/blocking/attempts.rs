@@ -7,10 +7,13 @@ use crate::context::CoreContext;
 use crate::core_message::{CoreMessage, WaitMessage};
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
+use ringlane_cluster::coordinator::ClientRef;
+use ringlane_cluster::message::Waiter;
 use ringlane_engine::{Transaction, WaitAttempt};
 use ringlane_protocol::resp::popped;
-use ringlane_types::call::Arguments;
+use ringlane_types::call::{Arguments, KeyCommand};
 use ringlane_types::data::{DataItem, EncodedResp};
+use ringlane_types::key::KeyBuf;
 use ringlane_types::program::{ProgramCall, ProgramKind};
 use ringlane_types::request::{ReplyLimit, Response};
 
@@ -56,6 +59,26 @@ impl BlockedPops {
         let (core, mut transaction) =
             cx.engine.attempt((requester, id), attempt, (reply_limit.0 as usize, capacity_max));
         transaction.set_woken(client.is_listed);
+        mesh.send(core, CoreMessage::Transaction(transaction));
+    }
+
+    /// Turns a pop from a key of this core, which is not free, into a transaction that waits its turn.
+    pub(super) fn queue_pop(
+        &self,
+        cx: &mut CoreContext<'_>,
+        waiter: Waiter,
+        (function, key): (KeyCommand, &KeyBuf),
+        reply_limit: ReplyLimit,
+        mesh: &mut Mesh,
+    ) {
+        // The result finds its client by the wait id, so the owner of the lock is no connection.
+        let (generation, sequence) = ((waiter.id >> 32) as u32, waiter.id as u32);
+        let owner =
+            ClientRef { core: waiter.core.into(), connection: u32::MAX, generation, sequence };
+        let capacity = (reply_limit.0 as usize, attempt_capacity_max(cx.node));
+        let attempt = WaitAttempt::Function(function, key.get());
+        let (core, mut transaction) = cx.engine.attempt((owner, waiter.id), attempt, capacity);
+        transaction.set_woken(self.queues.lists.contains(key, waiter, function.value_type()));
         mesh.send(core, CoreMessage::Transaction(transaction));
     }
 

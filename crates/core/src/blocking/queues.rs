@@ -70,8 +70,7 @@ impl KeyQueues {
     }
 
     /// Pops an element for a client if one exists that fits its reply limit and is not reserved for
-    /// another client. Returns the message for the client's home core, or `None` while a
-    /// transaction has locked the key.
+    /// another client. Returns the message for the client's home core.
     pub(super) fn pop(
         &mut self,
         engine: &mut Engine,
@@ -80,12 +79,12 @@ impl KeyQueues {
         key: &KeyBuf,
         function: KeyCommand,
         reply_limit: ReplyLimit,
-    ) -> Option<WaitMessage> {
+    ) -> WaitMessage {
         let (id, mut element, mut refusal) = (waiter.id, None, None);
         let stock =
             stock(engine, now, key).filter(|(value_type, _)| *value_type == function.value_type());
         if !self.lists.leaves_some_for(key, waiter, stock) {
-            return Some(WaitMessage::Popped { id, element });
+            return WaitMessage::Popped { id, element };
         }
         engine.run_function(key.get(), function, reply_limit, now, |response| {
             if let Response::ReplyTooLarge { value_bytes: bytes, .. } = *response {
@@ -103,12 +102,12 @@ impl KeyQueues {
                 return;
             };
             element = popped(&key.bytes, *data);
-        })?;
+        });
         if element.as_ref().is_some_and(|reply| !reply.starts_with(b"-")) {
             // Dequeue now, so that the next client need not wait for this one's home core.
             self.lists.forget(key, waiter);
         }
-        Some(refusal.unwrap_or(WaitMessage::Popped { id, element }))
+        refusal.unwrap_or(WaitMessage::Popped { id, element })
     }
 
     /// Wakes the next clients in a key's queue, and records in the shard whether any client still

@@ -123,9 +123,9 @@ mod tests {
     fn open(net: &MemoryNet, count: u32, start: Instant) -> (ConnectionTable, Vec<OwnedFd>) {
         let memory = ConnectionMemory::new(1 << 20, 1 << 10);
         let mut table = ConnectionTable::default();
-        let open = |number: u32| {
+        let open = |_| {
             let ([socket, peer], kind) = (net.connect(), ListenerKind::PLAIN);
-            table.open(u64::from(number) + 1, |token| {
+            table.open(|token| {
                 Connection::new(socket, kind, net.host(), None, token, memory.clone(), start)
             });
             peer

@@ -27,6 +27,7 @@ pub(crate) struct ConnectionTable {
 #[derive(Default)]
 struct Slot {
     generation: u32,
+    /// The `CLIENT ID`; 0 until the connection has one.
     id: i64,
     connection: Option<Box<Connection>>,
 }
@@ -36,20 +37,15 @@ impl ConnectionTable {
         Self { core, ..Self::default() }
     }
 
-    /// Adds the connection that `connect` makes for a token. It is the node's `number`-th, from 1.
-    pub(crate) fn open(
-        &mut self,
-        number: u64,
-        connect: impl FnOnce(Token) -> Connection,
-    ) -> &mut Connection {
+    /// Adds the connection that `connect` makes for a token.
+    pub(crate) fn open(&mut self, connect: impl FnOnce(Token) -> Connection) -> &mut Connection {
         let index = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot::default());
             self.slots.len() as u32 - 1
         });
         let slot = &mut self.slots[index as usize];
         slot.generation = Token::next_generation(slot.generation, self.core);
-        slot.id = (number << CORE_BITS | u64::from(self.core)) as i64;
-        self.by_id.insert(slot.id, index);
+        slot.id = 0;
         self.open += 1;
         let token = Token { index, generation: slot.generation };
         slot.connection.insert(Box::new(connect(token)))
@@ -67,7 +63,17 @@ impl ConnectionTable {
         connection
     }
 
-    /// The `CLIENT ID` of the connection in slot `index`. Later connections have greater ones.
+    /// Gives the connection in slot `index` a `CLIENT ID`, unless it has one. `next` counts from 1.
+    #[inline]
+    pub(crate) fn number(&mut self, index: u32, next: impl FnOnce() -> u64) {
+        let slot = &mut self.slots[index as usize];
+        if slot.id == 0 && slot.connection.is_some() {
+            slot.id = (next() << CORE_BITS | u64::from(self.core)) as i64;
+            self.by_id.insert(slot.id, index);
+        }
+    }
+
+    /// The `CLIENT ID` of the connection in slot `index`, which must have been numbered.
     pub(crate) fn id_of(&self, index: u32) -> i64 {
         self.slots[index as usize].id
     }
@@ -134,10 +140,11 @@ mod tests {
         let mut last = 0;
         for (number, core) in (1..).zip([1, 0, 1, 0]) {
             let ([socket, _], table) = (net.connect(), &mut tables[core]);
-            table.open(number, |token| {
+            table.open(|token| {
                 let (kind, now) = (ListenerKind::PLAIN, Instant::default());
                 Connection::new(socket, kind, net.host(), None, token, memory.clone(), now)
             });
+            table.number(0, || number);
             let id = table.id_of(0);
             assert!(id > last && core_of(id) == table.core && table.find(id).is_some());
             table.remove(0);

@@ -26,6 +26,7 @@ pub(super) const LONG_LINE_BYTES: usize = 64 << 10;
 impl CoreState {
     /// Handles bytes received for a connection.
     pub(super) fn input(&mut self, index: u32, bytes: &[u8], outbound: &mut Outbound<'_>) {
+        self.clients.number(index, self.view.node());
         if self.scheduler.is_paused(self.view.now()) {
             return self.hold_input(index, bytes, outbound);
         }

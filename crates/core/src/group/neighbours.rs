@@ -22,6 +22,8 @@ pub(super) struct OtherMembers<'g> {
     pub(super) above: &'g mut [Option<Member>],
     /// The cores that have begun this turn.
     pub(super) running: &'g mut CoreSet,
+    /// Set when an engine is lent for a write.
+    pub(super) has_shared_writes: &'g mut bool,
     pub(super) convoy: &'g mut Convoy,
     pub(super) now: Instant,
     pub(super) micros: u32,
@@ -42,6 +44,7 @@ impl Neighbours for OtherMembers<'_> {
             None => self.below.get_mut(core as usize)?,
         };
         let neighbour = &mut member.as_mut()?.core;
+        *self.has_shared_writes |= writes;
         // A read needs no turn of its core, unless the clock was set back since the last one.
         if (writes || self.now < neighbour.now()) && self.running.insert(core as usize) {
             neighbour.begin_turn(self.now, self.micros);

@@ -7,13 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::{Core, CoreGroup, NodeParts, SharedNode, mesh, setup};
-use ringlane_config::{Config, ListenerKind, ListenerReach};
+use ringlane_config::{Config, JournalConfig, ListenerKind, ListenerReach};
 use ringlane_engine::ScriptHost;
 use ringlane_io::{Inboxes, IoEvent, ReceiveEnd, Token};
+use ringlane_journal::{FORMAT_VERSION, JournalRecovery, JournalWriter, SegmentOrigin};
 use ringlane_scripts::{ScriptSettings, Scripts};
 use ringlane_testing::back_end::MemoryBackEnd;
 use ringlane_testing::network::MemoryNet;
+use ringlane_testing::power_cuts::FaultyDisk;
 use ringlane_types::hash::HashSecret;
+use ringlane_types::key::{Databases, Key};
 
 /// Advances with each reading, so that a long script pauses.
 fn ticking_clock() -> Duration {
@@ -32,9 +35,14 @@ pub(crate) struct MemoryNode {
 impl MemoryNode {
     /// A node with each core on its own thread.
     pub(crate) fn start(core_count: usize) -> Self {
+        Self::start_with(core_count, None)
+    }
+
+    fn start_with(core_count: usize, journal: Option<JournalConfig>) -> Self {
         let net = MemoryNet::new(1);
         let memory_bytes = core_count as u64 * (16 << 20);
-        let config = Config { cpus: vec![0; core_count], memory_bytes, ..Config::default() };
+        let config =
+            Config { cpus: vec![0; core_count], memory_bytes, journal, ..Config::default() };
         let scripts = Arc::new(Scripts::new(ScriptSettings {
             memory_bytes: config.scripts.memory_bytes as usize,
             instructions_max: config.scripts.instructions_max,
@@ -51,6 +59,9 @@ impl MemoryNode {
         let thread = |(number, mesh)| {
             let mut engine = setup::engine(&node, number, 7, Rc::new(HashSecret::of_seed(1)));
             engine.allow_scripts(script_host.clone());
+            if node.journal.is_some() {
+                engine.begin_journal(false, Databases::NONE);
+            }
             let mut group = CoreGroup::new(number, node.clone());
             group.add(Box::new(Core::new(engine, node.clone(), mesh, Vec::new())));
             (group, MemoryBackEnd::new(net.clone(), 4096))
@@ -104,6 +115,15 @@ impl MemoryNode {
         self.run(5);
     }
 
+    /// A key of each core.
+    fn keys<const CORES: usize>(&self) -> [String; CORES] {
+        let engine = self.threads[0].0.core(0).expect("core 0 stays").engine();
+        std::array::from_fn(|core| {
+            let mut keys = (0..).map(|number| format!("key{number}"));
+            keys.find(|key| engine.core_of(Key::from(key.as_bytes())) == core as u32).unwrap()
+        })
+    }
+
     fn member_counts(&self) -> Vec<usize> {
         self.threads.iter().map(|(group, _)| group.member_count()).collect()
     }
@@ -133,6 +153,42 @@ fn one_turn_of_one_thread_serves_a_pipeline_on_the_keys_of_all_cores() {
     node.turn(0);
     assert_eq!(node.read(&client), "+OK\r\n+OK\r\n:2\r\n".repeat(10));
     assert!(node.threads[0].0.ran().is_empty());
+}
+
+#[test]
+fn a_client_that_has_seen_a_later_write_of_a_pipeline_finds_the_earlier_one() {
+    let mut node = MemoryNode::start(2);
+    let ([pointer, data], [writer, first, second]) =
+        (node.keys(), [0, 0, 1].map(|it| node.connect(it)));
+    node.net.write(&writer, format!("SET {data} 1\r\nSET {pointer} 1\r\n").as_bytes());
+    node.turn(0);
+    node.net.write(&first, format!("GET {pointer}\r\n").as_bytes());
+    (0..3).for_each(|_| node.turn(0));
+    assert_eq!(node.read(&first), "$1\r\n1\r\n");
+    // Core 1 has had no turn yet, and its next one begins with this request.
+    assert_eq!(node.talk(&second, &format!("GET {data}\r\n")), "$1\r\n1\r\n");
+}
+
+#[test]
+fn the_log_is_never_whole_between_the_shards_of_one_thread() {
+    let mut node = MemoryNode::start_with(2, Some(JournalConfig::new("log".into())));
+    node.set_threads(1);
+    let ([one, other], client) = (node.keys(), node.connect(0));
+    let shared = node.node.journal.clone().expect("it has a log");
+    let mut intake = shared.intake.lock().unwrap().take().expect("nobody writes the log");
+    let disk = FaultyDisk::default();
+    let recovery = JournalRecovery::plan(&disk, None).unwrap();
+    let origin = SegmentOrigin { salt: 1, now: node.node.clock.now(), format: FORMAT_VERSION };
+    let mut writer = JournalWriter::start(disk, &recovery, origin).unwrap();
+    writer.add(&mut intake, u64::MAX);
+    assert_eq!(node.talk(&client, &format!("INCR {other}\r\nINCR {one}\r\n")), ":1\r\n:1\r\n");
+    let mut are_whole = Vec::new();
+    while intake.has_next() {
+        let next_turn = intake.position() + 1;
+        writer.add(&mut intake, next_turn);
+        are_whole.push(writer.is_whole());
+    }
+    assert_eq!(are_whole, [false, true]);
 }
 
 #[test]

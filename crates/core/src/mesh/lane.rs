@@ -200,6 +200,8 @@ pub(super) struct Sender {
     staged: Buffer,
     /// A buffer was passed since the last [`Sender::publish`].
     handed_over: bool,
+    /// Whether a full buffer is passed before [`Sender::publish`].
+    pub(super) is_eager: bool,
     /// Bytes in buffers that have not been returned.
     under_way: usize,
     /// A buffer waits while those in transit hold more than this.
@@ -233,6 +235,7 @@ pub(super) fn lane(bytes_max: usize, host: &Host) -> (Sender, Receiver) {
         spare: Vec::new(),
         staged: Buffer::default(),
         handed_over: false,
+        is_eager: true,
         under_way: 0,
         bytes_max,
         passed: 0,
@@ -259,7 +262,7 @@ impl Sender {
         place.copy_from_slice(&head.encode(bytes));
         encode(body);
         // Retry only after as many bytes again: the lane may be full.
-        if self.staged.len() / FULL_BYTES > start / FULL_BYTES {
+        if self.staged.len() / FULL_BYTES > start / FULL_BYTES && self.is_eager {
             self.hand_over();
         }
     }

@@ -69,6 +69,7 @@ pub(crate) fn visit_clients(cx: &mut CoreContext<'_>, query: &ClientsQuery) -> S
     while next < end && looked_at < CLIENTS_AT_ONCE {
         let index = next as u32;
         next += 1;
+        cx.clients.number(index, cx.node);
         let Some(connection) = cx.clients.table().get(index) else { continue };
         let id = cx.clients.table().id_of(index);
         if !query.filter.ids.is_empty() && !query.filter.ids.contains(&id) {
@@ -145,8 +146,9 @@ impl Client<'_> {
             ClientKind::PubSub => self.is_subscriber(),
             ClientKind::Server => false,
         };
-        let is =
-            |wanted: &Option<Vec<u8>>, found: &[u8]| wanted.as_ref().is_none_or(|it| it == found);
+        let is = |wanted: &Option<Vec<u8>>, found: &[u8]| {
+            wanted.as_ref().is_none_or(|it| it == found && !it.is_empty())
+        };
         let about = self.decoder().map(RespDecoder::about).unwrap_or_default();
         let is_at = || {
             let [address, listen_address] = connection.addresses();

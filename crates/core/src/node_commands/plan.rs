@@ -206,6 +206,7 @@ fn plan_query(
     index: u32,
     form: ReplyForm,
 ) -> CommandPlan {
+    cx.clients.number(index, cx.node);
     let id = cx.clients.table().id_of(index);
     let connection = cx.clients.at(index);
     let redis_cluster = cx.node.config.shows_redis_cluster(connection.listener);

@@ -47,7 +47,7 @@ impl Engine {
                 let request = Request { operation, ..request };
                 self.traffic.taken += 1;
                 self.storage.hooks.record_awaited(arrived.sequence, &request);
-                message = encoded(&request);
+                message = encoded(&self.router.unmapped(&request));
                 Response::ReplyTooLarge { value_bytes: 0, request: &message }
             }
             Ok(other) => unreachable!("{other:?} has no value"),
@@ -59,7 +59,7 @@ impl Engine {
         arrived.target.abandon(&mut self.storage.shard);
     }
 
-    fn arrived_value<'s>(&'s self, target: &'s Target) -> Value<'s> {
+    pub(super) fn arrived_value<'s>(&'s self, target: &'s Target) -> Value<'s> {
         match target {
             Target::Awaited(_) => unreachable!("nothing arrives before there is room for it"),
             Target::Item(_, spans) => {

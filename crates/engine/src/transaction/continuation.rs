@@ -17,7 +17,6 @@ use ringlane_protocol::pipeline::{Allowed, Claim, ReplyPart};
 use ringlane_types::DatabaseMap;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
-use ringlane_types::key::Key;
 use ringlane_types::request::{NEEDS_SLICES, Operation, Request, Response};
 
 /// Bytes reserved for one part of a reply.
@@ -59,10 +58,12 @@ impl Transaction {
             session.pipeline.undefer(0, Allowed { bytes, reserved, alone: true }, true);
         let mut request = codec::decode_request(&deferred.request).expect(OWN);
         if router.owner(&request) == router.core() && !reads_on(&request) {
-            hooks.record_awaited(sequence, &request);
+            hooks.record_awaited(sequence, &router.mapped(&request));
         }
-        let database = router.databases().shown(request.hash.database());
-        request.hash = router.hash(Key { database, bytes: request.key });
+        // A reply that has begun goes on with its collection, even after SWAPDB.
+        if reads_on(&request) {
+            request = router.unmapped(&request);
+        }
         let mut transaction = Box::new(Transaction::new(outbox.requester(sequence)));
         transaction.is_continuation = true;
         transaction.in_cluster.consistency =
@@ -117,9 +118,7 @@ impl Transaction {
         };
         // Add a margin: the collection may grow meanwhile, or other random elements may be drawn.
         let value_bytes = (bytes + bytes / 8) as u32 | NEEDS_SLICES;
-        reply(PartialReply::Whole(&Response::ReplyTooLarge {
-            value_bytes,
-            request: &encoded(&request),
-        }));
+        let request = if is_first { message } else { &encoded(&request) };
+        reply(PartialReply::Whole(&Response::ReplyTooLarge { value_bytes, request }));
     }
 }

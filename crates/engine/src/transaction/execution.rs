@@ -446,12 +446,14 @@ impl Engine {
         now: Instant,
         outbox: &mut impl Outbox,
     ) -> bool {
-        let Stage::AwaitingCapacity(_, bytes) = execution.stage else { return true };
-        if !outbox.reserve(bytes, Claim::Known) {
-            return false;
+        // A transaction that executes at once can need more again.
+        while let Stage::AwaitingCapacity(_, bytes) = execution.stage {
+            if !outbox.reserve(bytes, Claim::Known) {
+                return false;
+            }
+            execution.reserved = bytes;
+            self.send_off(execution, (bytes, None), now, outbox);
         }
-        execution.reserved = bytes;
-        self.send_off(execution, (bytes, None), now, outbox);
         true
     }
 

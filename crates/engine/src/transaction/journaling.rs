@@ -35,7 +35,7 @@ pub(super) struct Journaling {
     /// anything, and [`JournalTurn::opened`].
     has_new_layout: bool,
     has_transacted: bool,
-    opened: i32,
+    pub(super) opened: i32,
     /// Whether a cluster transaction was between two slices at the last hand-over.
     was_mid_transaction: bool,
     pub(super) pipelined: PipelinedWrites,

@@ -87,7 +87,7 @@ impl Locks {
     }
 
     /// Whether one owner has locked all keys.
-    pub(super) fn are_all_taken(&self) -> bool {
+    pub(crate) fn are_all_taken(&self) -> bool {
         matches!(self.all_keys, AllKeys::Locked(_))
     }
 

@@ -85,6 +85,11 @@ impl Engine {
         }
     }
 
+    /// Changes the number of partly logged transactions with the next hand-over.
+    pub fn open_in_journal(&mut self, change: i32) {
+        self.transactions.journaling.iter_mut().for_each(|it| it.opened += change);
+    }
+
     /// Whether the log cannot end here, because the writes of a pipeline are in flight.
     pub fn has_pipelined_writes(&self) -> bool {
         self.transactions.journaling.as_ref().is_some_and(|it| it.pipelined.open() > 0)

@@ -341,6 +341,16 @@ impl Planner<'_> {
         claims.len()
     }
 
+    /// Names keys that a program which locks all keys will use, so that they are checked like others.
+    pub(super) fn declare_keys<'k>(
+        &self,
+        transaction: &mut Transaction,
+        keys: impl Iterator<Item = Key<'k>>,
+    ) {
+        let databases = transaction.begin_stage().databases;
+        keys.take(CLAIMS_AT_ONCE).for_each(|key| _ = self.claim(transaction, key, &databases));
+    }
+
     /// Adds the request that locks `key` for a program.
     fn claim(&self, transaction: &mut Transaction, key: Key<'_>, databases: &DatabaseMap) -> Claim {
         let hash = databases.stored_hash(self.router.hash(key));

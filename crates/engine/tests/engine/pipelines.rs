@@ -7,8 +7,9 @@ use ringlane_types::request::{Get, Operation, Request, Response, Store};
 
 /// A node of two cores, and a key of each. The connection belongs to core 0.
 fn node() -> (TestNode, [String; 2]) {
-    let settings = NodeSettings { core_count: 2, unread_max: usize::MAX, ..Default::default() };
-    let node = TestNode::new(NodeSettings { pipeline_bytes_max: 256 << 10, ..settings });
+    let mut settings = NodeSettings { core_count: 2, unread_max: usize::MAX, ..Default::default() };
+    settings.shard.item_bytes_max = 256 << 10;
+    let node = TestNode::new(settings);
     let of_core = |core| {
         let mut keys = (0..).map(|number| format!("key{number}"));
         keys.find(|key| node.engines[0].core_of(Key::from(key.as_bytes())) == core).unwrap()

@@ -10,10 +10,16 @@ use crate::compact::opcode::request_flags;
 use crate::compact::{Opcode, Status};
 use crate::{Context, Decoder, Limits, Step};
 use ringlane_types::hash::{HashSecret, KeyHash};
-use ringlane_types::request::{Hit, Marks, Value};
+use ringlane_types::request::{Hit, Marks, Operation, Store, Value};
 use ringlane_types::time::Deadline;
 
 const NOW: Instant = Instant::from_millis(1_700_000_000_000);
+
+const CHANGE: Request<'_> = Request {
+    key: b"a",
+    hash: KeyHash::from_bits(0),
+    operation: Operation::Store(Store::set(b"v")),
+};
 
 /// A pipeline in which `delete` requests wait, one for each key.
 fn waiting(keys: &[&str]) -> (Pipeline, Vec<u32>) {
@@ -216,7 +222,7 @@ fn a_change_waits_for_reads_of_its_key_and_nothing_else_does() {
     assert!(!pipeline.conflicts(order("a", false)), "reads may pass reads");
     assert!(!pipeline.conflicts(order("b", true)));
     let reply_context = ReplyContext { form: text_form(), key: b"a", tail: b"" };
-    pipeline.defer(&reply_context, order("a", true), None, b"a change".to_vec());
+    pipeline.defer(&reply_context, order("a", true), None, &CHANGE);
     assert!(pipeline.conflicts(order("a", false)), "but not a change that waits");
     assert_eq!(
         pipeline.capacity(REQUESTS_MAX, BYTES_MAX),
@@ -247,7 +253,7 @@ fn reads_are_compared_with_changes_only() {
         "a line of one key is no walk for each of its keys"
     );
     let reply_context = ReplyContext { form: text_form(), key: b"a", tail: b"" };
-    pipeline.defer(&reply_context, order("a", true), None, b"a change".to_vec());
+    pipeline.defer(&reply_context, order("a", true), None, &CHANGE);
     assert!(pipeline.conflicts(order("a", false)));
     let mut out = Vec::new();
     for number in reads {

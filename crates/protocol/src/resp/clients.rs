@@ -5,8 +5,9 @@ use super::options::{Refusal, SYNTAX, integer, shown};
 use ringlane_types::call::Arguments;
 use ringlane_types::key::Database;
 
-/// Valkey's flags. Some, such as that of a replica, match no client.
-const FLAGS: &[u8] = b"OSMPxbtRBdcuAUreTIiEN";
+/// Valkey's flags, of which some, such as that of a replica, match no client. `d` is missing, because
+/// only EXEC finds out that a watched key has changed.
+const FLAGS: &[u8] = b"OSMPxbtRBcuAUreTIiEN";
 
 /// A kind of client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

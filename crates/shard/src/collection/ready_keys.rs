@@ -11,6 +11,10 @@ use ringlane_types::key::KeyBuf;
 use ringlane_types::request::{Operation, Request};
 use ringlane_types::time::Instant;
 
+/// A key that is filled more often without a pause in its promise is open to all commands again.
+/// They would starve otherwise, as on a semaphore with more clients than tokens.
+const FILLS_MAX: u8 = 8;
+
 impl Collections {
     pub(crate) fn await_elements(&mut self, hash: KeyHash, is_awaited: bool) {
         let awaited = &mut self.awaited;
@@ -28,7 +32,7 @@ impl Collections {
 
     pub(crate) fn promise_elements(&mut self, hash: KeyHash, is_promised: bool) {
         if is_promised {
-            self.promised.insert(hash);
+            self.promised.entry(hash).or_default();
         } else {
             self.promised.remove(&hash);
         }
@@ -41,7 +45,7 @@ impl Collections {
 
     #[inline]
     pub(crate) fn is_promised(&self, hash: KeyHash) -> bool {
-        self.has_promises() && self.promised.contains(&hash)
+        self.has_promises() && self.promised.get(&hash).is_some_and(|fills| *fills <= FILLS_MAX)
     }
 
     /// Takes an awaited key that has received elements or lost its stream.
@@ -70,7 +74,10 @@ impl Collections {
             self.filled.push(request.full_key().into());
             let is_stream = matches!(request.operation, Operation::Call(call)
                 if call.function.value_type() == ValueType::Stream);
-            self.promise_elements(request.hash, !is_stream);
+            if !is_stream {
+                let fills = self.promised.entry(request.hash).or_default();
+                *fills = fills.saturating_add(1);
+            }
         }
     }
 }

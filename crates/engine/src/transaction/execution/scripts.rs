@@ -130,9 +130,13 @@ impl Planner<'_> {
         };
         let (core, needs) =
             (core.unwrap_or(self.router.core()), ProgramNeeds { capacity_min, ..needs_of(&call) });
+        let declared =
+            (call.scope == LockScope::Node).then(|| call.command.script_keys(call.arguments));
         let program = Box::new(ScriptProgram::new(host, core, call));
         let keys = keys.map(|bytes| Key { database, bytes });
         self.plan_program(transaction, (program, needs), keys, database);
+        let declared = declared.into_iter().flatten().map(|bytes| Key { database, bytes });
+        self.declare_keys(transaction, declared);
     }
 
     /// Builds the transaction for a scripting command. Returns the connection's new stage.
