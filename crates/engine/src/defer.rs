@@ -56,7 +56,7 @@ impl Engine {
     /// Adds a request that another core or node serves to the pipeline, and sets its reply limit if
     /// the response may hold a value. The returned number identifies the request to
     /// [`Pipeline::complete`].
-    #[inline(never)]
+    #[inline(always)]
     fn wait(
         &self,
         request: &mut Request<'_>,
@@ -71,7 +71,7 @@ impl Engine {
     }
 
     /// Like `wait`, for a serial request.
-    #[inline(never)]
+    #[inline(always)]
     fn wait_in_series(
         &mut self,
         request: &mut Request<'_>,
@@ -152,7 +152,7 @@ impl Engine {
     /// Executes or forwards a request that may have to wait for other requests of its connection.
     /// `is_here` means that no other core or node is involved; `point` is the ring position of a
     /// key of this core.
-    #[inline(always)]
+    #[inline(never)]
     pub(super) fn execute_in_order(
         &mut self,
         ParsedRequest { request, reply_context, owner }: &mut ParsedRequest<'_>,

@@ -67,7 +67,7 @@ impl Engine {
         links: &mut (impl PeerOutbox + ?Sized),
         mut reply: impl FnMut(&CoreRequest<'b>, Option<&Response<'_>>) -> bool,
     ) -> Served {
-        let has_locks = self.has_locks();
+        let (has_locks, is_followed) = (self.has_locks(), self.storage.shard.is_followed());
         let mut batch = ArrayVec::<(CoreRequest<'b>, Request<'b>), BATCH>::new();
         for asked in requests.take(BATCH) {
             // Fast path: a plain GET, by far the most common request, is built in place.
@@ -90,7 +90,7 @@ impl Engine {
                 }
             }
         }
-        if self.has_adjustments {
+        if !self.router.databases().is_identity() {
             batch.iter_mut().for_each(|(_, request)| *request = self.router.mapped(request));
         }
         self.prefetch(batch.iter().map(|(_, request)| request.hash));
@@ -106,7 +106,7 @@ impl Engine {
         for (asked, request) in &batch {
             let point = points.next();
             let goes_on = if !has_locks || !self.transactions.locks.hold(request.hash) {
-                self.serve_one(asked, (point, request), now, links, &mut reply)
+                self.serve_one(asked, (point, request), is_followed, now, links, &mut reply)
             } else if self.transactions.locks.admits_request() {
                 let CoreRequest { requester, consistency, message } = *asked;
                 let queued = QueuedRequest { requester, consistency, message: message.to_vec() };
@@ -139,10 +139,17 @@ impl Engine {
         let request = self.router.mapped(&codec::decode_request(&message).expect(OWN));
         let placed = (self.storage.point(request.full_key()), &request);
         let asked = CoreRequest { requester, consistency, message: &message };
-        self.serve_one(&asked, placed, now, links, &mut |asked, response| {
-            reply(asked, response);
-            true
-        })
+        self.serve_one(
+            &asked,
+            placed,
+            self.storage.shard.is_followed(),
+            now,
+            links,
+            &mut |asked, response| {
+                reply(asked, response);
+                true
+            },
+        )
     }
 
     /// Executes a request whose key is not locked. Returns the result of `reply`.
@@ -151,6 +158,7 @@ impl Engine {
         &mut self,
         asked: &CoreRequest<'b>,
         placed: (Option<Point>, &Request<'_>),
+        is_followed: bool,
         now: Instant,
         links: &mut (impl PeerOutbox + ?Sized),
         reply: &mut impl FnMut(&CoreRequest<'b>, Option<&Response<'_>>) -> bool,
@@ -160,7 +168,6 @@ impl Engine {
             return reply(asked, Some(&put_off));
         }
         let (mut is_executed, mut goes_on) = (false, true);
-        let is_followed = self.storage.shard.is_followed();
         let recorded = if is_followed { self.storage.shard.changes_recorded() } else { 0 };
         let outcome = self.execute(
             || asked.requester,

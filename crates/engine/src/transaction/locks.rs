@@ -78,7 +78,7 @@ impl Locks {
     /// Whether no key is locked or waited for.
     #[inline]
     pub(crate) fn are_none(&self) -> bool {
-        self.owners.is_empty() & self.queues.is_empty() & (self.all_keys == AllKeys::Free)
+        self.owners.is_empty() & self.queues.is_empty() & matches!(self.all_keys, AllKeys::Free)
     }
 
     /// Whether some transaction has a lock.
