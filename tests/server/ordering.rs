@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use ringlane_harness::resp::command;
-use ringlane_harness::{Client, Server};
+use ringlane_harness::{Client, Server, wait_for};
 
 use crate::rollback::{TAGS, run};
 use crate::scripting::{reply, start};
@@ -78,14 +78,16 @@ fn a_mixed_pipeline_gets_errors_for_the_long_values_that_cannot_be_buffered() {
     let gets = TAGS.map(|key| format!("GET {key}")).join("; ");
     let short = gets.replace("; ", "x; SET written 1; ") + "x";
     let long = [&gets[..]; 4].join("; ");
-    let mut clients = Vec::from_iter((0..8).map(|_| server.connect()));
-    clients.iter_mut().for_each(|client| (0..50).for_each(|_| _ = pipeline(client, &short)));
-    clients.iter_mut().for_each(|client| _ = send(client, &format!("{long}; INCR sent")));
-    server.wait_for("the pipelines to execute", |it| run(&mut it.connect(), "GET sent") == "8");
-    let replies = clients.iter_mut().flat_map(|client| [(); 25].map(|()| reply(client)));
-    let (values, others): (Vec<_>, Vec<_>) = replies.partition(|it| *it == value);
-    let errors = others.iter().filter(|it| it.starts_with("-OOM connection memory")).count();
-    assert!(errors > 0 && values.len() + errors == 8 * 24, "{errors} errors");
+    let mut clients = Vec::from_iter((0..6).map(|_| server.connect()));
+    // A client that comes when memory is already scarce gets reply limits, and so no error.
+    wait_for("a value to be refused", || {
+        clients.iter_mut().for_each(|client| (0..50).for_each(|_| _ = pipeline(client, &short)));
+        clients.iter_mut().for_each(|client| _ = send(client, &long));
+        let replies = clients.iter_mut().flat_map(|client| [(); 24].map(|()| reply(client)));
+        let errors = Vec::from_iter(replies.filter(|it| *it != value));
+        assert!(errors.iter().all(|it| it.starts_with("-OOM connection memory")));
+        !errors.is_empty()
+    });
     assert!(pipeline(client, &long).iter().all(|it| *it == value), "reads alone can wait");
 }
 
@@ -191,7 +193,7 @@ fn a_script_can_be_killed_behind_many_writes() {
     let writes = Vec::from_iter((0..50).map(|key| format!("SET k{key} {value}"))).join("; ");
     let mut writers = Vec::from_iter((0..80).map(|_| server.connect()));
     writers.iter_mut().for_each(|writer| _ = send(writer, &writes));
-    ringlane_harness::wait_for("the script to begin", || run(killer, "SCRIPT KILL") == "+OK");
+    wait_for("the script to begin", || run(killer, "SCRIPT KILL") == "+OK");
     assert!(reply(&mut script).contains("killed"), "it has not met its time limit");
 }
 
