@@ -334,8 +334,10 @@ fn another_ring_and_a_bell_end_the_sleep() {
         }
     }
     sleeper.join().unwrap();
-    // To a ring that is gone: no harm, and nothing that would be taken for an event.
-    net.wake(fd);
+    // A descriptor that is closed, or is not a ring, causes no event. The sleeper's own number is
+    // not used here, because the ring of another test may have it by now.
+    net.wake(RawFd::MAX);
+    net.wake(bell.as_raw_fd());
     let mut events = Vec::new();
     net.queue.submit().unwrap();
     net.reap(&mut events);
