@@ -41,14 +41,16 @@ fn endless(scene: &Scene, _: &mut Noise) {
 fn watchers(scene: &Scene, _: &mut Noise) {
     let streams = scene.connect_many(8);
     for (client, mut stream) in streams.into_iter().enumerate() {
+        let mut commands = Vec::new();
         for batch in 0..50 {
             let names: Vec<String> =
                 (0..2500).map(|key| format!("watched:{client}:{batch}:{key}")).collect();
             let mut words = vec!["WATCH"];
             words.extend(names.iter().map(String::as_str));
-            push(&mut stream, &command(&words));
+            commands.extend(command(&words));
         }
-        exchange(&mut stream, &command(&["PING"]), PONG);
+        commands.extend(command(&["PING"]));
+        exchange(&mut stream, &commands, PONG);
     }
 }
 
