@@ -4,11 +4,15 @@
 //! server under the profile.
 
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
 use ringlane_harness::requirements::run_script;
 use ringlane_harness::{binary, repository, require};
 
 fn seccomp(subcommand: &str) {
+    // Two runs of the script can choose the same ports, and then talk to each other's servers.
+    static PORTS: Mutex<()> = Mutex::new(());
+    let _alone = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     let mut script = Command::new("python3");
     script.arg(repository().join("tuning/seccomp.py")).args([subcommand, &binary()]);
     require!(run_script(&mut script), "the tools of seccomp.py {subcommand}");
