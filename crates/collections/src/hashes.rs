@@ -4,6 +4,7 @@ use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome, Refusal};
 use crate::layout::{deadline, is_live, push_string, push_value, text, value};
 use crate::long_reply::Shown;
 use crate::memory::{Memory, NoMemory};
+use crate::sequence::Growth;
 use ringlane_functions::sum_of_decimals;
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
@@ -28,19 +29,26 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         push_string(&mut self.element, field);
         push_value(&mut self.element, new, until);
         let (hash, seed) = (&self.collection.elements, self.context.seed);
-        let found = hash.find(field, seed, self.memory);
+        let mut found = hash.find(field, seed, self.memory);
         let old = found.as_ref().map(|found| hash.get(found, self.memory));
         let is_new = !old.is_some_and(|old| is_live(old, self.now));
         let before = old.and_then(deadline);
-        if hash.is_packed() {
-            let more = self.element.len().saturating_sub(old.map_or(0, <[u8]>::len));
-            let (count, longest) =
-                (hash.count() + usize::from(old.is_none()), field.len().max(new.len()));
-            if !hash.stays_packed(more)
-                || !self.context.thresholds.allow(ValueType::Hash, count, longest)
-            {
+        let growth = Growth {
+            count: hash.count() + usize::from(old.is_none()),
+            count_max: self.context.thresholds.hash_entries,
+            bytes: self.element.len().saturating_sub(old.map_or(0, <[u8]>::len)),
+        };
+        let longest = field.len().max(new.len());
+        let stays_packed = hash.stays_packed(growth.bytes)
+            && self.context.thresholds.allow(ValueType::Hash, growth.count, longest);
+        if !stays_packed {
+            if hash.is_packed() {
                 // Elements keep their positions.
                 self.spread_hash()?;
+            }
+            let hash = &mut self.collection.elements;
+            if hash.prepare_growth(growth, seed, self.memory)? {
+                found = hash.find(field, seed, self.memory);
             }
         }
         let relists = until != before && !self.collection.is_packed();

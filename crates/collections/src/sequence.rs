@@ -18,15 +18,20 @@ use crate::layout::{
 use crate::memory::{Memory, NoMemory};
 
 mod capacity;
+mod insertion_order;
 mod integers;
 mod sharing;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use insertion_order::Growth;
 pub(crate) use integers::{are_integers, visit_integers};
 
 /// Size of a normal block: 2 KiB with the allocator's overhead.
 pub(crate) const BLOCK_BYTES: usize = 2032;
+/// Long elements share a block up to this size.
+const WIDE_BLOCK_BYTES_MAX: usize = 4 * BLOCK_BYTES;
+
 /// A position between elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cursor {

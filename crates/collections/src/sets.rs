@@ -5,7 +5,7 @@ use crate::layout::{Layout, text};
 use crate::long_reply::Shown;
 use crate::memory::{Memory, NoMemory};
 use crate::progress::Removal;
-use crate::sequence::Sequence;
+use crate::sequence::{Growth, Sequence};
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
 
@@ -26,7 +26,11 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             set.spread(self.memory)?;
         }
         self.prepare(&[member])?;
-        Ok(self.collection.elements.insert_hashed(&self.element, self.context.seed, self.memory)?)
+        let (set, seed) = (&mut self.collection.elements, self.context.seed);
+        let count_max = self.context.thresholds.set_entries;
+        let growth = Growth { count, count_max, bytes: self.element.len() };
+        set.prepare_growth(growth, seed, self.memory)?;
+        Ok(set.insert_hashed(&self.element, seed, self.memory)?)
     }
 
     /// Converts an integer set to strings and adds `member`. Changes nothing on failure.

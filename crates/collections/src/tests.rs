@@ -6,6 +6,7 @@ use ringlane_seeded::prelude::*;
 use ringlane_types::call::Arguments;
 
 mod groups;
+mod insertion_order;
 mod polygons;
 
 /// A collection with memory of its own.

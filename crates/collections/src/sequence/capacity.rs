@@ -1,6 +1,6 @@
 //! Splits a collection's full blocks and merges its nearly empty blocks.
 
-use super::{BLOCK_BYTES, Cursor, Sequence};
+use super::{BLOCK_BYTES, Cursor, Sequence, WIDE_BLOCK_BYTES_MAX};
 use crate::blocks::{Block, Place};
 use crate::memory::{BlockId, Memory, NoMemory};
 
@@ -176,6 +176,6 @@ impl Sequence {
 
 /// Whether to enlarge the block for an element of `more` bytes: long elements share a block.
 fn widens(block: &Block, more: usize) -> bool {
-    let wide = more > BLOCK_BYTES / 4 && block.bytes as usize + more <= 4 * BLOCK_BYTES;
+    let wide = more > BLOCK_BYTES / 4 && block.bytes as usize + more <= WIDE_BLOCK_BYTES_MAX;
     block.count == 0 || wide
 }

@@ -1,0 +1,57 @@
+//! Small hashes and sets list their elements in the order of insertion.
+use super::*;
+use KeyCommand::*;
+
+fn names(count: usize, bytes: usize) -> Vec<String> {
+    (0..count).map(|number| format!("n{number:0width$}", width = bytes - 1)).collect()
+}
+
+fn listed(names: &[String]) -> String {
+    format!("*{} {}", names.len(), names.join(" "))
+}
+
+fn hash_of(fields: &[String], value: &str) -> Bench {
+    let mut hash = Bench::new(ValueType::Hash);
+    fields.iter().for_each(|it| assert_eq!(hash.ask(HSet, &format!("{it} {value}")), ":1"));
+    hash
+}
+
+#[test]
+fn a_hash_keeps_its_order_up_to_the_thresholds_of_redis() {
+    let (mut fields, long) = (names(512, 64), "v".repeat(64));
+    let mut hash = hash_of(&fields, "v");
+    for field in fields.iter().rev() {
+        assert_eq!(hash.ask(HSet, &format!("{field} {long}")), ":0");
+    }
+    fields.rotate_left(1);
+    assert_eq!(hash.ask(HDel, &fields[511]), ":1");
+    assert_eq!(hash.ask(HSet, &format!("{} {long}", fields[511])), ":1");
+    assert_eq!(hash.ask(HKeys, ""), listed(&fields));
+    assert!(hash.ask(HScan, "0").starts_with("*2 0 *1024 "), "one call returns all");
+}
+
+#[test]
+fn a_set_keeps_its_order_up_to_the_thresholds_of_redis() {
+    let (members, mut set) = (names(128, 64), Bench::new(ValueType::Set));
+    assert_eq!(set.ask(SAdd, &members.join(" ")), ":128");
+    assert_eq!(set.ask(SMembers, "")[1..], listed(&members)[1..]);
+}
+
+#[test]
+fn a_hash_that_is_no_longer_small_gets_blocks_of_the_normal_size() {
+    let (fields, value) = (names(513, 20), "v".repeat(40));
+    let mut hash = hash_of(&fields[..512], &value);
+    assert_eq!(hash.collection.block_count(), 1);
+    let last = format!("{} {value}", fields[512]);
+
+    let used = hash.memory.used();
+    hash.memory.left = 5;
+    assert!(hash.ask(HSet, &last).starts_with("-OOM"));
+    assert_eq!((hash.ask(HKeys, ""), hash.memory.used()), (listed(&fields[..512]), used));
+
+    hash.memory.left = usize::MAX;
+    assert_eq!(hash.ask(HSet, &last), ":1");
+    let normal = hash.collection.block_count() * crate::sequence::BLOCK_BYTES;
+    assert_eq!(hash.memory.used(), normal);
+    fields.iter().for_each(|field| assert_eq!(hash.ask(HGet, field), value));
+}
