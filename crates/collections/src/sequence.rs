@@ -251,6 +251,43 @@ impl Sequence {
         (count, Cursor { place, at })
     }
 
+    /// Returns the index of the first element of a sorted list for which `is_before` is false, and
+    /// that element if it is in the same block as its predecessor. The first element always counts as
+    /// before. `is_before` may get only the beginning of a long element.
+    pub(crate) fn partition_point<'m>(
+        &'m self,
+        memory: &'m impl Memory,
+        is_before: impl Fn(&[u8]) -> bool,
+    ) -> (usize, Option<&'m [u8]>) {
+        let mut place = Place::default();
+        if !self.is_packed() {
+            let first = self.blocks.get(place).id;
+            place = (self.blocks)
+                .last_where(|block| block.id == first || is_before(memory.beginning(block.id)));
+            if self.blocks.get(place).count == 1 {
+                return (self.blocks.index_of(place) + 1, None);
+            }
+        }
+        let (mut rest, mut index) = (self.elements(place, memory), 0);
+        // Skipping an element costs far less than comparing it.
+        let mut left = if self.is_packed() {
+            self.packed_count
+        } else {
+            self.blocks.get(place).count as usize
+        };
+        while left > 1 {
+            let half = left / 2;
+            let middle = &rest[self.layout.skip(rest, half)..];
+            (rest, index, left) = if is_before(middle) {
+                (middle, index + half, left - half)
+            } else {
+                (rest, index, half)
+            };
+        }
+        let next = (!rest.is_empty()).then(|| &rest[self.layout.element_bytes(rest)..]);
+        (self.count_before(Cursor { place, at: 0 }) + index + 1, next.filter(|it| !it.is_empty()))
+    }
+
     /// Visits elements from `index` on, until `visit` returns false.
     pub(crate) fn visit(
         &self,

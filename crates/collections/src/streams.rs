@@ -92,18 +92,6 @@ fn new_id(word: &[u8], millis: u64, last: StreamId) -> Result<StreamId, Refusal>
     if id < next? { Err(NOT_GREATER) } else { Ok(id) }
 }
 
-/// Returns the first index in the range for which `is_before` is false, or the range's end.
-fn first_not(
-    Range { mut start, mut end }: Range<usize>,
-    is_before: impl Fn(usize) -> bool,
-) -> usize {
-    while start < end {
-        let middle = start.midpoint(end);
-        if is_before(middle) { start = middle + 1 } else { end = middle }
-    }
-    start
-}
-
 impl<M: Memory> CommandContext<'_, '_, M> {
     fn id_at(&self, index: usize) -> StreamId {
         entry(self.collection.elements.beginning_at(index, self.memory)).0
@@ -111,14 +99,18 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// The indexes of all entries.
     fn entries(&self) -> Range<usize> {
-        let (end, is_row) =
-            (self.collection.count().max(1), |index| self.id_at(index) == StreamId(0));
-        if end > 1 && is_row(1) { first_not(2..end, is_row)..end } else { 1..end }
+        let end = self.collection.count().max(1);
+        let has_rows = end > 1 && self.id_at(1) == StreamId(0);
+        if has_rows { self.first_entry_not(|_| false)..end } else { 1..end }
     }
 
     /// Returns the index of the first entry for whose id `is_before` is false.
     fn first_entry_not(&self, is_before: impl Fn(StreamId) -> bool) -> usize {
-        first_not(self.entries(), |index| is_before(self.id_at(index)))
+        let is_before = |element: &[u8]| match entry(element).0 {
+            StreamId(0) => true,
+            id => is_before(id),
+        };
+        self.collection.elements.partition_point(self.memory, is_before).0
     }
 
     /// The index of the entry with this id.
@@ -219,6 +211,11 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// XDEL.
     pub(crate) fn delete_entries(&mut self) -> Outcome {
+        // As in Redis, a missing stream needs no valid ids.
+        if self.is_empty() {
+            self.reply.integer(0);
+            return Ok(());
+        }
         self.check_ids()?;
         let deleted = self.for_arguments(|run| {
             let id = parse_id(run.argument()?, 0)?;

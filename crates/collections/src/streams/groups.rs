@@ -214,6 +214,11 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
 
     fn acknowledge(&mut self) -> Outcome {
         let group = self.name()?;
+        // As in Redis, a missing group needs no valid ids.
+        if !self.is_resumed() && self.position(group).is_none() {
+            self.reply.integer(0);
+            return Ok(());
+        }
         self.check_ids()?;
         let count = self.for_arguments(|run| {
             let id = parse_id(run.argument()?, 0)?;

@@ -94,29 +94,31 @@ pub(super) fn number_of(word: Option<&[u8]>) -> i64 {
     word.and_then(integer).unwrap_or(0)
 }
 
+/// The key and values of an element, or of its beginning, unless it is an entry.
+fn row(element: &[u8]) -> Option<(RowKey<'_>, Arguments<'_>)> {
+    let (id, mut words) = entry(element);
+    (id == StreamId(0)).then_some(())?;
+    let (group, kind, name) = (words.next()?, *words.next()?.first()?, words.next()?);
+    (group.len().max(name.len()) <= NAME_BYTES_MAX).then_some(())?;
+    Some((RowKey { group, kind, name, id: id_of(words.next()) }, words))
+}
+
 impl<M: Memory> CommandContext<'_, '_, M> {
-    /// The key and values of an element, unless it is an entry.
-    fn row(&self, index: usize) -> Option<(RowKey<'_>, Arguments<'_>)> {
-        let (id, mut words) = entry(self.collection.elements.beginning_at(index, self.memory));
-        (id == StreamId(0)).then_some(())?;
-        let (group, kind, name) = (words.next()?, *words.next()?.first()?, words.next()?);
-        (group.len().max(name.len()) <= NAME_BYTES_MAX).then_some(())?;
-        Some((RowKey { group, kind, name, id: id_of(words.next()) }, words))
-    }
-
     pub(super) fn row_at(&self, index: usize) -> (RowKey<'_>, Arguments<'_>) {
-        self.row(index).unwrap_or_default()
+        row(self.collection.elements.beginning_at(index, self.memory)).unwrap_or_default()
     }
 
-    fn first_row_not(&self, is_before: impl Fn(RowKey<'_>) -> bool) -> usize {
-        let all = 1..self.collection.count().max(1);
-        super::first_not(all, |index| self.row(index).is_some_and(|(key, _)| is_before(key)))
+    /// Returns the index of the first element that is not a row for which `is_before` holds, and
+    /// that element if it is at hand.
+    fn first_row_not(&self, is_before: impl Fn(RowKey<'_>) -> bool) -> (usize, Option<&[u8]>) {
+        let is_before = |element: &[u8]| row(element).is_some_and(|(key, _)| is_before(key));
+        self.collection.elements.partition_point(self.memory, is_before)
     }
 
     /// The consecutive rows from `first` on whose keys satisfy `holds`.
     fn rows_from(&self, first: RowKey<'_>, holds: impl Fn(RowKey<'_>) -> bool) -> Range<usize> {
-        let start = self.first_row_not(|key| key < first);
-        start..self.first_row_not(|key| key < first || holds(key)).max(start)
+        let (start, _) = self.first_row_not(|key| key < first);
+        start..self.first_row_not(|key| key < first || holds(key)).0.max(start)
     }
 
     pub(super) fn rows_of_group(&self, group: &[u8]) -> Range<usize> {
@@ -132,23 +134,26 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.rows_from(first, |key| key <= first.at(last))
     }
 
-    /// Returns a row's index, or else its insertion point.
-    fn find_row(&self, key: RowKey<'_>) -> Result<usize, usize> {
-        let index = self.first_row_not(|other| other < key);
-        let is_there =
-            index < self.collection.count() && self.row(index).is_some_and(|it| it.0 == key);
-        if is_there { Ok(index) } else { Err(index) }
+    /// Returns a row's index and values, or else its insertion point.
+    fn find_row(&self, key: RowKey<'_>) -> Result<(usize, Arguments<'_>), usize> {
+        let (index, element) = self.first_row_not(|other| other < key);
+        let elements = &self.collection.elements;
+        let next = || (index < elements.count()).then(|| elements.beginning_at(index, self.memory));
+        match element.or_else(next).and_then(row) {
+            Some((found, values)) if found == key => Ok((index, values)),
+            _ => Err(index),
+        }
     }
 
     pub(super) fn values(&self, key: RowKey<'_>) -> Option<Arguments<'_>> {
-        Some(self.row_at(self.find_row(key).ok()?).1)
+        Some(self.find_row(key).ok()?.1)
     }
 
     /// Stores all rows, or none if memory runs out: replaced rows stay until all are inserted.
     pub(super) fn put_rows(&mut self, rows: &[NewRow<'_>]) -> Outcome {
         let (mut inserted, mut replaced) = (Vec::new(), Vec::new());
         for row in rows {
-            let found = self.find_row(row.key);
+            let found = self.find_row(row.key).map(|(index, _)| index);
             let index = found.unwrap_or_else(|index| index);
             if let Err(refusal) = self.insert_entry(index, StreamId(0), &row.words) {
                 for index in inserted.into_iter().rev() {
@@ -174,7 +179,9 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     }
 
     pub(super) fn remove_row(&mut self, key: RowKey<'_>) {
-        self.find_row(key).into_iter().for_each(|index| self.remove_rows(index..index + 1));
+        if let Ok((index, _)) = self.find_row(key) {
+            self.remove_rows(index..index + 1);
+        }
     }
 
     pub(super) fn pending(&self, group: &[u8], id: StreamId) -> Option<Pending> {
@@ -189,9 +196,18 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// Removes a pending entry. Returns false if the entry was not pending.
     pub(super) fn remove_pending(&mut self, group: &[u8], id: StreamId) -> bool {
-        let Some(old) = self.pending(group, id) else { return false };
-        self.remove_row(Kind::Pending.of(group).at(id));
-        self.remove_row(Kind::Owned.of(group).named(&old.consumer).at(id));
+        let Ok((index, mut values)) = self.find_row(Kind::Pending.of(group).at(id)) else {
+            return false;
+        };
+        let Some(consumer) = values.next().filter(|name| name.len() <= NAME_BYTES_MAX) else {
+            return false;
+        };
+        // The consumer's row comes before the group's.
+        let owned = self.find_row(Kind::Owned.of(group).named(consumer).at(id)).map(|it| it.0);
+        self.remove_rows(index..index + 1);
+        if let Some(owned) = owned.ok().filter(|owned| *owned < index) {
+            self.remove_rows(owned..owned + 1);
+        }
         true
     }
 

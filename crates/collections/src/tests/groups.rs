@@ -92,3 +92,16 @@ fn a_forged_name_is_not_multiplied() {
     let reply = bench.ask(XInfoStream, "1 FULL");
     assert!(reply.contains("pel-count :10") && reply.len() < 1000, "{reply:.1000}");
 }
+
+#[test]
+fn ids_are_not_checked_without_a_stream_or_a_group() {
+    let invalid = format!("-{}", ringlane_types::stream_id::INVALID_STREAM_ID);
+    Bench::new(ValueType::Stream).replies(&[
+        (XDel, "bad", ":0"),
+        (XAck, "1 group bad", ":0"),
+        (XGroupCreate, "1 group 0 MKSTREAM", "+OK"),
+        (XAck, "1 other bad", ":0"),
+        (XAck, "1 group bad", &invalid),
+        (XDel, "bad", &invalid),
+    ]);
+}
