@@ -11,19 +11,23 @@
 //! sparse   00xxxxxx: x + 1 zeros    01xxxxxx xxxxxxxx: x + 1 zeros    1vvvvvxx: x + 1 times v + 1
 //! ```
 //!
-//! Rejected alternative: caching the count on a read, which would make PFCOUNT a write that must be
-//! logged and replicated.
+//! Redis caches the count in the value. That would make PFCOUNT a write that must be logged and
+//! replicated, so recent counts are kept apart instead, by a hash of the value.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use super::strings::kept;
 use super::{CallContext, Change, Item, Outcome, Refusal, TOO_LONG};
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 use ringlane_types::request::Value;
+use xxhash_rust::xxh3::xxh3_128;
 
 /// The cost of a count, in scans of the string: registers are unpacked one by one.
-pub(super) const COUNTING_PASSES: usize = 32;
+const COUNTING_PASSES: usize = 16;
+/// The number of recent counts that are kept.
+const COUNTS_KEPT: usize = 1024;
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
 /// The highest value that a hash gives a register.
@@ -90,6 +94,11 @@ pub(super) fn add(
     match &value {
         Some(value) if is_dense(value)? => return Ok(add_to_dense(elements, value, new, reply)),
         Some(_) if elements.0.is_empty() => {}
+        // Most elements raise no register, which shows without unpacking the value.
+        Some(value) if is_counted(elements, value)? => {
+            reply.integer(0);
+            return Ok(Change::Nothing);
+        }
         Some(value) => visit(value, |register| set.push(register))?,
         None => {}
     }
@@ -110,6 +119,14 @@ pub(super) fn add(
     set.dedup_by_key(|register| register.0);
     write(&set, new);
     if new.len() > context.value_bytes_max { Err(TOO_LONG) } else { Ok(kept(item, context)) }
+}
+
+/// Whether `elements` are a single one that raises no register of a sparse value.
+fn is_counted(mut elements: Arguments<'_>, value: &[u8]) -> Result<bool, Refusal> {
+    let (Some(element), None) = (elements.next(), elements.next()) else { return Ok(false) };
+    let ((wanted, rank), mut is_counted) = (register_of(element), false);
+    visit_runs(value, |run, held| is_counted |= run.contains(&wanted) && held >= rank)?;
+    Ok(is_counted)
 }
 
 /// PFADD on a dense value. Overwrites only the range from the first to the last changed byte.
@@ -142,15 +159,55 @@ fn add_to_dense(
     Change::Overwrite { at: from }
 }
 
-/// PFCOUNT of one key.
-pub(super) fn count(item: Option<&Item<'_>>, reply: &mut DataWriter<'_>) -> Outcome {
-    let mut histogram = [0; 64];
-    if let Some(item) = item {
-        visit(&whole(item)?, |(_, rank)| histogram[rank as usize] += 1)?;
-    }
-    histogram[0] = REGISTERS as u32 - histogram.iter().sum::<u32>();
-    reply.integer(estimate(histogram));
+/// The counts of recently counted values, each with the hash of its value. Empty until the first.
+#[derive(Debug, Default)]
+pub(super) struct RecentCounts(Vec<Option<(u128, i64)>>);
+
+/// PFCOUNT of one key. Adds the work of counting to `read_bytes`.
+pub(super) fn count(
+    item: Option<&Item<'_>>,
+    recent: &mut RecentCounts,
+    read_bytes: &mut usize,
+    reply: &mut DataWriter<'_>,
+) -> Outcome {
+    let Some(value) = item.map(whole).transpose()? else {
+        reply.integer(0);
+        return Ok(Change::Nothing);
+    };
+    let (is_dense, hash) = (is_dense(&value)?, xxh3_128(&value));
+    recent.0.resize(COUNTS_KEPT, None);
+    let kept = &mut recent.0[hash as usize % COUNTS_KEPT];
+    let count = match *kept {
+        Some((other, count)) if other == hash => count,
+        _ => {
+            *read_bytes += COUNTING_PASSES * value.len();
+            let histogram = if is_dense { dense_histogram(&value) } else { histogram(&value)? };
+            kept.insert((hash, estimate(histogram))).1
+        }
+    };
+    reply.integer(count);
     Ok(Change::Nothing)
+}
+
+/// How many registers have each value.
+fn histogram(value: &[u8]) -> Result<[u32; 64], Refusal> {
+    let mut histogram = [0; 64];
+    visit(value, |(_, rank)| histogram[rank as usize] += 1)?;
+    histogram[0] = REGISTERS as u32 - histogram.iter().sum::<u32>();
+    Ok(histogram)
+}
+
+/// Like [`histogram`], for a dense value. Neighbouring registers often have the same value, so each
+/// of four has counters of its own, and the increments do not wait for each other.
+fn dense_histogram(value: &[u8]) -> [u32; 64] {
+    let mut histograms = [[0; 64]; 4];
+    for &[low, middle, high] in value[HEADER_BYTES..].as_chunks().0 {
+        let bits = u32::from_le_bytes([low, middle, high, 0]) as usize;
+        for (place, histogram) in histograms.iter_mut().enumerate() {
+            histogram[bits >> (6 * place) & 63] += 1;
+        }
+    }
+    std::array::from_fn(|rank| histograms.iter().map(|it| it[rank]).sum())
 }
 
 fn whole<'s>(item: &Item<'s>) -> Result<Cow<'s, [u8]>, Refusal> {
@@ -177,6 +234,12 @@ fn visit(value: &[u8], mut visit: impl FnMut(Register)) -> Result<(), Refusal> {
         all.filter(|register| register.1 > 0).for_each(visit);
         return Ok(());
     }
+    visit_runs(value, |run, rank| run.for_each(|index| visit((index, rank))))
+}
+
+/// Visits the runs of equal registers of a sparse value in order, apart from those of zeros.
+#[inline]
+fn visit_runs(value: &[u8], mut visit: impl FnMut(Range<usize>, u8)) -> Result<(), Refusal> {
     let (mut codes, mut index) = (value[HEADER_BYTES..].iter().copied(), 0);
     while let Some(code) = codes.next() {
         let (rank, last) = match code >> 6 {
@@ -188,7 +251,7 @@ fn visit(value: &[u8], mut visit: impl FnMut(Register)) -> Result<(), Refusal> {
             return Err(CORRUPT);
         }
         if rank > 0 {
-            (index..=index + last).for_each(|index| visit((index, rank)));
+            visit(index..index + last + 1, rank);
         }
         index += last + 1;
     }
@@ -323,6 +386,29 @@ mod tests {
                 let error = log.count() as f64 / f64::from(number) - 1.0;
                 assert!(error.abs() < 0.03, "{error} at {number}");
                 assert_eq!(is_dense(&log.to_bytes()), Ok(number > 1024), "{number}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_value_is_counted_again_only_after_a_change() {
+        let (mut log, mut recent) = (HyperLogLog::default(), RecentCounts::default());
+        for elements in [0..100_u32, 100..5000, 5000..6000] {
+            for (index, rank) in elements.map(|number| register_of(&number.to_le_bytes())) {
+                log.0[index] = log.0[index].max(rank);
+            }
+            let bytes = log.to_bytes();
+            let item = Item {
+                value_type: ringlane_types::ValueType::String,
+                value: Value::Whole(&bytes),
+                flags: 0,
+                deadline: ringlane_types::time::Deadline::NEVER,
+                frequency: None,
+            };
+            for is_new in [true, false] {
+                let (mut reply, mut work) = (Vec::new(), 0);
+                count(Some(&item), &mut recent, &mut work, &mut DataWriter(&mut reply)).unwrap();
+                assert_eq!((reply, work > 0), (format!(":{}\r\n", log.count()).into(), is_new));
             }
         }
     }

@@ -84,6 +84,7 @@ pub struct Scratch {
     pub value: Vec<u8>,
     /// The work spent on the old value, as an equivalent number of scanned bytes.
     pub read_bytes: usize,
+    counts: hyperloglog::RecentCounts,
 }
 
 /// Returns the value for [`Change::Replace`]. SET's value is borrowed from the request, not copied.
@@ -135,7 +136,7 @@ pub fn run(
     scratch.reply.clear();
     scratch.value.clear();
     scratch.read_bytes = item.map_or(0, |item| item.value.len()) * passes(call.function);
-    let Scratch { reply, value, .. } = scratch;
+    let Scratch { reply, value, read_bytes, counts } = scratch;
     let mut reply = DataWriter(reply);
     let mut arguments = call.arguments;
     let outcome = match call.function {
@@ -171,7 +172,7 @@ pub fn run(
         KeyCommand::ContinueReply => Err("ERR only a shard has long answers"),
         KeyCommand::ElementBytesMax => Err("ERR only a shard has collections"),
         KeyCommand::PfAdd => hyperloglog::add(arguments, item, context, value, &mut reply),
-        KeyCommand::PfCount => hyperloglog::count(item, &mut reply),
+        KeyCommand::PfCount => hyperloglog::count(item, counts, read_bytes, &mut reply),
         KeyCommand::CopyOut | KeyCommand::CopyIn => unreachable!("only a shard has collections"),
         KeyCommand::Lease | KeyCommand::Fill | KeyCommand::Report => {
             Err("ERR no prefix of --backed applies")
@@ -194,8 +195,7 @@ pub fn run(
 fn passes(function: KeyCommand) -> usize {
     match function {
         KeyCommand::BitCount | KeyCommand::BitPos | KeyCommand::Digest => 1,
-        KeyCommand::DelIfEq | KeyCommand::DelEx => 1,
-        KeyCommand::PfCount => hyperloglog::COUNTING_PASSES,
+        KeyCommand::DelIfEq | KeyCommand::DelEx | KeyCommand::PfCount => 1,
         _ => 0,
     }
 }
