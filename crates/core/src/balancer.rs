@@ -5,7 +5,8 @@
 //! throughput rises, the number returns, and the next trial waits longer.
 //!
 //! The number falls after a calm second. Threads that wake each other use up to twice the CPU of
-//! one thread, so it falls on trial too if the load might just fit.
+//! one thread, so it falls on trial too if the load might just fit, or if fewer threads have handled
+//! more than the node handles now.
 
 use std::time::Duration;
 
@@ -91,12 +92,15 @@ impl Backoff {
 /// The latest change, while its effect is not known.
 #[derive(Clone, Copy, Debug)]
 enum Trial {
-    /// The number has grown from `threads`, which had this throughput.
-    Growth {
-        threads: usize,
-        throughput: f64,
-    },
+    Growth(Baseline),
     Shrink,
+}
+
+/// The throughput of a number of saturated threads, from which the number has grown.
+#[derive(Clone, Copy, Debug)]
+struct Baseline {
+    threads: usize,
+    throughput: f64,
 }
 
 /// The policy for one node. Times are the node's uptime.
@@ -111,7 +115,13 @@ pub struct Balancer {
     moved_at: Duration,
     /// Since when no thread has been saturated, and the most CPUs that a period has used since.
     calm: (Duration, f64),
+    /// Whether the load had begun before this period, whose throughput is then not too low.
+    is_steady: bool,
     trial: Option<Trial>,
+    /// The growths that have led to the current number, in order.
+    baselines: Vec<Baseline>,
+    /// When the throughput has last reached the latest baseline.
+    gained_at: Duration,
     growth: Backoff,
     shrink: Backoff,
 }
@@ -126,7 +136,10 @@ impl Balancer {
             period_began: Duration::ZERO,
             moved_at: Duration::ZERO,
             calm: (Duration::ZERO, 0.0),
+            is_steady: false,
             trial: None,
+            baselines: Vec::new(),
+            gained_at: Duration::ZERO,
             growth: Backoff::default(),
             shrink: Backoff::default(),
         }
@@ -155,6 +168,8 @@ impl Balancer {
         (threads != self.threads).then(|| {
             self.moved_at = now + move_time + Duration::from_millis(2);
             (self.threads, self.period_began, self.calm) = (threads, self.moved_at, (now, 0.0));
+            (self.is_steady, self.gained_at) = (true, now);
+            self.baselines.retain(|baseline| baseline.threads < threads);
             threads
         })
     }
@@ -166,7 +181,9 @@ impl Balancer {
 
     /// Whether more threads have lost much throughput for a fifth of a period.
     fn has_collapsed(&self) -> bool {
-        let Some(Trial::Growth { throughput: before, .. }) = self.trial else { return false };
+        let Some(Trial::Growth(Baseline { throughput: before, .. })) = self.trial else {
+            return false;
+        };
         before >= THROUGHPUT_MIN
             && self.loads.iter().filter(|load| load.elapsed >= PERIOD / 5).count() >= self.threads
             && self.throughput() < before * COLLAPSE_SHARE
@@ -178,13 +195,14 @@ impl Balancer {
         let cpus: f64 = loads.clone().map(|it| it.per_second(it.busy.as_secs_f64())).sum();
         let saturated = loads.filter(|load| load.is_saturated()).map(|load| load.cores).max();
         match self.trial {
-            Some(Trial::Growth { threads, throughput: before }) => {
+            Some(Trial::Growth(baseline @ Baseline { threads, throughput: before })) => {
                 self.trial = None;
                 if before >= THROUGHPUT_MIN && throughput < before * GAIN_MIN {
                     self.growth.fail(now + pause, GROWTH_BACKOFF_MAX);
                     return threads;
                 }
                 self.growth = Backoff::default();
+                self.baselines.push(baseline);
             }
             Some(Trial::Shrink) if saturated.is_some() => {
                 self.trial = None;
@@ -192,12 +210,18 @@ impl Balancer {
             }
             _ => {}
         }
+        if let Some(threads) = self.regretted_growth(throughput, cpus, now, pause) {
+            self.trial = Some(Trial::Shrink);
+            return threads;
+        }
+        let is_steady = std::mem::replace(&mut self.is_steady, saturated.is_some());
         if let Some(cores) = saturated {
             self.calm = (now, 0.0);
-            if cores == 1 || self.threads == self.threads_max || now < self.growth.until {
+            let may_grow = cores > 1 && self.threads < self.threads_max;
+            if !may_grow || !is_steady || now < self.growth.until {
                 return self.threads;
             }
-            self.trial = Some(Trial::Growth { threads: self.threads, throughput });
+            self.trial = Some(Trial::Growth(Baseline { threads: self.threads, throughput }));
             return (2 * self.threads).min(self.threads_max);
         }
         self.calm.1 = self.calm.1.max(cpus);
@@ -206,6 +230,25 @@ impl Balancer {
         }
         let (_, cpus) = std::mem::replace(&mut self.calm, (now, 0.0));
         self.shrink_for(cpus, now)
+    }
+
+    /// The former number of threads, if for some time the node has used more CPUs than those, and has
+    /// handled less. The load may have changed to one that makes the threads wait for each other.
+    fn regretted_growth(
+        &mut self,
+        throughput: f64,
+        cpus: f64,
+        now: Duration,
+        pause: Duration,
+    ) -> Option<usize> {
+        let baseline = self.baselines.last()?;
+        let is_worse = (THROUGHPUT_MIN..baseline.throughput).contains(&throughput)
+            && cpus > baseline.threads as f64;
+        if !is_worse {
+            self.gained_at = now;
+        }
+        let is_due = now >= self.shrink.until.max(self.gained_at + CALM + pause);
+        is_due.then_some(baseline.threads)
     }
 
     /// The number of threads after a calm time in which the node has used at most `cpus`.
@@ -304,6 +347,25 @@ mod tests {
         };
         assert_eq!(Node::new().run(1, load), [2, 1]);
         assert!(slow_ticks.get() <= 4);
+    }
+
+    #[test]
+    fn a_load_that_begins_slowly_is_no_gain_of_more_threads() {
+        let tick = std::cell::Cell::new(0);
+        let load = |threads| match (tick.replace(tick.get() + 1), threads) {
+            (..10, _) => (8.0, 2.0),
+            (_, 1) => (8.0, 10.0),
+            _ => (8.0, 4.0),
+        };
+        assert_eq!(Node::new().run(1, load), [2, 1]);
+    }
+
+    #[test]
+    fn threads_are_merged_when_the_load_changes_to_one_that_they_slow_down() {
+        let mut node = Node::new();
+        assert_eq!(node.run(1, |_| (1.9, 10.0)), [2]);
+        let scripts = |threads| if threads == 1 { (1.0, 8.0) } else { (1.6, 1.0) };
+        assert_eq!(node.run(2, scripts), [1, 2, 1]);
     }
 
     #[test]
