@@ -293,10 +293,7 @@ fn a_certificate_gives_the_rights_of_its_user_and_no_more() {
     let scene = Scene::start(&authority.issue("node"), &flags);
     let alice = authority.client(&TLS13, Some(&authority.issue("alice")));
     scene.connect(&alice).expect("mg own\r\nmg a\r\n", "EN\r\nCLIENT_ERROR permission denied\r\n");
-    let (mut redis, refusal) = (
-        scene.connect(&alice),
-        "-NOPERM this user has no permissions to access a key of the 'keys' command",
-    );
+    let (mut redis, refusal) = (scene.connect(&alice), "-NOPERM No permissions to access a key");
     for _ in 0..2 {
         redis.expect(resp::command(&["KEYS", "*"]), refusal);
         redis.expect(resp::command(&["RESET"]), "\r\n+RESET\r\n");

@@ -9,7 +9,7 @@
 use crate::{Batch, BoundedOutput, Engine, Outbox, ParsedRequest, Session, WORK_WEIGHT, quantum};
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::{
-    OUT_OF_MEMORY, RespCommand, RespDecoder, RespQuery, TransactionCommand,
+    DISCARDED_BECAUSE, OUT_OF_MEMORY, RespCommand, RespDecoder, RespQuery, TransactionCommand,
 };
 use ringlane_protocol::{
     AdminCommand, AdminReply, Decoder, ImmediateReply, ReplyContext, ReplyForm, Step, encode_admin,
@@ -27,7 +27,6 @@ pub use acl::{Denials, Denied};
 
 const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in memory\r\n";
 const BUSY: &[u8] = b"-BUSY a script is running: wait, or use SCRIPT KILL or FUNCTION KILL\r\n";
-const DISCARDED: &str = "EXECABORT Transaction discarded because of: ";
 
 /// How a core treats requests for items while the node loads its data. Logins, statistics,
 /// settings and pub/sub work in every state.
@@ -331,6 +330,13 @@ impl Engine {
     ) {
         self.admission.record(session, reply_context, refusal);
         self.commands.call(&reply_context.form);
+        if let (Refusal::Forbidden(denial), ReplyForm::Resp(_)) = (refusal, reply_context.form)
+            && !reply_context.form.is_among_keys()
+        {
+            // This reply names the missing permission.
+            self.commands.end_with(&reply_context.form, &Response::Forbidden);
+            return reply_to_admin(session, reply_context, AdminReply::Forbidden(denial), out);
+        }
         let sequence = session.pipeline.reserve(reply_context);
         let completion = Completion::Response(&refusal.response());
         self.commands.end(session.pipeline.complete(sequence, completion, now, out));
@@ -398,10 +404,12 @@ impl Engine {
         let (prefix, has_reply) = match *step {
             Step::Transaction { reply_context, .. } => {
                 decoder.take_collected();
-                (DISCARDED, reply_context.form.has_reply())
+                (DISCARDED_BECAUSE, reply_context.form.has_reply())
             }
             // The transaction was discarded before, but this is the reason that Redis names.
-            Step::Reply { reply, .. } if RespDecoder::is_discarded_by(reply) => (DISCARDED, true),
+            Step::Reply { reply, .. } if RespDecoder::is_discarded_by(reply) => {
+                (DISCARDED_BECAUSE, true)
+            }
             _ => {
                 decoder.record_refusal();
                 ("", true)

@@ -17,6 +17,10 @@ const ABSENT: &str = "client|import-source cluster|addslots cluster|addslotsrang
 pub fn is_command(name: &str) -> bool {
     let compact = OPCODES.iter().map(|spec| &spec.command);
     let resp = RESP_COMMANDS.iter().map(|spec| &spec.command);
+    // The subcommands of an absent command are unknown.
+    let parent = name.split_once('|').map_or(name, |(parent, _)| parent);
     resp.chain(MEMCACHED_COMMANDS).chain(compact).any(|spec| spec.name.eq_ignore_ascii_case(name))
-        || ABSENT.split(' ').any(|absent| absent.eq_ignore_ascii_case(name))
+        || ABSENT
+            .split(' ')
+            .any(|absent| [name, parent].iter().any(|it| absent.eq_ignore_ascii_case(it)))
 }

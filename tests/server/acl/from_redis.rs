@@ -25,9 +25,10 @@ fn an_acl_file_of_redis_loads_with_hashes_and_commands_that_do_not_exist_here() 
     assert!(run(client, &format!("AUTH app {DIGEST}")).starts_with("-WRONGPASS"));
     assert_eq!(run(client, "AUTH app abc"), "+OK");
     assert_eq!(run(client, "SET app:1 1"), "+OK");
-    assert!(run(client, "SET other 1").starts_with("-NOPERM"));
+    assert_eq!(run(client, "SET other 1"), "-NOPERM No permissions to access a key");
     assert_eq!(run(client, &format!("ACL SETUSER new on >abc !{DIGEST}")), "+OK");
     assert!(run(client, "AUTH new abc").starts_with("-WRONGPASS"));
+    assert_eq!(run(client, "ACL SETUSER new +debug|digest"), "+OK");
     for rule in ["#abc", "-flushal"] {
         assert!(run(client, &format!("ACL SETUSER new {rule}")).starts_with("-ERR"), "{rule}");
     }
@@ -36,6 +37,12 @@ fn an_acl_file_of_redis_loads_with_hashes_and_commands_that_do_not_exist_here() 
     let entry = run(client, "ACL LOG 1");
     assert!(entry.starts_with("count :1 reason auth context toplevel object"), "{entry}");
     assert!(entry.contains(" entry-id :2 timestamp-created :"), "{entry}");
+    assert_eq!(run(client, "ACL SETUSER app -set"), "+OK");
+    let client = &mut server.connect();
+    assert_eq!(run(client, "AUTH app abc"), "+OK");
+    assert!(run(client, "SET app:1 1").ends_with(" has no permissions to run the 'set' command"));
+    assert_eq!(run(client, "RESET"), "+RESET");
+    assert!(run(client, "EXEC").starts_with("-EXECABORT Transaction discarded because of: NOAUTH"));
 }
 
 #[test]

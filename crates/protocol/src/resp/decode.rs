@@ -73,6 +73,9 @@ use multi_key::KeysLeft;
 pub use raw_command::{RawCommand, RawCommandWord};
 pub use transaction::{Collected, Watched};
 
+/// The beginning of the error of an EXEC that is itself refused.
+pub const DISCARDED_BECAUSE: &str = "EXECABORT Transaction discarded because of: ";
+
 /// The decoder of one connection.
 #[derive(Debug, Default)]
 pub struct RespDecoder {
@@ -391,7 +394,10 @@ impl RespDecoder {
                 Err(wrong_number(command))
             }
             Ok(command) if self.mode == Mode::Unauthenticated && !command.has(flags::NO_AUTH) => {
-                Err(UNAUTHENTICATED.into())
+                Err(match command {
+                    RespCommand::Exec => format!("{DISCARDED_BECAUSE}{UNAUTHENTICATED}").into(),
+                    _ => UNAUTHENTICATED.into(),
+                })
             }
             Ok(_) if denial.is_some() => {
                 self.record_refusal();

@@ -330,6 +330,7 @@ pub(super) fn denial_text(denial: Denial, command: RespCommand) -> String {
 pub fn encode_admin(command: RespCommand, reply: AdminReply, out: &mut impl Output) {
     match reply {
         AdminReply::Done | AdminReply::StatsReset | AdminReply::LoggedIn => out.bytes(b"+OK\r\n"),
+        AdminReply::Forbidden(Denial::Key) => error("NOPERM No permissions to access a key", out),
         AdminReply::Forbidden(denial) => {
             error(&format!("NOPERM this user {}", denial_text(denial, command)), out);
         }
