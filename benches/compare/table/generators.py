@@ -135,6 +135,8 @@ class ValkeyBenchmark:
     rate: float = 0
 
     def warm_up(self, seconds: float) -> None:
+        if self.load.fill:
+            self.send(self.load.fill, 3 * (self.load.keys or 1), 16, seconds)
         # The first run is the smallest possible, too short for the generator's own clock.
         self.prepare(0)
         start = time.monotonic()
@@ -163,12 +165,16 @@ class ValkeyBenchmark:
 
     def run(self, seconds: float) -> Outcome:
         count = self.count(seconds)
-        flags = f"-h {HOST} -p {self.server.port} -c 50 -P {self.load.pipeline} -n {count} --csv"
-        if self.load.keys:
-            flags += f" -r {self.load.keys}"
-        _, cpus = placement(self.layout)
-        output = execute(self.program, [*flags.split(), *self.load.words], cpus, seconds)
+        output = self.send(self.load.words, count, self.load.pipeline, seconds)
         result = next(csv.DictReader(output.splitlines()))
         # Its clock counts milliseconds, so it reports an infinite rate for a shorter run.
         rate = min(float(result["rps"]), count * 1000)
         return Outcome(count, rate, float(result["p99_latency_ms"]) * 1000)
+
+    def send(self, words: Sequence[str], count: int, pipeline: int, seconds: float) -> str:
+        flags = f"-h {HOST} -p {self.server.port} -c 50 -P {pipeline} -n {count} --csv"
+        flags += f" -d {self.load.value_bytes}"
+        if self.load.keys:
+            flags += f" -r {self.load.keys}"
+        _, cpus = placement(self.layout)
+        return execute(self.program, [*flags.split(), *words], cpus, seconds)

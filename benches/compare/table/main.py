@@ -22,7 +22,7 @@ from pathlib import Path
 from generators import Generator, Memtier, Ringload, ValkeyBenchmark
 from measure import find_tracer, sample, system_calls
 from report import HEADER, Cell, Comparison
-from rows import AGAINST_OWN_ONE_CORE, ONE_CORE_AGAINST_BASELINE, ROWS, Command, Layout, Row, Target
+from rows import ONE_CORE_AGAINST_BASELINE, ROWS, Command, Layout, Row, Target
 from servers import CPUS, HOST, Failure, Kind, Running, Server, ask, encode, started
 
 TRACED_SECONDS = 0.2
@@ -86,9 +86,9 @@ def opponents(options: argparse.Namespace, row: Row, cores: int) -> dict[Entrant
     }
     # Against itself, Ringlane speaks a protocol in which it is measured anyway.
     protocol = min((it.protocol for it in found), default="redis")
-    if row.layout is Layout.ONE_CPU and cores > 1:
+    if row.own_target and cores > 1:
         one_core = Server("own one core", Kind.RINGLANE, options.ringlane)
-        found[Entrant(one_core, 1, protocol)] = AGAINST_OWN_ONE_CORE
+        found[Entrant(one_core, 1, protocol)] = row.own_target
     if options.baseline:
         baseline = Server("baseline", Kind.RINGLANE, options.baseline)
         if row.layout is Layout.ROUTED:

@@ -101,6 +101,8 @@ def ringlane_commands(server: Server, layout: Layout, cores: int, ports: range) 
     if cores > len(cpus):
         # Only --cpus allows more cores than CPUs, and it changes the default of --pin.
         command += f" --cpus {listed((cpus * cores)[:cores])} --pin auto"
+    if layout is Layout.PINNED:
+        command += " --consolidate off"
     if layout is Layout.ROUTED:
         command += f" --shard-ports {ports[6]}"
     if layout is not Layout.CLUSTER:
