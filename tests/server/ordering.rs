@@ -113,6 +113,13 @@ fn no_command_comes_between_a_push_and_the_client_that_waits_for_it() {
         ("BLMOVE KEY taken LEFT LEFT 0", "RPUSH KEY job", "LPOP KEY", "$-1"),
         ("BLMOVE KEY taken LEFT LEFT 0", "RPUSH KEY job", "BLMOVE KEY other LEFT LEFT 0.01", "*-1"),
         ("BZPOPMIN KEY 0", "ZADD KEY 1 job", "ZPOPMIN KEY", ""),
+        ("BZPOPMIN KEY 0", "ZADD KEY 1 job", "ZREM KEY job", ":0"),
+        ("BZPOPMIN KEY 0", "ZADD KEY 1 job", "MULTI; ZREM KEY job; EXEC", ":0"),
+        ("BLPOP KEY 0", "RPUSH KEY job", "DEL KEY", ":0"),
+        ("BLPOP KEY 0", "RPUSH KEY job", "DEL missing KEY", ":0"),
+        ("BLPOP KEY 0", "RPUSH KEY job", "EXISTS KEY", ":0"),
+        ("BLPOP KEY 0", "RPUSH KEY job", "TYPE KEY", "+none"),
+        ("BLMOVE KEY taken LEFT LEFT 0", "RPUSH KEY job", "EXPIRE KEY 0", ":0"),
     ];
     for flags in [&["-t", "1"][..], &["--cpus", "0,0"], &["--cpus", "0,0", "--consolidate", "on"]] {
         let server = Server::start(flags);
@@ -154,6 +161,54 @@ fn beside(server: &Server, clients: usize, commands: &str, check: impl FnOnce())
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(check));
         is_done.store(true, Relaxed);
         outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    });
+}
+
+#[test]
+fn a_blocking_pop_never_passes_over_a_key_that_was_filled_first() {
+    let server = start(&THREADS);
+    let (producer, consumer) = (&mut server.connect(), &mut server.connect());
+    for [first, .., last] in [TAGS, [5, 1, 2, 3, 4, 0].map(|at| TAGS[at])] {
+        for _ in 0..1000 {
+            send(
+                consumer,
+                &format!("BLPOP {first} {} {last} 0", TAGS[1..TAGS.len() - 1].join(" ")),
+            );
+            pipeline(producer, &format!("RPUSH {first} data; RPUSH {last} stop"));
+            assert_eq!(reply(consumer), format!("{first} data"));
+            assert_eq!(run(consumer, &format!("BLPOP {first} {last} 0")), format!("{last} stop"));
+        }
+    }
+}
+
+#[test]
+fn no_protocol_sees_a_part_of_a_write_of_several_keys() {
+    let server = start(&THREADS);
+    let set_all =
+        |number: u32| format!("MSET {}", TAGS.map(|key| format!("{key} {number}")).join(" "));
+    let (writer, is_done) = (&mut server.connect(), &AtomicBool::new(false));
+    pipeline(writer, &set_all(0));
+    std::thread::scope(|scope| {
+        for _ in 0..2 {
+            let (mut redis, mut memcached) = (server.connect(), server.connect());
+            scope.spawn(move || {
+                let mut newest = 0;
+                while !is_done.load(Relaxed) {
+                    let values = run(&mut redis, &format!("MGET {}", TAGS.join(" ")));
+                    let values = Vec::from_iter(values.split(' '));
+                    assert!(values.iter().all(|it| *it == values[0]), "{values:?}");
+                    for key in TAGS {
+                        let value = String::from_utf8(memcached.fetch(key).unwrap()).unwrap();
+                        let number: u32 = value.parse().unwrap();
+                        assert!(std::mem::replace(&mut newest, number) <= number);
+                    }
+                }
+            });
+        }
+        for number in (1..4000).step_by(4) {
+            pipeline(writer, &[0, 1, 2, 3].map(|more| set_all(number + more)).join("; "));
+        }
+        is_done.store(true, Relaxed);
     });
 }
 

@@ -139,6 +139,7 @@ impl BlockedPops {
             is_listed: false,
             is_tracked: matches!(form, ReplyForm::Resp(form) if form.is_tracked()),
         };
+        client.announce(cx.engine, true);
         self.waiters.insert(id, client);
         self.attempt(cx, id, 0, mesh);
     }
@@ -272,6 +273,7 @@ impl BlockedPops {
         let client = self.waiters.remove(id).expect("the client is waiting");
         cx.clients.memory().record_peak(self.bytes);
         self.bytes -= client.bytes;
+        client.announce(cx.engine, false);
         self.for_capacity.remove(&id);
         if let Some(connection) = cx.clients.named(client.to.token) {
             connection.lists.leave(List::Blocked);
@@ -399,6 +401,13 @@ struct BlockedClient {
 }
 
 impl BlockedClient {
+    /// See [`Engine::record_blocked`]. The readers of a stream take nothing from each other.
+    fn announce(&self, engine: &Engine, is_blocked: bool) {
+        if self.taking.value_type() != ValueType::Stream {
+            self.keys.iter().for_each(|key| engine.record_blocked(key.get(), is_blocked));
+        }
+    }
+
     /// Whether the client is gone. A half-closed client still gets an element that is there at
     /// once.
     fn has_left(&self, clients: &mut Clients) -> bool {

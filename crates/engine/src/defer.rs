@@ -5,6 +5,7 @@
 //! standalone node, whose requests are *serial*, that is every request.
 
 use super::cluster::ReplicaRequest;
+use super::router::Router;
 use super::{BoundedOutput, Engine, Outbox, ParsedRequest, Session};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::pipeline::{
@@ -60,13 +61,14 @@ impl Engine {
     fn wait(
         &self,
         request: &mut Request<'_>,
-        order: Order,
+        (order, is_here): (Order, bool),
         reply_context: &ReplyContext<'_>,
         pipeline: &mut Pipeline,
         outbox: &mut impl Outbox,
     ) -> u32 {
         let (allowed, is_limited) = self.limit_reply(request, pipeline, outbox);
-        let is_loose = is_limited || self.storage.may_be_overtaken();
+        // Later requests for a key of this core could execute at once.
+        let is_loose = is_limited || is_here || self.storage.may_be_overtaken();
         pipeline.reserve_allowed(reply_context, allowed, order.loose_if(is_loose))
     }
 
@@ -140,6 +142,29 @@ impl Engine {
         self.transactions.locks.hold(hash) || self.transactions.tickets.are_pending()
     }
 
+    /// Like `must_queue`, for a request with this `order`.
+    #[inline]
+    fn must_queue_in(&self, order: Order, hash: KeyHash) -> bool {
+        match order.is_serial() {
+            true => self.must_queue(hash),
+            false => {
+                self.transactions.locks.hold(hash)
+                    || self.transactions.tickets.are_ordered_pending()
+            }
+        }
+    }
+
+    /// Adds a request to the pipeline without issuing it: see [`Pipeline::defer`].
+    pub(super) fn defer(
+        router: &Router,
+        pipeline: &mut Pipeline,
+        (request, reply_context): (&Request<'_>, &ReplyContext<'_>),
+        order: Order,
+        value_bytes: Option<u32>,
+    ) {
+        pipeline.defer(reply_context, order, value_bytes, &router.unmapped(request));
+    }
+
     /// Whether a request must be put off until a blocked client has taken its elements.
     #[inline]
     pub(super) fn yields_to_blocked(&self, request: &Request<'_>) -> bool {
@@ -165,10 +190,10 @@ impl Engine {
         self.commands.call(&reply_context.form);
         let order = self.order_of(request, reply_context.form);
         if pipeline.conflicts(order) {
-            return pipeline.defer(reply_context, order, None, &self.router.unmapped(request));
+            return Self::defer(&self.router, pipeline, (request, reply_context), order, None);
         }
-        if is_here && (!order.is_serial() || pipeline.is_empty() && !self.must_queue(request.hash))
-        {
+        let is_due = !order.is_serial() || pipeline.is_empty();
+        if is_here && is_due && !self.must_queue_in(order, request.hash) {
             return self.execute_limited(request, order, reply_context, pipeline, now, out);
         }
         if self.has_adjustments {
@@ -177,7 +202,7 @@ impl Engine {
         }
         let sequence = match order.is_serial() {
             true => self.wait_in_series(request, order, reply_context, pipeline, outbox),
-            false => self.wait(request, order, reply_context, pipeline, outbox),
+            false => self.wait(request, (order, is_here), reply_context, pipeline, outbox),
         };
         let consistency = reply_context.form.consistency(pipeline.consistency);
         match point {
@@ -207,7 +232,7 @@ impl Engine {
         out: &mut impl BoundedOutput,
     ) {
         if self.yields_to_blocked(request) {
-            return pipeline.defer(reply_context, order, Some(0), &self.router.unmapped(request));
+            return Self::defer(&self.router, pipeline, (request, reply_context), order, Some(0));
         }
         if let Some(reply_limit) = request.operation.reply_limit() {
             *reply_limit = ReplyLimit(COPIED_BYTES_MAX);
@@ -215,12 +240,8 @@ impl Engine {
         let mut failure = Failure::default();
         self.storage.execute_standalone(request, now, |response| match response {
             Response::ReplyTooLarge { value_bytes, .. } => {
-                pipeline.defer(
-                    reply_context,
-                    order,
-                    Some(*value_bytes),
-                    &self.router.unmapped(request),
-                );
+                let asked = (&*request, reply_context);
+                Self::defer(&self.router, pipeline, asked, order, Some(*value_bytes));
             }
             response => {
                 failure = Failure::of(&reply_context.form, response);
@@ -287,6 +308,15 @@ impl Engine {
             if pipeline.is_behind(position) || needs_slices(deferred) {
                 continue;
             }
+            if deferred.form().is_among_keys()
+                && let Some(group) = pipeline.group_of(position)
+            {
+                match self.repeat_group(group, pipeline, now, out, outbox) {
+                    Ok(()) => from = 0,
+                    Err(awaited) => return awaited,
+                }
+                continue;
+            }
             let request = codec::decode_request(&deferred.request).expect("encoded by a core");
             let mut request = self.router.mapped(&request);
             let owner = self.router.owner(&request);
@@ -307,10 +337,8 @@ impl Engine {
             if is_local && self.transactions.locks.are_all_taken() {
                 return Awaited::Others;
             }
-            let is_queued = match order.is_serial() {
-                true => position > 0 || self.must_queue(request.hash),
-                false => self.transactions.locks.hold(request.hash),
-            };
+            let is_queued =
+                order.is_serial() && position > 0 || self.must_queue_in(order, request.hash);
             if is_local && !is_queued {
                 let has_done_much = self.storage.shard.work().wrapping_sub(work) > WORK_MAX;
                 if has_done_much || self.yields_to_blocked(&request) {
@@ -486,13 +514,6 @@ impl<O: Output> Output for Copied<'_, O> {
     fn value(&mut self, value: &Value<'_>, _item: Option<ItemRef>) {
         self.0.value(value, None);
     }
-}
-
-/// Encodes a request, so that it can outlive its input buffer.
-pub(super) fn encoded(request: &Request<'_>) -> Vec<u8> {
-    let mut message = vec![0; codec::encoded_request_bytes(request)];
-    codec::encode_request(request, &mut message);
-    message
 }
 
 /// Writes a reply to `out`, or queues it after the pending replies.

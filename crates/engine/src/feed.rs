@@ -3,19 +3,20 @@
 
 use arrayvec::ArrayVec;
 
+use crate::multi_key::MultiKey;
 use crate::storage::{CLUSTERED, STANDALONE};
 use crate::{
     BATCH, Batch, BoundedOutput, Engine, EngineConfig, InputState, Outbox, ParsedRequest, Progress,
     Session, Stop, WORK_WEIGHT, quantum, timing,
 };
 use ringlane_protocol::command_stats::CommandId;
-use ringlane_protocol::pipeline::Pipeline;
+use ringlane_protocol::pipeline::{Pipeline, REPLY_LIMIT_BYTES_MIN};
 use ringlane_protocol::resp::TransactionCommand;
 use ringlane_protocol::{AdminCommand, Context, ImmediateReply, ReplyContext, Step, probable_key};
 use ringlane_ring::Point;
 use ringlane_shard::Shard;
 use ringlane_types::hash::{KeyHash, core_of};
-use ringlane_types::request::{Request, Response};
+use ringlane_types::request::{NEEDS_SLICES, Request, Response};
 use ringlane_types::time::Instant;
 
 /// Input bytes after which a batch ends even if it is not full. A long value may evict its own size
@@ -84,9 +85,7 @@ impl Engine {
                 (self.storage.shard.work(), timing::before_batch(&self.commands, &batch, outbox));
             // One unit is always charged for a non-request step, even if there is none.
             let mut taken = batch.len() as u32 + 1 + quantum::of_input(at - begun);
-            if self.has_locks()
-                || self.transactions.tickets.are_pending() && session.redis_decoder().is_some()
-            {
+            if self.is_contended_for(session, &batch) {
                 self.execute_contended(&mut batch, session, context.now, out, outbox);
             } else if self.storage.cluster.is_none() {
                 let pipeline = &mut session.pipeline;
@@ -151,13 +150,18 @@ impl Engine {
                     );
                 }
                 Some(Step::Transaction { consumed, command, reply_context }) => {
-                    if !session.pipeline.is_empty() {
-                        return session.stop_before(at, Stop::HeldBack);
-                    }
                     if let TransactionCommand::MultiKey(command, arguments, count) = command
-                        && self.splits_multi_key(session, (command, arguments, count), outbox)
+                        && self.splits(
+                            session,
+                            MultiKey { command, arguments, count },
+                            context,
+                            outbox,
+                        )
                     {
                         continue;
+                    }
+                    if !session.pipeline.is_empty() {
+                        return session.stop_before(at, Stop::HeldBack);
                     }
                     if self.holds_script_back(session, command, context.now, outbox) {
                         return session.stop_before(at, Stop::QuantumUsed);
@@ -413,7 +417,18 @@ impl Engine {
         neighbour_work
     }
 
-    /// Executes a batch while this core [is contended](Engine::is_contended).
+    /// Whether a request of the batch may have to wait for a lock, a ticket or a blocked client.
+    #[inline]
+    fn is_contended_for(&self, session: &Session, batch: &Batch<'_>) -> bool {
+        let tickets = &self.transactions.tickets;
+        self.has_locks()
+            || tickets.are_pending()
+                && (session.redis_decoder().is_some() || tickets.are_ordered_pending())
+            || (self.awaited_keys())
+                .is_some_and(|keys| batch.iter().any(|asked| keys.could_be_passed_by(asked)))
+    }
+
+    /// Executes a batch for which this core [is contended](Engine::is_contended_for).
     #[inline(never)]
     fn execute_contended(
         &mut self,
@@ -428,17 +443,29 @@ impl Engine {
             let is_here = asked.owner == self.router.core();
             self.traffic.taken += 1;
             self.traffic.forwarded += u64::from(!is_here);
-            let locks = &self.transactions.locks;
-            let is_locked = is_here && locks.hold(asked.request.hash);
-            match is_locked.then(|| self.order_of(&asked.request, asked.reply_context.form)) {
-                // Behind a script, requests wait in their connections, so that they fill no lane.
-                Some(order) if !order.is_serial() || locks.are_all_taken() => {
-                    self.commands.call(&asked.reply_context.form);
-                    let request = self.router.unmapped(&asked.request);
-                    pipeline.defer(&asked.reply_context, order, None, &request);
+            let ParsedRequest { request, reply_context, .. } = &*asked;
+            let (locks, order) =
+                (&self.transactions.locks, self.order_of(request, reply_context.form));
+            let value_bytes = if order.is_serial()
+                && !reply_context.form.is_among_keys()
+                && self.awaited_keys().is_some_and(|keys| keys.could_be_passed_by(asked))
+            {
+                if !is_here {
+                    self.storage.hooks.record_awaited(pipeline.end(), request);
                 }
-                _ => self.execute_in_order(asked, (is_here, None), pipeline, now, out, outbox),
-            }
+                Some((REPLY_LIMIT_BYTES_MIN + request.key.len()) as u32 | NEEDS_SLICES)
+            } else if is_here
+                && locks.hold(request.hash)
+                // Behind a script, requests wait in their connections, so that they fill no lane.
+                && (!order.is_serial() || locks.are_all_taken())
+            {
+                None
+            } else {
+                self.execute_in_order(asked, (is_here, None), pipeline, now, out, outbox);
+                continue;
+            };
+            self.commands.call(&reply_context.form);
+            Self::defer(&self.router, pipeline, (request, reply_context), order, value_bytes);
         }
     }
 

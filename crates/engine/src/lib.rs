@@ -45,6 +45,7 @@ use ringlane_types::users::User;
 const BATCH: usize = 24;
 
 mod admission;
+mod awaited_keys;
 mod backing;
 mod big_keys;
 mod blocked_clients;
@@ -55,6 +56,7 @@ mod defer;
 mod feed;
 mod hot_key_sampler;
 mod login;
+mod multi_key;
 mod neighbours;
 mod output;
 mod pipelined_writes;
@@ -313,7 +315,7 @@ pub struct Engine {
     transactions: Transactions,
     transaction_rules: TransactionRules,
     scripts: Option<Arc<ScriptHost>>,
-    /// The executor of scripts that run without a transaction, kept for its buffers.
+    /// The executor of programs that run without a transaction, kept for its buffers.
     inline_executor: Executor,
     pubsub: PubSub,
     traffic: Traffic,

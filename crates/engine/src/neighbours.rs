@@ -2,15 +2,21 @@
 //! same thread, so that a lightly loaded node costs what one core costs.
 //!
 //! This is only a shortcut. A request takes the mesh whenever the neighbour's other state could
-//! matter: locks, earlier tickets, loading, watchers, change notifications, a cluster, or a long reply.
+//! matter: locks, earlier tickets, loading, watchers, change notifications, a cluster, or a reply
+//! that has to wait for memory.
 
 use arrayvec::ArrayVec;
 
 use crate::defer::{COPIED_BYTES_MAX, Copied, write_reply};
 use crate::{BATCH, Batch, BoundedOutput, Engine, LoadingState, Outbox, ParsedRequest};
-use ringlane_protocol::pipeline::Pipeline;
-use ringlane_types::request::{ReplyLimit, Response};
+use crate::{WORK_WEIGHT, quantum};
+use ringlane_protocol::pipeline::{Claim, Pipeline};
+use ringlane_protocol::{ReplyContext, encode};
+use ringlane_types::request::{Operation, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
+
+/// Longest value that is copied from a neighbour's item straight to a connection's output.
+const COPIED_LONG_BYTES_MAX: u32 = 1 << 20;
 
 impl Engine {
     /// Whether this core may take the shortcut, as a client's core or as a neighbour.
@@ -36,6 +42,19 @@ impl Engine {
         }
     }
 
+    /// The engine of core `owner`, if that is a neighbour which can serve `request` at once.
+    #[inline]
+    pub(crate) fn free_neighbour<'o>(
+        &self,
+        owner: u32,
+        request: &Request<'_>,
+        outbox: &'o mut impl Outbox,
+    ) -> Option<&'o mut Engine> {
+        let neighbour = outbox.neighbour(owner, request.operation.may_change())?;
+        let is_free = !neighbour.is_contended() && !neighbour.yields_to_blocked(request);
+        (is_free && neighbour.allows_shortcut() && self.allows_shortcut()).then_some(neighbour)
+    }
+
     /// Executes a request for another core's key, if that core is a neighbour and can serve it at
     /// once. Returns the work of its shard. The connection must have no request in flight.
     #[inline]
@@ -47,27 +66,47 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> Option<u32> {
-        let neighbour = outbox.neighbour(*owner, request.operation.may_change())?;
-        if neighbour.is_contended() || !neighbour.allows_shortcut() || !self.allows_shortcut() {
-            return None;
-        }
-        if neighbour.yields_to_blocked(request) {
-            return None;
-        }
+        let neighbour = self.free_neighbour(*owner, request, outbox)?;
         // A value cannot be sent from its item, which only its own core may pin.
         let limit = request.operation.reply_limit();
         let former = limit.map(|limit| std::mem::replace(limit, ReplyLimit(COPIED_BYTES_MAX)));
         let shard = &mut neighbour.storage.shard;
         let before = shard.work();
         let response = shard.execute(request, now);
-        if let Response::ReplyTooLarge { .. } = response {
+        if let Response::ReplyTooLarge { value_bytes, .. } = response {
             *request.operation.reply_limit().expect("only these are put off") = former?;
-            return None;
+            let asked = (&*request, &*reply_context, *owner);
+            return self.copy_from_neighbour(asked, value_bytes, now, out, outbox);
         }
         self.commands.call(&reply_context.form);
         self.commands.end_with(&reply_context.form, &response);
         write_reply(reply_context, &response, pipeline, now, &mut Copied(out));
         neighbour.traffic.served += 1;
         Some(neighbour.storage.shard.work().wrapping_sub(before))
+    }
+
+    /// Serves a plain read of a neighbour's value of `value_bytes`, if there is memory for a copy.
+    /// The mesh would copy it twice. Returns the work.
+    #[cold]
+    fn copy_from_neighbour(
+        &mut self,
+        (request, reply_context, owner): (&Request<'_>, &ReplyContext<'_>, u32),
+        value_bytes: u32,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) -> Option<u32> {
+        let is_plain = matches!(request.operation, Operation::Get(_))
+            && !request.operation.may_change()
+            && !reply_context.form.copies_value();
+        let fits = value_bytes <= COPIED_LONG_BYTES_MAX && !out.is_full();
+        (is_plain && fits && outbox.reserve(value_bytes as usize, Claim::Usual)).then_some(())?;
+        let neighbour = outbox.neighbour(owner, false)?;
+        neighbour.traffic.served += 1;
+        let response = neighbour.storage.shard.execute(request, now);
+        self.commands.call(&reply_context.form);
+        self.commands.end_with(&reply_context.form, &response);
+        encode(reply_context, &response, now, &mut Copied(out));
+        Some(quantum::of_input(value_bytes as usize) / WORK_WEIGHT)
     }
 }

@@ -12,7 +12,8 @@
 //!
 //! A request of Redis' protocol executes at once, without a ticket, only if its connection has
 //! nothing in flight and its shard has served every ticket. Otherwise it takes the mesh, also to its
-//! own core. A transaction on several cores has its place in the same order: see
+//! own core. Requests of other protocols wait only for the tickets of pipelines and of commands on
+//! several keys. A transaction on several cores has its place in the same order: see
 //! `transaction::claims`. For reads that return unexecuted, see [`ringlane_protocol::pipeline`].
 //!
 //! Rejected alternative: sending a request only when the connection's earlier ones are on the same
@@ -22,21 +23,31 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use crate::Engine;
+use crate::awaited_keys::AwaitedKeys;
 
 /// Issues the tickets of a node's shards.
 #[derive(Clone, Debug)]
 pub struct Sequencer {
-    /// The number of tickets that each shard has issued.
-    issued: Arc<[AtomicU64]>,
+    issued: Arc<[Issued]>,
     /// Held while a core takes tickets that must have the same order on all shards.
     issuing: Arc<Mutex<()>>,
+    awaited: Arc<AwaitedKeys>,
+}
+
+/// The tickets of one shard. Each shard's counters have a cache line of their own.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct Issued {
+    count: AtomicU64,
+    /// The value of `count` after the last ticket whose requests are ordered among each other.
+    ordered: AtomicU64,
 }
 
 impl Sequencer {
     /// The sequencer of a node with this many cores.
     pub fn new(core_count: usize) -> Self {
-        let issued = (0..core_count).map(|_| AtomicU64::new(0)).collect();
-        Self { issued, issuing: Arc::default() }
+        let issued = (0..core_count).map(|_| Issued::default()).collect();
+        Self { issued, issuing: Arc::default(), awaited: Arc::new(AwaitedKeys::new()) }
     }
 
     /// Passes a ticket of each of the `cores` to `take`. No shard may learn of its ticket before this
@@ -48,7 +59,14 @@ impl Sequencer {
         mut take: impl FnMut(usize, u64),
     ) {
         let _issuing = are_ordered.then(|| self.issuing.lock().expect("issuing does not panic"));
-        cores.for_each(|core| take(core, self.issued[core].fetch_add(1, SeqCst)));
+        for core in cores {
+            let Issued { count, ordered } = &self.issued[core];
+            let ticket = count.fetch_add(1, SeqCst);
+            if are_ordered {
+                ordered.store(ticket + 1, SeqCst);
+            }
+            take(core, ticket);
+        }
     }
 }
 
@@ -75,7 +93,7 @@ impl Tickets {
     /// The number of tickets that the shard has issued.
     #[inline]
     pub(crate) fn issued(&self) -> u64 {
-        self.sequencer.as_ref().map_or(0, |it| it.issued[self.core].load(SeqCst))
+        self.sequencer.as_ref().map_or(0, |it| it.issued[self.core].count.load(SeqCst))
     }
 
     /// Whether the shard has served its first `count` tickets.
@@ -88,6 +106,19 @@ impl Tickets {
     #[inline]
     pub(crate) fn are_pending(&self) -> bool {
         !self.has_served(self.issued())
+    }
+
+    /// Like `are_pending`, for the tickets whose requests are ordered among each other.
+    #[inline]
+    pub(crate) fn are_ordered_pending(&self) -> bool {
+        let ordered = self.sequencer.as_ref().map(|it| it.issued[self.core].ordered.load(SeqCst));
+        !self.has_served(ordered.unwrap_or(0))
+    }
+
+    /// The keys on which the clients of a standalone node are blocked.
+    #[inline]
+    pub(crate) fn shared_awaited(&self) -> Option<&AwaitedKeys> {
+        self.sequencer.as_ref().map(|it| &*it.awaited)
     }
 }
 

@@ -16,7 +16,6 @@ use std::ops::RangeInclusive;
 
 use arrayvec::ArrayVec;
 
-use crate::defer::encoded;
 use crate::transaction::Transactions;
 use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::command_stats::Failure;
@@ -30,7 +29,7 @@ use ringlane_types::time::{Deadline, Instant};
 mod options;
 
 /// Minimum growth in bytes of the buffer of a value for another core.
-const BUFFER_STEP_BYTES: usize = 32 << 10;
+const BUFFER_STEP_BYTES: usize = 1 << 20;
 /// Maximum length of the trailer that ends a data block.
 const TRAILER_BYTES_MAX: usize = 2;
 
@@ -196,7 +195,7 @@ impl Engine {
         let order = self.order_of(request, reply_context.form);
         let order = order.loose_if(is_loose || self.transactions.is_held_by_journal());
         session.upcoming = InputState::Value(Box::new(StreamingBody {
-            request: encoded(request),
+            request: codec::encoded_request(request),
             sequence: session.pipeline.reserve_allowed(reply_context, Allowed::default(), order),
             consistency: reply_context.form.consistency(session.pipeline.consistency),
             ttl_since: matches!(reply_context.form, ReplyForm::Resp(_)).then_some(now),
@@ -417,6 +416,17 @@ impl Engine {
             || arrived.order.is_serial() && matches!(value, Body::Bytes(_))
         {
             self.traffic.forwarded += u64::from(owner != self.router.core());
+            let pipeline = &mut session.pipeline;
+            if pipeline.replied() == sequence
+                && !self.is_backed(&request)
+                && let Some(neighbour) = self.free_neighbour(owner, &request, outbox)
+            {
+                neighbour.traffic.served += 1;
+                let response = neighbour.storage.shard.execute(&request, now);
+                let failure =
+                    pipeline.complete(sequence, Completion::Response(&response), now, out);
+                return self.commands.end(failure);
+            }
             self.storage.hooks.record_awaited(sequence, &request);
             if arrived.order.is_serial() {
                 self.record_serial(sequence, arrived.order, &session.pipeline, outbox);

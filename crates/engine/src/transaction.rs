@@ -74,7 +74,6 @@ mod plan;
 mod program;
 mod publishing;
 mod rollback;
-mod scatter;
 mod snapshot;
 mod step;
 mod time;
@@ -89,6 +88,7 @@ use locks::Locks;
 use messages::Messages;
 use plan::{PartPlan, Plan};
 pub use publishing::Subscriptions;
+pub(crate) use rollback::LONG_REPLIES;
 pub use snapshot::SaveStart;
 use time::{LockTimes, Times};
 
@@ -317,7 +317,7 @@ impl Transactions {
 
     /// Whether a transaction that writes could begin now.
     fn journal_admits(&self) -> bool {
-        self.journaling.as_ref().is_none_or(|it| !it.refuses && !it.is_holding)
+        !self.is_held_by_journal() && self.journaling.as_ref().is_none_or(|it| !it.refuses)
     }
 }
 

@@ -300,6 +300,12 @@ impl ReplyForm {
         }
     }
 
+    /// Whether this request is for one of several keys of a Redis command.
+    #[inline]
+    pub fn is_among_keys(self) -> bool {
+        matches!(self, ReplyForm::Resp(form) if form.is_among_keys())
+    }
+
     /// Whether the reply re-encodes the value, which therefore cannot be sent directly from the
     /// item.
     #[inline]

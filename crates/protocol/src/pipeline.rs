@@ -30,6 +30,7 @@ use ringlane_types::request::{Consistency, NEEDS_SLICES, Request, Response};
 use ringlane_types::time::Instant;
 
 mod completion;
+mod group;
 mod order;
 mod serial;
 mod sums;
@@ -97,9 +98,9 @@ pub const REPLY_LIMIT_BYTES_MIN: usize = 1 << 10;
 /// Capacity that an empty pipeline keeps; any excess from a burst is released.
 const BYTES_KEPT: usize = 16 << 10;
 /// Number of buffers kept for early replies, and the capacity that each may keep: enough for a
-/// batch whose requests go to several cores. Early replies are stored outside the queue because
+/// pipeline of MGETs whose keys are on several cores. Early replies are stored outside the queue because
 /// they leave in a different order than they arrive.
-const EARLY_KEPT: usize = 32;
+const EARLY_KEPT: usize = 256;
 const EARLY_BYTES_KEPT: usize = 256;
 
 /// The reason for reserving bytes for a reply.
@@ -153,6 +154,8 @@ enum State {
     Early { form: ReplyForm, key_bytes: u8, reply: Vec<u8> },
     /// A part of a command that completed while an earlier request is still pending.
     Part { form: ReplyForm, outcome: Outcome },
+    /// The next `parts` slots are a [group](group), of which the first `complete` are complete.
+    Group { parts: u16, complete: u16, reply_bytes_max: usize },
 }
 
 /// A request that is waiting to be issued or retried.
@@ -436,10 +439,8 @@ impl Pipeline {
             }
             false => self.reserve_allowed(reply_context, Allowed::default(), order),
         };
-        let mut message = vec![0; codec::encoded_request_bytes(request)];
-        codec::encode_request(request, &mut message);
         let slot = self.slots.back_mut().expect("just added");
-        self.sums.put_off(slot, value_bytes, message);
+        self.sums.put_off(slot, value_bytes, codec::encoded_request(request));
         if let Some(bytes) = value_bytes {
             self.record_reply((bytes & !NEEDS_SLICES) as usize);
         }
@@ -535,7 +536,11 @@ impl Pipeline {
         if position == 0 {
             self.complete_first(completion, now, out)
         } else {
-            self.complete_early(position, completion, now, out)
+            let failure = self.complete_early(position, completion, now, out);
+            if matches!(self.slots[0].state, State::Group { .. }) && !self.awaits_group() {
+                self.advance(out);
+            }
+            failure
         }
     }
 
@@ -611,10 +616,11 @@ impl Pipeline {
 
     /// Writes and removes the replies that are due at the head of the queue.
     fn advance(&mut self, out: &mut impl Output) {
-        while let Some(slot) = self.slots.front_mut() {
+        while !self.slots.is_empty() && !self.awaits_group() {
+            let slot = &mut self.slots[0];
             match &mut slot.state {
                 State::Waiting { .. } | State::Stale { .. } | State::Deferred(_) => break,
-                State::Written => {}
+                State::Written | State::Group { .. } => {}
                 State::Ready => out.bytes(&self.bytes[self.start as usize..][..slot.bytes]),
                 State::Early { reply, .. } => {
                     let reply = std::mem::take(reply);

@@ -695,6 +695,11 @@ impl Shard {
         self.allocator.evicts_any_key() || slab.pages_free() as usize > pages
     }
 
+    /// Whether a key of this length can be stored. In a small shard the longest keys cannot.
+    pub fn can_store_key(&self, key_bytes: usize) -> bool {
+        self.items.fits(key_bytes, 0)
+    }
+
     /// Whether any chunk in use is larger than `bytes`. If not, no string is.
     pub fn has_chunks_above(&self, bytes: u32) -> bool {
         let classes = self.items.slab().classes.iter().rev();

@@ -41,7 +41,19 @@ impl BlockedPops {
         self.for_capacity.remove(&id);
         let (waiter, reply_limit) = (client.waiter, client.reply_limit);
         client.asked = Some(at);
+        let mut keys = Vec::new();
         let attempt = match &client.taking {
+            // The first key could be filled while a later one is asked. A client that has waited
+            // needs no transaction: it is woken after the element has arrived.
+            Taking::Function(function)
+                if at > 0 && !client.is_listed && cx.engine.coordinator().is_none() =>
+            {
+                client.asked = Some(client.keys.len());
+                client.keys.iter().for_each(|key| Arguments::push(&mut keys, &key.bytes));
+                let kind = ProgramKind::of_first_pop(*function);
+                let call = ProgramCall { kind, arguments: Arguments(&keys) };
+                WaitAttempt::Program(call, client.keys[0].database)
+            }
             Taking::Function(function) if cx.engine.coordinator().is_none() => {
                 let (function, key) = (*function, client.keys[at].clone());
                 let owner = cx.engine.core_of(key.get());
@@ -101,8 +113,11 @@ impl BlockedPops {
         };
         match (response, &mut client.taking) {
             (Response::Data(data), Taking::Function(_)) => {
-                let key = &client.keys[client.asked.expect("an attempt is under way")];
-                let element = popped(&key.bytes, data);
+                let element = match client.keys.get(client.asked.expect("an attempt is under way"))
+                {
+                    Some(key) => popped(&key.bytes, data),
+                    None => ({ data }.next() != Some(DataItem::Null)).then(|| data.0.to_vec()),
+                };
                 self.take_element(cx, id, element.as_deref(), mesh);
             }
             (Response::WrongType, Taking::Function(_)) => {

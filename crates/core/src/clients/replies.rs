@@ -31,7 +31,10 @@ impl Clients {
             Response::Hit(hit)
                 if hit.value_bytes as usize > UNCOUNTED_BYTES
                     && !hit.value.is_empty()
-                    && connection.session.pipeline.is_unlimited_read(to.sequence)
+                    && connection
+                        .session
+                        .pipeline
+                        .exceeds_reservation(to.sequence, hit.value_bytes)
                     && !self.memory.admits(to.token.index, hit.value.len()) =>
             {
                 &Response::Data(EncodedResp(NO_MEMORY))

@@ -170,6 +170,50 @@ fn a_client_that_has_seen_a_later_write_of_a_pipeline_finds_the_earlier_one() {
 }
 
 #[test]
+fn a_memcached_client_that_has_seen_one_key_of_mset_finds_the_other() {
+    let mut node = MemoryNode::start(2);
+    let ([one, other], [writer, first, second]) =
+        (node.keys(), [0, 0, 1].map(|it| node.connect(it)));
+    node.net.write(&writer, format!("MSET {one} 1 {other} 1\r\n").as_bytes());
+    node.turn(0);
+    node.net.write(&first, format!("get {one}\r\n").as_bytes());
+    (0..3).for_each(|_| node.turn(0));
+    assert!(node.read(&first).starts_with("VALUE"));
+    // Core 1 has had no turn yet, and its next one begins with this request.
+    assert!(node.talk(&second, &format!("get {other}\r\n")).starts_with("VALUE"));
+}
+
+#[test]
+fn a_pop_from_several_keys_takes_the_one_that_was_filled_first() {
+    let mut node = MemoryNode::start(2);
+    let ([data, stop], [consumer, producer]) = (node.keys(), [0, 0].map(|it| node.connect(it)));
+    node.net.write(&consumer, format!("BLPOP {data} {stop} 0\r\n").as_bytes());
+    // The consumer finds the first key empty, while the other core has no turn.
+    (0..3).for_each(|_| node.turn(0));
+    node.net.write(&producer, format!("RPUSH {data} job\r\nRPUSH {stop} end\r\n").as_bytes());
+    (0..3).for_each(|_| node.turn(0));
+    assert!(node.talk(&consumer, "").ends_with("job\r\n"));
+}
+
+#[test]
+fn a_command_that_began_inline_keeps_its_keys_until_it_has_ended() {
+    let mut node = MemoryNode::start(2);
+    node.set_threads(1);
+    let ([source, target], [writer, reader]) = (node.keys(), [0, 0].map(|it| node.connect(it)));
+    for first in (0..20_000).step_by(1000) {
+        let members = String::from_iter((first..first + 1000).map(|it| format!(" m{it}")));
+        assert_eq!(node.talk(&writer, &format!("SADD {source}{members}\r\n")), ":1000\r\n");
+    }
+    node.net.write(&writer, format!("SUNIONSTORE {target} {source}\r\n").as_bytes());
+    node.turn(0);
+    let has_locks = |core| node.threads[0].0.core(core).unwrap().engine().has_locks();
+    assert!(has_locks(0) && has_locks(1), "it has become a transaction");
+    node.net.write(&reader, format!("SCARD {target}\r\n").as_bytes());
+    node.run(1000);
+    assert_eq!([node.read(&writer), node.read(&reader)], [":20000\r\n"; 2]);
+}
+
+#[test]
 fn the_log_is_never_whole_between_the_shards_of_one_thread() {
     let mut node = MemoryNode::start_with(2, Some(JournalConfig::new("log".into())));
     node.set_threads(1);

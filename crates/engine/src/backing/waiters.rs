@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::time::Duration;
 
-use crate::defer::encoded;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_types::backing::{BackingError, BackingResponse, WorkOutcome, WorkReport};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
@@ -123,11 +122,11 @@ impl Waiters {
                 codec::append_response(&BackingError::Overloaded.response(), &mut self.reply_bytes);
             return self.replies.push((requester, bytes));
         }
-        let (mut message, hash) = (encoded(request), request.hash);
+        let (mut message, hash) = (codec::encoded_request(request), request.hash);
         let is_deletion =
             matches!(request.operation, Operation::Delete(it) if it.compare.is_none());
         let deletion = (is_deletion && !self.is_sidecar_silent)
-            .then(|| mem::replace(&mut message, encoded(&lease_of(request))));
+            .then(|| mem::replace(&mut message, codec::encoded_request(&lease_of(request))));
         let waiter = Waiter {
             requester,
             consistency,

@@ -6,7 +6,6 @@
 //! until the connection can buffer the reply.
 
 use super::{OWN, StreamingBody, Target};
-use crate::defer::encoded;
 use crate::{BoundedOutput, Engine, Outbox, Session};
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::ValueOptions;
@@ -37,7 +36,7 @@ impl Engine {
                 if !chosen.deadline.is_never() {
                     (store.deadline, arrived.ttl_since) = (chosen.deadline, None);
                 }
-                arrived.request = encoded(&request);
+                arrived.request = codec::encoded_request(&request);
                 return self.store_value(session, arrived, now, out, outbox);
             }
             Ok(Operation::Call(call)) => {
@@ -47,7 +46,7 @@ impl Engine {
                 let request = Request { operation, ..request };
                 self.traffic.taken += 1;
                 self.storage.hooks.record_awaited(arrived.sequence, &request);
-                message = encoded(&self.router.unmapped(&request));
+                message = codec::encoded_request(&self.router.unmapped(&request));
                 Response::ReplyTooLarge { value_bytes: 0, request: &message }
             }
             Ok(other) => unreachable!("{other:?} has no value"),

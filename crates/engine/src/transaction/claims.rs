@@ -177,8 +177,17 @@ impl Participant<'_> {
         Ok(None)
     }
 
+    /// Takes the locks of the current part on a core that has no other transaction.
+    pub(super) fn claim_free_part(&mut self, transaction: &mut Transaction) {
+        let is_granted = match transaction.is_exclusive() {
+            true => Ok(self.transactions.locks.claim_all(transaction.client)),
+            false => self.claim_part(transaction, &mut { Budget::UNLIMITED }),
+        };
+        assert_eq!(is_granted, Ok(true), "no other transaction has had a turn");
+    }
+
     /// Claims the keys of the current part. Returns whether the transaction can go on at once.
-    pub(super) fn claim_part(
+    fn claim_part(
         &mut self,
         transaction: &mut Transaction,
         budget: &mut Budget,

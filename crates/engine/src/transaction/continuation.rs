@@ -9,7 +9,6 @@
 //! which is dispatched in the same way once the client has read enough.
 
 use super::{OWN, Transaction, Verdict, decoded};
-use crate::defer::encoded;
 use crate::router::Router;
 use crate::{Outbox, ResponseHooks, Session};
 use ringlane_protocol::ReplyForm;
@@ -33,7 +32,7 @@ pub enum PartialReply<'a> {
     Broken,
 }
 
-fn reads_on(request: &Request<'_>) -> bool {
+pub(super) fn reads_on(request: &Request<'_>) -> bool {
     matches!(request.operation, Operation::Call(call) if call.function == KeyCommand::ContinueReply)
 }
 
@@ -111,14 +110,16 @@ impl Transaction {
                 let list = next.arguments();
                 let operation =
                     Operation::Call(Call::new(KeyCommand::ContinueReply, Arguments(&list)));
-                encoded(&Request { operation, ..request })
+                codec::encoded_request(&Request { operation, ..request })
             });
             let next = next.as_deref().map(|request| (request, PART_BYTES | NEEDS_SLICES));
             return reply(PartialReply::Part(&ReplyPart { data, is_first, next }));
         };
         // Add a margin: the collection may grow meanwhile, or other random elements may be drawn.
-        let value_bytes = (bytes + bytes / 8) as u32 | NEEDS_SLICES;
-        let request = if is_first { message } else { &encoded(&request) };
+        // A request that has yielded to a blocked client needs no more than before.
+        let margin = if bytes > self.granted { bytes / 8 } else { 0 };
+        let value_bytes = (bytes + margin) as u32 | NEEDS_SLICES;
+        let request = if is_first { message } else { &codec::encoded_request(&request) };
         reply(PartialReply::Whole(&Response::ReplyTooLarge { value_bytes, request }));
     }
 }

@@ -144,6 +144,21 @@ impl Participant<'_> {
         outcome
     }
 
+    /// Prefetches the items of the part's next requests before number `end`.
+    fn prefetch_requests(&self, transaction: &Transaction, end: usize) {
+        let Transaction { parts, due, position, number, .. } = transaction;
+        let (requests, shard) = (&parts[*due].requests, &self.storage.shard);
+        let count = end.min(requests.count()).saturating_sub(*number).min(super::SLICE);
+        if count > 1 {
+            let messages = std::iter::successors(requests.at(*position), |it| requests.at(it.1));
+            let hashes = messages.take(count).map(|(message, _)| {
+                self.router.databases().stored_hash(codec::decode_hash(message).expect(OWN))
+            });
+            hashes.clone().for_each(|hash| shard.prefetch_bucket(hash));
+            shard.prefetch_items(hashes);
+        }
+    }
+
     /// Executes the part's requests up to, but excluding, number `end`.
     pub(super) fn execute_until(
         &mut self,
@@ -156,6 +171,7 @@ impl Participant<'_> {
             return Ok(());
         }
         let (due, is_short) = (transaction.due, transaction.is_short());
+        self.prefetch_requests(transaction, end);
         let mut executor = mem::take(&mut transaction.executor);
         let mut undo = mem::take(&mut transaction.parts[due].undo);
         let mut continuation = transaction.unfinished.take();

@@ -8,6 +8,7 @@ use std::mem;
 
 mod convoy;
 mod dependent;
+mod inline;
 mod inline_script;
 mod multi_key;
 mod planning;
@@ -21,7 +22,6 @@ pub use convoy::Convoy;
 use scripting::ScriptCall;
 pub use scripting::{NodeFacts, ScriptHost};
 
-use super::scatter::Scattered;
 use super::{Phase, Transaction, Verdict};
 use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::pipeline::Claim;
@@ -65,8 +65,6 @@ pub(crate) struct Execution {
     has_subscribed: bool,
     /// The header of the reply array has been written.
     is_begun: bool,
-    /// The command is a read whose parts can execute at the same time.
-    may_scatter: bool,
     /// Offset in `commands` up to which planning, or replying, has progressed.
     position: usize,
     stage: Stage,
@@ -102,17 +100,43 @@ enum Stage {
     AwaitingCapacity(Box<Transaction>, usize),
     /// The transaction is in flight.
     Away,
-    /// The parts of a read are in flight.
-    Scattered(Scattered),
     /// The replies are being written.
     Replying(Box<Transaction>),
 }
 
 impl Execution {
+    /// Makes a connection wait for a transaction.
+    fn begin(
+        session: &mut Session,
+        (purpose, form): (Purpose, RespForm),
+        commands: Vec<u8>,
+        now: Instant,
+        stage: Stage,
+    ) -> &mut Self {
+        session.upcoming = InputState::Transaction(Box::new(Self {
+            purpose,
+            form,
+            commands,
+            count: 0,
+            watched: Vec::new(),
+            database: session.decoder.database(),
+            now,
+            has_conditions: false,
+            has_looked: false,
+            has_subscribed: false,
+            is_begun: false,
+            position: 0,
+            stage,
+            reserved: 0,
+        }));
+        let InputState::Transaction(execution) = &mut session.upcoming else { unreachable!() };
+        execution
+    }
+
     /// Returns the memory use in bytes.
     fn bytes(&self) -> usize {
         let travels = match &self.stage {
-            Stage::Away | Stage::Scattered(_) => self.commands.len(),
+            Stage::Away => self.commands.len(),
             Stage::Planning(it) | Stage::AwaitingCapacity(it, _) | Stage::Replying(it) => {
                 it.bytes()
             }
@@ -164,7 +188,7 @@ impl Session {
     /// Whether a transaction is in flight.
     #[inline]
     pub fn is_transaction_away(&self) -> bool {
-        matches!(self.stage(), Some(Stage::Away | Stage::Scattered(_)))
+        matches!(self.stage(), Some(Stage::Away))
     }
 
     /// Abandons a transaction that is in flight, so that no reply is written for it.
@@ -194,17 +218,8 @@ impl Session {
     /// If the session has no transaction in flight.
     pub fn end_transaction(&mut self, transaction: Box<Transaction>) {
         let InputState::Transaction(execution) = &mut self.upcoming else { panic!("none is away") };
-        match mem::replace(&mut execution.stage, Stage::Away) {
-            Stage::Away => execution.on_complete(transaction),
-            Stage::Scattered(mut scattered) => {
-                scattered.gather(transaction);
-                match scattered.away {
-                    0 => execution.on_complete(scattered.whole),
-                    _ => execution.stage = Stage::Scattered(scattered),
-                }
-            }
-            _ => panic!("each comes home once"),
-        }
+        assert!(matches!(execution.stage, Stage::Away), "each comes home once");
+        execution.on_complete(transaction);
     }
 }
 
@@ -227,13 +242,13 @@ impl Execution {
 }
 
 /// Maximum total bytes of a transaction's replies.
-fn reply_bytes_max(context: &Context<'_>) -> usize {
+pub(crate) fn reply_bytes_max(context: &Context<'_>) -> usize {
     (4 * context.limits.transaction_bytes_max)
         .min(1 << 30)
         .max(2 * context.limits.value_bytes_max())
 }
 
-fn resp(decoder: &mut Decoder) -> &mut RespDecoder {
+pub(crate) fn resp(decoder: &mut Decoder) -> &mut RespDecoder {
     match decoder {
         Decoder::Resp(decoder) => decoder,
         _ => unreachable!("only Redis has transactions"),
@@ -270,13 +285,16 @@ impl Engine {
         (command, form): (TransactionCommand<'_>, RespForm),
         context: &Context<'_>,
         out: &mut impl BoundedOutput,
-        outbox: &impl Outbox,
+        outbox: &mut impl Outbox,
     ) {
+        let database = session.decoder.database();
         if let TransactionCommand::Program(call) = command {
             self.planner().record_keys_of(session, call, form);
+            if self.begins_command_inline(session, (call, form, database), context, out, outbox) {
+                return resp(&mut session.decoder).record_replied(form.command);
+            }
         }
         let decoder = resp(&mut session.decoder);
-        let database = decoder.database();
         let mut transaction = Transaction::new(outbox.requester(0));
         let (mut count, mut watched) = (0, Vec::new());
         let (purpose, commands) = match command {
@@ -318,27 +336,11 @@ impl Engine {
         }
         transaction.is_watch = purpose == Purpose::Watch;
         transaction.may_split_by_key = matches!(purpose, Purpose::StoreAll | Purpose::DeleteAll);
-        let is_read =
-            purpose == Purpose::MultiKey && form.command.spec().command.access == Access::Read;
         (transaction.capacity_max, transaction.times.planned) =
             (reply_bytes_max(context), context.now);
-        session.upcoming = InputState::Transaction(Box::new(Execution {
-            purpose,
-            form,
-            commands,
-            count,
-            watched,
-            database,
-            now: context.now,
-            has_conditions: false,
-            has_looked: false,
-            has_subscribed: false,
-            is_begun: false,
-            may_scatter: is_read,
-            position: 0,
-            stage: Stage::Planning(Box::new(transaction)),
-            reserved: 0,
-        }));
+        let stage = Stage::Planning(Box::new(transaction));
+        let execution = Execution::begin(session, (purpose, form), commands, context.now, stage);
+        (execution.count, execution.watched) = (count, watched);
     }
 
     /// Advances a connection's transaction. Returns the reason if it stopped before the end.
@@ -387,14 +389,14 @@ impl Engine {
                     let is_reserved = outbox.reserve(CAPACITY_BYTES, Claim::Usual);
                     execution.reserved = if is_reserved { CAPACITY_BYTES } else { 0 };
                     let capacity = execution.reserved.max(CAPACITY_BYTES_MIN);
-                    self.send_off(&mut execution, (capacity, Some(session)), present, outbox);
+                    self.send_off(&mut execution, capacity, present, outbox);
                 }
                 Stage::AwaitingCapacity(..) => {
                     if !self.grant_capacity(&mut execution, present, outbox) {
                         break Stop::HeldBack;
                     }
                 }
-                Stage::Away | Stage::Scattered(_) => break Stop::HeldBack,
+                Stage::Away => break Stop::HeldBack,
                 Stage::Replying(_) => {
                     let stop = match execution.form.has_reply() {
                         true => self.write_replies(&mut execution, session, context, out, outbox),
@@ -452,17 +454,16 @@ impl Engine {
                 return false;
             }
             execution.reserved = bytes;
-            self.send_off(execution, (bytes, None), now, outbox);
+            self.send_off(execution, bytes, now, outbox);
         }
         true
     }
 
-    /// Dispatches a transaction, or executes it immediately on this core. `session` is given if the
-    /// connection is being fed.
+    /// Dispatches a transaction, or executes it immediately on this core.
     fn send_off(
         &mut self,
         execution: &mut Execution,
-        (capacity, session): (usize, Option<&mut Session>),
+        capacity: usize,
         now: Instant,
         outbox: &mut impl Outbox,
     ) {
@@ -486,10 +487,6 @@ impl Engine {
             return execution.on_complete(transaction);
         }
         if transaction.parts.len() > 1 && self.transactions.admits_claims() {
-            if execution.may_scatter && transaction.plan.is_none() {
-                execution.stage = Stage::Scattered(Scattered::new(transaction, outbox));
-                return;
-            }
             // Its first core would send them too, but one exchange later.
             transaction.send_claims(|core, claim| outbox.claim(core, claim));
             return outbox.transact(core, transaction);
@@ -509,15 +506,6 @@ impl Engine {
             self.attribute_to(client);
             assert_eq!(home, Ok(here), "nothing is in its way");
             return execution.on_complete(transaction);
-        }
-        let is_program = execution.purpose == Purpose::Program;
-        if let Some(session) = session.filter(|_| is_program && core == here && is_free) {
-            let client = self.storage.hooks.monitor().and_then(|monitor| monitor.current.take());
-            session.spend(self.participate(|it| it.begin_at_once(&mut transaction, now)));
-            self.attribute_to(client);
-            if transaction.is_done() {
-                return execution.on_complete(transaction);
-            }
         }
         outbox.transact(core, transaction);
     }
@@ -552,7 +540,7 @@ fn take_word<'w>(words: &'w [u8], position: &mut usize) -> Option<&'w [u8]> {
     word
 }
 
-fn script_transaction(context: &Context<'_>, outbox: &impl Outbox) -> Box<Transaction> {
+fn program_transaction(context: &Context<'_>, outbox: &impl Outbox) -> Box<Transaction> {
     let mut transaction = Box::new(Transaction::new(outbox.requester(0)));
     transaction.capacity_max = reply_bytes_max(context);
     transaction
@@ -574,21 +562,5 @@ fn await_script(
     now: Instant,
     stage: Stage,
 ) {
-    session.upcoming = InputState::Transaction(Box::new(Execution {
-        purpose: Purpose::Script,
-        form,
-        commands: arguments.0.to_vec(),
-        count: 0,
-        watched: Vec::new(),
-        database: resp(&mut session.decoder).database(),
-        now,
-        has_conditions: false,
-        has_looked: false,
-        has_subscribed: false,
-        is_begun: false,
-        may_scatter: false,
-        position: 0,
-        stage,
-        reserved: 0,
-    }));
+    Execution::begin(session, (Purpose::Script, form), arguments.0.to_vec(), now, stage);
 }

@@ -128,8 +128,8 @@ impl Participant<'_> {
         outcome
     }
 
-    /// Marks a transaction as partly logged, because its script wrote while it still ran inline.
-    pub(super) fn open_in_journal(&mut self, transaction: &mut Transaction) {
+    /// Marks a transaction as partly logged, because its program wrote while it still ran inline.
+    pub(super) fn mark_open(&mut self, transaction: &mut Transaction) {
         if let Some(journaling) = &mut self.transactions.journaling {
             (transaction.is_open, journaling.has_transacted) = (true, true);
             journaling.opened += 1;

@@ -1,11 +1,17 @@
 //! Checks a transaction's keys on one core once they are locked, and unlocks them after execution.
 
 use super::Participant;
+use super::continuation::reads_on;
 use super::{OWN, Pause, Transaction, Verdict, decoded};
 use ringlane_types::request::{Get, Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{SHORT_REPLY_BYTES, WatchedState};
 use ringlane_types::{Budget, codec};
+
+/// Whether a request waits for a blocked client. One that only adds elements need not.
+fn yields(request: &Request<'_>) -> bool {
+    !(request.operation.is_short_write() && request.operation.may_grow() || reads_on(request))
+}
 
 impl Participant<'_> {
     /// Checks the watched keys of a part, and estimates the maximum size of the replies.
@@ -19,7 +25,7 @@ impl Participant<'_> {
             return Ok(());
         }
         let is_long = !transaction.is_short();
-        let yields_to_blocked = !transaction.is_woken && !transaction.is_continuation;
+        let is_woken = transaction.is_woken;
         transaction.times.record_locking(now);
         let part = &mut transaction.parts[transaction.due];
         if is_long {
@@ -31,10 +37,7 @@ impl Participant<'_> {
             }
             budget.spend(1);
             let request = decoded(message, self.router.databases());
-            if self.storage.shard.is_promised(request.hash)
-                && yields_to_blocked
-                && !request.operation.is_short_write()
-            {
+            if self.storage.shard.is_promised(request.hash) && !is_woken && yields(&request) {
                 // It starts again, after the blocked client.
                 transaction.verdict = Verdict::NeedsCapacity(transaction.granted);
                 return Ok(());

@@ -34,9 +34,6 @@ use ringlane_types::request::{Get, Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{MIXED_VERSIONS, ReplySizeEstimate};
 
-/// Maximum keys of a program that starts in its connection's turn, and its budget in requests.
-const KEYS_AT_ONCE: usize = 16;
-const REQUESTS_AT_ONCE: u32 = 128;
 /// Maximum keys that one step of planning claims.
 pub(super) const CLAIMS_AT_ONCE: usize = 256;
 
@@ -417,22 +414,5 @@ impl Participant<'_> {
             },
         };
         ProgramContext { now: transaction.times.at(now), ..context }
-    }
-
-    /// Starts a transaction immediately if it is one program on a few local keys and no other
-    /// transaction is here. Most finish at once, which saves two turns. Returns the cost.
-    pub(super) fn begin_at_once(&mut self, transaction: &mut Transaction, now: Instant) -> u32 {
-        let is_alone = transaction.plan.as_ref().is_some_and(|it| it.programs.is_alone);
-        let is_few =
-            matches!(&transaction.parts[..], [part] if part.requests.count() <= KEYS_AT_ONCE);
-        let is_held_back = self.transactions.is_held_by_journal();
-        if !is_alone || !is_few || is_held_back || transaction.is_exclusive() {
-            return 0;
-        }
-        let mut budget = Budget::new(REQUESTS_AT_ONCE);
-        assert_eq!(self.claim_part(transaction, &mut budget), Ok(true), "nothing is in its way");
-        // The result can be ignored: `accept` resumes the transaction wherever it stopped.
-        let _ = self.advance_as_change(transaction, now, &mut budget);
-        REQUESTS_AT_ONCE - budget.left()
     }
 }

@@ -16,12 +16,25 @@ use ringlane_types::limit_errors::LONG_REPLY;
 use ringlane_types::request::{Operation, Response};
 use ringlane_types::time::Instant;
 
-pub(super) const LONG_REPLIES: &[u8] =
+pub(crate) const LONG_REPLIES: &[u8] =
     b"-OOM the answers would be too long: nothing was performed\r\n";
 pub(super) const UNDO_FULL: &[u8] =
     b"-OOM the transaction or script changes too much for its undo log: nothing was performed\r\n";
 const AFTER_FLUSH: &[u8] =
     b"-OOM the transaction exceeded a limit: the commands after its last flush were rolled back\r\n";
+
+/// The only reply of a transaction that is rolled back because of `response`.
+pub(super) fn reason_for_abort<'r>(response: &Response<'r>) -> Response<'r> {
+    match response {
+        Response::Data(EncodedResp([b'-', error @ ..]))
+            if error.starts_with(LONG_REPLY.as_bytes()) =>
+        {
+            Response::Data(EncodedResp(LONG_REPLIES))
+        }
+        Response::ReplyTooLarge { .. } => Response::Data(EncodedResp(LONG_REPLIES)),
+        other => *other,
+    }
+}
 
 impl Transaction {
     /// Whether a limit aborts the transaction. A single command on one key fails on its own.
@@ -42,15 +55,11 @@ impl Transaction {
     /// Aborts the transaction. The client gets `reason` as its only reply.
     pub(super) fn abort(&mut self, reason: &Response<'_>) {
         assert_eq!(self.verdict, Verdict::Executed, "only a running transaction is aborted");
-        match reason {
-            _ if self.flushes() > 0 => self.fail(AFTER_FLUSH),
-            Response::ReplyTooLarge { .. } => self.fail(LONG_REPLIES),
-            Response::Data(EncodedResp([b'-', error @ ..]))
-                if error.starts_with(LONG_REPLY.as_bytes()) =>
-            {
-                self.fail(LONG_REPLIES);
+        match self.flushes() {
+            0 => {
+                (self.verdict, self.failure) = (Verdict::Failed, encoded(&reason_for_abort(reason)))
             }
-            _ => (self.verdict, self.failure) = (Verdict::Failed, encoded(reason)),
+            _ => self.fail(AFTER_FLUSH),
         }
     }
 

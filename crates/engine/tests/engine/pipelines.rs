@@ -1,14 +1,20 @@
 //! Tests that a Redis client's requests keep their order across cores, step by step.
 
 use ringlane_cluster::coordinator::ClientRef;
+use ringlane_engine::Sequencer;
 use ringlane_testing::node::{NOW, NodeSettings, TestNode};
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{Get, Operation, Request, Response, Store};
 
 /// A node of two cores, and a key of each. The connection belongs to core 0.
 fn node() -> (TestNode, [String; 2]) {
+    node_with(NodeSettings::default().pipeline_bytes_max)
+}
+
+fn node_with(pipeline_bytes_max: usize) -> (TestNode, [String; 2]) {
     let mut settings = NodeSettings { core_count: 2, unread_max: usize::MAX, ..Default::default() };
     settings.shard.item_bytes_max = 256 << 10;
+    (settings.limits.isolates_multi_key, settings.pipeline_bytes_max) = (true, pipeline_bytes_max);
     let node = TestNode::new(settings);
     let of_core = |core| {
         let mut keys = (0..).map(|number| format!("key{number}"));
@@ -108,4 +114,73 @@ fn the_log_cannot_end_between_the_writes_of_a_pipeline() {
     node.engines[0].heed_journal(false, true);
     send(&mut node, &format!("SET {there} 2; SET {here} 2"));
     assert!(opened(&mut node) == 0 && !node.has_requests_for(0), "the log waits for its end");
+}
+
+/// Like `node`, with the order of tickets that commands on several keys need.
+fn ordered_node() -> (TestNode, [String; 2]) {
+    let ((mut node, keys), sequencer) = (node_with(1 << 20), Sequencer::new(2));
+    node.engines.iter_mut().for_each(|engine| engine.share_sequencer(sequencer.clone()));
+    (node, keys)
+}
+
+#[test]
+fn commands_on_several_keys_leave_in_one_turn_without_a_transaction() {
+    let (mut node, [here, there]) = ordered_node();
+    let keys = format!("{here} {there} missing");
+    send(
+        &mut node,
+        &format!("MSET {here} 1 {there} 2; EXISTS {keys}; DEL {here} missing; MGET {keys}"),
+    );
+    assert!(!exists(&mut node, &here), "the first key must not be written before the others");
+    assert!(!node.session.has_transaction() && !node.session.pipeline.has_deferred());
+    assert_eq!(node.session.pipeline.len(), 4 + 10, "no command waits for the one before it");
+    assert_eq!(finish(&mut node), "+OK\r\n:2\r\n:1\r\n*3\r\n$-1\r\n$1\r\n2\r\n$-1\r\n");
+}
+
+#[test]
+fn all_reads_of_a_command_are_repeated_if_one_is_put_off() {
+    // The short value is before the long one or after it, and returns first or last.
+    for (first, is_long_last) in [(0, true), (1, true), (0, false), (1, false)] {
+        let (mut node, [short, long]) = ordered_node();
+        let version = |number: &str| number.repeat(100_000);
+        set(&mut node, &short, "1");
+        set(&mut node, &long, &version("1"));
+        let keys = if is_long_last { [&short, &long] } else { [&long, &short] };
+        send(&mut node, &format!("MGET {} {}; EXISTS {short} new", keys[0], keys[1]));
+        node.deliver_to(first, 1);
+        node.deliver_to(1 - first, 1);
+        assert!(node.out.bytes.is_empty(), "no part of the reply is written yet");
+        set(&mut node, &short, "2");
+        set(&mut node, &long, &version("2"));
+        set(&mut node, "new", "2");
+        let replies = finish(&mut node).replace(&version("2"), "long");
+        let [short, long] = ["$1\r\n2\r\n", "$100000\r\nlong\r\n"];
+        let values = if is_long_last { [short, long] } else { [long, short] }.concat();
+        assert_eq!(replies, format!("*2\r\n{values}:2\r\n"));
+    }
+}
+
+#[test]
+fn a_command_on_several_keys_is_repeated_only_once() {
+    let (mut node, [here, there]) = ordered_node();
+    set(&mut node, &here, "1");
+    set(&mut node, &there, &"1".repeat(100_000));
+    send(&mut node, &format!("MGET {here} {there}"));
+    [0, 1].into_iter().for_each(|core| _ = node.deliver_to(core, 1));
+    assert!(node.has_requests_for(0) && node.has_requests_for(1), "it has been sent again");
+    set(&mut node, &here, &"2".repeat(100_000));
+    [0, 1].into_iter().for_each(|core| _ = node.deliver_to(core, 1));
+    assert!(node.session.pipeline.is_empty() && node.out.bytes.len() > 200_000);
+}
+
+#[test]
+fn a_write_of_several_keys_is_a_transaction_if_the_log_could_refuse_a_part() {
+    for has_log in [false, true] {
+        let (mut node, [_, there]) = ordered_node();
+        if has_log {
+            node.engines.iter_mut().for_each(|it| it.begin_journal(false, Databases::NONE));
+        }
+        send(&mut node, &format!("MSET {there} 1 {there} 2"));
+        assert_eq!(node.session.has_transaction(), has_log);
+    }
 }

@@ -30,6 +30,12 @@ impl Order {
     /// The order of something that no serial request may overtake.
     pub const BARRIER: Self = Self(SERIAL | BLOCKS);
 
+    /// The order of the requests of a group; `changes` is set for a write.
+    #[inline]
+    pub fn of_group(changes: bool) -> Self {
+        Self(SERIAL | LOOSE | if changes { CHANGES } else { 0 })
+    }
+
     /// The order of a request, while it is loose.
     #[inline]
     pub fn of(request: &Request<'_>) -> Self {

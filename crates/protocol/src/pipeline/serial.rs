@@ -8,7 +8,7 @@
 //! - A later write waits until the read has returned. So that pipelines which mix GET and SET need
 //!   no such round trips, their GETs have no reply limit while the connection's values are short.
 
-use super::{Allowed, Completion, Order, Pipeline, State};
+use super::{Allowed, Completion, Order, Pipeline, Slot, State};
 use crate::ReplyContext;
 use ringlane_types::codec;
 use ringlane_types::request::Request;
@@ -25,10 +25,14 @@ impl Pipeline {
         self.unlimited_reads > 0 && self.reply_bytes <= UNLIMITED_REPLY_BYTES_MAX
     }
 
-    /// Whether request `sequence` is a serial read for whose reply no memory has been reserved.
-    pub fn is_unlimited_read(&self, sequence: u32) -> bool {
-        let slot = &self.slots[sequence.wrapping_sub(self.first) as usize];
-        slot.order.is_serial() && !slot.order.changes() && slot.allowed.bytes == 0
+    /// Whether request `sequence` is a serial read without a reply limit, for whose value of
+    /// `value_bytes` too little memory has been reserved.
+    pub fn exceeds_reservation(&self, sequence: u32, value_bytes: u32) -> bool {
+        let Slot { order, allowed, .. } = &self.slots[sequence.wrapping_sub(self.first) as usize];
+        order.is_serial()
+            && !order.changes()
+            && allowed.bytes == 0
+            && allowed.reserved < value_bytes
     }
 
     /// Like [`Pipeline::reserve_allowed`], for a serial request.
@@ -46,7 +50,7 @@ impl Pipeline {
         } else if self.slots.back().is_some_and(|it| it.order.is_serial() && !it.order.changes()) {
             self.unlimited_reads = UNLIMITED_READS;
         }
-        let may_repeat = is_read && self.has_loose();
+        let may_repeat = is_read && (self.has_loose() || reply_context.form.is_among_keys());
         let sequence = self.reserve_allowed(reply_context, allowed, order);
         if may_repeat {
             let (start, bytes) = (self.bytes.len(), codec::encoded_request_bytes(request));
@@ -58,12 +62,14 @@ impl Pipeline {
         sequence
     }
 
-    /// Prepares for deferring the serial request at `position`, and discards the reads after it.
+    /// Prepares for deferring the serial request at `position`, and discards the reads after it and
+    /// those of its group.
     #[cold]
     pub(super) fn block_from(&mut self, position: usize) {
         self.block(position);
         self.end_stale(position);
-        for later in position + 1..self.slots.len() {
+        let others = self.restart_group(position)..self.slots.len();
+        for later in others.filter(|other| *other != position) {
             let slot = &mut self.slots[later];
             let (form, key_bytes, reply_bytes) = match slot.state {
                 _ if slot.request_bytes == 0 => continue,
@@ -72,7 +78,7 @@ impl Pipeline {
                 State::Part { form, .. } => (form, 0, Some(0)),
                 // It has discarded the reads after it.
                 State::Stale { .. } | State::Deferred(_) => break,
-                State::Ready | State::Written => continue,
+                State::Ready | State::Written | State::Group { .. } => continue,
             };
             slot.state = State::Stale { form, key_bytes };
             self.stale += 1;

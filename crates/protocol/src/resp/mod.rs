@@ -36,8 +36,8 @@ pub use channels::{
 pub use clients::{ClientFilter, ClientKind};
 pub use command::{RESP_COMMANDS, RespCommand, RespCommandSpec};
 pub use decode::{
-    About, Collected, MovingEndpoint, RawCommand, RawCommandWord, RespDecoder, ValueOptions,
-    Watched, dry_run, ends_pause,
+    About, Collected, DISCARDED_BECAUSE, MovingEndpoint, RawCommand, RawCommandWord, RespDecoder,
+    ValueOptions, Watched, dry_run, ends_pause,
 };
 pub use encode::{
     OUT_OF_MEMORY, UNLOGGED, encode, encode_admin, encode_data, encode_list_of, encode_no_list,
@@ -177,6 +177,12 @@ impl RespForm {
     #[inline]
     pub(super) fn is_part(self) -> bool {
         self.place() != 0 && self.command.spec().command.gather != Gather::List
+    }
+
+    /// Whether this form is for one of several keys.
+    #[inline]
+    pub(crate) fn is_among_keys(self) -> bool {
+        self.place() != 0
     }
 
     /// Whether this form is for a key after the first.

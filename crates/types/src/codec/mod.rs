@@ -43,7 +43,7 @@ mod tests;
 pub use crate::wire::CodecError;
 pub use request::{
     LIMITED_GET_HEAD_BYTES, PLAIN_GET_HEAD_BYTES, decode_hash, decode_key, decode_plain_get,
-    decode_request, encode_request, encoded_request_bytes,
+    decode_request, encode_request, encoded_request, encoded_request_bytes,
 };
 pub use response::{
     append_response, decode_response, encode_response, encoded_response_bytes, reply_too_large,

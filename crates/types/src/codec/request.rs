@@ -476,3 +476,10 @@ fn read_arithmetic(options: u16, reader: &mut Reader<'_>) -> Result<Arithmetic, 
         binary_key: has(arithmetic::BINARY_KEY),
     })
 }
+
+/// Encodes a request into a buffer of its own, so that it can outlive its input.
+pub fn encoded_request(request: &Request<'_>) -> Vec<u8> {
+    let mut message = vec![0; encoded_request_bytes(request)];
+    encode_request(request, &mut message);
+    message
+}

@@ -150,6 +150,16 @@ impl ProgramKind {
         self as u8
     }
 
+    /// The command that applies `pop` to the first of several keys that has an element.
+    pub const fn of_first_pop(pop: KeyCommand) -> Self {
+        match pop {
+            KeyCommand::LPop => Self::BLPop,
+            KeyCommand::RPop => Self::BRPop,
+            KeyCommand::ZPopMin => Self::BZPopMin,
+            _ => Self::BZPopMax,
+        }
+    }
+
     /// Whether the command changes its sources, as a pop does.
     pub const fn takes(self) -> bool {
         use ProgramKind::*;

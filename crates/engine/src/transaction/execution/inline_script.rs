@@ -1,49 +1,25 @@
-//! Runs a script in its connection's turn, without a transaction or a lock.
-//!
-//! Most scripts finish within microseconds. A script starts at once if this thread runs all cores
-//! of its keys and none of them has a transaction. Only a script that turns out to be long becomes
-//! a transaction and takes the locks, which no other transaction can have taken in the meantime.
+//! Runs a script [inline](super::inline), in its connection's turn.
 
 use std::sync::Arc;
 
-use arrayvec::ArrayVec;
-
+use super::inline::{InlineCores, InlineKeys, Obstacle, Started, add_core};
 use super::scripting::{InlineScript, Runner, ScriptCall, ScriptHost, ScriptProgram, needs_node};
-use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, script_transaction};
-use crate::transaction::keyspace::{Access, CoreKeys, Halt};
+use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, program_transaction};
 use crate::transaction::publishing::deliver;
-use crate::transaction::{Phase, Transaction, place_of};
 use crate::{BoundedOutput, Engine, Outbox, Session};
-use ringlane_cluster::coordinator::ClientRef;
-use ringlane_programs::{Executor, Keyspace, ProgramRequest};
+use ringlane_programs::Executor;
 use ringlane_protocol::Context;
 use ringlane_protocol::resp::{RespCommand, RespForm, TransactionCommand};
 use ringlane_pubsub::slot_of;
 use ringlane_shard::UndoLog;
+use ringlane_types::Budget;
 use ringlane_types::call::Arguments;
 use ringlane_types::channel::Publication;
-use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
-use ringlane_types::program::{CoreView, ProgramContext, Visit};
 use ringlane_types::time::Instant;
-use ringlane_types::{Budget, DatabaseMap};
 
 /// Budget, in requests, of a script that starts inline. The rest runs in later turns.
 const INLINE_REQUESTS: u32 = 512;
-/// Maximum cores of such a script.
-const CORES_MAX: usize = 8;
-
-/// The cores that an inline script may use, in ascending order, each with what it has changed.
-pub(super) type InlineCores = ArrayVec<(u32, UndoLog), CORES_MAX>;
-
-/// Why a scripting command cannot begin at once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Obstacle {
-    /// One of its cores has a transaction, or waits for the disk or for a blocked client.
-    Busy,
-    /// Waiting would not help.
-    Other,
-}
 
 /// The script has been rolled back, and must run again with the whole node locked.
 pub(super) struct NeedsNode;
@@ -54,70 +30,6 @@ pub(super) struct InlineCall<'c> {
     pub(super) form: RespForm,
     pub(super) call: ScriptCall<Arguments<'c>>,
     pub(super) cores: &'c mut InlineCores,
-}
-
-/// The keys of the cores of an inline script.
-struct InlineKeys<'k, O> {
-    engine: &'k mut Engine,
-    outbox: &'k mut O,
-    cores: &'k mut InlineCores,
-    client: ClientRef,
-    context: ProgramContext,
-    budget: Budget,
-}
-
-impl<O: Outbox> Keyspace for InlineKeys<'_, O> {
-    type Stop = Halt;
-
-    fn context(&self) -> ProgramContext {
-        self.context
-    }
-
-    fn hash(&self, key: Key<'_>) -> KeyHash {
-        self.engine.router.hash(key)
-    }
-
-    fn admit_step(&mut self, _home: Option<u32>) -> Result<(), Halt> {
-        if self.budget.is_spent() { Err(Halt::Turn) } else { Ok(()) }
-    }
-
-    fn spend(&mut self, requests: u32) {
-        self.budget.spend(requests);
-    }
-
-    fn execute(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Result<(), Halt> {
-        let mut place = 0;
-        if self.cores.len() > 1 {
-            // Any core refuses a key that it does not own.
-            let owner = self.engine.router.owner(&asked.request);
-            place = self.cores.iter().position(|(core, _)| *core == owner).unwrap_or(0);
-            self.cores[place].1.overdraft = self.cores.iter().find_map(|(_, undo)| undo.overdraft);
-        }
-        let (core, undo) = &mut self.cores[place];
-        let (client, context, budget) = (self.client, self.context, &mut self.budget);
-        self.engine.or_neighbour(*core, self.outbox).participate(|participant| {
-            let (databases, access) = (&DatabaseMap::default(), Access::Inline(undo));
-            CoreKeys { participant, client, context, databases, access, budget }
-                .execute(asked, response)
-        })
-    }
-
-    fn visit(
-        &mut self,
-        visit: Visit,
-        look: &mut dyn FnMut(&mut dyn CoreView) -> u32,
-    ) -> Result<(), Halt> {
-        let engine = match visit.core == self.engine.router.core() {
-            true => &mut *self.engine,
-            false => self.outbox.neighbour(visit.core, false).ok_or(Halt::Core(visit.core))?,
-        };
-        let (client, context, budget) = (self.client, self.context, &mut self.budget);
-        engine.participate(|participant| {
-            let (databases, access) =
-                (&DatabaseMap::default(), Access::Inline(&mut self.cores[0].1));
-            CoreKeys { participant, client, context, databases, access, budget }.visit(visit, look)
-        })
-    }
 }
 
 impl<O: Outbox> InlineKeys<'_, O> {
@@ -133,20 +45,6 @@ impl<O: Outbox> InlineKeys<'_, O> {
 }
 
 impl Engine {
-    /// This engine if it is that of `core`, or else the neighbour that an inline script has chosen.
-    #[inline]
-    fn or_neighbour<'e>(&'e mut self, core: u32, outbox: &'e mut impl Outbox) -> &'e mut Self {
-        match core == self.router.core() {
-            true => self,
-            false => outbox.neighbour(core, true).expect("no core leaves within a turn"),
-        }
-    }
-
-    /// Whether a script could begin on this core now.
-    fn is_free_for_script(&self) -> bool {
-        self.is_free_for_transaction() && self.transactions.journal_admits()
-    }
-
     /// Checks that a scripting command can begin at once, and lists its `cores`.
     #[inline]
     pub(super) fn inline_cores(
@@ -171,22 +69,7 @@ impl Engine {
             _ if self.router.config().core_count == 1 => cores.push((here, UndoLog::default())),
             _ => self.list_cores(call, cores).ok_or(Obstacle::Other)?,
         }
-        // The log keeps the changes of several cores together only for a transaction.
-        if cores.len() > 1 && self.storage.shard.has_journal() {
-            return Err(Obstacle::Other);
-        }
-        let mut is_free = true;
-        for &(core, _) in &*cores {
-            is_free &= match core == here {
-                true => self.is_free_for_script(),
-                false => outbox
-                    .neighbour(core, true)
-                    .filter(|neighbour| neighbour.allows_shortcut() && self.allows_shortcut())
-                    .ok_or(Obstacle::Other)?
-                    .is_free_for_script(),
-            };
-        }
-        if is_free { Ok(()) } else { Err(Obstacle::Busy) }
+        self.admit_inline(cores, outbox)
     }
 
     /// Lists the cores that a script locks. `None` if they are too many.
@@ -195,10 +78,7 @@ impl Engine {
         call: &ScriptCall<Arguments<'_>>,
         cores: &mut InlineCores,
     ) -> Option<()> {
-        let mut add = |core: u32| match cores.binary_search_by_key(&core, |(core, _)| *core) {
-            Ok(_) => Some(()),
-            Err(place) => cores.try_insert(place, (core, UndoLog::default())).ok(),
-        };
+        let mut add = |core: u32| add_core(cores, core).map(drop);
         let mut keys = self.planner().script_keys(call).peekable();
         match keys.peek() {
             None => (0..self.router.config().core_count).try_for_each(add),
@@ -263,27 +143,22 @@ impl Engine {
             if outcome.is_ok() {
                 self.reply_to_script(session, (form, &executor.reply()), context, out, outbox);
             }
-            while let Some((core, undo)) = cores.pop() {
-                let engine = self.or_neighbour(core, outbox);
-                engine.transactions.locks.record_all_whole();
-                engine.storage.commit_or_roll_back_now(undo, runner.is_aborted(), context.now);
-                engine.storage.shard.hold_change(engine.has_locks());
-            }
+            self.end_inline(cores, runner.is_aborted(), context.now, outbox);
             self.publish_inline(session, &runner.take_publications(), out, outbox);
             host.end(home, runner);
             executor.reset(call.database);
             self.inline_executor = executor;
             return outcome;
         }
-        let mut transaction = script_transaction(context, outbox);
-        let program = ScriptProgram::of(Arc::clone(host), home, runner);
-        let started = (program, executor, context.now);
-        self.take_over(&mut transaction, &call, started, cores.take(), outbox);
-        let engine = self.or_neighbour(home, outbox);
-        if engine.storage.shard.journal_position() > logged {
-            engine.participate(|it| it.open_in_journal(&mut transaction));
-        }
-        outbox.transact(home, transaction);
+        let mut transaction = program_transaction(context, outbox);
+        assert!(call.command.runs_script(), "only a script releases the locks that it is given");
+        let program = Box::new(ScriptProgram::of(Arc::clone(host), home, runner));
+        let (planner, database) = (self.planner(), call.database);
+        let keys = planner.script_keys(&call).map(|bytes| Key { database, bytes });
+        planner.plan_program(&mut transaction, (program, needs_of(&call)), keys, database);
+        let has_logged = self.or_neighbour(home, outbox).storage.shard.journal_position() > logged;
+        let (cores, capacity, now) = (cores.take(), CAPACITY_BYTES_MIN, context.now);
+        self.take_over(transaction, Started { executor, cores, capacity, now, has_logged }, outbox);
         await_script(session, (form, call.command, call.arguments), context.now, Stage::Away);
         Ok(())
     }
@@ -311,36 +186,6 @@ impl Engine {
                 }
             }
             self.deliver(session, out);
-        }
-    }
-
-    /// Puts the transaction of a script that started inline into the state it would have reached.
-    fn take_over(
-        &mut self,
-        transaction: &mut Transaction,
-        call: &ScriptCall<Arguments<'_>>,
-        (program, executor, now): (ScriptProgram, Executor, Instant),
-        cores: InlineCores,
-        outbox: &mut impl Outbox,
-    ) {
-        assert!(call.command.runs_script(), "only a script releases the locks that it is given");
-        let (planner, database) = (self.planner(), call.database);
-        let keys = planner.script_keys(call).map(|bytes| Key { database, bytes });
-        let needs = needs_of(call);
-        planner.plan_program(transaction, (Box::new(program), needs), keys, database);
-        transaction.leave_program_alone();
-        transaction.start(CAPACITY_BYTES_MIN);
-        transaction.enter(Phase::Following);
-        transaction.times.record_locking(now);
-        *transaction.programs().running(0).1 = executor;
-        assert_eq!(transaction.parts.len(), cores.len(), "the script has the cores that it locks");
-        for (core, undo) in cores {
-            let engine = self.or_neighbour(core, outbox);
-            let locks = &mut engine.transactions.locks;
-            assert!(locks.claim_all(transaction.client), "no other transaction has had a turn");
-            let place = place_of(&transaction.parts, core);
-            transaction.parts[place].undo = undo;
-            engine.participate(|it| it.hold_expiry(&mut transaction.parts[place].locked_at, now));
         }
     }
 }

@@ -49,7 +49,7 @@ impl Engine {
             }
             Verdict::Failed => {
                 let failure = codec::decode_response(&transaction.failure).expect(OWN);
-                self.reply_failure(*form, &failure, now, out);
+                self.reply_with(*form, &failure, now, out);
                 return true;
             }
         }
@@ -60,7 +60,7 @@ impl Engine {
                 self.reply_to_writes(*form, *purpose, transaction, now, out);
             }
             Purpose::Program => {
-                self.reply_failure(*form, &transaction.next_program_reply(), now, out);
+                self.reply_with(*form, &transaction.next_program_reply(), now, out);
             }
             Purpose::Execute if !*is_begun => {
                 encode_list_of(*count, out);
@@ -233,7 +233,7 @@ impl Engine {
             match response {
                 Response::Stored { .. } | Response::NotFound => {}
                 Response::Deleted => deleted += 1,
-                failure => return self.reply_failure(form, &failure, now, out),
+                failure => return self.reply_with(form, &failure, now, out),
             }
         }
         match purpose {
@@ -243,16 +243,17 @@ impl Engine {
         }
     }
 
-    fn reply_failure(
+    /// Writes the only reply to a command.
+    pub(super) fn reply_with(
         &mut self,
         form: RespForm,
-        failure: &Response<'_>,
+        response: &Response<'_>,
         now: Instant,
         out: &mut impl BoundedOutput,
     ) {
-        let reply_context = ReplyContext { form: ReplyForm::Resp(form), key: &[], tail: &[] };
-        self.commands.end(Failure::of(&reply_context.form, failure));
-        encode(&reply_context, failure, now, out);
+        let reply_context = ReplyContext::plain(ReplyForm::Resp(form));
+        self.commands.end(Failure::of(&reply_context.form, response));
+        encode(&reply_context, response, now, out);
     }
 
     /// Writes the reply to a dependent command, which must not be one that executes

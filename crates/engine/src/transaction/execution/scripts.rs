@@ -5,7 +5,7 @@
 //! locked, and later calls of that *wide* script lock the node from the start. So do scripts that
 //! declare no key, scripts inside MULTI, and all scripts while a rollback would send notifications.
 //!
-//! A script whose cores are free and on this thread needs no lock at first: see `inline_script`.
+//! A script whose cores are free and on this thread needs no lock at first: see `inline`.
 //!
 //! In a cluster nothing is locked: a script is a step that the coordinator of its keys runs.
 
@@ -13,9 +13,10 @@ use super::super::program::CLAIMS_AT_ONCE;
 use super::scripting::calls_and_result;
 use std::sync::Arc;
 
-use super::inline_script::{InlineCall, InlineCores, Obstacle};
+use super::inline::{InlineCores, Obstacle};
+use super::inline_script::InlineCall;
 use super::scripting::{ScriptCall, ScriptHost, ScriptProgram, published_and_reply};
-use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, resp, script_transaction};
+use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, program_transaction, resp};
 use crate::defer::write_reply;
 use crate::transaction::{Phase, Planner, Transaction};
 use crate::{BoundedOutput, Engine, Outbox, Session, quantum};
@@ -147,7 +148,7 @@ impl Planner<'_> {
         context: &Context<'_>,
         outbox: &mut impl Outbox,
     ) -> Stage {
-        let mut transaction = script_transaction(context, outbox);
+        let mut transaction = program_transaction(context, outbox);
         let planned_bytes = super::PLANNED_TIMES * call.arguments.0.len();
         if planned_bytes > super::CAPACITY_BYTES && !outbox.admits(planned_bytes) {
             transaction.fail(super::NO_CONNECTION_MEMORY);

@@ -8,7 +8,7 @@ use super::invocation::{Invocation, KEY_LENGTH};
 use super::{Decoded, is_key};
 use crate::resp::{RespCommand, RespQuery, TransactionCommand};
 use crate::{AdminCommand, Step};
-use ringlane_types::call::{Arguments, KeyCommand};
+use ringlane_types::call::Arguments;
 use ringlane_types::dump;
 use ringlane_types::program::{ProgramCall, ProgramKind, References};
 use ringlane_types::stream_id::StreamId;
@@ -77,7 +77,6 @@ impl<'b> Invocation<'b, '_> {
 impl<'b> Step<'b> {
     /// The program that this step runs inside a transaction or script, where no command blocks.
     pub fn nested_program(&self) -> Option<ProgramCall<'b>> {
-        use KeyCommand::{LPop, RPop, ZPopMin};
         use TransactionCommand::{Program, StoreIfNone};
         match *self {
             Step::Transaction { command: Program(call), .. } => Some(call),
@@ -88,12 +87,7 @@ impl<'b> Step<'b> {
                 Some(query.call)
             }
             Step::Admin { command: AdminCommand::Resp(RespQuery::Pop(query)), .. } => {
-                let kind = match query.function {
-                    LPop => ProgramKind::BLPop,
-                    RPop => ProgramKind::BRPop,
-                    ZPopMin => ProgramKind::BZPopMin,
-                    _ => ProgramKind::BZPopMax,
-                };
+                let kind = ProgramKind::of_first_pop(query.function);
                 Some(ProgramCall { kind, arguments: query.keys })
             }
             _ => None,

@@ -1,0 +1,229 @@
+//! Makes MGET, MSET, DEL, EXISTS and similar commands atomic on a standalone node, without locks.
+//!
+//! A short command is *split* into one request for each key, and takes the usual request path. If
+//! this thread runs all cores and nothing is in flight, those execute at once. Otherwise they leave
+//! as a *group* in one turn, and so have one place in the node's [order](crate::sequencer).
+//!
+//! A command that is long, or that one shard could refuse after another has executed it, is a
+//! transaction instead. Only a command that may have to wait for a database is not atomic.
+
+use std::ops::Range;
+
+use crate::defer::COPIED_BYTES_MAX;
+use crate::transaction::LONG_REPLIES;
+use crate::transaction::execution::{reply_bytes_max, resp};
+use crate::{Awaited, BoundedOutput, Engine, Outbox, Session};
+use ringlane_protocol::pipeline::{Allowed, Claim, Completion, Order, Pipeline};
+use ringlane_protocol::resp::RespCommand;
+use ringlane_protocol::{Context, Output, ReplyContext};
+use ringlane_types::backing::WriteMode;
+use ringlane_types::call::Arguments;
+use ringlane_types::codec;
+use ringlane_types::command::Access;
+use ringlane_types::key::{Database, Key};
+use ringlane_types::request::ReplyLimit;
+use ringlane_types::time::Instant;
+
+/// Maximum arguments and bytes of a command that is split.
+const SPLIT_ARGUMENTS: u32 = 512;
+const SPLIT_BYTES: usize = 256 << 10;
+
+/// A command on several keys, with its number of arguments.
+#[derive(Clone, Copy)]
+pub(crate) struct MultiKey<'b> {
+    pub(crate) command: RespCommand,
+    pub(crate) arguments: Arguments<'b>,
+    pub(crate) count: u32,
+}
+
+impl<'b> MultiKey<'b> {
+    fn writes(self) -> bool {
+        self.command.spec().command.access > Access::Read
+    }
+
+    fn arguments_per_key(self) -> usize {
+        if self.command == RespCommand::MSet { 2 } else { 1 }
+    }
+
+    fn keys(self, database: Database) -> impl Iterator<Item = Key<'b>> {
+        self.arguments.step_by(self.arguments_per_key()).map(move |bytes| Key { database, bytes })
+    }
+}
+
+impl Engine {
+    /// Whether a command executes key by key now. If so, the connection's decoder splits it next.
+    #[inline(never)]
+    pub(crate) fn splits(
+        &mut self,
+        session: &mut Session,
+        asked: MultiKey<'_>,
+        context: &Context<'_>,
+        outbox: &mut impl Outbox,
+    ) -> bool {
+        if asked.count > SPLIT_ARGUMENTS || asked.arguments.0.len() > SPLIT_BYTES {
+            return false;
+        }
+        let (database, is_alone) = (session.decoder.database(), session.pipeline.is_empty());
+        if self.backing.is_some() && self.must_wait_by_key(asked, database) {
+            if !is_alone {
+                return false;
+            }
+        } else if self.backing.is_some() && asked.writes()
+            || outbox.pressure_level() > 0
+            || self.could_pass_blocked(asked, database)
+            || self.has_too_long_key(asked, database)
+        {
+            return false;
+        } else if !is_alone || !self.executes_at_once(asked, database, outbox) {
+            if !self.may_send_group(asked, &session.pipeline, outbox) {
+                return false;
+            }
+            let parts = asked.count as usize / asked.arguments_per_key();
+            session.pipeline.begin_group(parts as u16, reply_bytes_max(context));
+        }
+        resp(&mut session.decoder).split_next();
+        true
+    }
+
+    /// Whether a command has a key that may have to wait for the database, which no transaction can.
+    #[cold]
+    fn must_wait_by_key(&self, asked: MultiKey<'_>, database: Database) -> bool {
+        asked.keys(database).any(|key| {
+            let mode = self.write_mode(key.bytes, self.stored_hash(key));
+            mode.is_some_and(|it| asked.command != RespCommand::MSet || it == WriteMode::Through)
+        })
+    }
+
+    /// Whether a command could delete or find a key whose elements are meant for a blocked client.
+    fn could_pass_blocked(&self, asked: MultiKey<'_>, database: Database) -> bool {
+        !matches!(asked.command, RespCommand::MGet | RespCommand::MSet)
+            && self.awaited_keys().is_some_and(|awaited| {
+                asked.keys(database).any(|key| awaited.may_contain(self.router.hash(key)))
+            })
+    }
+
+    /// Whether MSET has a key that a small shard cannot store.
+    fn has_too_long_key(&self, asked: MultiKey<'_>, database: Database) -> bool {
+        let shard = &self.storage.shard;
+        asked.command == RespCommand::MSet
+            && !shard.can_store_key(asked.arguments.0.len())
+            && asked.keys(database).any(|key| !shard.can_store_key(key.bytes.len()))
+    }
+
+    /// Whether all requests of a command would execute directly on their shards, and succeed.
+    fn executes_at_once(
+        &self,
+        asked: MultiKey<'_>,
+        database: Database,
+        outbox: &mut impl Outbox,
+    ) -> bool {
+        let (cores, here) = (self.router.config().core_count, self.router.core());
+        let is_free = |engine: &Engine| {
+            let shard = &engine.storage.shard;
+            // The log keeps the changes of several cores together only for a transaction.
+            let is_logged = asked.writes() && shard.has_journal();
+            !engine.is_contended()
+                && (cores == 1 || engine.allows_shortcut() && !is_logged)
+                && (asked.command != RespCommand::MSet
+                    || shard.can_store(asked.count as usize, SPLIT_BYTES))
+        };
+        if !self.storage.shard.may_pin() || !is_free(self) {
+            return false;
+        }
+        let mut has_long_values = false;
+        for core in (0..cores).filter(|core| *core != here) {
+            let Some(neighbour) = outbox.neighbour(core, false).filter(|it| is_free(it)) else {
+                return false;
+            };
+            has_long_values |= neighbour.storage.shard.has_chunks_above(COPIED_BYTES_MAX);
+        }
+        // A neighbour's long value would take the mesh.
+        let is_long = |key: Key<'_>| {
+            let shard = outbox.neighbour_shard(self.router.core_of(key));
+            shard.is_some_and(|it| it.is_longer(key.bytes, self.stored_hash(key), COPIED_BYTES_MAX))
+        };
+        !(asked.command == RespCommand::MGet
+            && has_long_values
+            && asked.keys(database).any(is_long))
+    }
+
+    /// Whether all requests of a command can leave in this turn, and no shard can refuse only some.
+    fn may_send_group(
+        &self,
+        asked: MultiKey<'_>,
+        pipeline: &Pipeline,
+        outbox: &impl Outbox,
+    ) -> bool {
+        let (here, shard) = (&self.transactions, &self.storage.shard);
+        let is_on_this_thread =
+            |core: u32| core == self.router.core() || outbox.neighbour_shard(core).is_some();
+        // A log can begin to refuse writes, and a crash can stop the shards at different tickets.
+        let could_be_torn = shard.has_journal() || shard.is_persistent();
+        here.tickets.are_followed()
+            && self.backing.is_none()
+            && !(here.locks.are_all_taken() || here.is_held_by_journal())
+            && !(asked.writes() && could_be_torn)
+            && (asked.command != RespCommand::MSet || shard.evicts_any_key())
+            && !pipeline.conflicts(Order::of_group(asked.writes()))
+            // On a single thread it is cheaper to wait, and then to execute at once.
+            && (pipeline.is_empty() || !(0..self.router.config().core_count).all(is_on_this_thread))
+    }
+
+    /// Sends the deferred reads of a group again, all in this turn, once there is memory for the
+    /// values that they have found. They have no reply limit, or values that keep changing their
+    /// lengths could put them off for ever.
+    #[cold]
+    pub(crate) fn repeat_group(
+        &mut self,
+        group: Range<usize>,
+        pipeline: &mut Pipeline,
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) -> Result<(), Awaited> {
+        let bytes_max = pipeline.admit_repetition(group.clone()).ok_or(Awaited::Connection)?;
+        if outbox.is_full() {
+            return Err(Awaited::Others);
+        }
+        let allowed = |position: usize| {
+            let reserved = pipeline.deferred(position).value_bytes.unwrap_or_default();
+            (position, Allowed { reserved, ..Allowed::default() })
+        };
+        let is_deferred = |position: &usize| pipeline.next_deferred(*position) == Some(*position);
+        let reads: Vec<_> = group.filter(is_deferred).map(allowed).collect();
+        let bytes: usize = reads.iter().map(|(_, allowed)| allowed.reserved as usize).sum();
+        if bytes > bytes_max {
+            refuse(reads.iter().map(|(position, _)| *position), pipeline, now, out);
+            return Ok(());
+        }
+        if !outbox.reserve(bytes, Claim::Known) {
+            return Err(Awaited::Capacity);
+        }
+        outbox.require_order();
+        for (position, allowed) in reads {
+            let (sequence, deferred) = pipeline.undefer(position, allowed, false);
+            let request = codec::decode_request(&deferred.request).expect("encoded by a core");
+            let request = request.with_reply_limit(ReplyLimit::FULL);
+            outbox.send(self.router.owner(&request), sequence, pipeline.consistency, &request);
+        }
+        Ok(())
+    }
+}
+
+/// Completes the deferred reads at these positions with one error for their command.
+fn refuse(
+    positions: impl Iterator<Item = usize>,
+    pipeline: &mut Pipeline,
+    now: Instant,
+    out: &mut impl BoundedOutput,
+) {
+    for (number, position) in positions.enumerate() {
+        let write = |reply_context: &ReplyContext<'_>, out: &mut dyn Output| {
+            if number == 0 && reply_context.form.has_reply() {
+                out.bytes(LONG_REPLIES);
+            }
+        };
+        let (sequence, _) = pipeline.undefer(position, Allowed::default(), false);
+        pipeline.complete(sequence, Completion::Custom(&write), now, out);
+    }
+}
