@@ -61,14 +61,14 @@ impl Engine {
     fn wait(
         &self,
         request: &mut Request<'_>,
-        (order, is_here): (Order, bool),
+        (order, is_own): (Order, bool),
         reply_context: &ReplyContext<'_>,
         pipeline: &mut Pipeline,
         outbox: &mut impl Outbox,
     ) -> u32 {
         let (allowed, is_limited) = self.limit_reply(request, pipeline, outbox);
         // Later requests for a key of this core could execute at once.
-        let is_loose = is_limited || is_here || self.storage.may_be_overtaken();
+        let is_loose = is_limited || is_own || self.storage.may_be_overtaken();
         pipeline.reserve_allowed(reply_context, allowed, order.loose_if(is_loose))
     }
 
@@ -144,7 +144,7 @@ impl Engine {
 
     /// Like `must_queue`, for a request with this `order`.
     #[inline]
-    fn must_queue_in(&self, order: Order, hash: KeyHash) -> bool {
+    pub(super) fn must_queue_in(&self, order: Order, hash: KeyHash) -> bool {
         match order.is_serial() {
             true => self.must_queue(hash),
             false => {
@@ -175,7 +175,7 @@ impl Engine {
     }
 
     /// Executes or forwards a request that may have to wait for other requests of its connection.
-    /// `is_here` means that no other core or node is involved; `point` is the ring position of a
+    /// `is_here` means that it need not take the mesh or a link; `point` is the ring position of a
     /// key of this core.
     #[inline(never)]
     pub(super) fn execute_in_order(
@@ -192,8 +192,8 @@ impl Engine {
         if pipeline.conflicts(order) {
             return Self::defer(&self.router, pipeline, (request, reply_context), order, None);
         }
-        let is_due = !order.is_serial() || pipeline.is_empty();
-        if is_here && is_due && !self.must_queue_in(order, request.hash) {
+        if is_here && (!order.is_serial() || pipeline.is_empty() && !self.must_queue(request.hash))
+        {
             return self.execute_limited(request, order, reply_context, pipeline, now, out);
         }
         if self.has_adjustments {
@@ -202,7 +202,10 @@ impl Engine {
         }
         let sequence = match order.is_serial() {
             true => self.wait_in_series(request, order, reply_context, pipeline, outbox),
-            false => self.wait(request, (order, is_here), reply_context, pipeline, outbox),
+            false => {
+                let is_own = *owner == self.router.core() && point.is_none();
+                self.wait(request, (order, is_own), reply_context, pipeline, outbox)
+            }
         };
         let consistency = reply_context.form.consistency(pipeline.consistency);
         match point {

@@ -461,6 +461,7 @@ impl Engine {
             {
                 None
             } else {
+                let is_here = is_here && !self.must_queue_in(order, request.hash);
                 self.execute_in_order(asked, (is_here, None), pipeline, now, out, outbox);
                 continue;
             };

@@ -118,12 +118,12 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> bool {
         let (cores, here) = (self.router.config().core_count, self.router.core());
+        let is_logged = asked.writes() && self.storage.shard.has_journal();
         let is_free = |engine: &Engine| {
             let shard = &engine.storage.shard;
-            // The log keeps the changes of several cores together only for a transaction.
-            let is_logged = asked.writes() && shard.has_journal();
             !engine.is_contended()
-                && (cores == 1 || engine.allows_shortcut() && !is_logged)
+                && (cores == 1 || engine.allows_shortcut())
+                && (cores == 1 || !is_logged || engine.transactions.journal_admits())
                 && (asked.command != RespCommand::MSet
                     || shard.can_store(asked.count as usize, SPLIT_BYTES))
         };
@@ -132,7 +132,7 @@ impl Engine {
         }
         let mut has_long_values = false;
         for core in (0..cores).filter(|core| *core != here) {
-            let Some(neighbour) = outbox.neighbour(core, false).filter(|it| is_free(it)) else {
+            let Some(neighbour) = outbox.neighbour(core, is_logged).filter(|it| is_free(it)) else {
                 return false;
             };
             has_long_values |= neighbour.storage.shard.has_chunks_above(COPIED_BYTES_MAX);

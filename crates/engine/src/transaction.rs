@@ -316,7 +316,7 @@ impl Transactions {
     }
 
     /// Whether a transaction that writes could begin now.
-    fn journal_admits(&self) -> bool {
+    pub(crate) fn journal_admits(&self) -> bool {
         !self.is_held_by_journal() && self.journaling.as_ref().is_none_or(|it| !it.refuses)
     }
 }

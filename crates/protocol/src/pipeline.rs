@@ -537,7 +537,7 @@ impl Pipeline {
             self.complete_first(completion, now, out)
         } else {
             let failure = self.complete_early(position, completion, now, out);
-            if matches!(self.slots[0].state, State::Group { .. }) && !self.awaits_group() {
+            if matches!(self.slots[0].state, State::Group { .. }) {
                 self.advance(out);
             }
             failure
@@ -616,11 +616,15 @@ impl Pipeline {
 
     /// Writes and removes the replies that are due at the head of the queue.
     fn advance(&mut self, out: &mut impl Output) {
-        while !self.slots.is_empty() && !self.awaits_group() {
-            let slot = &mut self.slots[0];
+        while let Some(slot) = self.slots.front_mut() {
             match &mut slot.state {
                 State::Waiting { .. } | State::Stale { .. } | State::Deferred(_) => break,
-                State::Written | State::Group { .. } => {}
+                State::Written => {}
+                State::Group { .. } => {
+                    if self.awaits_group() {
+                        break;
+                    }
+                }
                 State::Ready => out.bytes(&self.bytes[self.start as usize..][..slot.bytes]),
                 State::Early { reply, .. } => {
                     let reply = std::mem::take(reply);

@@ -225,14 +225,62 @@ fn the_log_is_never_whole_between_the_shards_of_one_thread() {
     let origin = SegmentOrigin { salt: 1, now: node.node.clock.now(), format: FORMAT_VERSION };
     let mut writer = JournalWriter::start(disk, &recovery, origin).unwrap();
     writer.add(&mut intake, u64::MAX);
-    assert_eq!(node.talk(&client, &format!("INCR {other}\r\nINCR {one}\r\n")), ":1\r\n:1\r\n");
-    let mut are_whole = Vec::new();
-    while intake.has_next() {
-        let next_turn = intake.position() + 1;
-        writer.add(&mut intake, next_turn);
-        are_whole.push(writer.is_whole());
+    for (commands, replies) in [
+        (format!("INCR {other}\r\nINCR {one}"), ":1\r\n:1"),
+        (format!("MSET {one} 2 {other} 2"), "+OK"),
+        (format!("RENAME {one} {other}"), "+OK"),
+    ] {
+        assert_eq!(node.talk(&client, &format!("{commands}\r\n")).trim_end(), replies);
+        let mut are_whole = Vec::new();
+        while intake.has_next() {
+            let next_turn = intake.position() + 1;
+            writer.add(&mut intake, next_turn);
+            are_whole.push(writer.is_whole());
+        }
+        assert_eq!(are_whole, [false, true], "{commands}");
     }
-    assert_eq!(are_whole, [false, true]);
+}
+
+#[test]
+fn a_request_wakes_no_more_threads_on_a_larger_node() {
+    const SCRIPT: &str = r#""return(redis.call('incr',KEYS[1])+redis.call('incr',KEYS[2]))""#;
+    // Each command with its turns on all threads together. The keys `a` and `b` are of two cores.
+    let commands = [
+        ("SET b 1", 3),
+        ("GET b; SET a 1; LPUSH {b}list 1", 3),
+        ("MGET a b a b", 3),
+        ("MSET a 1 b 1", 3),
+        ("DEL a b", 3),
+        ("MULTI; INCR a; INCR b; EXEC", 5),
+        (&format!("EVAL {SCRIPT} 2 a b"), 5),
+    ];
+    let turns = [2, 8, 64].map(|threads| {
+        let mut node = MemoryNode::start(threads);
+        let ([a, b], client) = (node.keys(), node.connect(0));
+        // Until it knows that replies are short, a connection has few requests in flight.
+        (0..10).for_each(|_| _ = node.talk(&client, &format!("GET {b}\r\n").repeat(20)));
+        commands.map(|(commands, _)| {
+            let named = |word| match word {
+                "a" | "a;" => word.replace('a', &a),
+                "b" | "b;" | "{b}list" => word.replace('b', &b),
+                _ => word.to_owned(),
+            };
+            let commands = Vec::from_iter(commands.split(' ').map(named)).join(" ");
+            let request = format!("{}\r\n", commands.replace("; ", "\r\n"));
+            // The first one compiles the script, and shows that the pipeline is mixed.
+            node.talk(&client, &request);
+            node.net.write(&client, request.as_bytes());
+            let has_run = |turn: &usize| {
+                node.turn(turn % threads);
+                !node.threads[turn % threads].0.ran().is_empty()
+            };
+            let turns = (0..20 * threads).filter(has_run).count();
+            let replies = node.read(&client);
+            assert!(!replies.is_empty() && !replies.contains("-ERR"), "{commands}: {replies}");
+            turns
+        })
+    });
+    assert_eq!(turns, [commands.map(|(_, turns)| turns); 3]);
 }
 
 #[test]

@@ -166,10 +166,10 @@ fn a_command_on_several_keys_is_repeated_only_once() {
     set(&mut node, &here, "1");
     set(&mut node, &there, &"1".repeat(100_000));
     send(&mut node, &format!("MGET {here} {there}"));
-    [0, 1].into_iter().for_each(|core| _ = node.deliver_to(core, 1));
+    [0, 1].into_iter().for_each(|core| node.deliver_to(core, 1));
     assert!(node.has_requests_for(0) && node.has_requests_for(1), "it has been sent again");
     set(&mut node, &here, &"2".repeat(100_000));
-    [0, 1].into_iter().for_each(|core| _ = node.deliver_to(core, 1));
+    [0, 1].into_iter().for_each(|core| node.deliver_to(core, 1));
     assert!(node.session.pipeline.is_empty() && node.out.bytes.len() > 200_000);
 }
 

@@ -47,7 +47,7 @@ impl Pipeline {
     }
 
     /// Whether the oldest slot begins a group that has incomplete requests.
-    #[inline]
+    #[inline(never)]
     pub(super) fn awaits_group(&mut self) -> bool {
         let State::Group { parts, mut complete, reply_bytes_max } = self.slots[0].state else {
             return false;

@@ -135,10 +135,6 @@ impl Engine {
         cores: &InlineCores,
         outbox: &mut impl Outbox,
     ) -> Result<(), Obstacle> {
-        // The log keeps the changes of several cores together only for a transaction.
-        if cores.len() > 1 && self.storage.shard.has_journal() {
-            return Err(Obstacle::Other);
-        }
         let mut is_free = true;
         for &(core, _) in cores {
             let engine = match core == self.router.core() {
@@ -151,6 +147,15 @@ impl Engine {
             is_free &= engine.is_free_for_transaction() && engine.transactions.journal_admits();
         }
         if is_free { Ok(()) } else { Err(Obstacle::Busy) }
+    }
+
+    /// A number that grows whenever one of the cores logs a change.
+    pub(super) fn logged_by(&mut self, cores: &InlineCores, outbox: &mut impl Outbox) -> usize {
+        if !self.storage.shard.has_journal() {
+            return 0;
+        }
+        let position = |core| self.or_neighbour(core, outbox).storage.shard.journal_position();
+        cores.iter().map(|(core, _)| *core).map(position).sum()
     }
 
     /// Commits or rolls back a program that has ended inline.
@@ -240,8 +245,7 @@ impl Engine {
         let keys =
             || call.keys_in(database).chain(staging.iter().map(|bytes| Key { database, bytes }));
         let Some(mut cores) = self.cores_of_command(call, keys(), outbox) else { return false };
-        let (home, _) = *cores.last().expect("a command has a key");
-        let logged = self.or_neighbour(home, outbox).storage.shard.journal_position();
+        let logged = self.logged_by(&cores, outbox);
         let mut program = ringlane_programs::start(call, database);
         let mut executor = std::mem::take(&mut self.inline_executor);
         executor.reset(database);
@@ -271,8 +275,7 @@ impl Engine {
                 let mut transaction = program_transaction(context, outbox);
                 let planned = (program, ringlane_programs::needs(call));
                 self.planner().plan_program(&mut transaction, planned, keys(), database);
-                let has_logged =
-                    self.or_neighbour(home, outbox).storage.shard.journal_position() > logged;
+                let has_logged = self.logged_by(&cores, outbox) > logged;
                 let started =
                     Started { executor, cores, capacity: CAPACITY_BYTES, now, has_logged };
                 self.take_over(transaction, started, outbox);

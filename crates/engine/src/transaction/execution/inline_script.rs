@@ -119,7 +119,7 @@ impl Engine {
     ) -> Result<(), NeedsNode> {
         // As in a transaction, the interpreter belongs to the last core.
         let (home, _) = *cores.last().expect("a script has a core");
-        let logged = self.or_neighbour(home, outbox).storage.shard.journal_position();
+        let logged = self.logged_by(cores, outbox);
         session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
         let mut runner = host.begin(home, call.clone());
         for (core, _) in &*cores {
@@ -156,7 +156,7 @@ impl Engine {
         let (planner, database) = (self.planner(), call.database);
         let keys = planner.script_keys(&call).map(|bytes| Key { database, bytes });
         planner.plan_program(&mut transaction, (program, needs_of(&call)), keys, database);
-        let has_logged = self.or_neighbour(home, outbox).storage.shard.journal_position() > logged;
+        let has_logged = self.logged_by(cores, outbox) > logged;
         let (cores, capacity, now) = (cores.take(), CAPACITY_BYTES_MIN, context.now);
         self.take_over(transaction, Started { executor, cores, capacity, now, has_logged }, outbox);
         await_script(session, (form, call.command, call.arguments), context.now, Stage::Away);
