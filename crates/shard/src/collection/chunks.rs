@@ -124,6 +124,14 @@ impl Chunks<'_> {
             bytes.into()
         })
     }
+
+    /// The bytes of a block that is a single chunk.
+    #[inline]
+    fn ordinary_bytes(&self, block: BlockId) -> &[u8] {
+        let (slab, chunk) = (self.keys.items.slab(), ItemRef(block.0));
+        let at = item::offset(chunk);
+        &slab.memory()[at + PIECE_HEADER_BYTES..at + slab.chunk_bytes_of(chunk)]
+    }
 }
 
 impl Memory for Chunks<'_> {
@@ -149,13 +157,16 @@ impl Memory for Chunks<'_> {
         if slab.is_long_block(block) {
             return self.gather(block);
         }
-        let at = item::offset(chunk);
         self.read_bytes.update(|bytes| bytes + slab.chunk_bytes_of(chunk));
-        &slab.memory()[at + PIECE_HEADER_BYTES..at + slab.chunk_bytes_of(chunk)]
+        self.ordinary_bytes(block)
     }
 
     fn beginning(&self, block: BlockId) -> &[u8] {
         let slab = self.keys.items.slab();
+        if !slab.is_long_block(block) {
+            // A search reads only the first element, so the block does not count as work.
+            return self.ordinary_bytes(block);
+        }
         match slab.parts_of(block).next() {
             Some(part) if !self.gathered.contains(block) => &slab.memory()[slab.content_of(part)],
             _ => self.bytes(block),
