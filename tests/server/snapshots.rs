@@ -453,3 +453,17 @@ fn snapshots_are_refused_without_a_directory_and_to_those_without_the_right() {
     assert_eq!(redis(&mut client, "AUTH bob secret"), "+OK");
     assert!(redis(&mut client, "SAVE").starts_with("-NOPERM"));
 }
+
+#[test]
+fn a_snapshot_is_in_progress_from_the_reply_to_bgsave_on() {
+    let directory = scratch("in-progress");
+    let server = Server::start(&["-t", "1", "--snapshot-dir", text(&directory)]);
+    let client = &mut server.connect();
+    for saves in 1..=10 {
+        client.send(b"BGSAVE\r\nINFO persistence\r\n");
+        assert_eq!(crate::scripting::reply(client), "+Background saving started");
+        let (info, saved) = (crate::scripting::reply(client), format!("rdb_saves:{saves}\r"));
+        assert!(info.contains("rdb_bgsave_in_progress:1") || info.contains(&saved), "{info}");
+        server.wait_for("the snapshot", |it| it.connect().info("persistence").contains(&saved));
+    }
+}

@@ -192,8 +192,10 @@ fn persistence(snapshot: &Snapshot<'_>, text: &mut String) {
         }
     }
     let seconds = |time: Option<Duration>| time.map_or(-1, |time| time.as_secs() as i64);
+    // Backup scripts poll this right after BGSAVE, when the writer may not have begun yet.
+    let is_saving = status.saving_since.is_some() || status.is_scheduled;
     lines! { text:
-        rdb_bgsave_in_progress = u8::from(status.saving_since.is_some()),
+        rdb_bgsave_in_progress = u8::from(is_saving),
         rdb_last_save_time = status.saved_at.unwrap_or(started).as_secs(),
         rdb_last_bgsave_status = if status.failure.is_some() { "err" } else { "ok" },
         rdb_last_bgsave_time_sec = seconds(status.last_duration),
