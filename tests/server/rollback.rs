@@ -244,3 +244,16 @@ fn a_snapshot_holds_no_write_that_is_rolled_back() {
     server.ended();
     assert_eq!(count(&mut start(&flags).connect(), "LLEN l"), 100);
 }
+
+#[test]
+fn a_script_does_not_evict_a_declared_key_that_it_has_yet_to_use() {
+    let server = Server::start(&["-t", "1", "-m", "16", "--eviction", "fifo"]);
+    let (client, value) = (&mut server.connect(), "v".repeat(4000));
+    (0..6000).for_each(|key| assert_eq!(run(client, &format!("SET k{key} {value}")), "+OK"));
+    let oldest = (0..6000).find(|key| count(client, &format!("EXISTS k{key}")) == 1).unwrap();
+    let script = "for i = 1, 300 do redis.call('SET', KEYS[1] .. i, ARGV[1]) end \
+                  return redis.call('EXISTS', KEYS[2]) + 10 * redis.call('EXISTS', ARGV[2])";
+    let [declared, other] = [oldest, oldest + 1].map(|key| format!("k{key}"));
+    let reply = ask(client, &["EVAL", script, "2", "new", &declared, &value, &other]);
+    assert_eq!(reply, ":1", "only the undeclared key is gone");
+}

@@ -77,11 +77,13 @@ pub(crate) struct Tickets {
     sequencer: Option<Sequencer>,
     core: usize,
     served: u64,
+    /// Whether some requests of the next ticket have been served.
+    is_amid: bool,
 }
 
 impl Tickets {
     pub(crate) fn new(core: u32) -> Self {
-        Self { sequencer: None, core: core as usize, served: 0 }
+        Self { sequencer: None, core: core as usize, served: 0, is_amid: false }
     }
 
     /// Whether the shard follows the order of its node.
@@ -115,6 +117,11 @@ impl Tickets {
         !self.has_served(ordered.unwrap_or(0))
     }
 
+    /// Whether the shard may be between two requests of a command on several keys.
+    pub(crate) fn is_amid_group(&self) -> bool {
+        self.is_amid && self.are_ordered_pending()
+    }
+
     /// The keys on which the clients of a standalone node are blocked.
     #[inline]
     pub(crate) fn shared_awaited(&self) -> Option<&AwaitedKeys> {
@@ -128,10 +135,12 @@ impl Engine {
         self.transactions.tickets.sequencer = Some(sequencer);
     }
 
-    /// Records that [`Engine::serve`] has been given all requests of the first `count` tickets.
+    /// Records that [`Engine::serve`] has been given all requests of the first `count` tickets, and
+    /// some of the next one if it `is_amid` that.
     #[inline]
-    pub fn record_served_tickets(&mut self, count: u64) {
-        self.transactions.tickets.served = count;
+    pub fn record_served_tickets(&mut self, count: u64, is_amid: bool) {
+        let tickets = &mut self.transactions.tickets;
+        (tickets.served, tickets.is_amid) = (count, is_amid);
     }
 
     /// Whether a request may have to wait for a lock, or for requests that have a ticket.

@@ -20,6 +20,8 @@ pub(super) struct DueTickets {
     /// By number; `None` for a ticket that has not arrived. Each stands for requests in a lane, which
     /// are bounded.
     tickets: VecDeque<Option<Due>>,
+    /// Whether some messages of the first entry have been served.
+    is_amid: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -49,6 +51,7 @@ impl DueTickets {
     fn advance(&mut self, bytes: usize) {
         let due = self.tickets[0].as_mut().expect("the ticket has arrived");
         due.bytes -= bytes;
+        self.is_amid = due.bytes > 0 && (self.is_amid || bytes > 0);
         if due.bytes == 0 {
             self.tickets.pop_front();
             self.next += 1;
@@ -155,7 +158,7 @@ impl Mesh {
         *served += outcome.claimed_keys;
         requests_in.messages.advance(handled_bytes);
         self.due.advance(handled_bytes);
-        engine.record_served_tickets(self.due.next);
+        engine.record_served_tickets(self.due.next, self.due.is_amid);
         !outcome.is_blocked
     }
 }

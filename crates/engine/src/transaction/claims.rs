@@ -4,7 +4,8 @@
 //! A transaction on several cores sends its claims ahead, among the requests of one turn. So it has
 //! the same place on all its shards, and it waits only for earlier transactions: there is no
 //! deadlock. A transaction on one core claims its keys when it arrives there, after the tickets
-//! that the shard has issued by then. If it is short and its keys are free, it needs no locks.
+//! that the shard has issued by then. If it is short and its keys are free, it needs no locks. It must
+//! not come between the requests of a later ticket, so it sends its claim ahead if it finds one begun.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -159,8 +160,13 @@ impl Participant<'_> {
             {
                 break;
             }
-            let arrived = &mut self.transactions.claimants.arrived;
+            let is_late = here.tickets.is_amid_group() && first.parts[first.due].locked == 0;
+            let Claimants { arrived, unsent, .. } = &mut self.transactions.claimants;
             let (tickets, mut transaction) = arrived.pop_front().expect("it is the first");
+            if is_late {
+                unsent.push_back(transaction);
+                return Err(Pause);
+            }
             match self.claim_part(&mut transaction, budget) {
                 Ok(true) => return Ok(Some(transaction)),
                 Ok(false) => {

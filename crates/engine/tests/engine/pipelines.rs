@@ -1,8 +1,10 @@
 //! Tests that a Redis client's requests keep their order across cores, step by step.
 
 use ringlane_cluster::coordinator::ClientRef;
-use ringlane_engine::Sequencer;
+use ringlane_engine::{Sequencer, WaitAttempt};
 use ringlane_testing::node::{NOW, NodeSettings, TestNode};
+use ringlane_types::Budget;
+use ringlane_types::call::KeyCommand;
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{Get, Operation, Request, Response, Store};
 
@@ -183,4 +185,22 @@ fn a_write_of_several_keys_is_a_transaction_if_the_log_could_refuse_a_part() {
         send(&mut node, &format!("MSET {there} 1 {there} 2"));
         assert_eq!(node.session.has_transaction(), has_log);
     }
+}
+
+#[test]
+fn a_transaction_does_not_come_between_the_keys_of_a_later_command() {
+    let ((mut node, [here, _]), sequencer) = (node(), Sequencer::new(2));
+    let engine = &mut node.engines[0];
+    engine.share_sequencer(sequencer.clone());
+    let pop = WaitAttempt::Function(KeyCommand::LPop, Key::from(here.as_bytes()));
+    let (_, transaction) = engine.attempt((ClientRef::default(), 1), pop, (1024, 1024));
+    engine.accept(transaction);
+    sequencer.issue([0].into_iter(), true, |_, _| ());
+    engine.record_served_tickets(0, true);
+    let has_more = engine.advance_transactions(NOW, &mut { Budget::UNLIMITED }, |_, _| {
+        panic!("it has executed");
+    });
+    let mut claims = Vec::new();
+    engine.send_claims(NOW, |core, _| claims.push(core));
+    assert!(has_more && claims == [0], "it takes a ticket of its own");
 }

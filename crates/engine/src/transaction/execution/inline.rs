@@ -149,6 +149,24 @@ impl Engine {
         if is_free { Ok(()) } else { Err(Obstacle::Busy) }
     }
 
+    /// Begins a program on its cores. Its `keys` are not evicted, even before it has used them.
+    pub(super) fn begin_inline<'k>(
+        &mut self,
+        cores: &mut InlineCores,
+        keys: impl Iterator<Item = Key<'k>>,
+        outbox: &mut impl Outbox,
+    ) {
+        for (core, _) in &*cores {
+            self.or_neighbour(*core, outbox).storage.shard.hold_change(true);
+        }
+        for key in keys {
+            let (core, hash) = (self.router.core_of(key), self.router.stored_hash(key));
+            if let Some((_, undo)) = cores.iter_mut().find(|(other, _)| *other == core) {
+                self.or_neighbour(core, outbox).storage.shard.use_key(undo, hash);
+            }
+        }
+    }
+
     /// A number that grows whenever one of the cores logs a change.
     pub(super) fn logged_by(&mut self, cores: &InlineCores, outbox: &mut impl Outbox) -> usize {
         if !self.storage.shard.has_journal() {
@@ -217,17 +235,11 @@ impl Engine {
             .then_some(())?;
         let (mut cores, mut used) = (InlineCores::new(), ArrayVec::<_, COMMAND_KEYS_MAX>::new());
         for key in keys {
-            let core = self.router.core_of(key);
-            add_core(&mut cores, core)?;
-            used.try_push((core, self.router.stored_hash(key))).ok()?;
+            add_core(&mut cores, self.router.core_of(key))?;
+            used.try_push(key).ok()?;
         }
         (!cores.is_empty() && self.admit_inline(&cores, outbox).is_ok()).then_some(())?;
-        for (core, hash) in used {
-            let place = add_core(&mut cores, core).expect("it has been added");
-            let shard = &mut self.or_neighbour(core, outbox).storage.shard;
-            shard.hold_change(true);
-            shard.use_key(&mut cores[place].1, hash);
-        }
+        self.begin_inline(&mut cores, used.into_iter(), outbox);
         Some(cores)
     }
 

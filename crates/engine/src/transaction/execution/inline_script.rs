@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::inline::{InlineCores, InlineKeys, Obstacle, Started, add_core};
 use super::scripting::{InlineScript, Runner, ScriptCall, ScriptHost, ScriptProgram, needs_node};
 use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, program_transaction};
+use crate::transaction::program::CLAIMS_AT_ONCE;
 use crate::transaction::publishing::deliver;
 use crate::{BoundedOutput, Engine, Outbox, Session};
 use ringlane_programs::Executor;
@@ -122,9 +123,11 @@ impl Engine {
         let logged = self.logged_by(cores, outbox);
         session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
         let mut runner = host.begin(home, call.clone());
-        for (core, _) in &*cores {
-            self.or_neighbour(*core, outbox).storage.shard.hold_change(true);
-        }
+        // A script's only key is in use from its first command on.
+        let declared = call.command.script_keys(call.arguments);
+        let count = if declared.clone().nth(1).is_some() { CLAIMS_AT_ONCE } else { 0 };
+        let keys = declared.take(count).map(|bytes| Key { database: call.database, bytes });
+        self.begin_inline(cores, keys, outbox);
         let mut executor = std::mem::take(&mut self.inline_executor);
         executor.reset(call.database);
         let capacity = super::reply_bytes_max(context);
