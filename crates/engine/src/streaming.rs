@@ -193,6 +193,8 @@ impl Engine {
         };
         let is_loose = has_options || self.storage.may_be_overtaken() || self.is_backed(request);
         let order = self.order_of(request, reply_context.form);
+        // If it takes the mesh after all, later requests for its key must not execute at once.
+        let is_loose = is_loose || is_here && !order.is_serial();
         let order = order.loose_if(is_loose || self.transactions.is_held_by_journal());
         session.upcoming = InputState::Value(Box::new(StreamingBody {
             request: codec::encoded_request(request),
@@ -300,8 +302,10 @@ impl Engine {
             let mut value = session.take_value();
             if matches!(value.target, Target::Buffer(_)) {
                 outbox.end_value();
-            } else if value.is_locked(&self.transactions) {
-                // It joins the key's queue, like a value from another core.
+            } else if value.is_locked(&self.transactions)
+                || self.transactions.tickets.is_amid_group()
+            {
+                // It takes a ticket and joins the key's queue, like a value from another core.
                 let copy = Target::Buffer(self.arrived_value(&value.target).to_vec());
                 mem::replace(&mut value.target, copy).abandon(&mut self.storage.shard);
             }
@@ -412,9 +416,8 @@ impl Engine {
         }
         let owner = self.router.owner(&request);
         self.traffic.taken += 1;
-        if owner != self.router.core()
-            || arrived.order.is_serial() && matches!(value, Body::Bytes(_))
-        {
+        let must_queue = arrived.order.is_serial() || self.transactions.tickets.is_amid_group();
+        if owner != self.router.core() || must_queue && matches!(value, Body::Bytes(_)) {
             self.traffic.forwarded += u64::from(owner != self.router.core());
             let pipeline = &mut session.pipeline;
             if pipeline.replied() == sequence

@@ -204,3 +204,24 @@ fn a_transaction_does_not_come_between_the_keys_of_a_later_command() {
     engine.send_claims(NOW, |core, _| claims.push(core));
     assert!(has_more && claims == [0], "it takes a ticket of its own");
 }
+
+#[test]
+fn a_long_value_does_not_come_between_the_keys_of_a_later_command() {
+    let value = "v".repeat(100_000);
+    for head in ["*3\r\n$3\r\nSET\r\n$4\r\nKEY\r\n$100000\r\n", "set KEY 0 0 100000\r\n"] {
+        let ((mut node, [here, _]), sequencer) = (node(), Sequencer::new(2));
+        node.engines[0].share_sequencer(sequencer.clone());
+        node.arrive(format!("{}v", head.replace("KEY", &here)).as_bytes(), 0);
+        while node.feed() {}
+        sequencer.issue([0].into_iter(), true, |_, _| ());
+        node.engines[0].record_served_tickets(0, true);
+        node.arrive(format!("{}\r\n", &value[1..]).as_bytes(), 0);
+        // Redis' store waits for the first ticket, and then finds the second one begun.
+        if head.starts_with('*') {
+            sequencer.issue([0].into_iter(), true, |_, _| ());
+            node.engines[0].record_served_tickets(1, true);
+            node.feed();
+        }
+        assert!(!exists(&mut node, &here) && node.has_requests_for(0), "{head}");
+    }
+}
