@@ -299,16 +299,7 @@ impl Engine {
                 }
                 options => options.flatten(),
             };
-            let mut value = session.take_value();
-            if matches!(value.target, Target::Buffer(_)) {
-                outbox.end_value();
-            } else if value.is_locked(&self.transactions)
-                || self.transactions.tickets.is_amid_group()
-            {
-                // It takes a ticket and joins the key's queue, like a value from another core.
-                let copy = Target::Buffer(self.arrived_value(&value.target).to_vec());
-                mem::replace(&mut value.target, copy).abandon(&mut self.storage.shard);
-            }
+            let value = self.take_arrived_value(session, outbox);
             if let Some(options) = options {
                 *at += options.consumed;
                 self.store_with_options(session, value, options.operation, now, out, outbox);
@@ -316,6 +307,24 @@ impl Engine {
                 self.store_value(session, value, now, out, outbox);
             }
         }
+    }
+
+    /// Takes a complete value from its session. One that may not be stored at once leaves the
+    /// shard's memory for a buffer.
+    fn take_arrived_value(
+        &mut self,
+        session: &mut Session,
+        outbox: &mut impl Outbox,
+    ) -> Box<StreamingBody> {
+        let mut value = session.take_value();
+        if matches!(value.target, Target::Buffer(_)) {
+            outbox.end_value();
+        } else if value.is_locked(&self.transactions) || self.transactions.tickets.is_amid_group() {
+            // It takes a ticket and joins the key's queue, like a value from another core.
+            let copy = Target::Buffer(self.arrived_value(&value.target).to_vec());
+            mem::replace(&mut value.target, copy).abandon(&mut self.storage.shard);
+        }
+        value
     }
 
     /// Allocates memory for an item in this core's shard. Returns `None` if the turn's eviction
