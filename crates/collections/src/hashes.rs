@@ -35,7 +35,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let before = old.and_then(deadline);
         let growth = Growth {
             count: hash.count() + usize::from(old.is_none()),
-            count_max: self.context.thresholds.hash_entries,
+            count_max: if self.progress.is_bulk { 0 } else { self.context.thresholds.hash_entries },
             bytes: self.element.len().saturating_sub(old.map_or(0, <[u8]>::len)),
         };
         let longest = field.len().max(new.len());
@@ -108,12 +108,16 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// HSET, HMSET.
     pub(crate) fn set_fields(&mut self, says_only_ok: bool) -> Outcome {
-        if !self.is_resumed() && !self.arguments.count().is_multiple_of(2) {
+        let words = if self.is_resumed() { 0 } else { self.arguments.count() };
+        if !words.is_multiple_of(2) {
             return Err(match says_only_ok {
                 true => "ERR wrong number of arguments for 'hmset' command",
                 false => "ERR wrong number of arguments for 'hset' command",
             });
         }
+        // A block that grew only to be divided would pass through many size classes. In a full
+        // shard, each of them can take a page from keys that are in use.
+        self.progress.is_bulk |= words / 2 > self.context.thresholds.hash_entries as usize;
         self.check_arguments()?;
         let added = self.for_arguments(|run| {
             let (field, value) = (run.argument()?, run.argument()?);

@@ -48,6 +48,8 @@ pub struct SliceProgress {
     pub(crate) removal: Option<Removal>,
     /// Whether a command that examines its arguments first has begun to make its changes.
     pub(crate) is_changing: bool,
+    /// Whether the command alone brings more fields than a small hash holds.
+    pub(crate) is_bulk: bool,
     /// Overrides the keyspace notification for the change.
     pub reported: EventOverride,
     /// The remainder of the reply, if the reply is sent in parts.
