@@ -154,7 +154,7 @@ enum State {
     Early { form: ReplyForm, key_bytes: u8, reply: Vec<u8> },
     /// A part of a command that completed while an earlier request is still pending.
     Part { form: ReplyForm, outcome: Outcome },
-    /// The next `parts` slots are a [group](group), of which the first `complete` are complete.
+    /// The next `parts` slots are a [group], of which the first `complete` are complete.
     Group { parts: u16, complete: u16, reply_bytes_max: usize },
 }
 
