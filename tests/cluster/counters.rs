@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ringlane_harness::{Noise, PATIENCE};
 
-use crate::load::{Talk, Trouble};
+use crate::load::{Progress, Talk, Trouble};
 
 /// Pause between two steps of a client, which leaves the machine to the nodes.
 const PAUSE: Duration = Duration::from_micros(500);
@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_micros(500);
 /// Clients that run until they are stopped.
 pub struct Steps {
     end: Arc<AtomicBool>,
-    acknowledged: Arc<AtomicU64>,
+    acknowledged: Arc<Progress>,
     clients: Vec<JoinHandle<Account>>,
 }
 
@@ -61,7 +61,7 @@ impl Steps {
             let reply = insist(addresses, &format!("set {key} 0 0 1\r\n0\r\n"));
             assert_eq!(reply, "STORED", "{key}");
         }
-        let (end, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let (end, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(Progress::default()));
         let start = |client: usize| {
             let (keys, addresses) = (keys.clone(), addresses.to_vec());
             let (end, acknowledged) = (end.clone(), acknowledged.clone());
@@ -73,12 +73,12 @@ impl Steps {
 
     /// Waits until this many steps more have been acknowledged.
     pub fn run_for_steps(&self, count: u64) {
-        let target = self.acknowledged.load(Ordering::Relaxed) + count;
-        let begun = Instant::now();
-        while self.acknowledged.load(Ordering::Relaxed) < target {
-            assert!(begun.elapsed() < PATIENCE, "the counters do not get on");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        self.acknowledged.await_replies(count);
+    }
+
+    /// Waits until this many steps more have been acknowledged in a row.
+    pub fn run_without_failure(&self, count: u64) {
+        self.acknowledged.await_streak(count);
     }
 
     /// Ends the clients.
@@ -105,7 +105,7 @@ fn step(
     keys: &[String],
     addresses: &[SocketAddr],
     end: &AtomicBool,
-    acknowledged: &AtomicU64,
+    acknowledged: &Progress,
 ) -> Account {
     let mut noise = Noise::new(0x5851_f42d + client as u64);
     let (mut account, mut talk, mut turn) = (Account::default(), None, client);
@@ -125,12 +125,13 @@ fn step(
         match outcome {
             Ok(number) => {
                 counter.numbers.push(number.parse().unwrap_or_else(|_| panic!("incr: {number}")));
-                acknowledged.fetch_add(1, Ordering::Relaxed);
+                acknowledged.record_reply();
             }
             Err(trouble) => {
                 // A write that found no quorum may have taken place, too.
                 counter.open += 1;
                 turn += usize::from(talk.is_none());
+                acknowledged.record_failure();
                 account.errors.push((Instant::now(), format!("{trouble:?}")));
             }
         }
@@ -160,11 +161,5 @@ impl Account {
                 assert!(sorted.last().is_none_or(|last| *last <= number), "{key} fell to {number}");
             }
         }
-    }
-
-    /// Fails if a step failed after `at`.
-    pub fn assert_no_error_after(&self, at: Instant) {
-        let late: Vec<_> = self.errors.iter().filter(|(when, _)| *when >= at).collect();
-        assert!(late.is_empty(), "{} errors, the first {:?}", late.len(), late.first());
     }
 }

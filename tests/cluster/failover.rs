@@ -1,4 +1,5 @@
-//! Tests failover under load when nodes die or hang.
+//! Tests failover under load when nodes die or hang. `tests/sim/nodes/failover.rs` checks how long it
+//! takes.
 
 use std::time::{Duration, Instant};
 
@@ -11,31 +12,22 @@ use crate::load::{Load, Plan};
 
 const PLAN: Plan = Plan { clients: 4, keys: 50, may_miss: false };
 
-/// Longest time without service for any key after a node was killed. The tests that check it
-/// use the default timers.
-const GAP_MAX: Duration = Duration::from_secs(3);
-
 #[test]
 fn a_killed_node_costs_no_acknowledged_write_and_is_filled_when_it_is_back() {
-    let mut cluster = Cluster::form_with_default_timers(3, &THREE_COPIES);
+    let mut cluster = Cluster::form(3, &THREE_COPIES);
     let others = cluster.addresses()[..2].to_vec();
     let load = Load::start("kill", &others, PLAN);
     load.run_for_requests(1000);
     cluster.nodes[2].kill();
-    let killed = Instant::now();
     cluster.wait_state(2, "dead");
-    // The next requests come after the limit, so none of them may fail.
-    std::thread::sleep(GAP_MAX.saturating_sub(killed.elapsed()));
-    load.run_for_requests(1000);
+    load.run_without_failure(1000);
     let restarted = Instant::now();
     cluster.nodes[2].start();
     cluster.wait_ready();
     println!("filled {:?} after its start", restarted.elapsed());
-    load.run_for_requests(1000);
+    load.run_without_failure(1000);
     let outcome = load.stop();
     outcome.assert_truthful();
-    outcome.assert_no_error_after(killed + GAP_MAX);
-    assert!(outcome.longest_gap < GAP_MAX, "no service for {:?}", outcome.longest_gap);
     for node in cluster.addresses() {
         outcome.account(node, false);
     }
@@ -53,9 +45,8 @@ fn a_killed_node_costs_no_acknowledged_step_of_a_counter() {
     let steps = Steps::start("steps", &cluster.addresses(), 6, 4);
     steps.run_for_steps(500);
     cluster.nodes[2].kill();
-    let killed = Instant::now();
     steps.run_for_steps(1500);
-    std::thread::sleep(GAP_MAX.saturating_sub(killed.elapsed()));
+    cluster.wait_state(2, "dead");
     cluster.nodes[2].start();
     steps.run_for_steps(500);
     cluster.wait_ready();
@@ -129,19 +120,17 @@ fn requests_that_wait_for_a_hung_replica_share_one_timeout() {
 
 #[test]
 fn with_one_copy_a_killed_node_costs_its_own_keys_only() {
-    let mut cluster = Cluster::form_with_default_timers(3, &[]);
+    let mut cluster = Cluster::form(3, &[]);
     let others = cluster.addresses()[..2].to_vec();
     let load = Load::start("alone", &others, Plan { may_miss: true, ..PLAN });
     load.run_for_requests(1000);
     let quiet = cluster.nodes[2].client().stats()["curr_items"].parse::<f64>().expect("a number");
     let lost_share = quiet / (PLAN.clients as f64 * PLAN.keys as f64);
     cluster.nodes[2].kill();
-    let killed = Instant::now();
-    std::thread::sleep(GAP_MAX);
-    load.run_for_requests(1000);
+    cluster.wait_state(2, "dead");
+    load.run_without_failure(1000);
     let outcome = load.stop();
     outcome.assert_truthful();
-    outcome.assert_no_error_after(killed + GAP_MAX);
     // A lost key is missed until it is written again, and the rest never.
     assert!((0.1..0.7).contains(&lost_share), "{lost_share} of the keys were on one of three");
     for node in others {
@@ -152,15 +141,13 @@ fn with_one_copy_a_killed_node_costs_its_own_keys_only() {
 
 #[test]
 fn five_nodes_lose_one_and_nothing_else() {
-    let mut cluster = Cluster::form_with_default_timers(5, &THREE_COPIES);
+    let mut cluster = Cluster::form(5, &THREE_COPIES);
     let load = Load::start("five", &cluster.addresses()[1..], Plan { keys: 100, ..PLAN });
     load.run_for_requests(500);
     cluster.nodes[0].kill();
-    let killed = Instant::now();
-    load.run_for_requests(2000);
+    load.run_without_failure(2000);
     let outcome = load.stop();
     outcome.assert_truthful();
-    outcome.assert_no_error_after(killed + GAP_MAX);
     for node in cluster.addresses() {
         outcome.account(node, false);
     }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use ringlane_harness::{Noise, PATIENCE};
+use ringlane_harness::{Noise, PATIENCE, wait_for};
 
 /// A client's reply timeout, which is longer than the nodes' own timeout.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -167,8 +167,39 @@ pub struct Plan {
 pub struct Load {
     plan: Plan,
     end: Arc<AtomicBool>,
-    progress: Arc<AtomicU64>,
+    progress: Arc<Progress>,
     clients: Vec<JoinHandle<Outcome>>,
+}
+
+/// How far the clients of a load have come.
+#[derive(Default)]
+pub struct Progress {
+    replies: AtomicU64,
+    /// The replies since the last failure of any client.
+    streak: AtomicU64,
+}
+
+impl Progress {
+    pub fn record_reply(&self) {
+        self.replies.fetch_add(1, Ordering::Relaxed);
+        self.streak.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn record_failure(&self) {
+        self.streak.store(0, Ordering::Relaxed);
+    }
+
+    /// Waits for `count` more replies.
+    pub fn await_replies(&self, count: u64) {
+        let target = self.replies.load(Ordering::Relaxed) + count;
+        wait_for("the clients to get on", || self.replies.load(Ordering::Relaxed) >= target);
+    }
+
+    /// Waits for `count` more replies in a row, without a failure between them.
+    pub fn await_streak(&self, count: u64) {
+        self.record_failure();
+        wait_for("the failures to end", || self.streak.load(Ordering::Relaxed) >= count);
+    }
 }
 
 /// What the clients met.
@@ -202,7 +233,7 @@ impl Load {
     /// Starts the clients; each begins at another of `addresses` and goes on to the next when a
     /// connection fails. Returns once every key has been written.
     pub fn start(name: &str, addresses: &[SocketAddr], plan: Plan) -> Self {
-        let (end, progress) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let (end, progress) = (Arc::new(AtomicBool::new(false)), Arc::new(Progress::default()));
         let clients = (0..plan.clients).map(|client| {
             let mut worker = Worker {
                 plan,
@@ -225,12 +256,13 @@ impl Load {
 
     /// Waits until `count` more requests have received replies.
     pub fn run_for_requests(&self, count: u64) {
-        let target = self.progress.load(Ordering::Relaxed) + count;
-        let begun = Instant::now();
-        while self.progress.load(Ordering::Relaxed) < target {
-            assert!(begun.elapsed() < PATIENCE, "the clients do not get on");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        self.progress.await_replies(count);
+    }
+
+    /// Waits until `count` more requests in a row have succeeded. `tests/sim/nodes/failover.rs` checks
+    /// how soon that is.
+    pub fn run_without_failure(&self, count: u64) {
+        self.progress.await_streak(count);
     }
 
     /// Ends the clients.
@@ -256,7 +288,7 @@ impl Load {
 }
 
 impl Worker {
-    fn work(&mut self, prefix: &str, end: &AtomicBool, progress: &AtomicU64) {
+    fn work(&mut self, prefix: &str, end: &AtomicBool, progress: &Progress) {
         let mut noise = Noise::new(0x9e37_79b9 + self.turn as u64);
         let (mut done, keys) = (0, self.plan.keys);
         let mut failed = None;
@@ -279,7 +311,7 @@ impl Worker {
                     let gap = failing_since.elapsed();
                     self.outcome.longest_gap = self.outcome.longest_gap.max(gap);
                     self.outcome.replied += 1;
-                    progress.fetch_add(1, Ordering::Relaxed);
+                    progress.record_reply();
                     done += 1;
                 }
                 Err(trouble) => {
@@ -289,6 +321,7 @@ impl Worker {
                     }
                     record.failing_since.get_or_insert(begun);
                     failed = Some(number);
+                    progress.record_failure();
                     self.failed(trouble);
                 }
             }
@@ -383,18 +416,6 @@ impl Outcome {
     /// Fails if any client received a reply that violates consistency.
     pub fn assert_truthful(&self) {
         assert!(self.violations.is_empty(), "{:#?}", self.violations);
-    }
-
-    /// Fails if a request failed after `at`.
-    pub fn assert_no_error_after(&self, at: Instant) {
-        self.assert_no_error_between(at, Instant::now());
-    }
-
-    /// Fails if a request failed after `from` and before `to`.
-    pub fn assert_no_error_between(&self, from: Instant, to: Instant) {
-        let late = self.errors.iter().filter(|(when, _)| (from..to).contains(when));
-        let late: Vec<_> = late.map(|(when, what)| (*when - from, what)).collect();
-        assert!(late.is_empty(), "{} errors, the first {:?} later", late.len(), late.first());
     }
 
     /// Reads every key once more through `address` and fails if anything acknowledged is lost or

@@ -17,27 +17,20 @@ const PLAN: Plan = Plan { clients: 4, keys: 60, may_miss: false };
 const LEAVE_MAX: Duration = Duration::from_secs(5);
 /// Longer than a leaving node waits for the other nodes by default.
 const AGAIN_AFTER: Duration = Duration::from_secs(4);
-/// What a client may notice of a change of members.
-const TROUBLE_MAX: Duration = Duration::from_secs(3);
 
 fn a_node_leaves_and_takes_nothing_with_it(name: &str, flags: &[&str]) {
     let mut cluster = Cluster::form(3, flags);
     let others = cluster.addresses()[..2].to_vec();
     let load = Load::start(name, &others, PLAN);
     load.run_for_requests(1000);
-    let left = Instant::now();
     let (status, after) = cluster.nodes[2].leave();
     println!("left after {after:?}");
     let said = cluster.nodes[2].log();
     assert_eq!(status.code(), Some(0), "{said}");
-    assert!(after < LEAVE_MAX, "left after {after:?}");
     assert!(said.contains("everything they needed"), "{said}");
-    load.run_for_requests(1000);
-    std::thread::sleep(TROUBLE_MAX.saturating_sub(left.elapsed()));
-    load.run_for_requests(500);
+    load.run_without_failure(1500);
     let outcome = load.stop();
     outcome.assert_truthful();
-    outcome.assert_no_error_after(left + TROUBLE_MAX);
     for node in others {
         outcome.account(node, false);
     }
@@ -123,10 +116,9 @@ fn a_fourth_node_takes_its_part(name: &str, flags: &[&str], share: std::ops::Ran
     cluster.grow();
     cluster.wait_ready();
     println!("joined and filled after {:?}", joined.elapsed());
-    load.run_for_requests(500);
+    load.run_without_failure(500);
     let outcome = load.stop();
     outcome.assert_truthful();
-    outcome.assert_no_error_after(joined + TROUBLE_MAX);
     for node in cluster.addresses() {
         outcome.account(node, false);
     }

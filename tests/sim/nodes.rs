@@ -13,6 +13,7 @@ mod applications;
 mod backing;
 mod client;
 mod driver;
+mod failover;
 mod library;
 mod restarts;
 mod workload;

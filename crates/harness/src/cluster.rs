@@ -2,8 +2,7 @@
 //!
 //! Nodes probe each other four times as often as by default, so gossip spreads and a killed node is
 //! detected sooner. A silent node still gets the default `--dead-after`, so a busy machine causes
-//! no additional false deaths. A test that sets either flag, or that calls
-//! [`Cluster::form_with_default_timers`], gets no such setting.
+//! no additional false deaths. A test that sets either flag gets no such setting.
 //!
 //! By default every node would pin its first core to the first CPU, and the other CPUs would idle.
 //! The harness gives each node a CPU instead: a node with `-t 1` is pinned to that CPU, and `{cpu}`
@@ -48,7 +47,6 @@ pub struct Cluster {
     /// All that were ever started, in that order.
     pub nodes: Vec<Node>,
     flags: Vec<String>,
-    has_default_timers: bool,
 }
 
 impl Node {
@@ -240,17 +238,8 @@ impl Drop for Node {
 impl Cluster {
     /// Starts `count` nodes and waits until they are one cluster.
     pub fn form(count: usize, flags: &[&str]) -> Self {
-        Self::form_with(count, flags, false)
-    }
-
-    /// Like [`Self::form`], with the failure detection that users get by default.
-    pub fn form_with_default_timers(count: usize, flags: &[&str]) -> Self {
-        Self::form_with(count, flags, true)
-    }
-
-    fn form_with(count: usize, flags: &[&str], has_default_timers: bool) -> Self {
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        let mut cluster = Self { nodes: Vec::new(), flags, has_default_timers };
+        let mut cluster = Self { nodes: Vec::new(), flags };
         for _ in 0..count {
             cluster.grow();
         }
@@ -266,7 +255,7 @@ impl Cluster {
 
     /// A cluster of nodes that run, once they are one.
     pub fn joined(nodes: Vec<Node>) -> Self {
-        let cluster = Self { nodes, flags: Vec::new(), has_default_timers: false };
+        let cluster = Self { nodes, flags: Vec::new() };
         cluster.wait_ready();
         cluster
     }
@@ -282,7 +271,6 @@ impl Cluster {
         }
         let id = format!("n{}", self.nodes.len());
         let mut node = Node::new(&id, self.nodes.first(), &flags);
-        node.has_fast_probes &= !self.has_default_timers;
         node.start();
         self.nodes.push(node);
     }
