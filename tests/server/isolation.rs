@@ -112,6 +112,28 @@ fn keys_dbsize_and_mget_see_no_transaction_or_flush_in_part() {
 }
 
 #[test]
+fn a_scan_lists_the_keys_of_a_running_script_as_they_were_before_it() {
+    let server = start(&[]);
+    let (slow, client) = (&mut server.connect(), &mut server.connect());
+    run(client, "RPUSH {a}kept 1");
+    let script = format!(
+        "redis.call('rename', KEYS[1], KEYS[2]) {SPIN} return redis.call('rename', KEYS[2], KEYS[1])"
+    );
+    let is_done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let reply = ask(slow, &["EVAL", &script, "2", "{a}kept", "{a}temporary"]);
+            is_done.store(true, Relaxed);
+            assert_eq!(reply, "+OK");
+        });
+        while !is_done.load(Relaxed) {
+            assert_eq!(run(client, "SCAN 0 TYPE list"), "0 {a}kept");
+            assert_eq!(run(client, "RANDOMKEY"), "{a}kept");
+        }
+    });
+}
+
+#[test]
 fn a_long_mget_is_not_torn() {
     let server = threaded(&["-m", "256"]);
     let write = |client: &mut Client, round: usize| {

@@ -608,6 +608,31 @@ impl Shard {
         self.versions.scan_records(cursor, count, now, &self.items, visit)
     }
 
+    /// Whether a transaction of a standalone node has changed a key, and has not ended.
+    pub fn has_uncommitted(&self) -> bool {
+        !self.undo.is_empty()
+    }
+
+    /// Like [`Shard::has_uncommitted`], for one key.
+    pub fn is_uncommitted(&self, key: Key<'_>) -> bool {
+        self.has_uncommitted() && self.undo.contains(KeyHash::of_key(key, self.items.hash_secret()))
+    }
+
+    /// Visits the keys with uncommitted changes as they were before, as far as they lie between
+    /// `cursor` and the `next` one of [`Shard::scan_records`].
+    pub fn scan_uncommitted(
+        &self,
+        cursor: u64,
+        next: Option<u64>,
+        mut visit: impl FnMut(Key<'_>, ValueType),
+    ) {
+        for (hash, head) in self.undo.old_items() {
+            if self.items.is_scanned(hash, cursor, next) {
+                visit(head.full_key(self.items.memory()), self.items.type_of(head));
+            }
+        }
+    }
+
     /// Changes since the shard was made or loaded.
     pub fn change_count(&self) -> u64 {
         self.versions.change_count(&self.counters)

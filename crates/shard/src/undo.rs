@@ -94,6 +94,16 @@ impl Undo {
         self.entries.contains_key(&hash.to_bits())
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// The items that the keys with uncommitted changes had before, if they had any.
+    pub(crate) fn old_items(&self) -> impl Iterator<Item = (KeyHash, &Head)> {
+        let entries = self.entries.iter().map(|(bits, entry)| (KeyHash::from_bits(*bits), entry));
+        entries.filter_map(|(hash, entry)| Some((hash, &entry.old.as_ref()?.head)))
+    }
+
     fn any_key(&self) -> Option<KeyHash> {
         self.entries.keys().next().map(|bits| KeyHash::from_bits(*bits))
     }

@@ -3,7 +3,8 @@
 //!
 //! A cursor encodes the core, the next bucket, and the number of buckets at the start of the scan.
 //! As Redis guarantees, a key that exists for the whole scan is returned, whatever is stored,
-//! removed or moved meanwhile. The server keeps no state between two calls.
+//! removed or moved meanwhile. Keys that a running transaction has changed count as they were before.
+//! The server keeps no state between two calls.
 
 use super::route::Route;
 use super::walks::{Collected, Frame, Walk};
@@ -12,9 +13,10 @@ use crate::core_message::{CoreQuery, KeySlots, KeysQuery, Slice};
 use ringlane_engine::Engine;
 use ringlane_io::Host;
 use ringlane_protocol::resp::Scan;
+use ringlane_types::ValueType;
 use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 use ringlane_types::glob::Pattern;
-use ringlane_types::key::{Database, is_intent};
+use ringlane_types::key::{Database, Key, is_intent};
 use ringlane_types::program::is_staging;
 use ringlane_types::scan_cursor::KeyCursor;
 use ringlane_types::time::Instant;
@@ -271,7 +273,7 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Opt
     }
     let database = engine.databases().stored(query.database);
     let items = engine.shard().database_items()[database.index()] as usize;
-    if query.counts_all || items == 0 {
+    if query.counts_all || items == 0 && !engine.shard().has_uncommitted() {
         return Some(Slice { bytes: Vec::new(), count: items, next: None });
     }
     let (mut keys, mut count, mut compared) = (Vec::new(), 0, 0);
@@ -285,6 +287,15 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Opt
     let is_small = items <= query.limit as usize && query.share.is_none();
     let (mut left, mut next) =
         (if is_small { SPARSE_RECORDS_AT_ONCE } else { query.limit as usize }, Some(begin));
+    let is_wanted = |key: Key<'_>, value_type: ValueType| {
+        let is_hidden = is_intent(key.bytes) || is_staging(key.bytes) && engine.is_partial(key);
+        key.database == database
+            && !is_hidden
+            && query.value_type.is_none_or(|wanted| wanted == value_type)
+            && query.slots.include(key.bytes)
+            && pattern.as_ref().is_none_or(|pattern| pattern.matches(key.bytes))
+            && listing.is_none_or(|(coordinator, listers)| coordinator.lists(listers, key))
+    };
     while left > 0
         && count < query.keys_max
         && compared < COMPARED_AT_ONCE
@@ -295,21 +306,21 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Opt
         left -= limit;
         next = engine.shard().scan_records(position, limit, now, |key, record| {
             compared += key.bytes.len();
-            let is_live =
-                record.item.is_some_and(|it| !it.is_placeholder()) && key.database == database;
-            let is_hidden = is_intent(key.bytes) || is_staging(key.bytes) && engine.is_partial(key);
-            if is_live
-                && !is_hidden
-                && query.value_type.is_none_or(|wanted| wanted == record.value_type)
+            if record.item.is_some_and(|it| !it.is_placeholder())
                 && count < query.keys_max
-                && query.slots.include(key.bytes)
-                && pattern.as_ref().is_none_or(|pattern| pattern.matches(key.bytes))
-                && listing.is_none_or(|(coordinator, listers)| coordinator.lists(listers, key))
+                && is_wanted(key, record.value_type)
+                && !engine.shard().is_uncommitted(key)
             {
                 DataWriter(&mut keys).bytes(key.bytes);
                 count += 1;
             }
         });
     }
+    engine.shard().scan_uncommitted(begin, next, |key, value_type| {
+        if count < query.keys_max && is_wanted(key, value_type) {
+            DataWriter(&mut keys).bytes(key.bytes);
+            count += 1;
+        }
+    });
     Some(Slice { bytes: keys, count, next })
 }

@@ -82,6 +82,13 @@ impl Items {
         (walk.bucket < walk.buckets).then(|| walk.to_cursor())
     }
 
+    /// Whether a key with `hash` lies between the `cursor` of a scan and the `next` one.
+    pub(crate) fn is_scanned(&self, hash: KeyHash, cursor: u64, next: Option<u64>) -> bool {
+        let walk = Walk::from_cursor(cursor, self.index.bucket_count(), self.index.buckets_most());
+        let place = Walk { bucket: bucket_among(walk.buckets, hash.bucket_bits()), ..walk };
+        (walk.to_cursor()..next.unwrap_or(u64::MAX)).contains(&place.to_cursor())
+    }
+
     /// Visits the items of `bucket` in an index of `buckets`, which is at least the current count.
     #[inline]
     pub(crate) fn visit_place(&self, (bucket, buckets): (u32, u32), mut visit: impl FnMut(Head)) {
