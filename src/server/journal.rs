@@ -32,6 +32,8 @@ const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
 const RETRY_EVERY: Duration = Duration::from_millis(250);
 /// Polling interval while waiting for transactions to end.
 const SETTLE_EVERY: Duration = Duration::from_micros(200);
+/// How long [`JournalHandle::sync_handed`] waits for transactions to end.
+const TRANSACTION_PATIENCE: Duration = Duration::from_millis(100);
 
 /// The writing end of a node's journal.
 pub(super) struct JournalHandle {
@@ -53,7 +55,7 @@ struct Writing {
 
 /// Why the journal is not synced up to now.
 pub(super) enum Unsettled {
-    /// The node stops, and a transaction has not ended.
+    /// A transaction has not ended, and the node stops or the caller cannot wait.
     Stopping,
     /// Writing failed, for the given reason.
     Failed(String),
@@ -90,6 +92,7 @@ impl JournalHandle {
         let (turnstile, writing) = (Mutex::new(()), Mutex::new(writing));
         let journal = Arc::new(Self { node: node.clone(), shared, directory, turnstile, writing });
         journal.record_sizes(base_bytes);
+        node.log.get_or_init(|| Arc::downgrade(&journal));
         if node.config.cluster.is_some() {
             journal.await_space();
         }
@@ -154,7 +157,7 @@ impl JournalHandle {
 
     /// Syncs all that the cores have handed over, and begins the segment of a snapshot.
     pub(super) fn rotate(&self, snapshot: u64) -> Result<(), Unsettled> {
-        let mut writing = self.settled()?;
+        let mut writing = self.settled(Duration::MAX)?;
         writing
             .writer
             .rotate(snapshot, origin(&self.node))
@@ -165,7 +168,13 @@ impl JournalHandle {
 
     /// Syncs all that the cores have handed over.
     pub(super) fn settle(&self) -> Result<(), Unsettled> {
-        self.settled().map(drop)
+        self.settled(Duration::MAX).map(drop)
+    }
+
+    /// Like `settle`, for a caller that may itself keep a transaction from ending. A failure of the
+    /// disk reaches the cores as usual.
+    pub(super) fn sync_handed(&self) {
+        drop(self.settled(TRANSACTION_PATIENCE));
     }
 
     /// Removes the segments that `snapshots` do not need. `base_bytes` is the newest one's size.
@@ -263,15 +272,17 @@ impl JournalHandle {
     }
 
     /// Locks the writer once all handed-over records are synced and no transaction is half logged.
-    fn settled(&self) -> Result<MutexGuard<'_, Writing>, Unsettled> {
+    /// Waits for transactions for `patience` at most.
+    fn settled(&self, patience: Duration) -> Result<MutexGuard<'_, Writing>, Unsettled> {
         let (mut writing, mut is_holding) = (self.writing(), false);
-        let handed = self.shared.queue.handed();
+        let (handed, begun) = (self.shared.queue.handed(), Instant::now());
         let is_whole = loop {
             if let Err(error) = self.take(&mut writing) {
                 break Err(self.failure(&error));
             }
             let is_whole = writing.writer.is_whole();
-            if writing.intake.position() >= handed && (is_whole || self.node.is_stopping()) {
+            let gives_up = self.node.is_stopping() || begun.elapsed() > patience;
+            if writing.intake.position() >= handed && (is_whole || gives_up) {
                 break Ok(is_whole);
             }
             self.hold(&mut is_holding, true);

@@ -2,9 +2,10 @@
 //! the TLS certificates and the status of the stored data.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use super::consolidation::Consolidation;
+use super::journal::JournalHandle;
 use super::linux::Linux;
 use super::recovered::Recovered;
 use super::scripts;
@@ -29,6 +30,8 @@ pub struct Node {
     pub(super) recovered: Recovered,
     /// The stored data that the node could not use.
     pub(super) stored: StoredData,
+    /// The writing end of the write-ahead log, once that is open.
+    pub(super) log: OnceLock<Weak<JournalHandle>>,
     /// Chooses the number of threads, if the cores may share threads.
     pub(super) consolidation: Option<Consolidation>,
 }
@@ -48,9 +51,9 @@ impl Node {
         let layers = layers.or_else(|| Some(Arc::new(super::layer_tests::Scramblers)));
         let scripts = scripts::of(&config, host.system_time().as_micros() as u64);
         let state = SharedNode::new(config, NodeParts { host, layers, scripts, other_files });
-        let (recovered, stored) = Default::default();
+        let (recovered, stored, log) = Default::default();
         let consolidation = Consolidation::of(&state.config);
-        Self { state: Arc::new(state), doorbells, tls, recovered, stored, consolidation }
+        Self { state: Arc::new(state), doorbells, tls, recovered, stored, log, consolidation }
     }
 
     /// Records that a core has loaded all its data. After the last core the node may join its cluster.

@@ -12,6 +12,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::thread;
 use std::time::Instant;
 
+use super::node::Node;
 use ringlane_config::{Config, MemoryPlace, WarmConfig};
 use ringlane_scripts::{ScriptSettings, Scripts};
 use ringlane_sys::snapshot_directory;
@@ -87,15 +88,20 @@ pub(super) fn load_from_snapshot(scripts: &Arc<Scripts>, snapshot: &Path, home: 
 ///
 /// # Errors
 /// A sentence that says why the node does not start.
-pub(super) fn keep(scripts: &Arc<Scripts>, config: &Config) -> Result<(), String> {
+pub(super) fn keep(node: &Arc<Node>) -> Result<(), String> {
+    let (Some(scripts), config) = (&node.scripts, &node.config) else { return Ok(()) };
     let has_log = config.journal.is_some();
     let directory = home(config).filter(|_| has_log || warm_restart(config).is_some());
     let Some(directory) = directory.map(Path::to_owned) else { return Ok(()) };
-    let kept = Arc::clone(scripts);
+    let (kept, node) = (Arc::clone(scripts), Arc::downgrade(node));
     let keeping = move || {
         loop {
             thread::park();
             let Some(revision) = kept.keeping.unkept_revision() else { continue };
+            // After a crash, the libraries must not be newer than the keys.
+            if let Some(journal) = node.upgrade().and_then(|node| node.log.get()?.upgrade()) {
+                journal.sync_handed();
+            }
             let outcome = save(&kept, &directory).inspect_err(|error| {
                 log::error!(kind = "log"; "the functions cannot be written to {} ({error})", directory.display());
             });

@@ -64,6 +64,19 @@ fn send(client: &mut Client, commands: &[&str]) -> bool {
 }
 
 #[test]
+fn a_library_reaches_the_disk_after_the_earlier_writes() {
+    let scene = Scene::new("log-library");
+    let server = scene.start("no", &[]);
+    let library = "#!lua name=a\nredis.register_function('f', function() return 7 end)";
+    let mut client = server.connect();
+    let commands = [&["SET", "before", "1"][..], &["FUNCTION", "LOAD", library]];
+    client.send(&commands.map(resp::command).concat());
+    assert_eq!([client.line(), client.line(), client.line()], ["+OK", "$1", "a"]);
+    scene.cut_power(server);
+    converse(&scene.start("no", &[]), &[("FCALL f 0", ":7"), ("EXISTS before", ":1")]);
+}
+
+#[test]
 fn a_range_of_names_among_several_scores_is_replayed_as_it_was_removed() {
     let scene = Scene::new("log-lex");
     let server = scene.start("always", &[]);

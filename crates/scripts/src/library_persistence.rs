@@ -21,6 +21,10 @@ pub struct LibraryKeeping {
 }
 
 impl LibraryKeeping {
+    pub(crate) fn has_writer(&self) -> bool {
+        self.library_writer.get().is_some()
+    }
+
     /// Notifies the library writer of a completed change. Returns the change's revision, or `None`
     /// if there is no writer.
     pub(crate) fn record_change(&self) -> Option<u64> {

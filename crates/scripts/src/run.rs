@@ -81,6 +81,11 @@ enum Stage {
         words: Vec<u8>,
     },
     Running,
+    /// The libraries have changed. Their writer learns of it after a pause, in which the core hands
+    /// the earlier writes to keys to the write-ahead log.
+    Changed {
+        has_paused: bool,
+    },
     /// The reply waits until a change is on the disk and on the other nodes, by these revisions.
     Keeping {
         disk: Option<u64>,
@@ -234,7 +239,7 @@ impl ScriptRun {
 
     /// Runs until the script needs its owner or is done.
     pub fn resume(&mut self) -> ScriptStep {
-        while !matches!(self.stage, Stage::Replied | Stage::Keeping { .. })
+        while !matches!(self.stage, Stage::Replied | Stage::Changed { .. } | Stage::Keeping { .. })
             && let Some(fiber) = self.fiber.as_mut()
         {
             // A paused script may have taken the buffer out of its cell, so buffers are swapped.
@@ -253,6 +258,12 @@ impl ScriptRun {
                 Event::Pause => return ScriptStep::Pause,
                 Event::Done => self.follow().unwrap_or_else(|error| self.fail(&error)),
             }
+        }
+        if let Stage::Changed { has_paused } = &mut self.stage {
+            if !mem::replace(has_paused, true) {
+                return ScriptStep::Pause;
+            }
+            self.announce_libraries();
         }
         if let Stage::Keeping { disk, cluster } = self.stage {
             self.watch();
@@ -477,6 +488,14 @@ impl ScriptRun {
 
     /// Delays the reply to a library change until the change is on the disk, if it must be.
     fn keep_libraries(&mut self) {
+        if self.node.keeping.has_writer() && !self.is_patient {
+            (self.stage, self.has_written) = (Stage::Changed { has_paused: false }, true);
+        } else {
+            self.announce_libraries();
+        }
+    }
+
+    fn announce_libraries(&mut self) {
         let disk = self.node.keeping.record_change();
         self.await_change(disk);
     }
@@ -520,7 +539,9 @@ impl ScriptRun {
             return Err(verdict.into());
         }
         match stage {
-            Stage::Replied | Stage::Running | Stage::Keeping { .. } => Ok(()),
+            Stage::Replied | Stage::Running | Stage::Changed { .. } | Stage::Keeping { .. } => {
+                Ok(())
+            }
             _ if EncodedResp(&self.buffer).is_error() => Ok(()),
             Stage::Compiling(code, words) => {
                 let is_new = self.node.registry().add_script(&code, words.is_none());
