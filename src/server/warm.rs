@@ -103,14 +103,16 @@ pub(super) fn begin(
     let recovery_metadata =
         judged.as_ref().filter(|_| !is_elsewhere).and_then(|it| it.0.recovery_metadata());
     // In a cluster, partial data must be marked, or it would pass for all acknowledged writes.
-    let needs_all = is_elsewhere || config.cluster.is_some() && recovery_metadata.is_none();
+    let needs_all = is_elsewhere
+        || needs_one_moment(config)
+        || config.cluster.is_some() && recovery_metadata.is_none();
     let (read, mut trial) = (Arc::default(), None);
     let (mapped, used, batches) = match judged {
         Some((mut old, MemoryUse::InPlace)) => {
             old.header.mark.run += 1;
             old.header.terms = fresh.terms;
             old.forsake_if_useless(needs_all, fresh.secret);
-            old.renew_header(is_elsewhere || config.cluster.is_some());
+            old.renew_header(needs_all || config.cluster.is_some());
             (old, Some(MemoryUse::InPlace), Vec::new())
         }
         Some((old, MemoryUse::Reinserted)) => {
@@ -198,6 +200,12 @@ impl Mapped {
     fn seen(&self) -> WallTime {
         self.cores.iter().map(PersistentMemory::seen).max().unwrap_or_default()
     }
+}
+
+/// Whether the node takes over all shards or none. To a policy that may evict any key, a lost shard
+/// is like an eviction. Under another, the remaining keys would be of no moment.
+fn needs_one_moment(config: &Config) -> bool {
+    config.cluster.is_none() && !config.eviction.evicts_any_key() && !config.allows_partial_load
 }
 
 fn secret_of(words: &[u64]) -> HashSecret {
@@ -300,10 +308,15 @@ fn judge(
 ) -> Result<MemoryUse, MemoryRefusal> {
     // Core 0 swaps databases last, so a shard with another mapping was caught in a `SWAPDB`.
     let places = old.cores[0].notes().places;
+    // Any shard may lack a write of a pipeline that was on its way.
+    let is_torn = old.cores.iter().any(PersistentMemory::was_amid_pipeline);
     old.cores
         .iter_mut()
-        .filter(|it| it.notes().places != places)
+        .filter(|it| is_torn || it.notes().places != places)
         .for_each(PersistentMemory::condemn);
+    if !old.is_of_use(needs_one_moment(config)) {
+        old.cores.iter_mut().for_each(PersistentMemory::forsake);
+    }
     let seen = old.seen();
     let patience = if config.cluster.is_some() { CLUSTER_CLOCK_PATIENCE } else { CLOCK_PATIENCE };
     if (Duration::from_millis(1)..patience).contains(&seen.since(linux::system_now())) {

@@ -71,6 +71,8 @@ struct Run<'c> {
     promised: usize,
     /// The moment at which the running snapshot was requested.
     snapshot_start: usize,
+    /// The earliest moment that a finished snapshot may hold.
+    saved: usize,
     has_backup: bool,
 }
 
@@ -85,6 +87,7 @@ impl<'c> Run<'c> {
             pipeline: Vec::new(),
             promised: 0,
             snapshot_start: 0,
+            saved: 0,
             has_backup: false,
         }
     }
@@ -108,7 +111,8 @@ impl<'c> Run<'c> {
             Step::Pause => std::thread::sleep(Duration::from_millis(50)),
             Step::AwaitSnapshot => {
                 self.session.wait_for_snapshots();
-                self.promised = self.promised.max(self.snapshot_start);
+                self.saved = self.snapshot_start;
+                self.promised = self.promised.max(self.saved);
             }
             Step::AwaitSync => {
                 assert_eq!(self.session.call("WAITAOF 1 0 0").list()[0].number(), Some(1));
@@ -157,8 +161,12 @@ impl<'c> Run<'c> {
         let history = reference.into_history();
         let mut recovered = contents::read_all(&mut self.deployment.connect(), history.items());
         if self.setup.mode.may_discard_shards() && self.deployment.has_discarded_shard() {
-            report.fail("a shard is discarded", "it was in the middle of a write");
-            recovered.retain(|item, _| *item == history::Item::Libraries);
+            // The node has said so, and goes back to its last snapshot, or to no keys at all.
+            report.count("discarded memory");
+            self.promised = self.saved;
+            if recovered.iter().all(|(item, it)| it.is_none() || item.key_name().is_none()) {
+                recovered.remove(&history::Item::Libraries);
+            }
         }
         let shifted = contents::undo_expiry_shifts(&mut recovered);
         if !shifted.is_empty() {

@@ -2,7 +2,8 @@
 //!
 //! Each core logs its writes when it executes them, so a pipeline's later write can reach the
 //! write-ahead log before an earlier one. A connection with several writes in flight therefore counts
-//! as a partly logged transaction until all have returned: replay never ends among them.
+//! as a partly logged transaction until all have returned: replay never ends among them. A warm
+//! restart discards the memory of a process that died meanwhile.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};

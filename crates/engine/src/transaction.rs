@@ -236,6 +236,8 @@ pub(crate) struct Transactions {
     subscriptions: Option<Arc<dyn Subscriptions>>,
     /// The journal state, if the node has a write-ahead log.
     journaling: Option<Box<journaling::Journaling>>,
+    /// Present from the first write in flight, if the shard has a journal or persistent memory.
+    pipelined: Option<Box<crate::pipelined_writes::PipelinedWrites>>,
 }
 
 /// The settings that decide which transactions a node accepts.
@@ -287,6 +289,7 @@ impl Transactions {
             snapshots: Default::default(),
             subscriptions: None,
             journaling: None,
+            pipelined: None,
         }
     }
 

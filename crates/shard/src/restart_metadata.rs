@@ -56,6 +56,8 @@ pub(super) enum Word {
     /// For each half its length, and its newest version.
     TombstoneBytes = 16,
     TombstonesNewest = 18,
+    /// 1 while the writes of a pipeline are on their way from this core to several shards.
+    AmidPipeline = 20,
     /// The state of flushes, 34 words.
     Flush = 32,
     /// The words from here on describe the whole node, and stay when the items are dropped: which

@@ -106,6 +106,14 @@ impl Shard {
         self.items.hold_changes(holds || self.checkpoints.is_mid_transaction());
     }
 
+    /// Records whether a crash now could leave a pipeline's later write without an earlier one, on any
+    /// shards of the node.
+    pub fn set_amid_pipeline(&mut self, is_amid: bool) {
+        if let Some(restart_metadata) = &mut self.items.slab_mut().restart_metadata {
+            restart_metadata.set(Word::AmidPipeline, is_amid.into());
+        }
+    }
+
     /// Saves the databases' restart metadata.
     pub fn keep_notes(&mut self, notes: &DatabaseNotes) {
         self.items

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringlane_harness::{Client, Noise, Server, resp};
 
 use super::Home;
-use crate::snapshots::redis;
+use crate::snapshots::{redis, several_cores};
 
 const STRINGS: usize = 300;
 /// With the lists, which follow the strings.
@@ -160,5 +160,31 @@ fn a_transaction_that_a_kill_has_cut_leaves_no_old_value_beside_a_new_one() {
         found.retain(|content| !content.is_empty());
         assert!(found.iter().all(|content| *content == found[0]), "{found:?}");
         await_walks(&home, &server);
+    }
+}
+
+/// Kills a node while a script has changed one of its shards, and returns the number of the next
+/// process's keys.
+fn keys_after_a_cut_script(name: &str, flags: &[&str]) -> u64 {
+    let home = Home::new(name);
+    let server = home.start(&[flags, &["--script-busy-after", "10ms"]].concat());
+    let (mut slow, mut client) = (server.connect(), server.connect());
+    (0..100).for_each(|number| client.store(&format!("key{number}"), b"1"));
+    slow.send(&resp::command(&["EVAL", "redis.call('incr', KEYS[1]) while 1 do end", "1", "key0"]));
+    server.wait_for("the script", |_| redis(&mut server.connect(), "PING").starts_with("-BUSY"));
+    server.signal("KILL");
+    server.ended();
+    let server = home.start(flags);
+    assert_eq!(dropped(&home, &server), 1);
+    server.stat("curr_items")
+}
+
+#[test]
+fn a_node_that_may_not_evict_keeps_all_shards_or_none() {
+    assert_eq!(keys_after_a_cut_script("whole", &["--eviction", "none"]), 0);
+    if several_cores() != "1" {
+        let partial = ["--eviction", "none", "--allow-partial-load"];
+        assert!((1..100).contains(&keys_after_a_cut_script("partial", &partial)));
+        assert!((1..100).contains(&keys_after_a_cut_script("cache", &[])));
     }
 }

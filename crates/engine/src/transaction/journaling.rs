@@ -13,12 +13,10 @@
 use super::Participant;
 use super::messages::encoded;
 use super::{Pause, Phase, Transaction, Verdict, decoded};
-use crate::pipelined_writes::PipelinedWrites;
 use ringlane_journal::{JournalLayout, JournalTurn};
 use ringlane_shard::Shard;
 use ringlane_types::Budget;
 use ringlane_types::DatabaseMap;
-use ringlane_types::hash::HashSecret;
 use ringlane_types::request::Response;
 use ringlane_types::time::{Deadline, Instant};
 
@@ -38,14 +36,13 @@ pub(super) struct Journaling {
     pub(super) opened: i32,
     /// Whether a cluster transaction was between two slices at the last hand-over.
     was_mid_transaction: bool,
-    pub(super) pipelined: PipelinedWrites,
-    /// [`PipelinedWrites::open`] at the last hand-over.
+    /// The pipelines with overlapping writes at the last hand-over.
     open_pipelines: i32,
 }
 
 impl Journaling {
     /// The state of a journal whose first turn records `layout`.
-    pub(super) fn new(layout: JournalLayout, secret: &HashSecret) -> Self {
+    pub(super) fn new(layout: JournalLayout) -> Self {
         Self {
             is_holding: false,
             refuses: false,
@@ -55,7 +52,6 @@ impl Journaling {
             has_transacted: false,
             opened: 0,
             was_mid_transaction: false,
-            pipelined: PipelinedWrites::new(secret),
             open_pipelines: 0,
         }
     }
@@ -65,14 +61,14 @@ impl Journaling {
         &mut self,
         shard: &mut Shard,
         core: u16,
+        open_pipelines: i32,
         hand_over: impl FnOnce(&JournalTurn<'_>),
     ) {
         let is_mid = shard.is_mid_transaction();
         let was_mid = std::mem::replace(&mut self.was_mid_transaction, is_mid);
         self.opened += i32::from(is_mid) - i32::from(was_mid);
         self.has_transacted |= is_mid || was_mid;
-        let open = self.pipelined.open();
-        self.opened += open - std::mem::replace(&mut self.open_pipelines, open);
+        self.opened += open_pipelines - std::mem::replace(&mut self.open_pipelines, open_pipelines);
         shard.take_journal_records(|records, next_version| {
             let Journaling { has_new_layout, has_transacted, opened, .. } = *self;
             if !records.is_empty() || has_new_layout || has_transacted || opened != 0 {

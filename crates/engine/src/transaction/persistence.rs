@@ -9,6 +9,7 @@ use super::journaling::Journaling;
 use super::{Transaction, decoded};
 use crate::Engine;
 use crate::cluster::NoPeers;
+use crate::pipelined_writes::PipelinedWrites;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::recovery_metadata::RecoveryMetadata;
@@ -55,8 +56,7 @@ impl Engine {
             // Marks from an earlier run in a cluster must not apply to the records that follow.
             self.storage.shard.mark_journal(&[]);
         }
-        let journaling =
-            Journaling::new(self.participate(|it| it.layout()), &self.router.config().hash_secret);
+        let journaling = Journaling::new(self.participate(|it| it.layout()));
         self.transactions.journaling = Some(Box::new(journaling));
     }
 
@@ -72,16 +72,20 @@ impl Engine {
     /// Records a write of a Redis client that goes through the mesh.
     #[inline]
     pub(crate) fn record_sent_write(&mut self, request: impl FnOnce() -> ClientRef) {
-        if let Some(journaling) = &mut self.transactions.journaling {
-            journaling.pipelined.record_sent(request());
+        if self.transactions.journaling.is_some() || self.storage.shard.is_persistent() {
+            let new = || Box::new(PipelinedWrites::new(&self.router.config().hash_secret));
+            let writes = self.transactions.pipelined.get_or_insert_with(new);
+            writes.record_sent(request());
+            self.storage.shard.set_amid_pipeline(writes.open() > 0);
         }
     }
 
     /// Records that the response to a `request` of this core's connections has arrived.
     #[inline]
     pub fn record_response(&mut self, request: impl FnOnce(u32) -> ClientRef) {
-        if let Some(journaling) = &mut self.transactions.journaling {
-            journaling.pipelined.record_response(request(self.router.core()));
+        if let Some(writes) = &mut self.transactions.pipelined {
+            writes.record_response(request(self.router.core()));
+            self.storage.shard.set_amid_pipeline(writes.open() > 0);
         }
     }
 
@@ -90,9 +94,13 @@ impl Engine {
         self.transactions.journaling.iter_mut().for_each(|it| it.opened += change);
     }
 
-    /// Whether the log cannot end here, because the writes of a pipeline are in flight.
+    /// Whether the stored data cannot end here, because the writes of a pipeline are in flight.
     pub fn has_pipelined_writes(&self) -> bool {
-        self.transactions.journaling.as_ref().is_some_and(|it| it.pipelined.open() > 0)
+        self.open_pipelines() > 0
+    }
+
+    fn open_pipelines(&self) -> i32 {
+        self.transactions.pipelined.as_ref().map_or(0, |writes| writes.open())
     }
 
     /// The databases, as clients know them, in which this core holds items.
@@ -107,8 +115,14 @@ impl Engine {
         if self.storage.cluster.is_some() {
             self.mark_recovery_metadata(now);
         }
+        let open_pipelines = self.open_pipelines();
         let Some(journaling) = &mut self.transactions.journaling else { return };
-        journaling.end_turn(&mut self.storage.shard, self.router.core() as u16, hand_over);
+        journaling.end_turn(
+            &mut self.storage.shard,
+            self.router.core() as u16,
+            open_pipelines,
+            hand_over,
+        );
     }
 
     /// Has this turn log the recovery metadata, instead of one within the next second.

@@ -2,9 +2,11 @@
 
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_engine::{Sequencer, WaitAttempt};
+use ringlane_shard::{PersistentMemory, Shard, ShardConfig};
 use ringlane_testing::node::{NOW, NodeSettings, TestNode};
 use ringlane_types::Budget;
 use ringlane_types::call::KeyCommand;
+use ringlane_types::hash::HashSecret;
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{Get, Operation, Request, Response, Store};
 
@@ -116,6 +118,24 @@ fn the_log_cannot_end_between_the_writes_of_a_pipeline() {
     node.engines[0].heed_journal(false, true);
     send(&mut node, &format!("SET {there} 2; SET {here} 2"));
     assert!(opened(&mut node) == 0 && !node.has_requests_for(0), "the log waits for its end");
+}
+
+#[test]
+fn memory_that_is_left_between_the_writes_of_a_pipeline_says_so() {
+    for (responses, is_amid) in [(0, true), (1, true), (2, false)] {
+        let (mut node, [here, there]) = node();
+        let bytes = node.engines[0].config().shard.memory_bytes;
+        let regions = PersistentMemory::sizes(bytes, bytes, None).map(|it| vec![0; it].into());
+        let memory = PersistentMemory::new(regions).unwrap();
+        node.engines[0].shard_mut().move_into(memory, false, NOW, |_| ()).unwrap();
+        send(&mut node, &format!("SET {there} 1; SET {here} 1"));
+        for sequence in 0..responses {
+            node.engines[0].record_response(|_| ClientRef { sequence, ..ClientRef::default() });
+        }
+        let other = Shard::new(&ShardConfig::tiny(), HashSecret::of_seed(1), 0, 1);
+        let memory = std::mem::replace(node.engines[0].shard_mut(), other).into_memory().unwrap();
+        assert_eq!(memory.was_amid_pipeline(), is_amid, "after {responses} responses");
+    }
 }
 
 /// Like `node`, with the order of tickets that commands on several keys need.

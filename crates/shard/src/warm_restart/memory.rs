@@ -156,6 +156,11 @@ impl PersistentMemory {
         }
     }
 
+    /// Whether its process died [amid a pipeline](crate::Shard::set_amid_pipeline).
+    pub fn was_amid_pipeline(&self) -> bool {
+        self.restart_metadata.get(Word::AmidPipeline) != 0
+    }
+
     /// Marks the memory as caught in a change that also involved other shards.
     pub fn condemn(&mut self) {
         self.restart_metadata.unsettle();
