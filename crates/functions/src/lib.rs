@@ -73,6 +73,28 @@ pub enum Change {
         /// Where the part begins, in bytes.
         at: usize,
     },
+    /// Replace the end of the value with [`Scratch::value`], which is longer.
+    Extend {
+        /// The number of bytes that stay.
+        at: usize,
+    },
+}
+
+impl Change {
+    /// The same change of `item`, with [`Change::Replace`] in place of [`Change::Extend`].
+    pub fn without_extension(self, item: Option<&Item<'_>>, scratch: &mut Scratch) -> Self {
+        let (Self::Extend { at }, Some(item)) = (self, item) else { return self };
+        let added = scratch.value.len();
+        scratch.value.resize(at + added, 0);
+        scratch.value.copy_within(..added, at);
+        let mut rest = &mut scratch.value[..at];
+        for part in slice(&item.value, 0, at) {
+            let (front, more) = rest.split_at_mut(part.len());
+            front.copy_from_slice(part);
+            rest = more;
+        }
+        Self::Replace { flags: item.flags, deadline: item.deadline }
+    }
 }
 
 /// The output buffers of a command, reused from call to call.

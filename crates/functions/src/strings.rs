@@ -209,13 +209,9 @@ pub(super) fn overwritten(
         new.extend_from_slice(bytes);
         return Change::Overwrite { at };
     }
-    new.reserve(end);
-    if let Some(item) = item {
-        slice(&item.value, 0, at).for_each(|part| new.extend_from_slice(part));
-    }
-    new.resize(at, 0);
+    new.resize(at.saturating_sub(length), 0);
     new.extend_from_slice(bytes);
-    kept(item, context)
+    if item.is_some() { Change::Extend { at: at.min(length) } } else { kept(None, context) }
 }
 
 /// The new value with the metadata of the old one.

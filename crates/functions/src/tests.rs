@@ -26,11 +26,13 @@ fn ran(
     });
     let mut scratch = Scratch::default();
     let change = run(&call, item.as_ref(), &CONTEXT, &mut scratch);
+    let change = change.without_extension(item.as_ref(), &mut scratch);
     let new = String::from_utf8(new_value(&call, &scratch).to_vec()).expect("text");
     let there = old.map(|(value, deadline)| (value.to_owned(), deadline));
     let left = match change {
         Change::Nothing => there,
         Change::Remove => None,
+        Change::Extend { .. } => unreachable!(),
         Change::Expire(deadline) => there.map(|(value, _)| (value, deadline)),
         Change::Replace { deadline, .. } => Some((new, deadline)),
         Change::Overwrite { at } => there.map(|(mut value, deadline)| {
@@ -352,7 +354,8 @@ fn what_is_created_without_a_ttl_gets_the_default_one_and_what_is_there_keeps_it
         arguments.iter().for_each(|word| Arguments::push(&mut list, word.as_bytes()));
         let call = Call::new(function, Arguments(&list));
         for (item, expected) in [(None, SOON), (Some(&there), NEVER)] {
-            let change = run(&call, item, &context, &mut Scratch::default());
+            let scratch = &mut Scratch::default();
+            let change = run(&call, item, &context, scratch).without_extension(item, scratch);
             let Change::Replace { deadline, .. } = change else {
                 panic!("{function:?}: {change:?}")
             };

@@ -140,7 +140,7 @@ impl Shard {
 
     /// Concatenates within the item's chunk, if the result fits and the item is not being read, or
     /// by extending a chain.
-    fn join_in_place(
+    pub(crate) fn join_in_place(
         &mut self,
         old: &Head,
         content: Content<'_>,

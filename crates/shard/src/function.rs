@@ -10,7 +10,7 @@ use crate::item::{self, BINARY_KEY, FETCHED, HAS_TTL, Head, STALE, WON};
 use crate::items::linking::{Content, Put};
 use crate::keyspace::keyspace;
 use crate::{Absent, Shard};
-use ringlane_functions::{CallContext, Change, Item, new_value, range_reply_bytes, run};
+use ringlane_functions::{CallContext, Change, Item, Scratch, new_value, range_reply_bytes, run};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::command::Access;
@@ -141,6 +141,9 @@ impl Shard {
         let value_bytes_max = self.items.item_bytes_max() as usize;
         let context = CallContext { now, value_bytes_max, default_ttl: self.default_ttl };
         let change = run(call, item.as_ref(), &context, &mut scratch);
+        if let (Change::Extend { at }, Some((_, head))) = (change, found) {
+            return self.extend(request, head, at, scratch, now);
+        }
         let read_bytes = scratch.read_bytes + scratch.reply.len();
         let new = new_value(call, &scratch);
         let work = read_bytes / READ_BYTES_PER_WORK + new.len() / NEW_BYTES_PER_WORK;
@@ -153,11 +156,7 @@ impl Shard {
             self.allocator.use_item(head, now, &mut self.items);
         }
         let fits = self.apply(request, found, change, new, now);
-        self.scratch = scratch;
-        self.scratch.value.shrink_to(SCRATCH_BYTES_KEPT);
-        self.scratch.reply.shrink_to(SCRATCH_BYTES_KEPT);
-        self.allocator.drain_inline(now, &mut keyspace!(self));
-        self.items.end_change();
+        self.end_call(scratch, now);
         if !fits {
             return Response::OutOfMemory;
         }
@@ -166,6 +165,45 @@ impl Shard {
             return Response::ReplyTooLarge { value_bytes: reply.len() as u32, request: &[] };
         }
         Response::Data(EncodedResp(reply))
+    }
+
+    /// Replaces the bytes of a string from `at` on with the longer `scratch.value`. As with APPEND, the
+    /// earlier bytes are copied only if the item cannot grow where it is.
+    #[inline(never)]
+    fn extend(
+        &mut self,
+        request: &Request<'_>,
+        head: Head,
+        at: usize,
+        mut scratch: Scratch,
+        now: Instant,
+    ) -> Response<'_> {
+        let (overlap, added) = scratch.value.split_at(head.value_bytes(self.items.memory()) - at);
+        let joined = (at + scratch.value.len(), self.versions.next_version(), 0);
+        let fits = if self.join_in_place(&head, Content::Bytes(added), false, joined, now) {
+            self.items.write_value(head.item, at, overlap);
+            item::set_version(self.items.memory_mut(), head.item, self.versions.take_cas());
+            true
+        } else {
+            let item = self.shown_to_function(&head, now);
+            let change = Change::Extend { at }.without_extension(Some(&item), &mut scratch);
+            // The attempt may have evicted other keys, which moves entries of the index.
+            let found = Some((self.items.find_again(request.hash, head.item), head));
+            self.apply(request, found, change, &scratch.value, now)
+        };
+        self.items.add_work((scratch.value.len() / NEW_BYTES_PER_WORK) as u32);
+        self.end_call(scratch, now);
+        if fits { Response::Data(EncodedResp(&self.scratch.reply)) } else { Response::OutOfMemory }
+    }
+
+    /// Takes back the buffers of a command that has made its change.
+    #[inline(always)]
+    fn end_call(&mut self, scratch: Scratch, now: Instant) {
+        self.scratch = scratch;
+        self.scratch.value.shrink_to(SCRATCH_BYTES_KEPT);
+        self.scratch.reply.shrink_to(SCRATCH_BYTES_KEPT);
+        self.allocator.drain_inline(now, &mut keyspace!(self));
+        self.items.end_change();
     }
 
     #[inline(always)]
@@ -222,6 +260,7 @@ impl Shard {
                 self.items.write_value(head.item, at, new);
                 item::set_version(self.items.memory_mut(), head.item, version);
             }
+            (Change::Extend { .. }, _) => unreachable!("`extend` applies it"),
             (Change::Overwrite { at }, found) => {
                 // The item is being sent, so the new value needs its own memory.
                 let (_, head) = found.expect("a part of it is overwritten");

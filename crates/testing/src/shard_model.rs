@@ -449,6 +449,7 @@ impl Model {
             &CallContext { now, value_bytes_max, default_ttl: None },
             &mut scratch,
         );
+        let change = change.without_extension(item.as_ref(), &mut scratch);
         // Asking for the type of a value is no use of it.
         let is_use = call.function != ringlane_types::call::KeyCommand::Object;
         if let Some(item) = self.items.get_mut(key).filter(|_| is_use) {

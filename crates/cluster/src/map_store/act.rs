@@ -233,7 +233,9 @@ impl Act<'_> {
         });
         let context = CallContext { now: self.now, value_bytes_max: usize::MAX, default_ttl: None };
         let mut scratch = Scratch::default();
-        match (run(call, item.as_ref(), &context, &mut scratch), self.live) {
+        let change = run(call, item.as_ref(), &context, &mut scratch);
+        match (change.without_extension(item.as_ref(), &mut scratch), self.live) {
+            (Change::Extend { .. }, _) => unreachable!("it has become a replacement"),
             (Change::Nothing, _) | (Change::Remove | Change::Expire(_), None) => {}
             (Change::Remove, Some(_)) => self.remove(),
             (Change::Expire(deadline), Some(live)) => self.change(Live { deadline, ..live }),
