@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringlane_protocol::resp::{RedisReply, RespCommand};
 use ringlane_simulation::{Shape, Simulation};
 
-use super::server::{Contents, Server, is_open, unordered_hash};
+use super::server::{Contents, Server, hash, is_open, unordered_hash};
 use crate::commands::{Command, Vocabulary, Words, error_of, words};
 use crate::explore::Report;
 
@@ -65,7 +65,13 @@ impl Comparison {
             return self.remove(key);
         }
         self.model.call(commands).expect("the model replies");
-        self.expect(key);
+        let length = self.expect(key).map_or(0, |contents| contents.length);
+        // The key may have been evicted between two batches, and begun again.
+        if self.subject.may_evict(false)
+            && self.subject.read(key).is_ok_and(|found| found.is_some_and(|it| it.length < length))
+        {
+            self.remove(key);
+        }
     }
 
     pub fn run(&mut self, form: Form, commands: &[Command], report: &mut Report) {
@@ -141,6 +147,8 @@ impl Comparison {
             let members = reply.list().iter().chain([reply]).map(|it| it.bytes().to_vec());
             let remove = [b"SREM".into(), command.words[1].clone()].into_iter().chain(members);
             self.model.call(&[remove.collect()]);
+        } else if self.is_short_delivery(command, reply) {
+            report.count("short delivery");
         } else if !command.keys.is_empty() {
             let expected = execute(&mut self.model, form, std::slice::from_ref(command), &[]);
             let expected = &expected.expect("the model replies").replies[0];
@@ -156,6 +164,42 @@ impl Comparison {
                 report.fail(&self.under_policy("a reply differs from the model"), detail);
             }
         }
+    }
+
+    /// XREADGROUP may leave entries for the next call, if its reply grows too long or memory runs out.
+    /// Returns whether `reply` is such a beginning of the full one. The model has then delivered the
+    /// same entries, and is unchanged otherwise.
+    fn is_short_delivery(&mut self, command: &Command, reply: &RedisReply) -> bool {
+        let Some(last) = reply.list().last().filter(|_| command.row == RespCommand::XReadGroup)
+        else {
+            return false;
+        };
+        let (options, streams) =
+            command.words.split_at(command.words.len() - 2 * command.keys.len());
+        let (keys, ids) = streams.split_at(command.keys.len());
+        let at =
+            keys.iter().rposition(|key| key == last.list()[0].bytes()).expect("it was asked for");
+        let count = words(&format!("COUNT {} STREAMS", last.list()[1].list().len().max(1)));
+        let whole = (at > 0).then(|| [options, &keys[..at], &ids[..at]].concat());
+        let cut = [&options[..options.len() - 1], &count, &keys[at..=at], &ids[at..=at]].concat();
+        let for_keys = |pattern: &str| {
+            Vec::from_iter(command.keys.iter().map(|key| words(&pattern.replace("KEY", key))))
+        };
+        let delivered = Vec::from_iter(reply.list().iter().map(|it| hash(it.list())));
+        let mut deliver = |commands: &[Words]| {
+            let replies = self.model.call(commands).expect("the model replies");
+            Vec::from_iter(replies.iter().flat_map(RedisReply::list).map(|it| hash(it.list())))
+        };
+        deliver(&for_keys("COPY KEY saved:KEY REPLACE"));
+        let is_short = deliver(std::slice::from_ref(&command.words)) != delivered && {
+            deliver(&for_keys("COPY saved:KEY KEY REPLACE"));
+            deliver(&Vec::from_iter(whole.into_iter().chain([cut]))) == delivered
+        };
+        if !is_short {
+            deliver(&for_keys("COPY saved:KEY KEY REPLACE"));
+        }
+        deliver(&for_keys("DEL saved:KEY"));
+        is_short
     }
 
     /// Notes the contents that the model has under a key.

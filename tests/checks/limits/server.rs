@@ -14,7 +14,7 @@ const OPEN_OUTCOMES: [&str; 3] = ["NOREPLICAS", "TRYAGAIN", "ERR outcome unknown
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contents {
     type_name: String,
-    length: usize,
+    pub length: usize,
     hash: u64,
     pub ttl: Option<Ttl>,
     /// A hash of the fields that expire, each with its [`Ttl`].
