@@ -269,7 +269,7 @@ mod tests {
     fn pair() -> (ControlMesh, MessageLane) {
         let bell = || Doorbell::new(File::open("/dev/null").expect("/dev/null opens").into());
         let config = Config { cpus: vec![0], ..Config::default() };
-        let node = Arc::new(Node::new(config, [bell(), bell()].into(), None, 0));
+        let node = Arc::new(Node::new(config, [bell(), bell()].into(), None, 0, true));
         let (near, far) = MessageLane::pair();
         (ControlMesh::new(node, vec![near]), far)
     }

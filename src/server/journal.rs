@@ -92,7 +92,9 @@ impl JournalHandle {
         let (turnstile, writing) = (Mutex::new(()), Mutex::new(writing));
         let journal = Arc::new(Self { node: node.clone(), shared, directory, turnstile, writing });
         journal.record_sizes(base_bytes);
-        node.log.get_or_init(|| Arc::downgrade(&journal));
+        let handle = Arc::downgrade(&journal);
+        let sync = move || handle.upgrade().iter().for_each(|it| it.sync_handed());
+        node.log_sync.get_or_init(|| Box::new(sync));
         if node.config.cluster.is_some() {
             journal.await_space();
         }
@@ -173,7 +175,7 @@ impl JournalHandle {
 
     /// Like `settle`, for a caller that may itself keep a transaction from ending. A failure of the
     /// disk reaches the cores as usual.
-    pub(super) fn sync_handed(&self) {
+    fn sync_handed(&self) {
         drop(self.settled(TRANSACTION_PATIENCE));
     }
 

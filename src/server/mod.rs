@@ -284,14 +284,16 @@ fn start_cores(
     let hash_seed = snapshot_writer
         .as_ref()
         .map_or(hash_seed, |snapshot_writer| snapshot_writer.persistent_seed(hash_seed));
-    let Beginning { hash_seed, hash_secret, memory, cores: mut memories } =
+    let Beginning { hash_seed, hash_secret, memory, cores: mut memories, pools_memory } =
         warm::begin(&config, hash_seed, secret).map_err(ServerError::Memory)?;
     let other_files = preflight::files_besides_connections(core_count, &config);
-    let node = Arc::new(Node::new(config, doorbells, tls, other_files));
+    let node = Arc::new(Node::new(config, doorbells, tls, other_files, pools_memory));
     let ring_bytes = node.config.queues.mesh_ring_bytes as usize;
     let (meshes, lanes) = ringlane_core::mesh::build(core_count, ring_bytes, &node.host);
     let inboxes = Arc::new(Inboxes::new(core_count));
-    scripts::keep(&node).map_err(ServerError::Snapshot)?;
+    let kept =
+        node.scripts.iter().try_for_each(|it| scripts::keep(it, &node.config, &node.log_sync));
+    kept.map_err(ServerError::Snapshot)?;
     let scripts = ringlane_core::setup::script_host(&node.state, &meshes[0], hash_secret.clone());
     let (prefault_sender, _) = prefault::start().map_err(ServerError::Prefault)?;
     let (started, starts) = mpsc::channel();
@@ -353,6 +355,9 @@ fn run_core(
     let mut engine = ringlane_core::setup::engine(&node, core, hash_seed, Rc::new(hash_secret));
     scripts.into_iter().for_each(|host| engine.allow_scripts(host));
     memory.iter_mut().for_each(|memory| memory.move_in(&mut engine, &node));
+    if config.lock_memory {
+        engine.shard_mut().keep_free_pages();
+    }
     let allowed = engine.shard().allowed_bytes();
     process::prefer_huge_pages(engine.shard().memory(), allowed);
     let mut prefaulter = Prefaulter::new(engine.shard().memory(), parts.prefault_sender);

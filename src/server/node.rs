@@ -2,10 +2,9 @@
 //! the TLS certificates and the status of the stored data.
 
 use std::ops::Deref;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 
 use super::consolidation::Consolidation;
-use super::journal::JournalHandle;
 use super::linux::Linux;
 use super::recovered::Recovered;
 use super::scripts;
@@ -30,8 +29,7 @@ pub struct Node {
     pub(super) recovered: Recovered,
     /// The stored data that the node could not use.
     pub(super) stored: StoredData,
-    /// The writing end of the write-ahead log, once that is open.
-    pub(super) log: OnceLock<Weak<JournalHandle>>,
+    pub(super) log_sync: scripts::LogSync,
     /// Chooses the number of threads, if the cores may share threads.
     pub(super) consolidation: Option<Consolidation>,
 }
@@ -43,6 +41,7 @@ impl Node {
         doorbells: Arc<[Doorbell]>,
         tls: Option<Tls>,
         other_files: u64,
+        pools_memory: bool,
     ) -> Self {
         let (host, tls) = (Linux::host(doorbells.clone()), tls.map(Arc::new));
         let layers = tls.clone().map(|tls| tls as Arc<dyn LayerAcceptor>);
@@ -50,10 +49,11 @@ impl Node {
         #[cfg(test)]
         let layers = layers.or_else(|| Some(Arc::new(super::layer_tests::Scramblers)));
         let scripts = scripts::of(&config, host.system_time().as_micros() as u64);
-        let state = SharedNode::new(config, NodeParts { host, layers, scripts, other_files });
-        let (recovered, stored, log) = Default::default();
+        let state =
+            SharedNode::new(config, NodeParts { host, layers, scripts, other_files, pools_memory });
+        let (recovered, stored, log_sync) = Default::default();
         let consolidation = Consolidation::of(&state.config);
-        Self { state: Arc::new(state), doorbells, tls, recovered, stored, log, consolidation }
+        Self { state: Arc::new(state), doorbells, tls, recovered, stored, log_sync, consolidation }
     }
 
     /// Records that a core has loaded all its data. After the last core the node may join its cluster.

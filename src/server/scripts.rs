@@ -8,17 +8,19 @@
 use std::fs;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 use std::thread;
 use std::time::Instant;
 
-use super::node::Node;
 use ringlane_config::{Config, MemoryPlace, WarmConfig};
 use ringlane_scripts::{ScriptSettings, Scripts};
 use ringlane_sys::snapshot_directory;
 
 /// The file that holds the payload of FUNCTION DUMP.
 pub(super) const LIBRARIES: &str = "libraries";
+
+/// Syncs what the cores have handed to the write-ahead log. Set once that is open.
+pub(super) type LogSync = Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>;
 
 /// The settings of a warm restart that must keep the libraries. A cluster node gets them from the
 /// other members.
@@ -88,20 +90,21 @@ pub(super) fn load_from_snapshot(scripts: &Arc<Scripts>, snapshot: &Path, home: 
 ///
 /// # Errors
 /// A sentence that says why the node does not start.
-pub(super) fn keep(node: &Arc<Node>) -> Result<(), String> {
-    let (Some(scripts), config) = (&node.scripts, &node.config) else { return Ok(()) };
+pub(super) fn keep(
+    scripts: &Arc<Scripts>,
+    config: &Config,
+    log_sync: &LogSync,
+) -> Result<(), String> {
     let has_log = config.journal.is_some();
     let directory = home(config).filter(|_| has_log || warm_restart(config).is_some());
     let Some(directory) = directory.map(Path::to_owned) else { return Ok(()) };
-    let (kept, node) = (Arc::clone(scripts), Arc::downgrade(node));
+    let (kept, log_sync) = (Arc::clone(scripts), Arc::clone(log_sync));
     let keeping = move || {
         loop {
             thread::park();
             let Some(revision) = kept.keeping.unkept_revision() else { continue };
             // After a crash, the libraries must not be newer than the keys.
-            if let Some(journal) = node.upgrade().and_then(|node| node.log.get()?.upgrade()) {
-                journal.sync_handed();
-            }
+            log_sync.get().into_iter().for_each(|sync| sync());
             let outcome = save(&kept, &directory).inspect_err(|error| {
                 log::error!(kind = "log"; "the functions cannot be written to {} ({error})", directory.display());
             });

@@ -35,6 +35,7 @@ use ringlane_types::wire::Reader;
 mod core;
 mod holder;
 mod marks;
+mod pooling;
 mod reinserting;
 mod unusable;
 
@@ -60,6 +61,8 @@ pub(super) struct Beginning {
     pub(super) memory: Option<Arc<WarmMemory>>,
     /// Each core's part of the memory.
     pub(super) cores: IntoIter<CoreMemory>,
+    /// Whether each shard gets addresses for the memory of the whole node.
+    pub(super) pools_memory: bool,
 }
 
 /// A mapped memory file.
@@ -88,12 +91,14 @@ pub(super) fn begin(
             .for_each(MemoryFile::discard);
         marks::write(config, mark, false);
         let hash_secret = secret_of(&secret);
-        return Ok(Beginning { hash_seed, hash_secret, memory: None, cores: IntoIter::default() });
+        let (cores, pools_memory) = (IntoIter::default(), pooling::on_heap(config));
+        return Ok(Beginning { hash_seed, hash_secret, memory: None, cores, pools_memory });
     };
     let (begun, holder) = (Instant::now(), Holder::take(&warm.place)?);
-    let fresh = MemoryHeader { terms: terms(config), mark, hash_seed, secret };
     let old = holder.open().map_err(|error| failure(&holder, &error))?;
     check_capacity(config, &holder, old.as_ref())?;
+    let pools_memory = pooling::in_file(config, &holder, old.as_ref());
+    let fresh = MemoryHeader { terms: terms(config, pools_memory), mark, hash_seed, secret };
     let judged = old.map_or(Ok(None), |file| adopt(file, config, warm, &holder, &fresh.terms))?;
     let (mut notes, seen) =
         judged.as_ref().map(|(old, _)| (old.cores[0].notes(), old.seen())).unwrap_or_default();
@@ -147,7 +152,7 @@ pub(super) fn begin(
     });
     let cores = CoreMemory::of(&shared, cores, batches).into_iter();
     let (hash_seed, hash_secret) = (header.hash_seed, secret_of(&header.secret));
-    Ok(Beginning { hash_seed, hash_secret, memory: Some(shared), cores })
+    Ok(Beginning { hash_seed, hash_secret, memory: Some(shared), cores, pools_memory })
 }
 
 /// Finds what would keep [`begin`] from using the place of the memory.
@@ -213,11 +218,11 @@ fn secret_of(words: &[u64]) -> HashSecret {
     HashSecret::drawn(|| *words.next().expect("enough were drawn"))
 }
 
-fn terms(config: &Config) -> MemoryTerms {
+fn terms(config: &Config, is_pooled: bool) -> MemoryTerms {
     let (memory_bytes, cluster) = (config.shard().memory_bytes, config.cluster.as_ref());
     let tombstones =
         cluster.map(|it| it.core_tombstone_bytes(config.memory_bytes, config.core_count()));
-    let capacity_bytes = config.core_memory_bytes_max().unwrap_or(memory_bytes);
+    let capacity_bytes = config.shard_capacity_bytes(is_pooled);
     MemoryTerms {
         format: MEMORY_FORMAT,
         // Pinned databases decide which core has an item.
@@ -238,23 +243,29 @@ fn check_capacity(
     holder: &Holder,
     old: Option<&MemoryFile>,
 ) -> Result<(), String> {
-    let Some(free) = holder.free_bytes() else { return Ok(()) };
-    let held = old.and_then(|file| file.metadata().ok()).map_or(0, |facts| facts.blocks() * 512);
+    let Some(space) = space_bytes(holder, old) else { return Ok(()) };
     let needed = needed_bytes(config);
-    if free + held < needed {
+    if space < needed {
         return Err(format!(
             "{} needs {} MiB, but its file system has room for {}: enlarge the file system, or \
              lower --memory",
             holder.name(),
             needed.div_ceil(1 << 20),
-            (free + held) >> 20
+            space >> 20
         ));
     }
     Ok(())
 }
 
+/// The space for a file that replaces `old`; `None` if there is no limit.
+fn space_bytes(holder: &Holder, old: Option<&MemoryFile>) -> Option<u64> {
+    let held = old.and_then(|file| file.metadata().ok()).map_or(0, |facts| facts.blocks() * 512);
+    holder.free_bytes().map(|free| free + held)
+}
+
+/// The space that the file takes when the node is full.
 fn needed_bytes(config: &Config) -> u64 {
-    terms(config).file_bytes().expect("the memory was checked")
+    terms(config, false).file_bytes().expect("the memory was checked")
 }
 
 fn failure(holder: &Holder, error: &io::Error) -> String {

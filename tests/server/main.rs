@@ -33,6 +33,7 @@ mod loading;
 mod memcached_binary;
 mod memcached_text;
 mod memory;
+mod memory_pool;
 mod ordering;
 mod panics;
 mod pinned_databases;

@@ -65,7 +65,7 @@ fn a_long_list_is_returned_before_it_is_deleted() {
 
 #[test]
 fn a_refused_command_neither_evicts_nor_changes_its_own_keys() {
-    let server = start(&["-m", "32"]);
+    let server = start(&["-m", "18"]);
     let client = &mut server.connect();
     push(client, "{feed}new", 10_000);
     assert!(run(client, "RENAME {feed}new {feed}live").starts_with("-OOM"));

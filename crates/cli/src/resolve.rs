@@ -432,7 +432,7 @@ mod tests {
                     ..Default::default()
                 },
                 redis_limits: RedisLimits {
-                    value_bytes_max: 128 << 20,
+                    value_bytes_max: 512 << 20,
                     command_bytes_max: 512 << 20,
                     transaction_bytes_max: 512 << 20,
                 },

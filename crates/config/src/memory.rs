@@ -13,6 +13,26 @@ impl Config {
         Some(most / self.core_count() as u64)
     }
 
+    /// Whether the settings let a shard use the memory that the others do not need.
+    #[doc(hidden)]
+    pub fn can_pool_memory(&self) -> bool {
+        self.core_count() > 1 && !self.lock_memory
+    }
+
+    /// The memory that each shard needs addresses for: the node's if it `is_pooled`, or else its share.
+    #[doc(hidden)]
+    pub fn shard_capacity_bytes(&self, is_pooled: bool) -> u64 {
+        let most = self.memory_bytes_max.unwrap_or(0).max(self.memory_bytes);
+        if is_pooled && self.can_pool_memory() { most } else { most / self.core_count() as u64 }
+    }
+
+    /// The number of parts of the memory, of which a value may take half of one. In a cluster, each
+    /// link between two cores needs space for a value, so the limit stays that of a core's share.
+    pub(crate) fn value_divisor(&self) -> u64 {
+        let is_whole = self.can_pool_memory() && self.cluster.is_none();
+        if is_whole { 1 } else { self.core_count() as u64 }
+    }
+
     /// The most items of core `core`. The parts of all cores add up to the limit.
     pub fn core_items_max(&self, core: usize) -> Option<u64> {
         if self.starved_bytes.is_some() && self.eviction != ringlane_shard::Eviction::None {
@@ -61,13 +81,17 @@ impl Config {
         require(self.items_max.is_none_or(|items| u64::from(items) >= core_count), || {
             format!("--max-entries leaves a core no item: give at least {core_count}")
         })?;
-        require(item <= per_core / 2, || {
-            format!(
-                "an item size limit of {} needs twice that memory per core: give at least {} of \
-                 memory for {cores}, or use fewer cores",
-                Size(item),
-                Size(item * 2 * core_count)
-            )
+        require(item <= self.memory_bytes / self.value_divisor() / 2, || {
+            let (item, least) = (Size(item), Size(item * 2 * self.value_divisor()));
+            match self.value_divisor() {
+                1 => format!(
+                    "an item size limit of {item} needs twice that memory: give at least {least}"
+                ),
+                _ => format!(
+                    "an item size limit of {item} needs twice that memory per core: give at least \
+                     {least} of memory for {cores}, or use fewer cores"
+                ),
+            }
         })
     }
 }

@@ -30,8 +30,8 @@ impl RedisLimits {
             true => (query_buffer, query_buffer.saturating_sub(COMMAND_BYTES)),
             false => (transaction, transaction.max(query_buffer)),
         };
-        let by_shard = config.memory_bytes / config.core_count() as u64 / 2;
-        let value = value.min(by_shard).min(by_address).min(VALUE_BYTES_MAX);
+        let by_reach = config.memory_bytes / config.value_divisor() / 2;
+        let value = value.min(by_reach).min(by_address).min(VALUE_BYTES_MAX);
         Self {
             value_bytes_max: if has_item_size { 0 } else { value as u32 },
             command_bytes_max: command as u32,
@@ -57,10 +57,11 @@ mod tests {
     }
 
     #[test]
-    fn a_value_can_have_512_mib_or_half_of_a_shard() {
+    fn a_value_can_have_512_mib_or_half_of_the_memory_that_a_shard_can_get() {
         let value = |config| RedisLimits::for_memory(&config, false, false).value_bytes_max >> 20;
         assert_eq!(value(config(8192 * MIB, 2)), 512);
-        assert_eq!(value(config(1024 * MIB, 8)), 64);
+        assert_eq!(value(config(256 * MIB, 8)), 128);
+        assert_eq!(value(Config { lock_memory: true, ..config(1024 * MIB, 8) }), 64);
     }
 
     #[test]

@@ -21,8 +21,12 @@ fn a_refusal_names_the_value_and_the_fix() {
 }
 
 #[test]
-fn an_item_may_take_half_a_cores_memory_at_most() {
+fn an_item_may_take_half_of_the_memory_that_a_core_can_get() {
     let config = Config { memory_bytes: 8 * MIB, item_bytes_max: 2 << 20, ..Config::default() };
+    assert_eq!(Config { cpus: vec![0, 1, 2], ..config.clone() }.check(), Ok(()));
+    let text = complaint(Config { item_bytes_max: 5 << 20, ..config.clone() });
+    assert!(text.contains("5MiB") && text.contains("10MiB"), "{text}");
+    let config = Config { lock_memory: true, ..config };
     let two_cores = Config { cpus: vec![0, 1], ..config.clone() };
     assert_eq!(two_cores.check(), Ok(()));
     let text = complaint(Config { cpus: vec![0, 1, 2], ..config });

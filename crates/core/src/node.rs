@@ -31,6 +31,7 @@ use ringlane_metrics::stats::slot_map::SlotMap;
 use ringlane_protocol::Protocols;
 use ringlane_protocol::admin_command::MemcachedKnobs;
 use ringlane_scripts::Scripts;
+use ringlane_shard::PagePool;
 use ringlane_types::key_event::KeyspaceEvents;
 use ringlane_types::log_limiter::{LogKind, LogLimiter};
 use ringlane_types::time::Instant;
@@ -55,6 +56,10 @@ pub struct SharedNode {
     pub host: Host,
     /// The source of TLS sessions, if any port is encrypted.
     pub(crate) layers: Option<Arc<dyn LayerAcceptor>>,
+    /// The memory that each shard has addresses for.
+    pub shard_capacity_bytes: u64,
+    /// The pages of all shards, unless each has a fixed share.
+    pub(crate) page_pool: Option<Arc<PagePool>>,
     /// The node's snapshots, if enabled.
     pub snapshots: Option<SharedSnapshots>,
     /// The node's write-ahead log, if it has one.
@@ -132,6 +137,8 @@ pub struct NodeParts {
     pub scripts: Option<Arc<Scripts>>,
     /// The file descriptors that the node needs besides those of connections.
     pub other_files: u64,
+    /// Whether each shard can have addresses for the memory of the whole node.
+    pub pools_memory: bool,
 }
 
 /// Statistics of one core, on separate cache lines.
@@ -152,7 +159,12 @@ impl SharedNode {
 
     /// The shared state of a node that is about to start.
     pub fn new(config: Config, parts: NodeParts) -> Self {
-        let NodeParts { host, layers, scripts, other_files } = parts;
+        let NodeParts { host, layers, scripts, other_files, pools_memory } = parts;
+        let shard_capacity_bytes = config.shard_capacity_bytes(pools_memory);
+        let page_pool = (pools_memory && config.can_pool_memory()).then(|| {
+            let (host, share_bytes) = (host.clone(), config.shard().memory_bytes);
+            Arc::new(PagePool::new(config.core_count(), share_bytes, move |core| host.wake(core)))
+        });
         let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();
         let verbosity = AtomicU32::new(config.verbosity.into());
         let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());
@@ -160,6 +172,8 @@ impl SharedNode {
         let clock = Clock::start(host.clone());
         let users = config.auth_file.as_ref().map(|file| file.users.clone());
         Self {
+            shard_capacity_bytes,
+            page_pool,
             requires_login: AtomicBool::new(users.is_some()),
             has_users: AtomicBool::new(users.is_some()),
             logins: Mutex::new(Logins::new(users.unwrap_or_else(Users::open))),

@@ -40,8 +40,11 @@ pub fn engine(
         pipeline_requests_max: config.queues.pipeline_depth_max as usize,
         pipeline_bytes_max: config.queues.pipeline_bytes_max as usize,
     });
-    if let Some(bytes) = config.core_memory_bytes_max() {
-        engine.shard_mut().make_space_for(bytes);
+    if node.shard_capacity_bytes > config.shard().memory_bytes {
+        engine.shard_mut().make_space_for(node.shard_capacity_bytes);
+    }
+    if let Some(pool) = &node.page_pool {
+        engine.shard_mut().join_pool(pool.clone(), core, &config.shard());
     }
     *engine.pubsub_mut() = PubSub::new(config.pubsub());
     engine.pubsub_mut().set_change_channel(config.notifications.change_channel.as_deref());

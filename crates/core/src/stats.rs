@@ -185,7 +185,7 @@ impl Statistics {
             prefixes.advance(now.as_secs());
         }
         let gauges = engine.shard().gauges();
-        self.peak_bytes = self.peak_bytes.max(gauges.item_bytes + gauges.index_bytes);
+        self.peak_bytes = self.peak_bytes.max(gauges.used_bytes());
     }
 
     fn cluster_stats(&self, engine: &Engine, now: Instant) -> Option<Box<CoreClusterStats>> {

@@ -185,7 +185,10 @@ impl Core {
         if let Some(end) = self.journal.as_mut().and_then(|it| it.instruct(&mut core.context())) {
             core.pause_until(end);
         }
-        if core.view().node().snapshots.as_ref().is_some_and(|it| it.pauses_clients()) {
+        let node = core.view().node();
+        if node.snapshots.as_ref().is_some_and(|it| it.pauses_clients())
+            || node.page_pool.as_ref().is_some_and(|it| it.pauses_clients(now))
+        {
             core.pause_until(now.after(Duration::from_millis(1)));
         }
         core.resume_layers(&mut outbound(&mut self.mesh, &mut self.cluster));

@@ -31,12 +31,17 @@ impl Shard {
 
     /// Whether a command on the large collection of `head` must go through [`Shard::call_with_undo`].
     #[inline(never)]
-    pub(super) fn needs_undo(&self, request: &Request<'_>, call: &Call<'_>, head: &Head) -> bool {
+    pub(super) fn needs_undo(
+        &mut self,
+        request: &Request<'_>,
+        call: &Call<'_>,
+        head: &Head,
+    ) -> bool {
         self.lacks_undo(request, call) && {
             let chunks = CHUNKS_PER_ARGUMENT * call.arguments.count();
             let bytes = chunks * CHUNK_BYTES + 3 * call.arguments.0.len();
             let own_bytes = head.value_bytes(self.items.memory());
-            !self.allocator.has_space_beside(own_bytes, bytes, chunks, &self.items)
+            !self.allocator.has_space_beside(own_bytes, bytes, chunks, &mut self.items)
         }
     }
 

@@ -9,28 +9,34 @@
 
 use crate::config::Eviction;
 use crate::eviction::{ChunkState, Policy};
-use crate::item::{self, HAS_TTL, Head, NO_CHAIN, Shape};
+use crate::item::{self, HAS_TTL, Head, LARGE, NO_CHAIN, Shape};
 use crate::items::Items;
 use crate::items::linking::RemovalReason;
 use crate::keyspace::Keyspace;
+use crate::pool::Credit;
 use crate::slab::CLASS_INDEX;
 use crate::{Chain, piece_at};
 use compaction::{Compaction, Overdraft};
+use lending::Lending;
 use pages::Drain;
 use reconfiguration::Reconfiguration;
 use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
+use ringlane_types::key::KeyBuf;
 use ringlane_types::request::{ItemRef, Request, Span};
 use ringlane_types::time::Instant;
+use tidying::Tidying;
 
 mod access;
 pub(crate) mod compaction;
 mod concat_chained;
+mod lending;
 pub(crate) mod pages;
 mod reconfiguration;
 mod relocation;
 mod shaping;
 pub(crate) mod staging;
+mod tidying;
 mod volatile;
 
 /// Number of larger classes tried if an item's own has no page.
@@ -54,12 +60,14 @@ pub(crate) struct Allocator {
     reads_until_learned: u32,
     /// The item limit; `u64::MAX` for none.
     items_max: u64,
-    /// Pages kept free for classes that have none, for the index and as headroom.
-    reserve_pages: u32,
     page_cursor: u32,
     /// The page being emptied in the background.
     drain: Option<Drain>,
     compaction: Box<Compaction>,
+    lending: Lending,
+    tidying: Tidying,
+    /// See [`Shard::take_outgrown`](crate::Shard::take_outgrown).
+    outgrown: Option<Box<(KeyBuf, usize)>>,
     /// Work pending after a settings change.
     reconfiguration: Option<Box<Reconfiguration>>,
     /// Bytes of faulted-in memory; staging waits for pages beyond them.
@@ -77,10 +85,12 @@ impl Allocator {
             reads_until_learned: policy.reads_until_learned(),
             policy,
             items_max: u64::MAX,
-            reserve_pages: 0,
             page_cursor: 0,
             drain: None,
             compaction: Box::default(),
+            lending: Lending::default(),
+            tidying: Tidying::default(),
+            outgrown: None,
             reconfiguration: None,
             ready_bytes: usize::MAX,
             awaits_memory: false,
@@ -139,6 +149,7 @@ impl Allocator {
     ) -> bool {
         let mut left = bytes;
         while left > 0 {
+            keys.items.slab_mut().borrow_for_piece(bytes);
             let class = self.piece_class(left, keys.items);
             let Some(piece) = self.allocate_chunk(class, now, keys) else { return false };
             let span = keys.items.hold_piece(piece, ItemRef(0), left);
@@ -176,15 +187,14 @@ impl Allocator {
             return self.allocate_compacting(class, now, keys);
         }
         loop {
-            if keys.items.slab().pages_free() > self.reserve_pages {
+            if keys.items.slab().has_free_pages() {
                 keys.items.slab_mut().assign(class);
             } else if keys.items.has_removed()
                 && keys.items.free_removed(&mut Budget::new(REMOVED_BLOCKS))
             {
                 // Avoid evicting for memory that will soon be free.
-            } else if self.evict_from(class, now, keys) {
+            } else if self.evict_for(class, u32::MAX, now, keys) {
                 // The victim's chunk may be in another class: the next round tries again.
-                self.balance(class, now, keys);
             } else if keys.items.slab_mut().assign(class).is_some() {
                 // The reserve exists for classes without a page.
             } else if let Some(chunk) = self.allocate_larger(class, now, keys) {
@@ -207,7 +217,7 @@ impl Allocator {
         now: Instant,
         keys: &mut Keyspace<'_>,
     ) -> Option<ItemRef> {
-        if self.reserve_pages == 0 {
+        if keys.items.slab().reserve_pages() == 0 {
             return None;
         }
         let last = (class + LARGER_CLASSES).min(keys.items.slab().classes.len() as u8 - 1);
@@ -222,16 +232,16 @@ impl Allocator {
 
     /// Evicts one item of `class`. False if none is evictable.
     fn evict_from(&mut self, class: u8, now: Instant, keys: &mut Keyspace<'_>) -> bool {
+        self.victim(class, now, keys.items).map(|head| self.evict(&head, now, keys)).is_some()
+    }
+
+    /// The item of `class` that the policy would evict.
+    #[inline]
+    fn victim(&mut self, class: u8, now: Instant, items: &mut Items) -> Option<Head> {
         debug_assert!(self.evicts_any_key);
-        let victim = self.policy.victim(&keys.items.view(now), class);
-        self.write_frequencies(keys.items);
-        match victim {
-            Some(head) => {
-                self.evict(&head, now, keys);
-                true
-            }
-            None => false,
-        }
+        let victim = self.policy.victim(&items.view(now), class);
+        self.write_frequencies(items);
+        victim
     }
 
     /// Evicts an item, or removes one that is dead anyway.
@@ -245,10 +255,25 @@ impl Allocator {
         }
         debug_assert!(self.may_evict(head, keys.items));
         keys.items.count_evicted(head, now, keys.counters);
+        if head.has(LARGE) {
+            self.record_outgrown(head, keys.items);
+        }
         keys.observers.track_evicted(head, keys.items);
         let hash = keys.items.unindex(head);
         self.policy.evicted(hash, keys.items.index().len(), keys.items.slab().limit_bytes());
         keys.items.release(head, RemovalReason::Evicted, keys.observers);
+    }
+
+    #[inline(never)]
+    fn record_outgrown(&mut self, head: &Head, items: &Items) {
+        let (bytes, slab) = (head.value_bytes(items.memory()), items.slab());
+        if 2 * bytes > slab.pages_reachable() as usize * slab.page_bytes() {
+            self.outgrown = Some(Box::new((head.full_key(items.memory()).into(), bytes)));
+        }
+    }
+
+    pub(crate) fn take_outgrown(&mut self) -> Option<(KeyBuf, usize)> {
+        self.outgrown.take().map(|it| *it)
     }
 
     /// Ensures that the index has capacity for an item under `hash`. Returns false if out of
@@ -326,9 +351,12 @@ impl Allocator {
         }
     }
 
-    /// Frees a page at once by removing all its items. False if no page can be freed.
+    /// Borrows a page, or frees one at once by removing all its items. False if there is none.
     pub(crate) fn take_page(&mut self, now: Instant, keys: &mut Keyspace<'_>) -> bool {
         keys.items.free_removed(&mut { Budget::UNLIMITED });
+        if self.borrow_instead(now, keys.items) {
+            return true;
+        }
         // A page being drained is closest to being free.
         if let Some(drain) = self.drain.take()
             && keys.items.slab().page(drain.page).draining
@@ -341,7 +369,9 @@ impl Allocator {
             }
             keys.items.slab_mut().stop_drain(drain.page);
         }
-        let Some(page) = self.cheapest_page(keys.items) else { return false };
+        let Some(page) = self.cheapest_page(now, keys.items) else {
+            return keys.items.slab_mut().borrow_for_write(Some(Credit::FROM_ANY));
+        };
         keys.items.slab_mut().start_drain(page);
         self.empty_page(page, now, keys);
         true
@@ -373,10 +403,10 @@ impl Allocator {
         unreachable!("a page that holds nothing that must stay becomes empty");
     }
 
-    /// Among some pages, the one whose removal costs the fewest items.
-    fn cheapest_page(&mut self, items: &Items) -> Option<u32> {
+    /// Among some pages, the one with the coldest items. A sparse page counts as up to four times colder.
+    fn cheapest_page(&mut self, now: Instant, items: &Items) -> Option<u32> {
         let count = items.slab().page_count();
-        let mut best: Option<(u32, u32)> = None;
+        let mut best: Option<(u128, u32)> = None;
         let mut looked_at = 0;
         for _ in 0..count {
             self.page_cursor = (self.page_cursor + 1) % count;
@@ -385,11 +415,16 @@ impl Allocator {
             if items.slab().page_class(number) >= CLASS_INDEX || page.held > 0 || page.draining {
                 continue;
             }
-            if best.is_none_or(|(used, _)| page.used < used) {
+            let age = u128::from(self.youngest_on(number, now, items));
+            let bytes =
+                page.used * items.slab().chunk_bytes_of(items.slab().chunk(number, 0)) as u32;
+            let cheapness =
+                ((age + 1) << 20) / u128::from(bytes.max(items.slab().page_bytes() as u32 / 4));
+            if best.is_none_or(|(most, _)| cheapness > most) {
                 if items.has_chunks_at_work(number) {
                     continue;
                 }
-                best = Some((page.used, number));
+                best = Some((cheapness, number));
             }
             looked_at += 1;
             if looked_at == CANDIDATE_PAGES {
@@ -405,20 +440,17 @@ impl Allocator {
         own_bytes: usize,
         bytes: usize,
         chunks: usize,
-        items: &Items,
+        items: &mut Items,
     ) -> bool {
         let slab = items.slab();
         // A block that is split may be as long as the collection.
         let pages = 2 * (bytes + own_bytes) / slab.page_bytes() + chunks.min(slab.classes.len());
         let held_bytes = (items.pins().value_bytes() + items.staged_bytes()) as usize;
-        slab.pages_free() as usize > pages + self.reserve_pages as usize
-            || self.evicts_any_key
-                && items.keys_in_use.is_empty()
-                && 4 * (own_bytes + bytes + held_bytes) < slab.limit_bytes()
-    }
-
-    pub(super) fn has_free_pages(&self, items: &Items) -> bool {
-        items.slab().pages_free() > self.reserve_pages
+        let pages = pages as u32 + slab.reserve_pages() + 1;
+        self.evicts_any_key
+            && items.keys_in_use.is_empty()
+            && 4 * (own_bytes + bytes + held_bytes) < slab.pages_max() as usize * slab.page_bytes()
+            || items.slab_mut().secure_pages(pages)
     }
 
     /// Links a removed but still pinned item to its key again. Returns false if the index is full.

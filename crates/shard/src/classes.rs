@@ -74,6 +74,12 @@ impl ClassTable {
     }
 }
 
+/// Page size for a shard: a 256th of its memory as a power of two, 64 KiB to 1 MiB.
+pub(super) fn page_bytes_for(memory_bytes: u64) -> u32 {
+    let wanted = (memory_bytes / 256).max(1);
+    (1u64 << wanted.ilog2()).clamp(64 << 10, 1 << 20) as u32
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

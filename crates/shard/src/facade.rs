@@ -5,8 +5,8 @@
 //! component.
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use crate::Shard;
 use crate::allocator::compaction::Overdraft;
 use crate::allocator::pages::ReassignOutcome;
 use crate::allocator::staging::{StageRefusal, Staging, abandon};
@@ -22,6 +22,7 @@ use crate::observers::snapshot::{SaveBacklog, SnapshotLost};
 use crate::region::PinToken;
 use crate::undo::UndoLog;
 use crate::versions::records::StoredRecord;
+use crate::{PagePool, Shard, ShardConfig};
 use ringlane_collections::Thresholds;
 use ringlane_snapshot::CoreSummary;
 use ringlane_types::Memory;
@@ -245,7 +246,7 @@ impl Shard {
         self.items.scan_position(share)
     }
 
-    /// Length of the prefix of [`Shard::memory`] that is within the limit.
+    /// Length of the prefix of [`Shard::memory`] that the shard may soon use.
     #[inline]
     pub fn allowed_bytes(&self) -> usize {
         self.items.allowed_bytes()
@@ -257,7 +258,7 @@ impl Shard {
         self.items.has_surplus()
     }
 
-    /// Takes about a page of unused memory beyond the limit, which may be returned to the operating
+    /// Takes about a page of unused memory, which may be returned to the operating
     /// system while this borrow lasts. [`Shard::touched_bytes`] may decrease.
     pub fn take_surplus(&mut self) -> Option<&mut [u8]> {
         self.items.take_surplus()
@@ -312,10 +313,10 @@ impl Shard {
     /// Whether any record can be stored without evicting another: free pages remain beyond those
     /// reserved for the next class and the index.
     pub fn has_free_pages(&self) -> bool {
-        self.allocator.has_free_pages(&self.items)
+        self.items.slab().has_free_pages()
     }
 
-    /// Changes the memory limit. A lower limit applies at once to new pages and gradually to pages
+    /// Changes the shard's share of the memory limit. A lower limit applies at once to new pages and gradually to pages
     /// in use. Returns false if the limit is below 1 MiB or above the shard's capacity.
     pub fn set_memory_limit(&mut self, bytes: u64) -> bool {
         self.allocator.set_memory_limit(bytes, &mut self.items)
@@ -406,6 +407,26 @@ impl Shard {
     /// If the shard has been used.
     pub fn make_space_for(&mut self, bytes: u64) {
         self.allocator.make_space_for(bytes, &mut self.items);
+    }
+
+    /// Draws pages from the node's `pool` from now on, as core `core`, within the addresses that it has
+    /// [made space for](Shard::make_space_for). `config` is the one that it was created with.
+    pub fn join_pool(&mut self, pool: Arc<PagePool>, core: usize, config: &ShardConfig) {
+        let least_bytes = crate::memory_limit_min(config.memory_bytes) as usize;
+        let least_pages = least_bytes / self.items.slab().page_bytes();
+        self.items.slab_mut().join_pool(pool, core, least_pages as u32);
+        self.items.fit_item_limit(config.item_bytes_max);
+        self.allocator.size_reserve(&mut self.items);
+    }
+
+    /// Keeps the free pages within the limit resident, because the memory is locked or reserved.
+    pub fn keep_free_pages(&mut self) {
+        self.allocator.keep_free_pages();
+    }
+
+    /// Takes the last key that was evicted while it filled half of the memory, with its bytes.
+    pub fn take_outgrown(&mut self) -> Option<(KeyBuf, usize)> {
+        self.allocator.take_outgrown()
     }
 
     /// Visits and discards the changes since the last call, in order.

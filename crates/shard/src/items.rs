@@ -326,9 +326,15 @@ impl Items {
         self.index = new_index(&mut self.slab);
     }
 
+    /// Lets values be as long as half of the memory that the slab can get, up to `bytes_max`.
+    pub(crate) fn fit_item_limit(&mut self, bytes_max: u32) {
+        let half = self.slab.pages_reachable() as usize * self.slab.page_bytes() / 2;
+        self.item_bytes_max = self.item_bytes_max.max(half.min(bytes_max as usize) as u32);
+    }
+
     #[inline]
     pub(crate) fn allowed_bytes(&self) -> usize {
-        self.slab.page_start(self.slab.pages_max())
+        self.slab.allowed_bytes()
     }
 
     #[inline]

@@ -3,8 +3,8 @@
 //!
 //! A [`Shard`] is a state machine without I/O: it takes requests and the time, and returns
 //! responses. Its memory is one block divided into pages (`slab`). Items are found through the
-//! `index`, which is stored in the same pages, so one limit covers both. Nothing in this crate
-//! waits or locks. Each call does little work, and [`Shard::maintain`] does long work (expiring
+//! `index`, which is stored in the same pages, so one limit covers both. The shards of a node share
+//! that limit (`pool`). Nothing in this crate waits or locks. Each call does little work, and [`Shard::maintain`] does long work (expiring
 //! items, emptying pages, reclaiming flushed items) in steps.
 //!
 //! A shard consists of parts with private fields. Each part takes the other parts that it needs as
@@ -55,6 +55,7 @@ mod loading_filter;
 mod maintenance;
 mod observers;
 mod pins;
+mod pool;
 mod prefetch;
 mod record;
 mod region;
@@ -81,6 +82,7 @@ pub use loading::LoadOutcome;
 pub use observers::changes::{Cause, ShardChange};
 pub use observers::evicted::EvictedItem;
 pub use observers::snapshot::{SaveBacklog, SnapshotLost};
+pub use pool::PagePool;
 pub use record::PutRecordError;
 pub use region::{PinToken, Region, RegionOwner};
 pub use ringlane_collections::Thresholds;
@@ -126,7 +128,7 @@ pub const MEMORY_BYTES_MIN: u64 = 1 << 20;
 
 /// The lowest limit of a shard created with `memory_bytes`, which determines its page size.
 pub fn memory_limit_min(memory_bytes: u64) -> u64 {
-    MEMORY_BYTES_MIN.max(4 * u64::from(slab::page_bytes_for(memory_bytes)))
+    MEMORY_BYTES_MIN.max(4 * u64::from(classes::page_bytes_for(memory_bytes)))
 }
 
 /// Bytes before the value part in a piece of a chained value.

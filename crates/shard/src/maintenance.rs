@@ -40,6 +40,7 @@ impl Shard {
         assert!(!self.versions.has_tombstones(), "the time of a replica never goes back");
         self.items.run_deferred_free(&mut self.observers);
         self.items.rewind_wheel(former, now);
+        self.allocator.rewind();
         self.observers.dirty.iter_mut().for_each(|queue| queue.rewind(now));
     }
 
@@ -91,6 +92,7 @@ impl Shard {
         self.versions.expire_tombstones(now, &mut budget, &mut self.items);
         self.observers.age_absences(now);
         self.versions.sweep_tokens(budget.left().min(16) as usize, &mut self.items);
+        self.allocator.poll_pool(now, &mut self.items);
         if budget.is_spent() {
             return true;
         }
@@ -106,6 +108,7 @@ impl Shard {
             || budget.is_spent()
             || self.allocator.is_draining()
             || self.items.has_removed()
+            || self.allocator.can_repay(&self.items)
     }
 
     /// Removes all items, including pinned items, whose memory stays allocated until they are

@@ -11,7 +11,7 @@
 
 use std::ops::Range;
 
-use super::classes::ClassTable;
+use super::classes::{ClassTable, page_bytes_for};
 use super::item::{self, item_at, offset};
 use super::region::{LendableRegion, Region};
 use super::restart_metadata::RestartMetadata;
@@ -19,9 +19,13 @@ use ringlane_types::Memory;
 use ringlane_types::request::ItemRef;
 
 mod deadlines;
+mod free_pages;
 mod limit;
+mod loan;
 mod resuming;
 
+use free_pages::FreePages;
+use loan::Loan;
 pub(super) use resuming::PageUse;
 
 /// `Page::class` of a free page.
@@ -90,15 +94,12 @@ pub(super) struct Slab {
     /// Offset of page 0, so that pages begin on a cache line; below [`LINE_BYTES`].
     base: usize,
     page_shift: u32,
-    /// The class of each page that the limit has ever allowed.
+    /// The class of each page that has ever been used, or within the share.
     page_class: Vec<u8>,
     pages: Vec<Page>,
     /// The exact distant deadlines, by page.
     deadlines: Vec<deadlines::PageDeadlines>,
-    /// Freed pages within the limit, most recently used last.
-    free_pages: Vec<u32>,
-    /// Freed pages beyond the limit that the kernel has not got back yet.
-    surplus: Vec<u32>,
+    free: FreePages,
     /// Freed pages that may be reused while over the limit, and their maximum.
     spare: u32,
     spare_max: u32,
@@ -106,9 +107,16 @@ pub(super) struct Slab {
     has_grant: bool,
     /// First unused page.
     untouched: u32,
-    /// Maximum pages in use. Those with lower numbers are within the limit.
+    /// Maximum pages in use: the share, or what is borrowed.
     pages_max: u32,
+    /// The node's limit divided by its shards.
+    share_pages: u32,
+    /// Pages kept free for classes that have none, for the index and as headroom.
+    reserve_pages: u32,
+    loan: Option<Box<Loan>>,
     pages_in_use: u32,
+    /// A wrapping count of the pages that have been taken or freed.
+    pub(super) page_changes: u32,
     pub(super) classes: Vec<Class>,
     table: ClassTable,
 }
@@ -141,6 +149,8 @@ impl Slab {
         let memory = LendableRegion::new(region);
         let base = memory.as_ptr().align_offset(LINE_BYTES);
         assert!(base < LINE_BYTES && base.is_multiple_of(8), "the allocator aligns to 8 bytes");
+        let mut free = FreePages::default();
+        free.reserve(page_count as u32);
         Self {
             memory,
             restart_metadata: None,
@@ -149,14 +159,17 @@ impl Slab {
             page_class: vec![CLASS_FREE; page_count],
             pages: vec![UNUSED_PAGE; page_count],
             deadlines: Vec::new(),
-            free_pages: Vec::with_capacity(page_count),
-            surplus: Vec::new(),
+            free,
             spare: 0,
             spare_max: 0,
             has_grant: false,
             untouched: 0,
             pages_max: page_count as u32,
+            share_pages: page_count as u32,
+            reserve_pages: 0,
+            loan: None,
             pages_in_use: 0,
+            page_changes: 0,
             classes,
             table,
         }
@@ -188,7 +201,7 @@ impl Slab {
 
     /// Whether the next page to be used ends within the first `bytes` bytes, or was used before.
     pub(super) fn is_next_page_within(&self, bytes: usize) -> bool {
-        let used_before = !self.free_pages.is_empty() || self.untouched >= self.pages_max;
+        let used_before = self.free.len() > 0 || self.untouched >= self.pages_max;
         used_before || self.page_start(self.untouched + 1) <= bytes
     }
 
@@ -198,9 +211,9 @@ impl Slab {
         &mut self.memory[untouched]
     }
 
-    /// Number of pages that are within the limit, or may still be in use beyond it.
+    /// The number of pages that may be in use; at least one.
     pub(super) fn page_count(&self) -> u32 {
-        self.pages_max.max(self.untouched)
+        self.untouched.max(1)
     }
 
     pub(super) fn pages_in_use(&self) -> u32 {
@@ -415,16 +428,20 @@ impl Slab {
     }
 
     fn take_page(&mut self, class: u8) -> Option<u32> {
-        let number = if self.pages_free() == 0 {
-            self.take_spare()?
-        } else {
-            // Usage is below the limit, so a page within it is free.
-            self.free_pages.pop().unwrap_or_else(|| {
-                self.untouched += 1;
-                self.untouched - 1
-            })
-        };
+        if self.pages_free() == 0 {
+            self.borrow();
+        }
+        if !std::mem::take(&mut self.has_grant) && self.pages_free() == 0 && !self.take_spare() {
+            return None;
+        }
+        let number = self.free.take_first().unwrap_or_else(|| {
+            self.untouched += 1;
+            self.track_pages(self.untouched);
+            self.untouched - 1
+        });
         self.pages_in_use += 1;
+        self.page_changes = self.page_changes.wrapping_add(1);
+        self.borrow_for_write(None);
         self.page_class[number as usize] = class;
         self.pages[number as usize] = UNUSED_PAGE;
         self.record_owner(number);
@@ -450,10 +467,11 @@ impl Slab {
         self.pages[number as usize] = UNUSED_PAGE;
         self.deadlines.get_mut(number as usize).map(std::mem::take);
         self.pages_in_use -= 1;
+        self.page_changes = self.page_changes.wrapping_add(1);
         self.record_owner(number);
         self.spare = self.spare_max.min(self.spare + 1);
-        let list = if number < self.pages_max { &mut self.free_pages } else { &mut self.surplus };
-        list.push(number);
+        self.free.insert(number);
+        self.return_excess();
     }
 
     fn hide(&mut self, number: u32, class: u8) {
@@ -518,6 +536,7 @@ impl Slab {
             }
         }
         assert_eq!(in_use, self.pages_in_use);
+        assert_eq!(in_use + self.free.len(), self.untouched, "every page is used or free");
         assert!(!self.has_grant, "a granted page is taken at once");
         for (class, owner) in self.classes.iter().enumerate() {
             assert_eq!(owner.used, used_by_class[class], "chunks in use of class {class}");
@@ -529,12 +548,6 @@ impl Slab {
             }
         }
     }
-}
-
-/// Page size for a shard: a 256th of its memory as a power of two, 64 KiB to 1 MiB.
-pub(super) fn page_bytes_for(memory_bytes: u64) -> u32 {
-    let wanted = (memory_bytes / 256).max(1);
-    (1u64 << wanted.ilog2()).clamp(64 << 10, 1 << 20) as u32
 }
 
 #[cfg(test)]
@@ -554,7 +567,7 @@ mod tests {
     #[test]
     fn pages_in_use_never_exceed_the_limit() {
         let mut slab = Slab::new(1 << 20);
-        slab.set_pages_max(3);
+        slab.set_share(3);
         let class = slab.class_for(30_000);
         let chunks: Vec<_> = std::iter::from_fn(|| allocate(&mut slab, class)).collect();
         assert_eq!(chunks.len(), 3 * slab.classes[class as usize].chunks_per_page as usize);
@@ -564,7 +577,7 @@ mod tests {
     #[test]
     fn an_emptied_page_can_serve_another_class() {
         let mut slab = Slab::new(1 << 20);
-        slab.set_pages_max(1);
+        slab.set_share(1);
         let small = slab.class_for(24);
         let large = slab.class_for(5000);
         let chunk = allocate(&mut slab, small).unwrap();

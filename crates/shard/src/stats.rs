@@ -19,7 +19,7 @@ counters! {
         items,
         /// Bytes of all items: headers, keys and values.
         item_bytes,
-        /// The memory limit.
+        /// The shard's share of the memory limit. It may borrow more.
         memory_bytes_max,
         /// Bytes of pages that belong to slab classes.
         slab_bytes,
@@ -33,13 +33,13 @@ counters! {
         buckets,
         /// Index buckets in use for overflow.
         overflow_buckets,
-        /// Pages the memory limit allows.
+        /// The same in pages.
         pages_max,
         /// Pages that belong to a class or to the index.
         pages_used,
         /// Pages still available.
         pages_free,
-        /// Bytes of pages ever used: the memory provided by the operating system.
+        /// Bytes of the pages that the operating system has provided.
         touched_bytes,
         /// Bytes reserved for values still being received.
         staged_bytes,
@@ -112,6 +112,13 @@ counters! {
     }
 }
 
+impl Gauges {
+    /// Redis' `used_memory`: the chunks of the items, and the index.
+    pub fn used_bytes(&self) -> u64 {
+        self.chunk_bytes + self.index_bytes
+    }
+}
+
 /// The position of a walk over all items. `ScanCursor::default()` is the beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScanCursor(u64);
@@ -125,7 +132,7 @@ impl Shard {
         Gauges {
             items: self.items.flush().live(Databases::ALL),
             item_bytes: self.items.item_bytes(),
-            memory_bytes_max: self.items.slab().pages_max() as u64 * page_bytes,
+            memory_bytes_max: self.items.slab().share_pages() as u64 * page_bytes,
             slab_bytes: (self.items.slab().pages_in_use() as u64 - index_pages) * page_bytes,
             chunk_bytes: self
                 .items
@@ -138,10 +145,10 @@ impl Shard {
             bucket_bytes: (buckets + self.items.index().overflow_used()) * BUCKET_BYTES as u64,
             buckets,
             overflow_buckets: self.items.index().overflow_used(),
-            pages_max: self.items.slab().pages_max() as u64,
+            pages_max: self.items.slab().share_pages() as u64,
             pages_used: self.items.slab().pages_in_use() as u64,
-            pages_free: self.items.slab().pages_free() as u64,
-            touched_bytes: self.items.slab().touched_bytes() as u64,
+            pages_free: self.items.slab().pages_unused() as u64,
+            touched_bytes: self.items.slab().resident_bytes() as u64,
             staged_bytes: self.items.staged_bytes(),
             ttl_items: self.items.wheel().len(),
             flushed_items: self.items.flush().dead(),

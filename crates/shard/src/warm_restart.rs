@@ -54,8 +54,8 @@ impl Shard {
     ) -> Result<(), MemoryLoss> {
         assert!(self.items.slab().pages_in_use() == 1, "only the index has a page");
         assert_eq!(memory.items.len(), self.items.memory().len(), "it is made for this shard");
-        let (limit, verdict) = (self.items.slab().limit_bytes() as u64, memory.check());
-        self.items.adopt_memory(limit, memory.items, memory.restart_metadata);
+        let verdict = memory.check();
+        self.items.slab_mut().make_persistent(memory.items, memory.restart_metadata);
         // The next process must not repeat a crash during takeover.
         self.items.begin_change();
         let outcome = if is_wanted { verdict.and_then(|()| self.take_over(now)) } else { Ok(()) };
@@ -64,10 +64,13 @@ impl Shard {
             discard(&mut self.items.memory_mut()[all]);
         }
         if outcome.is_err() || !is_wanted {
-            self.items.start_over(limit);
+            self.items.start_over();
             self.versions.clear_tombstones(&mut self.items);
         }
-        self.allocator.set_memory_limit(limit, &mut self.items);
+        self.items.slab_mut().charge_pages_in_use();
+        if self.items.slab().page_count() > self.items.slab().pages_max() {
+            self.allocator.begin_vacating();
+        }
         self.allocator.size_reserve(&mut self.items);
         self.allocator.persist_policy(&mut self.items);
         self.track_inherited(now);

@@ -68,7 +68,13 @@ impl SimNode {
             seed: host.random(),
         }));
         let (meshes, lanes) = mesh::build(cores, config.queues.mesh_ring_bytes as usize, &host);
-        let parts = NodeParts { host, layers: None, scripts: Some(scripts), other_files: 0 };
+        let parts = NodeParts {
+            host,
+            layers: None,
+            scripts: Some(scripts),
+            other_files: 0,
+            pools_memory: true,
+        };
         let state = Arc::new(SharedNode::new(config, parts));
         let script_host = setup::script_host(&state, &meshes[0], secret.clone());
         let mut engines = Vec::from_iter((0..cores).map(|core| {

@@ -37,6 +37,12 @@ pub fn physical_bytes() -> u64 {
     (ram.totalram as u64).saturating_mul(ram.mem_unit.max(1) as u64)
 }
 
+/// Whether unused address space counts against a limit: `ulimit -v`, or strict overcommit.
+pub fn counts_addresses() -> bool {
+    [Resource::As, Resource::Data].into_iter().any(|it| getrlimit(it).current.is_some())
+        || fs::read("/proc/sys/vm/overcommit_memory").is_ok_and(|mode| mode == b"2\n")
+}
+
 impl HostFacts {
     /// Reads the facts from the kernel. Unreadable values count as unlimited, except that there is
     /// always a first CPU.
@@ -49,10 +55,7 @@ impl HostFacts {
             cpu_quota_millis: groups.cpu_quota_millis(),
             memory_bytes: limit.unwrap_or(ram_bytes),
             memory_is_limited: limit.is_some(),
-            counts_addresses: [Resource::As, Resource::Data]
-                .into_iter()
-                .any(|resource| getrlimit(resource).current.is_some())
-                || fs::read("/proc/sys/vm/overcommit_memory").is_ok_and(|mode| mode == b"2\n"),
+            counts_addresses: counts_addresses(),
             files_max: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
             memlock_bytes_max: getrlimit(Resource::Memlock).maximum.unwrap_or(u64::MAX),
             kernel: kernel_release(),

@@ -4,8 +4,8 @@
 //! virtual machine whose host had to provide the page first (0.1 ms otherwise), and the faulting
 //! core serves no request meanwhile: one request in a hundred waited while a node filled up. So an
 //! unpinned thread touches memory slightly ahead of each growing shard. Needlessly touched memory
-//! is returned once the shard has stopped growing. Memory beyond a lowered limit is returned a page
-//! at a time.
+//! is returned once the shard has stopped growing. Pages that the shard no longer needs are returned
+//! one at a time.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -112,7 +112,7 @@ impl Prefaulter {
         }
     }
 
-    /// Prefaults ahead of `shard`, and releases a piece of the memory beyond its limit. Call it
+    /// Prefaults ahead of `shard`, and releases a page that it no longer needs. Call it
     /// each turn. Returns whether there is more to release.
     #[inline]
     pub fn follow(&mut self, shard: &mut Shard, now: Instant) -> bool {

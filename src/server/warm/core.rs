@@ -191,6 +191,9 @@ impl CoreMemory {
     /// Gives the memory to a new engine.
     pub(in crate::server) fn move_in(&mut self, engine: &mut Engine, node: &Node) {
         let memory = self.memory.take().expect("it moves in once");
+        if self.shared.holder.has_huge_pages() {
+            engine.shard_mut().keep_free_pages();
+        }
         let is_wanted = self.shared.used == Some(MemoryUse::InPlace);
         let (newest_tombstone, is_member) =
             (memory.newest_tombstone(), engine.shard().has_tombstones());

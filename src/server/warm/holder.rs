@@ -110,6 +110,13 @@ impl Holder {
         }
     }
 
+    /// Whether the file is on hugetlbfs, where a page that is returned may not be available again.
+    pub(super) fn has_huge_pages(&self) -> bool {
+        let Self::Directory { _lock: directory, .. } = self else { return false };
+        rustix::fs::fstatfs(directory)
+            .is_ok_and(|facts| facts.f_type as u32 == libc::HUGETLBFS_MAGIC as u32)
+    }
+
     /// The space that an unpublished file occupies in the directory.
     pub(super) fn unpublished_bytes(&self) -> u64 {
         let Self::Directory { file, .. } = self else { return 0 };

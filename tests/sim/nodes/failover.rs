@@ -91,10 +91,10 @@ impl Scene {
         self.run(OBSERVED);
         for client in self.clients.iter().filter(|client| nodes.contains(&client.node)) {
             let (gap, failing) = (client.longest_gap, client.failed_at.saturating_sub(begun));
-            let figures =
+            let outcome =
                 format!("{event}, n{}: gap of {gap:?}, failures for {failing:?}", client.node);
-            println!("{figures}");
-            assert!(gap < GAP_MAX && failing < GAP_MAX, "{figures}");
+            println!("{outcome}");
+            assert!(gap < GAP_MAX && failing < GAP_MAX, "{outcome}");
         }
     }
 }

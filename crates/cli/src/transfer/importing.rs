@@ -44,7 +44,7 @@ pub(crate) fn import(directory: &Path, source: &SourceArguments) -> Result<Strin
         let mebibytes = import.longest.div_ceil(1 << 20);
         text += &format!(
             "the longest string or element has {} bytes: a node needs a --max-item-size of at least \
-             {mebibytes}MiB, which by default is half of a core's memory, up to 512MiB\n",
+             {mebibytes}MiB, which by default is half of --memory, up to 512MiB\n",
             import.longest
         );
     }

@@ -54,7 +54,13 @@ impl MemoryNode {
         let script_host = ScriptHost::new(scripts.clone(), config.limits(), secret, core_count);
         let script_host = Arc::new(script_host);
         let host = net.host_with(core_count, Duration::ZERO, Arc::default());
-        let parts = NodeParts { host, layers: None, scripts: Some(scripts), other_files: 0 };
+        let parts = NodeParts {
+            host,
+            layers: None,
+            scripts: Some(scripts),
+            other_files: 0,
+            pools_memory: true,
+        };
         let node = Arc::new(SharedNode::new(config, parts));
         let thread = |(number, mesh)| {
             let mut engine = setup::engine(&node, number, 7, Rc::new(HashSecret::of_seed(1)));

@@ -19,6 +19,7 @@ impl Core {
         self.unauthenticated.close_expired(self.core.context().clients, now, awake_for);
         self.core.collect_outcomes();
         self.publish_persistence();
+        self.log_outgrown();
         self.core.publish_stats_for_scripts();
         let cx = &mut self.core.context();
         if is_paused {
@@ -52,6 +53,18 @@ impl Core {
         let event_loop = self.core.event_loop();
         self.mesh.take_queue_times(&mut event_loop.current().turns.timer().report.mesh_queue);
         self.core.end_part(StallCause::Maintenance);
+    }
+
+    /// Names a key that was evicted because it had outgrown the memory.
+    fn log_outgrown(&mut self) {
+        if let Some((key, bytes)) = self.core.engine_mut().shard_mut().take_outgrown() {
+            let (name, mebibytes) =
+                (key.bytes[..key.bytes.len().min(100)].escape_ascii(), bytes >> 20);
+            log::warn!(kind = "memory";
+                "the key \"{name}\" was evicted while it filled most of the memory ({mebibytes} MiB): \
+                 trim it, raise --memory, or use --eviction none"
+            );
+        }
     }
 
     /// Publishes the change count, which may make a snapshot due, and records in warm-restart

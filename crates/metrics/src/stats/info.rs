@@ -112,7 +112,7 @@ fn clients(snapshot: &Snapshot<'_>, text: &mut String) {
 }
 
 fn memory(snapshot: &Snapshot<'_>, text: &mut String) {
-    let used = snapshot.sum(|core| core.gauges.item_bytes + core.gauges.index_bytes);
+    let used = snapshot.sum(|core| core.gauges.used_bytes());
     let peak = snapshot.sum(|core| core.peak_bytes).max(used);
     lines! { text:
         used_memory = used,
@@ -122,7 +122,7 @@ fn memory(snapshot: &Snapshot<'_>, text: &mut String) {
         maxmemory = snapshot.config.starved_bytes.unwrap_or(snapshot.memory_bytes()),
         maxmemory_human = Human(snapshot.config.starved_bytes.unwrap_or(snapshot.memory_bytes())),
         maxmemory_policy = eviction_name(snapshot.config.eviction),
-        used_memory_dataset = snapshot.sum(|core| core.gauges.item_bytes),
+        used_memory_dataset = snapshot.sum(|core| core.gauges.chunk_bytes),
         used_memory_overhead = snapshot.sum(|core| core.gauges.index_bytes),
         total_system_memory = snapshot.process.system_bytes,
         total_system_memory_human = Human(snapshot.process.system_bytes),

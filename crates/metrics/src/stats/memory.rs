@@ -28,7 +28,7 @@ pub(super) struct MemoryUse {
     pub(super) index: u64,
     /// Pages that neither a class nor the index has.
     unassigned: u64,
-    /// Pages that were ever used.
+    /// Pages that the operating system has provided.
     touched: u64,
     /// Connection memory, which is outside the limit.
     connections: u64,
@@ -61,14 +61,14 @@ impl MemoryUse {
         }
     }
 
-    /// Redis' `used_memory`: items and index.
+    /// Redis' `used_memory`: the chunks of the items, and the index.
     pub(super) fn used(&self) -> u64 {
-        self.items + self.index
+        self.items + self.slack + self.index
     }
 
     /// Bytes of pages assigned to a slab class or the index.
     fn assigned(&self) -> u64 {
-        self.used() + self.slack + self.free_chunks
+        self.used() + self.free_chunks
     }
 
     /// The ratio of slab page bytes to item bytes.

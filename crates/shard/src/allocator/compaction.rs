@@ -16,6 +16,7 @@ use crate::eviction::ChunkState;
 use crate::item::{self, Head, Kind};
 use crate::items::Items;
 use crate::keyspace::Keyspace;
+use crate::pool::Credit;
 use arrayvec::ArrayVec;
 use plan::Urgency;
 use ringlane_types::Budget;
@@ -107,10 +108,11 @@ impl Allocator {
         now: Instant,
         keys: &mut Keyspace<'_>,
     ) -> bool {
+        keys.items.slab_mut().borrow_for_write(None);
         let (may_overdraw, headroom_pages) =
             (self.may_overdraw(keys.items), self.compaction.headroom_pages);
         let evicts = !may_overdraw && self.has_volatile_victims(keys.items);
-        if keys.items.slab().pages_free() <= self.reserve_pages
+        if !keys.items.slab().has_free_pages()
             && evicts
             && attempt < EVICTIONS_PER_WRITE
             && !self.start_compaction(Urgency::Reserve, now, keys.items)
@@ -179,6 +181,7 @@ impl Allocator {
             || self.is_last_resort(keys.items)
                 && self.refit_some(budget, now, keys.items, keys.observers)
             || self.evict_volatile_batch(budget, now, keys)
+            || keys.items.slab_mut().borrow_for_write(Some(Credit::FROM_ANY))
     }
 
     /// Lets the next assignment of a page exceed the limit.
@@ -239,7 +242,7 @@ impl Allocator {
     }
 
     /// Starts a drain, or does a slice of other work that frees pages. Returns false if there is
-    /// nothing to do. Nothing moves while a quarter of the memory is free.
+    /// nothing to do. While a quarter of the memory is free, only `tidying` moves items.
     #[inline(never)]
     pub(super) fn compact_in_background(
         &mut self,
@@ -247,18 +250,17 @@ impl Allocator {
         now: Instant,
         keys: &mut Keyspace<'_>,
     ) -> bool {
-        if keys.items.slab().pages_free() > keys.items.slab().pages_max() / 4
-            || now < self.compaction.idle_until
+        if now < self.compaction.idle_until && !self.lending.owes
+            || !keys.items.slab().has_less_free_than(4)
         {
             return false;
         }
-        if now >= self.compaction.blocked_until {
-            self.compaction.blocked.clear();
-        }
-        let is_short = keys.items.slab().pages_free() < self.reserve_pages
-            || keys.items.slab().is_over_limit()
-            || keys.items.slab().pages_free() == 0 && keys.items.index_needs_page();
-        let urgency = if is_short { Urgency::Reserve } else { Urgency::Idle };
+        let is_short = self.lacks_pages(now, keys.items);
+        let urgency = match keys.items.slab().loan() {
+            _ if is_short => Urgency::Reserve,
+            Some(_) if keys.items.slab().has_less_free_than(64) => Urgency::Pool,
+            _ => Urgency::Idle,
+        };
         let has_work = self.start_compaction(urgency, now, keys.items)
             || self.trim_index(budget, keys)
             || trim_overflow(budget, keys)
@@ -268,6 +270,11 @@ impl Allocator {
             self.compaction.idle_until = now.after(IDLE_PAUSE);
         }
         has_work
+    }
+
+    /// Starts to drain a page of a sparse class. Returns false if there is none.
+    pub(super) fn compact_sparse_class(&mut self, now: Instant, items: &mut Items) -> bool {
+        self.start_compaction(Urgency::Idle, now, items)
     }
 
     fn evict_for_reserve(&mut self, budget: u32, now: Instant, keys: &mut Keyspace<'_>) -> bool {

@@ -39,12 +39,14 @@ pub(crate) struct Reconfiguration {
     adopting: Option<(u32, u32)>,
 }
 
-/// A pass over the pages beyond the limit, from the last one down.
+/// A pass over the pages that lie behind free ones, from the last one down.
 #[derive(Clone, Copy)]
 struct Pass {
     /// Pages from this one on have been tried.
     tried: u32,
     begins: Instant,
+    /// The pass only closes holes: it evicts nothing, and is not repeated.
+    is_optional: bool,
 }
 
 impl Allocator {
@@ -53,9 +55,9 @@ impl Allocator {
         if bytes < MEMORY_BYTES_MIN || pages > items.slab().capacity_pages().into() {
             return false;
         }
-        let before = items.slab().pages_max();
+        let before = items.slab().share_pages();
         if pages != before.into() {
-            items.slab_mut().set_pages_max(pages as u32);
+            items.slab_mut().set_share(pages as u32);
             self.size_reserve(items);
         }
         if pages < before.into() {
@@ -65,14 +67,21 @@ impl Allocator {
     }
 
     /// Schedules emptying of the pages beyond the limit.
-    pub(super) fn begin_vacating(&mut self) {
-        let pass = Pass { tried: u32::MAX, begins: Instant::default() };
+    pub(crate) fn begin_vacating(&mut self) {
+        let pass = Pass { tried: u32::MAX, begins: Instant::default(), is_optional: false };
         self.reconfiguration.get_or_insert_default().vacating = Some(pass);
+    }
+
+    /// Schedules shrinking the index, and moving the last pages into holes.
+    pub(super) fn begin_packing(&mut self) {
+        let pass = Pass { tried: u32::MAX, begins: Instant::default(), is_optional: true };
+        self.reconfiguration.get_or_insert_default().vacating.get_or_insert(pass);
     }
 
     #[inline]
     pub(crate) fn is_lowering(&self) -> bool {
-        self.reconfiguration.as_ref().is_some_and(|left| left.vacating.is_some())
+        let pass = self.reconfiguration.as_ref().and_then(|left| left.vacating);
+        pass.is_some_and(|pass| !pass.is_optional)
     }
 
     pub(crate) fn set_items_max(&mut self, items: Option<u64>) {
@@ -111,9 +120,10 @@ impl Allocator {
 
     pub(crate) fn size_reserve(&mut self, items: &mut Items) {
         let keeps_reserve = items.slab().pages_most() >= RESERVE_FROM_PAGES;
-        let reserve = if keeps_reserve { 1 + items.slab().pages_max() / 512 } else { 0 };
-        self.reserve_pages = reserve + self.size_headroom(items);
-        items.slab_mut().set_spare(if self.evicts_any_key { reserve + 1 } else { 0 });
+        let reserve = if keeps_reserve { 1 + items.slab().share_pages() / 512 } else { 0 };
+        let headroom = self.size_headroom(items);
+        let spare = if self.evicts_any_key { reserve + 1 } else { 0 };
+        items.slab_mut().set_reserve(reserve + headroom, spare);
     }
 
     /// Makes space for the key of `hash` at the item limit. False if no item is evictable.
@@ -233,25 +243,32 @@ impl Allocator {
         if self.drain.is_some() || items.slab().is_over_limit() {
             return false;
         }
-        let (first, end) = (items.slab().pages_max(), items.slab().page_count());
+        let (slab, is_optional) = (items.slab(), pass.is_optional);
+        let first = if is_optional { slab.packed_end() } else { slab.pages_max() };
+        let end = slab.page_count();
         let has_items = |page: &u32| items.slab().page_class(*page) < CLASS_INDEX;
         let mut untried = (first..end.min(pass.tried)).rev().filter(has_items);
         let Some(page) = untried.find(|&page| items.slab().page(page).held == 0) else {
             let is_used = (first..end).any(|page| items.slab().page_class(page) <= CLASS_INDEX);
-            let has_more = is_used || observers.is_saving();
-            *vacating = has_more.then(|| Pass { tried: u32::MAX, begins: now.after(PASS_PAUSE) });
+            // A borrowed limit only counts pages, wherever they lie.
+            let has_more =
+                (is_used || observers.is_saving()) && !is_optional && slab.loan().is_none();
+            let begins = now.after(PASS_PAUSE);
+            *vacating = has_more.then_some(Pass { tried: u32::MAX, begins, is_optional });
             return false;
         };
         let class = items.slab().page_class(page);
         let owner = &items.slab().classes[class as usize];
         let others = (owner.pages.len() - 1) as u64 * u64::from(owner.chunks_per_page);
         // Without a free page, refill the reserve first; a shard without one evicts instead.
-        if owner.used > others && items.slab_mut().assign(class).is_none() && self.reserve_pages > 0
+        if owner.used > others
+            && items.slab_mut().assign(class).is_none()
+            && items.slab().reserve_pages() > 0
         {
             return false;
         }
         pass.tried = page;
-        self.start_drain(page, None, u64::MAX, items);
+        self.start_drain(page, None, u64::MAX, items).keeps_items |= is_optional;
         true
     }
 

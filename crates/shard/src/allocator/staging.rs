@@ -15,6 +15,7 @@ use crate::item::{self, NO_CHAIN, Shape};
 use crate::items::Items;
 use crate::keyspace::Keyspace;
 use crate::observers::Observers;
+use crate::pool::Credit;
 use ringlane_types::Budget;
 use ringlane_types::key::Database;
 use ringlane_types::request::{ItemRef, Staged};
@@ -171,6 +172,7 @@ impl Allocator {
         let there: usize = spans.iter().map(|span| span.bytes as usize).sum();
         let mut left = staged.value_bytes as usize - there;
         while left > 0 {
+            keys.items.slab_mut().borrow_for_piece(staged.value_bytes as usize);
             let class = self.piece_class(left, keys.items);
             let Some(piece) = self.allocate_in_slices(class, slice, now, keys)? else {
                 return Ok(false);
@@ -199,7 +201,7 @@ impl Allocator {
             if left == 0 {
                 return Ok(None);
             }
-            let takes_page = keys.items.slab().pages_free() > self.reserve_pages;
+            let takes_page = keys.items.slab().has_free_pages();
             if takes_page && !keys.items.slab().is_next_page_within(self.ready_bytes) {
                 self.awaits_memory = true;
                 return Ok(None);
@@ -211,15 +213,15 @@ impl Allocator {
                         .allocate_oversized(class, keys.items)
                         .ok_or(StageRefusal::OutOfMemory)?;
                 }
-            } else if self.evict_from(class, now, keys) {
-                self.balance(class, now, keys);
+            } else if self.evict_for(class, left, now, keys) {
+                // The victim's chunk may be in another class.
             } else if keys.items.slab_mut().assign(class).is_some() {
                 // As for other items, the reserve is for classes without a page.
             } else if let Some(chunk) = self.allocate_larger(class, now, keys) {
                 break chunk;
-            } else if self.start_emptying(class, keys.items) {
+            } else if self.start_emptying(class, now, keys.items) {
                 self.drain_some(now, &mut Budget::new(left), keys);
-            } else {
+            } else if !keys.items.slab_mut().borrow_for_write(Some(Credit::FROM_ANY)) {
                 keys.items.class_mut(class).outofmemory += 1;
                 return Err(StageRefusal::OutOfMemory);
             }

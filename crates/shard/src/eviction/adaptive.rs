@@ -13,6 +13,9 @@
 //!   safe until the hand comes round, which gives it time to be read.
 //! - *Between classes* pages move. A class's cutoff is the worth per byte of its next victims, and
 //!   a class takes a page from a class whose cutoff is much lower (`pages`).
+//! - *Abandoned items* have been idle for much longer than any item that was read lately. Their classes
+//!   give up pages first, because the estimates follow a change of the traffic only after thousands of
+//!   evictions.
 //! - *Evicted keys* are remembered for a while (`ghost`). A key that returns counts as used before.
 //!
 //! The policy needs only three bits of each item's access time, and a read changes nothing else.
@@ -50,6 +53,13 @@ const FIRST_WORTH_PART: u64 = 16;
 const LEARNED_READS: u32 = 16;
 /// Bytes of shard memory per key in the ghost cache, at least.
 const GHOST_KEY_BYTES: u64 = 128;
+/// Learned reads after which the longest idle time among them begins to be forgotten.
+const HORIZON_READS: u32 = 1024;
+/// An item is abandoned after this many times that idle time, plus a second, in units of 8 ms.
+const ABANDONED_RATIO: u64 = 4;
+const ABANDONED_AGE_MIN: u64 = 128;
+/// Turns the idle time of an abandoned item into more bytes per unit of worth than any other item has.
+const ABANDONED_SHIFT: u32 = 42;
 
 /// The worth of items, and a hand for each slab class.
 pub(crate) struct Adaptive {
@@ -58,6 +68,9 @@ pub(crate) struct Adaptive {
     ghost: Ghost,
     random: Random,
     evictions: u32,
+    /// The longest idle time that a read has ended, in the previous and the present span of reads.
+    horizons: [u32; 2],
+    learned_reads: u32,
 }
 
 #[derive(Clone, Default)]
@@ -76,6 +89,8 @@ impl Adaptive {
             ghost: Ghost::default(),
             random: Random::new(seed),
             evictions: 0,
+            horizons: [0; 2],
+            learned_reads: 0,
         }
     }
 
@@ -88,6 +103,11 @@ impl Adaptive {
     /// The access time after a read of an item, from which the policy learns.
     pub(super) fn read(&mut self, accessed: u32, stamp: u32) -> u32 {
         self.worth.count_read(accessed, stamp);
+        self.learned_reads = self.learned_reads.wrapping_add(1);
+        if self.learned_reads.is_multiple_of(HORIZON_READS) {
+            self.horizons = [self.horizons[1], 0];
+        }
+        self.horizons[1] = self.horizons[1].max(stamp.wrapping_sub(accessed & !USES_MASK));
         frequency::count(accessed, USES_MASK, stamp)
     }
 
@@ -145,13 +165,31 @@ impl Adaptive {
     }
 
     /// Returns the bytes per unit of worth of the next victims of `class`.
-    pub(super) fn eviction_age(&self, class: u8) -> u64 {
-        power(-self.classes[class as usize].cutoff)
+    pub(super) fn eviction_age(&mut self, view: &EvictionView<'_>, class: u8) -> u64 {
+        let abandoned = match self.random.item(view, class) {
+            Some(ChunkState::Live(head)) => self.abandoned_age(view, &head),
+            _ => None,
+        };
+        abandoned.unwrap_or_else(|| power(-self.classes[class as usize].cutoff))
     }
 
     /// Returns an item's bytes per unit of worth, based on one chunk.
     pub(super) fn age(&self, view: &EvictionView<'_>, chunk: ItemRef, head: &Head) -> u64 {
-        power(-self.worth_per_byte(view, chunk, head))
+        // The count of uses does not show how much more often than others a huge value is read.
+        if head.accessed & USES_MASK == USES_MASK
+            && u64::from(view.age(head)) < ABANDONED_AGE_MIN
+            && view.is_huge(head)
+        {
+            return 0;
+        }
+        let usual = || power(-self.worth_per_byte(view, chunk, head));
+        self.abandoned_age(view, head).unwrap_or_else(usual)
+    }
+
+    fn abandoned_age(&self, view: &EvictionView<'_>, head: &Head) -> Option<u64> {
+        let (idle, horizon) = (u64::from(view.age(head)), self.horizons[0].max(self.horizons[1]));
+        (idle > ABANDONED_RATIO * u64::from(horizon) + ABANDONED_AGE_MIN)
+            .then(|| idle.min(1 << 20) << ABANDONED_SHIFT)
     }
 
     fn worth_per_byte(&self, view: &EvictionView<'_>, chunk: ItemRef, head: &Head) -> i64 {

@@ -145,6 +145,9 @@ pub(super) fn logarithm(number: u64) -> i64 {
     i64::from(doublings) * DOUBLING + rest as i64
 }
 
+/// Above every result of [`power`].
+pub(super) const POWER_MAX: u64 = 1 << 45;
+
 /// The number with this logarithm in units of 2^-20, at most 2^25.
 pub(super) fn power(logarithm: i64) -> u64 {
     let logarithm = (logarithm + 20 * DOUBLING).clamp(0, 45 * DOUBLING - 1) as u64;
@@ -218,6 +221,6 @@ mod tests {
             assert!(power.abs_diff(number) <= number / 200, "{number} {power}");
         }
         assert_eq!(power(i64::MIN / 2), 1);
-        assert!(power(i64::MAX / 2) < 1 << 45);
+        assert!(power(i64::MAX / 2) < POWER_MAX);
     }
 }

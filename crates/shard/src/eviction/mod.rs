@@ -36,6 +36,9 @@ use ringlane_types::hash::{HashSecret, KeyHash, mix};
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
+/// A value of at least a shard's share divided by this is *huge*.
+const HUGE_DIVISOR: usize = 8;
+
 /// The chosen policy.
 pub(super) enum Policy {
     /// Least likely to be read.
@@ -86,7 +89,7 @@ impl Policy {
     /// next victims' bytes per unit of worth, which compares in the same way.
     pub(super) fn eviction_age(&mut self, view: &EvictionView<'_>, class: u8) -> u64 {
         let age = match self {
-            Policy::Adaptive(adaptive) => return adaptive.eviction_age(class),
+            Policy::Adaptive(adaptive) => return adaptive.eviction_age(view, class),
             Policy::Lru(lru) => lru.eviction_age(view, class),
             Policy::None => 0,
             Policy::Fifo(fifo) => fifo.eviction_age(view, class),
@@ -95,6 +98,12 @@ impl Policy {
             Policy::S3Fifo(s3fifo) => s3fifo.eviction_age(view, class),
         };
         age.into()
+    }
+
+    /// A class takes pages at once only from items above this age. The estimates of `adaptive` vary too
+    /// much for that, so only abandoned items count.
+    pub(super) fn growth_age_min(&self) -> u64 {
+        if matches!(self, Policy::Adaptive(_)) { hit_density::POWER_MAX } else { 0 }
     }
 
     /// Like `eviction_age` for one item, based on one chunk.
@@ -281,6 +290,12 @@ impl EvictionView<'_> {
         self.flush.is_flushed(head, self.slab.memory())
             || head.has(item::HAS_TTL)
                 && self.wheel.deadline_of(head, self.slab).is_past(self.wheel.expiry_time(self.now))
+    }
+
+    /// Whether an item's value takes a large part of the memory.
+    pub(super) fn is_huge(&self, head: &Head) -> bool {
+        let share_bytes = self.slab.share_pages() as usize * self.slab.page_bytes();
+        head.value_bytes(self.slab.memory()) >= share_bytes / HUGE_DIVISOR
     }
 
     /// How long ago the item was used, in units of 8 ms.

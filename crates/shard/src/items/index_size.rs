@@ -54,13 +54,14 @@ impl Items {
         );
     }
 
-    /// Takes a step to empty the index's retired pages and those beyond the limit. Returns false if
+    /// Takes a step to empty the index's retired pages and those behind holes. Returns false if
     /// no step is left.
     pub(crate) fn repack_index(&mut self, steps: u32) -> bool {
         if self.index.is_retiring() {
             return self.index.clear_retired(self.slab.memory_mut(), steps) || self.add_overflow();
         }
-        let (limit, has_page) = (self.allowed_bytes(), self.slab.pages_free() > 0);
+        let (limit, has_page) =
+            (self.slab.page_start(self.slab.packed_end()), self.slab.pages_free() > 0);
         if self.index.has_overflow_from(limit) && (has_page || self.index.overflow_used() == 0) {
             self.index.retire_overflow();
             // Without a spare overflow line, every store would take the slow path.

@@ -3,9 +3,7 @@
 //! `warm_restart` defines a change.
 
 use super::{Items, new_index};
-use crate::region::Region;
 use crate::restart_metadata::{PageRole, RECOVERY_METADATA_BYTES_MAX, RestartMetadata, Word};
-use crate::slab::Slab;
 use crate::ttl_wheel::TtlWheel;
 use crate::{item, piece_at};
 use ringlane_collections::{BlockId, BlockLabel};
@@ -23,11 +21,11 @@ impl Items {
     }
 
     /// Discards everything inherited.
-    pub(crate) fn start_over(&mut self, limit: u64) {
+    pub(crate) fn start_over(&mut self) {
         let (page_bytes, pages) = (self.slab.page_bytes(), self.slab.capacity_pages() as usize);
         let (memory, mut restart_metadata) = self.slab.take_memory();
         restart_metadata.reset(page_bytes.ilog2(), pages);
-        self.slab = Slab::persistent(limit, memory, restart_metadata);
+        self.slab.make_persistent(memory, restart_metadata);
         self.index = new_index(&mut self.slab);
         self.index.clear(self.slab.memory_mut());
         self.wheel = TtlWheel::new();
@@ -197,15 +195,5 @@ impl Items {
         if has_begun {
             self.commit_restart_metadata();
         }
-    }
-
-    /// Replaces the unused slab with one in persistent memory.
-    pub(crate) fn adopt_memory(
-        &mut self,
-        limit: u64,
-        region: Region,
-        metadata: Box<RestartMetadata>,
-    ) {
-        self.slab = Slab::persistent(limit, region, metadata);
     }
 }

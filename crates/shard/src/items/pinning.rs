@@ -28,7 +28,7 @@ impl Items {
 
     /// Maximum staged bytes, and likewise pinned bytes, before more has to wait.
     pub(crate) fn held_bytes_max(&self) -> u64 {
-        self.slab.page_bytes() as u64 * self.slab.pages_max() as u64 / 2
+        self.slab.limit_bytes() as u64 / 2
     }
 
     #[inline]

@@ -32,6 +32,8 @@ const FREED_AT_ONCE: usize = 32;
 /// An item with more blocks than this stays in place while other items move, because every block
 /// would have to be updated.
 const MOVED_BLOCKS_MAX: usize = 256;
+/// Other shards may count on the pages of a removed collection that has more blocks left.
+const FREEING_BLOCKS_MIN: usize = 256;
 
 impl Items {
     /// Makes the pieces of a chain belong to the item at `head`.
@@ -161,6 +163,12 @@ impl Items {
     pub(crate) fn has_many_blocks(&self, head: &Head) -> bool {
         self.large_collection(head)
             .is_some_and(|collection| collection.block_count() > MOVED_BLOCKS_MAX)
+    }
+
+    /// Whether much of the memory belongs to deleted or flushed items, and will soon be free.
+    pub(crate) fn is_freeing(&self) -> bool {
+        self.removed.last().is_some_and(|(_, it)| it.block_count() > FREEING_BLOCKS_MIN)
+            || self.flush.is_sweeping() && 4 * self.flush.dead() > self.index.len()
     }
 
     /// Whether removed collections have blocks left.

@@ -253,7 +253,8 @@ impl Observers {
 /// The memory that the items take. An overdraft must not make the next start with the same limit
 /// leave keys out.
 fn memory_bytes(items: &Items) -> u64 {
-    let pages = items.slab().pages_in_use().min(items.slab().pages_max());
+    let slab = items.slab();
+    let pages = slab.pages_in_use().min(slab.pages_max().saturating_sub(slab.pages_owed()));
     u64::from(pages) * items.slab().page_bytes() as u64
 }
 

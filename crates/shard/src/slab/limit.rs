@@ -1,15 +1,6 @@
-//! Enforces the slab's memory limit and manages the pages beyond the limit.
-//!
-//! Only the first pages of the block are handed out, as many as the limit allows. After the limit
-//! is lowered, the end of the block therefore empties and is returned to the kernel in one piece.
-//!
-//! Rejected alternative: returning arbitrary free pages. That splits the surrounding huge pages,
-//! and the kernel refills such holes by itself.
+//! Enforces the slab's memory limit, which is its share of the node's limit or a [loan](super::loan).
 
 use super::{CLASS_FREE, LINE_BYTES, Slab, UNUSED_PAGE};
-
-/// The kernel reclaims whole pages of up to this size, and slab pages are not aligned to them.
-const KERNEL_PAGE_BYTES: usize = if cfg!(target_arch = "x86_64") { 4 << 10 } else { 64 << 10 };
 
 impl Slab {
     /// The highest limit, in pages.
@@ -17,10 +8,30 @@ impl Slab {
         ((self.memory.len() - LINE_BYTES) >> self.page_shift) as u32
     }
 
-    /// The limit in bytes.
+    pub(crate) fn share_pages(&self) -> u32 {
+        self.share_pages
+    }
+
+    /// The size from which the shard's other limits follow: its share, or more if it has borrowed more.
+    #[inline]
+    pub(crate) fn nominal_pages(&self) -> u32 {
+        self.pages_max.max(self.share_pages)
+    }
+
+    /// [`Slab::nominal_pages`] in bytes.
     #[inline]
     pub(crate) fn limit_bytes(&self) -> usize {
-        (self.pages_max as usize) << self.page_shift
+        (self.nominal_pages() as usize) << self.page_shift
+    }
+
+    /// The length of the memory that the slab is about to use. It changes in large steps.
+    #[inline]
+    pub(crate) fn allowed_bytes(&self) -> usize {
+        let pages = match self.pages_max > self.share_pages {
+            true => self.pages_max.next_multiple_of(self.share_pages.div_ceil(8)),
+            false => self.share_pages,
+        };
+        self.page_start(pages.min(self.capacity_pages()))
     }
 
     /// The highest limit so far, in pages.
@@ -34,32 +45,44 @@ impl Slab {
         self.pages_in_use > self.pages_max
     }
 
-    /// Changes the maximum pages in use; pages beyond it have to be drained.
-    pub(crate) fn set_pages_max(&mut self, pages_max: u32) {
-        self.pages_max = pages_max.min(self.capacity_pages());
-        self.track_pages(self.pages_max);
-        let free = (0..self.untouched).rev().filter(|&page| self.is_free(page));
-        (self.free_pages, self.surplus) = free.partition(|&page| page < self.pages_max);
+    /// Changes the slab's share of the node's limit. Pages beyond its own limit have to be drained.
+    pub(crate) fn set_share(&mut self, pages: u32) {
+        let pages = pages.min(self.capacity_pages());
+        let before = std::mem::replace(&mut self.share_pages, pages);
+        self.track_pages(pages);
+        match self.loan() {
+            Some(loan) => loan.pool.resize(i64::from(pages) - i64::from(before)),
+            None => self.pages_max = pages,
+        }
+        if pages < before {
+            self.lower_loan(pages);
+        }
+        self.borrow();
     }
 
-    /// Lets this many freed pages be reused while over the limit. Otherwise a class that needs a
-    /// page would force the slab down to the limit at once.
-    pub(crate) fn set_spare(&mut self, pages: u32) {
-        (self.spare, self.spare_max) = (pages, pages);
+    #[inline]
+    pub(crate) fn reserve_pages(&self) -> u32 {
+        self.reserve_pages
     }
 
-    /// A freed page for a slab that has none within its limit.
+    /// Sets the pages that are kept free, and lets `spare` freed pages be reused while over the
+    /// limit. Otherwise a class that needs a page would force the slab down to the limit at once.
+    pub(crate) fn set_reserve(&mut self, pages: u32, spare: u32) {
+        (self.reserve_pages, self.spare, self.spare_max) = (pages, spare, spare);
+    }
+
+    /// Whether pages beyond the reserve are free.
+    #[inline]
+    pub(crate) fn has_free_pages(&self) -> bool {
+        self.pages_free() > self.reserve_pages
+    }
+
+    /// Whether a slab that has no page within its limit may reuse a freed one.
     #[cold]
-    pub(super) fn take_spare(&mut self) -> Option<u32> {
-        if std::mem::take(&mut self.has_grant) {
-            return Some(self.take_granted());
-        }
-        if !self.is_over_limit() || self.spare == 0 {
-            return None;
-        }
-        let number = self.free_pages.pop().or_else(|| self.surplus.pop())?;
-        self.spare -= 1;
-        Some(number)
+    pub(super) fn take_spare(&mut self) -> bool {
+        let has_spare = self.is_over_limit() && self.spare > 0 && self.free.has_resident();
+        self.spare -= u32::from(has_spare);
+        has_spare
     }
 
     /// Lets the next assignment exceed the limit. Returns false if no addresses are left.
@@ -73,50 +96,11 @@ impl Slab {
         self.has_grant
     }
 
-    fn take_granted(&mut self) -> u32 {
-        if let Some(number) = self.free_pages.pop().or_else(|| self.surplus.pop()) {
-            return number;
-        }
-        let number = (self.pages_max..self.capacity_pages()).find(|&page| self.is_free(page));
-        let number = number.expect("fewer pages are in use than exist");
-        self.untouched = self.untouched.max(number + 1);
-        self.track_pages(self.untouched);
-        number
-    }
-
     /// Ensures that the first `count` pages have a state.
-    fn track_pages(&mut self, count: u32) {
+    pub(super) fn track_pages(&mut self, count: u32) {
         let count = self.pages.len().max(count as usize);
         self.pages.resize(count, UNUSED_PAGE);
         self.page_class.resize(count, CLASS_FREE);
-    }
-
-    /// Whether [`Slab::take_surplus`] has a page.
-    #[inline]
-    pub(crate) fn has_surplus(&self) -> bool {
-        !self.surplus.is_empty()
-            && (!self.is_over_limit() || self.surplus.len() > self.spare_max as usize)
-    }
-
-    /// The memory of a free page beyond the limit, with the margins of free neighbours.
-    pub(crate) fn take_surplus(&mut self) -> Option<&mut [u8]> {
-        if !self.has_surplus() {
-            return None;
-        }
-        let number = self.surplus.pop()?;
-        while self.surplus.is_empty()
-            && self.untouched > self.pages_max
-            && self.is_free(self.untouched - 1)
-        {
-            self.untouched -= 1;
-        }
-        let margin = |page| if self.is_free(page) { KERNEL_PAGE_BYTES } else { 0 };
-        let start = self.page_start(number) - margin(number - 1);
-        let end = (self.page_start(number + 1) + margin(number + 1)).min(self.memory.len());
-        Some(&mut self.memory[start..end])
-    }
-
-    fn is_free(&self, page: u32) -> bool {
-        self.page_class.get(page as usize).is_none_or(|&class| class == CLASS_FREE)
+        self.free.reserve(count as u32);
     }
 }

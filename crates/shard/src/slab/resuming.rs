@@ -23,21 +23,19 @@ impl Slab {
         (pages as usize, (pages * page_bytes) as usize + LINE_BYTES)
     }
 
-    /// Creates a slab with a limit of `memory_bytes` over memory that is not yet examined.
-    pub(crate) fn persistent(
-        memory_bytes: u64,
-        memory: Region,
-        restart_metadata: Box<RestartMetadata>,
-    ) -> Self {
-        Self {
+    /// Starts again without pages, with the same limit, over memory that is not yet examined.
+    pub(crate) fn make_persistent(&mut self, memory: Region, metadata: Box<RestartMetadata>) {
+        *self = Self {
             memory: LendableRegion::new(memory),
             base: 0,
-            restart_metadata: Some(restart_metadata),
-            ..Self::new(memory_bytes)
-        }
+            restart_metadata: Some(metadata),
+            pages_max: self.pages_max,
+            loan: self.loan.take(),
+            ..Self::new(u64::from(self.share_pages) << self.page_shift)
+        };
     }
 
-    /// Takes back the memory passed to [`Slab::persistent`].
+    /// Takes back the memory passed to [`Slab::make_persistent`].
     pub(crate) fn take_memory(&mut self) -> (Region, Box<RestartMetadata>) {
         let memory = std::mem::replace(&mut self.memory, LendableRegion::new(Vec::new().into()));
         (memory.into_region(), self.restart_metadata.take().expect("its memory lasts"))
@@ -60,10 +58,10 @@ impl Slab {
         PageUse { used, fresh, free_head }
     }
 
-    /// Takes over the pages listed in the restart metadata, with one entry of `uses` per page. The
-    /// limit is raised to include all of them. Returns `None` if any page is invalid.
+    /// Takes over the pages listed in the restart metadata, with one entry of `uses` per page. They
+    /// may exceed the limit. Returns `None` if any page is invalid.
     pub(crate) fn resume(&mut self, uses: &[PageUse]) -> Option<()> {
-        self.set_pages_max(self.pages_max.max(uses.len() as u32));
+        self.track_pages(uses.len() as u32);
         self.untouched = uses.len() as u32;
         for (number, &PageUse { used, fresh, free_head }) in (0..).zip(uses) {
             let class = match self.restart_metadata.as_ref()?.page(number) {
@@ -75,6 +73,7 @@ impl Slab {
                 }
                 PageRole::Chunks { .. } | PageRole::Free => {
                     self.restart_metadata.as_mut()?.set_page(number, PageRole::Free);
+                    self.free.insert(number);
                     continue;
                 }
             };
@@ -87,7 +86,6 @@ impl Slab {
             // Like a draining page, this one is in none of its class's lists.
             self.stop_drain(number);
         }
-        self.set_pages_max(self.pages_max);
         Some(())
     }
 

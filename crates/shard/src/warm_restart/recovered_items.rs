@@ -2,7 +2,6 @@
 //! them in place because the core count, size or layout differs.
 
 use super::memory::{MemoryLoss, PersistentMemory};
-use crate::MEMORY_BYTES_MIN;
 use crate::config::ShardConfig;
 use crate::item::{self, Head, Kind};
 use crate::items::Items;
@@ -43,7 +42,7 @@ impl RecoveredItems {
         memory.check()?;
         let mut items = Items::new(&ShardConfig::tiny(), HashSecret::of_seed(0));
         items.set_frequency_mask(memory.restart_metadata.get(Word::FrequencyMask) as u32);
-        items.adopt_memory(MEMORY_BYTES_MIN, memory.items, memory.restart_metadata);
+        items.slab_mut().make_persistent(memory.items, memory.restart_metadata);
         let (live, _) = items.inventory().ok_or(MemoryLoss::Damaged)?;
         items.recovered_chunks = Some(Box::new(live.clone()));
         let remains = Self { items, live };

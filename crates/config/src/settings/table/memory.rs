@@ -45,7 +45,7 @@ pub(super) static ROWS: &[Setting] = &[
     setting("max-item-size", Memory, field!(item_bytes_max, ITEM_SIZE))
         .short('I')
         .help("Largest accepted item, up to 1GiB. A plain number counts bytes")
-        .computed_default("1MiB; in the Redis protocol 512MiB, or half of a core's memory if less")
+        .computed_default("1MiB; in the Redis protocol 512MiB, or half of the memory if less")
         .redis(
             &["proto-max-bulk-len"],
             |config| config.value_bytes_max().to_string(),

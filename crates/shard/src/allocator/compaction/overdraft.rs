@@ -42,7 +42,8 @@ impl Allocator {
     #[inline]
     pub(crate) fn memory_pressure(&self, items: &Items) -> MemoryPressure {
         let exceeds = |overdraft| items.slab().pages_in_use() > self.pages_with(overdraft, items);
-        if self.evicts_any_key || !exceeds(Overdraft::None) || self.has_volatile_victims(items) {
+        let is_full = || exceeds(Overdraft::None) || items.slab().pages_owed() > 0;
+        if self.evicts_any_key || !is_full() || self.has_volatile_victims(items) {
             MemoryPressure::Normal
         } else if exceeds(Overdraft::Transaction) {
             MemoryPressure::Critical
@@ -54,14 +55,14 @@ impl Allocator {
     /// The maximum of pages in use under `overdraft`.
     #[inline]
     fn pages_with(&self, overdraft: Overdraft, items: &Items) -> u32 {
-        let limit = items.slab().pages_max();
+        let limit = items.slab().nominal_pages();
         let extra = match overdraft {
             Overdraft::None => 0,
             Overdraft::Transaction => (limit / 64).max(HEADROOM_PAGES_MIN / 2).min(limit / 16),
             Overdraft::Replica => limit / 8,
             Overdraft::Restore => limit / 4,
         };
-        limit.saturating_sub(self.compaction.headroom_pages) + extra
+        items.slab().pages_max().saturating_sub(self.compaction.headroom_pages) + extra
     }
 
     pub(crate) fn may_overdraw(&self, items: &Items) -> bool {
@@ -84,12 +85,17 @@ impl Allocator {
 
     /// Makes a page of the overdraft available, if that is allowed and one is left.
     pub(crate) fn overdraw(&mut self, items: &mut Items) -> bool {
-        self.may_overdraw(items) && self.has_overdraft_left(items) && self.grant_page(items)
+        match items.slab().loan() {
+            _ if !self.may_overdraw(items) => false,
+            // Shards load at different speeds, so the last one may need the overdraft of all.
+            Some(_) if self.is_restoring() => items.slab_mut().borrow_to_restore(),
+            _ => self.has_overdraft_left(items) && self.grant_page(items),
+        }
     }
 
     /// Adapts the headroom to the limit and the policy, and returns it.
     pub(crate) fn size_headroom(&mut self, items: &Items) -> u32 {
-        let limit = items.slab().pages_max();
+        let limit = items.slab().share_pages();
         let least = if limit >= 16 * HEADROOM_PAGES_MIN { HEADROOM_PAGES_MIN } else { 0 };
         let wanted = (limit / HEADROOM_DIVISOR).max(least);
         let missing = wanted.saturating_sub(items.slab().capacity_pages() - limit);

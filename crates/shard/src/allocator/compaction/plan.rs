@@ -27,6 +27,8 @@ const FULL_DIVISOR_EVICTING: u64 = 10;
 pub(crate) enum Urgency {
     /// Not yet: only sparse classes are compacted.
     Idle,
+    /// Other shards may soon need it.
+    Pool,
     /// The reserve is low.
     Reserve,
     /// A write waits.
@@ -53,6 +55,9 @@ impl Allocator {
         if self.drain.is_some() {
             return true;
         }
+        if now >= self.compaction.blocked_until {
+            self.compaction.blocked.clear();
+        }
         if urgency != Urgency::Write && self.compaction.blocked.is_full() {
             return false;
         }
@@ -62,7 +67,7 @@ impl Allocator {
             let least = match urgency {
                 Urgency::Idle => (2 * page).max(owner.used / 3),
                 // Writes take free chunks between the slices.
-                Urgency::Reserve => page + owner.used.min(page / 8),
+                Urgency::Pool | Urgency::Reserve => page + owner.used.min(page / 8),
                 Urgency::Write => page,
             };
             if owner.free_chunks() >= least
@@ -121,13 +126,13 @@ impl Allocator {
         let mut pages: ArrayVec<_, CANDIDATE_PAGES> =
             items.slab().open_pages(class).filter(is_candidate).take(CANDIDATE_PAGES).collect();
         pages.sort_unstable_by_key(|&page| {
-            (page < items.slab().pages_max(), items.slab().page(page).used)
+            (page < items.slab().nominal_pages(), items.slab().page(page).used)
         });
         // A background drain detects unmovable chunks later. A write would retry the page forever.
         let page = pages.into_iter().find(|&page| !is_urgent || can_empty(page, now, items));
         let Some(page) = page else { return false };
         let drain = self.start_drain(page, None, u64::MAX, items);
-        (drain.widest, drain.is_urgent) = (widest, is_urgent);
+        (drain.widest, drain.is_urgent, drain.keeps_items) = (widest, is_urgent, true);
         true
     }
 }

@@ -311,7 +311,7 @@ impl PinnedString {
 }
 
 fn free_bytes(items: &Items) -> usize {
-    items.slab().pages_free() as usize * items.slab().page_bytes()
+    items.slab().pages_unused() as usize * items.slab().page_bytes()
 }
 
 /// Whether an item is saved as one record, and at once.
