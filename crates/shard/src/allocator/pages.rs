@@ -93,7 +93,7 @@ pub(crate) struct Drain {
     evict_age: u64,
     /// The largest class into which compaction may move chunks.
     pub(crate) widest: u8,
-    /// A write waits for the page, so compaction also makes expensive moves.
+    /// A write waits for the page, so compaction also makes expensive moves, and eviction spares nothing.
     pub(crate) is_urgent: bool,
     /// No live item is evicted: the drain ends at one that cannot move.
     pub(crate) keeps_items: bool,
@@ -433,10 +433,11 @@ impl Allocator {
     /// the page to `class`. Returns false if no page qualifies.
     pub(super) fn start_emptying(&mut self, class: u8, now: Instant, items: &mut Items) -> bool {
         if let Some(drain) = &mut self.drain {
-            (drain.to, drain.evict_age, drain.keeps_items) = (Some(class), 0, false);
+            (drain.to, drain.evict_age) = (Some(class), 0);
+            (drain.is_urgent, drain.keeps_items) = (true, false);
         } else {
             let Some(page) = self.cheapest_page(now, items) else { return false };
-            self.start_drain(page, Some(class), 0, items);
+            self.start_drain(page, Some(class), 0, items).is_urgent = true;
         }
         true
     }
@@ -510,7 +511,7 @@ impl Allocator {
             drain.chunk += 1;
             self.drain = Some(drain);
             if self.evicts_any_key && !drain.keeps_items {
-                keys.changing(|keys| self.clear_chunk(chunk, drain.evict_age, now, keys));
+                keys.changing(|keys| self.clear_chunk(chunk, &drain, now, keys));
                 continue;
             }
             let work = keys.items.work();
@@ -547,7 +548,7 @@ impl Allocator {
     fn clear_chunk(
         &mut self,
         chunk: ItemRef,
-        evict_age: u64,
+        &Drain { evict_age, is_urgent, .. }: &Drain,
         now: Instant,
         keys: &mut Keyspace<'_>,
     ) {
@@ -557,7 +558,7 @@ impl Allocator {
             ChunkState::Live(head) => head,
         };
         // The pages of a huge value decide about it, not the page of its key.
-        let is_anchor = chunk == head.item && keys.items.view(now).is_huge(&head);
+        let is_anchor = !is_urgent && chunk == head.item && keys.items.view(now).is_huge(&head);
         let is_new = evict_age > 0 && is_new(&head, now, keys.items);
         if !is_anchor
             && !is_new

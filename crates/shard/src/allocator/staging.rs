@@ -335,6 +335,22 @@ mod tests {
     }
 
     #[test]
+    fn a_value_that_needs_the_page_of_a_huge_values_key_gets_it() {
+        let config = ShardConfig { item_bytes_max: 512 << 10, ..ShardConfig::tiny() };
+        let mut shard = Shard::new(&config, Rc::new(HashSecret::of_seed(7)), 0, 1);
+        let value = vec![b'v'; 7 * shard.items.piece_bytes_max() * 2];
+        execute(&mut shard, "huge", Operation::Store(Store::set(&value)));
+        // Only the page of the key is left to take.
+        let pieces = shard.items.chain(0).spans.clone();
+        pieces.iter().for_each(|span| shard.items.slab_mut().hold(crate::piece_at(span)));
+        let class = shard.items.slab().class_for(5000);
+        assert!(shard.allocator.start_emptying(class, LATER, &mut shard.items));
+        pieces.iter().for_each(|span| shard.items.slab_mut().unhold(crate::piece_at(span)));
+        shard.maintain(LATER, 1000);
+        assert_eq!(shard.gauges().items, 0, "the drain is not abandoned");
+    }
+
+    #[test]
     fn what_is_given_up_or_refused_halfway_leaves_nothing() {
         let mut shard = shard(Eviction::Lru);
         fill(&mut shard);
