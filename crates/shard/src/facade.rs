@@ -785,6 +785,11 @@ impl Shard {
         stock(key, hash, now, &self.items)
     }
 
+    /// The number of turns in which the shard has had to evict, because its pool was in debt.
+    pub fn repayments(&self) -> u64 {
+        self.allocator.repayments()
+    }
+
     /// Limits the undo data to `bytes`, so that tests reach the limit.
     pub fn limit_undo(&mut self, bytes: usize) {
         self.undo.bytes_max = Some(bytes);

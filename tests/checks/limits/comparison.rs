@@ -87,7 +87,9 @@ impl Comparison {
         for server in [&mut self.subject, &mut self.model] {
             server.simulation.pass(Duration::from_millis(1));
         }
+        let repayments = self.subject.repayments();
         let outcome = execute(&mut self.subject, form, commands, &keys);
+        let has_repaid = self.subject.repayments() > repayments;
         let expected = Vec::from_iter(keys.iter().map(|key| self.expected.contains_key(key)));
         // The last writes may have caused an eviction since the keys were compared.
         let Some(Outcome { replies, exists, .. }) = outcome.filter(|it| it.existed == expected)
@@ -116,7 +118,9 @@ impl Comparison {
         for (key, exists) in keys.iter().zip(exists) {
             let user = commands.iter().rfind(|it| it.keys.contains(key)).expect("it is a key");
             report.subject = user.name().into();
-            self.compare_after(key, Effect { is_refused: !errors.is_empty(), exists }, report);
+            let effect =
+                Effect { is_refused: !errors.is_empty(), may_have_outlived: exists || has_repaid };
+            self.compare_after(key, effect, report);
         }
         for failure in &mut report.failures[failures..] {
             failure.detail +=
@@ -177,11 +181,14 @@ impl Comparison {
         let (options, streams) =
             command.words.split_at(command.words.len() - 2 * command.keys.len());
         let (keys, ids) = streams.split_at(command.keys.len());
-        let at =
-            keys.iter().rposition(|key| key == last.list()[0].bytes()).expect("it was asked for");
         let count = words(&format!("COUNT {} STREAMS", last.list()[1].list().len().max(1)));
-        let whole = (at > 0).then(|| [options, &keys[..at], &ids[..at]].concat());
-        let cut = [&options[..options.len() - 1], &count, &keys[at..=at], &ids[at..=at]].concat();
+        let cut_at = |at: usize| {
+            let whole = (at > 0).then(|| [options, &keys[..at], &ids[..at]].concat());
+            let cut = [&options[..options.len() - 1], &count, &keys[at..=at], &ids[at..=at]];
+            Vec::from_iter(whole.into_iter().chain([cut.concat()]))
+        };
+        // The command may name a key several times.
+        let mut places = (0..keys.len()).filter(|at| keys[*at] == last.list()[0].bytes());
         let for_keys = |pattern: &str| {
             Vec::from_iter(command.keys.iter().map(|key| words(&pattern.replace("KEY", key))))
         };
@@ -191,10 +198,11 @@ impl Comparison {
             Vec::from_iter(replies.iter().flat_map(RedisReply::list).map(|it| hash(it.list())))
         };
         deliver(&for_keys("COPY KEY saved:KEY REPLACE"));
-        let is_short = deliver(std::slice::from_ref(&command.words)) != delivered && {
-            deliver(&for_keys("COPY saved:KEY KEY REPLACE"));
-            deliver(&Vec::from_iter(whole.into_iter().chain([cut]))) == delivered
-        };
+        let is_short = deliver(std::slice::from_ref(&command.words)) != delivered
+            && places.any(|at| {
+                deliver(&for_keys("COPY saved:KEY KEY REPLACE"));
+                deliver(&cut_at(at)) == delivered
+            });
         if !is_short {
             deliver(&for_keys("COPY saved:KEY KEY REPLACE"));
         }
@@ -216,8 +224,8 @@ impl Comparison {
         let kind = match self.subject.read(key) {
             Ok(found) if found == expected => return,
             Err(_) => return self.remove(key),
-            // It was there when the command ended, so this is an eviction like any other.
-            Ok(None) if effect.exists => return self.audit(&[key.into()], report),
+            // This is an eviction like any other.
+            Ok(None) if effect.may_have_outlived => return self.audit(&[key.into()], report),
             _ if effect.is_refused => "a refused command changes a key",
             Ok(None) => "a command evicts a key that it uses",
             Ok(Some(_)) => "a result differs from the model",
@@ -274,7 +282,9 @@ impl Comparison {
 #[derive(Clone, Copy)]
 struct Effect {
     is_refused: bool,
-    exists: bool,
+    /// Whether the key existed just after the command, or the node has been above its memory limit
+    /// meanwhile. Like Redis, it then evicts before the next command.
+    may_have_outlived: bool,
 }
 
 struct Outcome {

@@ -2,7 +2,7 @@
 
 use ringlane_protocol::resp::RedisReply;
 use ringlane_shard::Eviction;
-use ringlane_simulation::{Connection, Simulation};
+use ringlane_simulation::{Connection, SimNode, Simulation};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::commands::{Words, error_of, words};
@@ -98,6 +98,12 @@ impl Server {
             }
         }
         Ok(Some(Contents { type_name, length, hash, ttl, expiring_fields }))
+    }
+
+    /// How often the shards have set out to evict, because the node was above its memory limit.
+    pub fn repayments(&self) -> u64 {
+        let cores = self.simulation.nodes.iter().flatten().flat_map(SimNode::cores);
+        cores.map(|core| core.engine().shard().repayments()).sum()
     }
 
     /// Whether the eviction policy may drop a key.

@@ -31,7 +31,8 @@ pub struct State {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Watch {
-    pub client: usize,
+    /// A watch ends with its connection, but an `EXEC` that was sent on it may still take effect.
+    pub connection: u64,
     pub key: usize,
 }
 
@@ -122,7 +123,7 @@ impl Operation for Action {
                 (state.values[key].is_some() == exists).then_some(())?
             }
             Condition::Watches(watch) => {
-                state.watches.retain(|it| it.client != watch.client);
+                state.watches.retain(|it| it.connection != watch.connection);
                 state.watches.push(watch);
             }
             Condition::Unchanged(watch) => state.watches.contains(&watch).then_some(())?,

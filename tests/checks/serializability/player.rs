@@ -45,6 +45,8 @@ pub trait Target {
 struct Client<Socket> {
     node: usize,
     socket: Option<Socket>,
+    /// The clock when the socket was opened.
+    connected_at: u64,
     reader: ReplyReader,
     waiting: VecDeque<Request>,
     exchange: Option<Exchange>,
@@ -131,8 +133,8 @@ impl<'r, T: Target> Player<'r, T> {
     }
 
     fn enqueue(&mut self, id: ClientId, node: usize, request: Request) {
-        let (reader, waiting, gives_up_at) = Default::default();
-        let new = Client { node, socket: None, reader, waiting, exchange: None, gives_up_at };
+        let (socket, connected_at, reader, waiting, exchange, gives_up_at) = Default::default();
+        let new = Client { node, socket, connected_at, reader, waiting, exchange, gives_up_at };
         self.clients.entry(id).or_insert(new).waiting.push_back(request);
         self.busy.insert(id);
         self.send_next(id);
@@ -166,10 +168,12 @@ impl<'r, T: Target> Player<'r, T> {
             // A client whose node is down takes another one.
             let mut nodes = [client.node].into_iter().chain(self.target.nodes());
             client.socket = nodes.find_map(|node| self.target.connect(node));
+            client.connected_at = self.clock;
         }
         if client.socket.is_some() {
             let prefix = prefix(id.group, self.target.is_cluster());
-            self.send(id, Exchange::new(id.number, prefix, request));
+            let exchange = Exchange::new(id.number, client.connected_at, prefix, request);
+            self.send(id, exchange);
         }
     }
 

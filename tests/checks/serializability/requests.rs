@@ -45,6 +45,8 @@ impl Request {
 /// One round trip.
 pub struct Exchange {
     client: usize,
+    /// Differs for each connection of a case.
+    connection: u64,
     prefix: String,
     pub request: Request,
     /// For a transaction, the watch that the previous round trip has set.
@@ -58,9 +60,10 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    pub fn new(client: usize, prefix: String, request: Request) -> Self {
+    pub fn new(client: usize, connection: u64, prefix: String, request: Request) -> Self {
         Self {
             client,
+            connection,
             prefix,
             request,
             watch: None,
@@ -118,12 +121,13 @@ impl Exchange {
     /// The transaction that follows a `WATCH`.
     pub fn sequel(self) -> Option<Self> {
         let Request::Watched { key, commands } = self.request else { return None };
-        let watch =
-            error_of(&self.replies[0].0).is_none().then_some(Watch { client: self.client, key });
+        let watch = error_of(&self.replies[0].0)
+            .is_none()
+            .then_some(Watch { connection: self.connection, key });
         Some(Self {
             watch,
             follows_watch: true,
-            ..Self::new(self.client, self.prefix, Request::Multi(commands))
+            ..Self::new(self.client, self.connection, self.prefix, Request::Multi(commands))
         })
     }
 
@@ -149,7 +153,8 @@ impl Exchange {
             Request::Watched { key, .. } => {
                 let mut watch = plain(0, "WATCH");
                 watch.action.calls.clear();
-                watch.action.condition = Condition::Watches(Watch { client: self.client, key });
+                watch.action.condition =
+                    Condition::Watches(Watch { connection: self.connection, key });
                 ("WATCH", vec![watch, plain(1, &format!("GET {}", KEYS[key]))])
             }
             Request::Multi(_) => {

@@ -38,6 +38,8 @@ pub(super) struct Lending {
     published_changes: u32,
     /// The shard evicts to repay the pool's debt.
     pub(super) owes: bool,
+    /// The number of turns in which it did.
+    repayments: u64,
 }
 
 impl Default for Lending {
@@ -49,6 +51,7 @@ impl Default for Lending {
             published_at: Instant::default(),
             published_changes: 0,
             owes: false,
+            repayments: 0,
         }
     }
 }
@@ -91,6 +94,10 @@ impl Allocator {
     #[inline]
     pub(crate) fn can_repay(&self, items: &Items) -> bool {
         self.lending.owes && items.slab().has_free_pages()
+    }
+
+    pub(crate) fn repayments(&self) -> u64 {
+        self.lending.repayments
     }
 
     /// Borrows pages in place of evicting, if the pool has some or another shard is much colder.
@@ -144,6 +151,7 @@ impl Allocator {
             && own != LastUse::FREEING
             && slab.can_repay()
             && slab.pages_owed() > 0;
+        self.lending.repayments += u64::from(self.lending.owes);
         if let Some(loan) = slab.loan().filter(|_| is_new || has_repaid) {
             loan.pool.record_progress(now);
         }
