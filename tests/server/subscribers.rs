@@ -21,9 +21,23 @@ fn a_subscriber_survives_a_burst_below_a_limit_that_can_be_lowered() {
     let name = "client-output-buffer-limit";
     let limits = "normal 0 0 0 pubsub 1mb 256kb 60";
     assert_eq!(ask(publisher, &["CONFIG", "SET", name, limits]), "+OK");
-    assert!(ask(publisher, &["CONFIG", "GET", name]).ends_with("pubsub 1048576 0 0"));
+    assert!(ask(publisher, &["CONFIG", "GET", name]).ends_with("pubsub 1048576 262144 60"));
     assert!(ask(publisher, &["CONFIG", "SET", name, "pubsub 1mb"]).starts_with("-ERR"));
     assert!(!burst(publisher, 2500));
+}
+
+#[test]
+fn a_subscriber_that_stays_above_the_soft_limit_is_disconnected() {
+    let server = Server::start(&["-m", "1024"]);
+    let (subscriber, publisher) = (&mut server.connect(), &mut server.connect());
+    run(subscriber, "SUBSCRIBE news");
+    assert!(burst(publisher, 2500));
+    let limits = ["CONFIG", "SET", "client-output-buffer-limit", "pubsub 0 1mb 1"];
+    assert_eq!(ask(publisher, &limits), "+OK");
+    server.wait_for("the subscriber to be disconnected", |server| {
+        server.connect().info("stats").contains("client_output_buffer_limit_disconnections:1")
+    });
+    assert!(!burst(publisher, 1));
 }
 
 #[test]

@@ -30,6 +30,7 @@ use ringlane_metrics::stats::persistence::SnapshotStatus;
 use ringlane_metrics::stats::slot_map::SlotMap;
 use ringlane_protocol::Protocols;
 use ringlane_protocol::admin_command::MemcachedKnobs;
+use ringlane_pubsub::SoftLimit;
 use ringlane_scripts::Scripts;
 use ringlane_shard::PagePool;
 use ringlane_types::key_event::KeyspaceEvents;
@@ -114,6 +115,8 @@ pub struct SharedNode {
     pub admin_denials: AtomicU64,
     /// The bits of [`KeyspaceEvents`].
     keyspace_events: AtomicU16,
+    /// Only `CONFIG SET` changes it. It is no part of [`Config`], whose fields are public API.
+    soft_limit: Mutex<SoftLimit>,
     flushed_at_millis: AtomicU64,
     leaving: AtomicBool,
     draining: AtomicBool,
@@ -215,6 +218,7 @@ impl SharedNode {
             admin_auth_errors: AtomicU64::new(0),
             admin_denials: AtomicU64::new(0),
             keyspace_events,
+            soft_limit: Mutex::default(),
             flushed_at_millis: AtomicU64::new(0),
             leaving: AtomicBool::new(false),
             draining: AtomicBool::new(false),

@@ -18,6 +18,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use ringlane_types::channel::ChannelKind;
+use ringlane_types::time::Instant;
 use slab::Slab;
 
 mod changed_keys;
@@ -26,6 +27,7 @@ mod interest;
 mod listeners;
 mod parted_map;
 mod redirects;
+mod soft_limit;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -38,6 +40,7 @@ pub use interest::{
 };
 pub use redirects::Redirected;
 use redirects::Redirects;
+pub use soft_limit::SoftLimit;
 pub use table::Refused;
 use table::{Names, Table};
 
@@ -116,6 +119,8 @@ impl SubscriberId {
 #[derive(Debug)]
 pub struct PubSub {
     limits: PubSubLimits,
+    /// The backlog of the [`SoftLimit`] that was last enforced.
+    soft_bytes: usize,
     table: Table,
     /// The keys that tracking clients have read, and the tracked prefixes.
     tracked: Table,
@@ -157,6 +162,8 @@ struct Subscriber {
     redirect: i64,
     waiting: VecDeque<Arc<[u8]>>,
     waiting_bytes: usize,
+    /// Since when the backlog has been at the [`SoftLimit`].
+    behind_since: Option<Instant>,
     is_due: bool,
     /// Whether the subscriber has left or was disconnected, and so gets no more messages.
     is_gone: bool,
@@ -192,6 +199,7 @@ impl PubSub {
     pub fn new(limits: PubSubLimits) -> Self {
         Self {
             limits,
+            soft_bytes: usize::MAX,
             table: Table::default(),
             tracked: Table::private(),
             trackers: 0,
@@ -220,6 +228,7 @@ impl PubSub {
             redirect: 0,
             waiting: VecDeque::new(),
             waiting_bytes: 0,
+            behind_since: None,
             is_due: false,
             is_gone: false,
         }) as u32)
@@ -496,6 +505,9 @@ impl PubSub {
         let subscriber = &mut self.subscribers[id.slot() as usize];
         let frame = subscriber.waiting.pop_front()?;
         subscriber.waiting_bytes -= frame.len() + ENTRY_BYTES;
+        if subscriber.waiting_bytes < self.soft_bytes {
+            subscriber.behind_since = None;
+        }
         if subscriber.waiting.is_empty() {
             subscriber.waiting.shrink_to(ENTRIES_KEPT);
         }

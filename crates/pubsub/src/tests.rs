@@ -253,3 +253,21 @@ proptest! {
         prop_assert!(interest.values().all(|is_wanted| !is_wanted));
     }
 }
+
+#[test]
+fn a_backlog_may_exceed_the_soft_limit_only_for_its_duration() {
+    let limit = SoftLimit { bytes: 1000, duration: std::time::Duration::from_secs(2) };
+    let mut pubsub = PubSub::default();
+    let (deaf, slow) = (pubsub.join(1), pubsub.join(2));
+    for id in [deaf, slow] {
+        pubsub.subscribe(id, ChannelKind::Channel, b"c").unwrap();
+    }
+    let mut ended_at = |millis| {
+        // The slow subscriber has a long backlog at every check, but catches up in between.
+        messages(&mut pubsub, slow);
+        pubsub.publish(ChannelKind::Channel, b"c", &[b'x'; 1000]);
+        pubsub.enforce_soft_limit(limit, Instant::from_millis(millis));
+        pubsub.next_ended()
+    };
+    assert_eq!([0, 2000, 2001, 9000].map(&mut ended_at), [None, None, Some(1), None]);
+}

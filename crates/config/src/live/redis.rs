@@ -3,13 +3,17 @@
 //! The settings table has Redis' names and units. A setting that can change at run time is also
 //! accepted under its own name.
 
+use ringlane_pubsub::SoftLimit;
 use ringlane_types::call::Arguments;
 
 use super::{Assignment, LiveSetting, shortened};
 use crate::settings::Setting;
 use crate::settings::redis::{
     INT_MAX, LITTLE_MEMORY, LONGEST_VALUE, SCHEDULE, Set, Translation, ZONE, integer_between,
+    subscriber_limits,
 };
+#[doc(hidden)]
+pub use crate::settings::redis::{OUTPUT_LIMITS, output_limits};
 pub use crate::settings::redis::{log_level_name, schedule};
 use crate::thresholds::OLD_NAMES;
 use crate::values::printable;
@@ -97,6 +101,14 @@ pub fn read(mut arguments: Arguments<'_>) -> Result<Vec<Assignment>, String> {
         }
     }
     Ok(wanted)
+}
+
+/// The soft limit for subscribers, if `name value ...` sets one.
+#[doc(hidden)]
+pub fn soft_limit(arguments: Arguments<'_>) -> Option<SoftLimit> {
+    let mut pairs = arguments.zip(arguments.skip(1)).step_by(2);
+    let (_, value) = pairs.find(|(name, _)| name.eq_ignore_ascii_case(OUTPUT_LIMITS.as_bytes()))?;
+    subscriber_limits(&text(value)).ok().map(|(_, soft)| soft)
 }
 
 /// The error for a change that is refused.

@@ -1,5 +1,8 @@
 //! Redis' names, units and error messages for the settings that Redis has too.
 
+use std::time::Duration;
+
+use ringlane_pubsub::SoftLimit;
 use ringlane_shard::Eviction;
 use ringlane_types::call::integer;
 
@@ -66,27 +69,42 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     memory_size(text.as_bytes()).ok_or_else(|| "argument must be a memory value".into())
 }
 
+/// The name of the parameter with the limits of a subscriber's backlog.
+pub const OUTPUT_LIMITS: &str = "client-output-buffer-limit";
+
 /// The hard limit of class `pubsub` in a value of `client-output-buffer-limit`.
-///
-/// Other clients are paused instead of disconnected, and a soft limit has no counterpart.
 pub fn subscriber_limit(text: &str) -> Result<String, String> {
+    subscriber_limits(text).map(|(hard, _)| format!("{hard}B"))
+}
+
+/// The hard and the soft limit of class `pubsub`. Other clients are paused instead of disconnected.
+///
+/// # Errors
+/// Redis' message.
+pub fn subscriber_limits(text: &str) -> Result<(u64, SoftLimit), String> {
     /// Stands for no limit. The connection memory is used up first.
     const UNLIMITED: u64 = 1 << 40;
-    let (words, mut limit) = (Vec::from_iter(text.split_whitespace()), None);
+    let (words, mut limits) = (Vec::from_iter(text.split_whitespace()), None);
     for class in words.chunks(4) {
         let [name, hard, soft, seconds] = class else {
             return Err("Wrong number of arguments in buffer limit configuration.".into());
         };
-        let (hard, _, _) = (bytes(hard)?, bytes(soft)?, integer_between(seconds, 0, i64::MAX)?);
+        let (hard, soft) = (bytes(hard)?, bytes(soft)?);
+        let seconds = integer_between(seconds, 0, INT_MAX)?.parse().expect("it is a number");
+        let soft = SoftLimit { bytes: soft as usize, duration: Duration::from_secs(seconds) };
         match name.to_ascii_lowercase().as_str() {
-            "pubsub" => limit = Some(if hard == 0 { UNLIMITED } else { hard }),
+            "pubsub" => limits = Some((if hard == 0 { UNLIMITED } else { hard }, soft)),
             "normal" | "slave" | "replica" => {}
             _ => return Err("Invalid client class specified in buffer limit configuration.".into()),
         }
     }
-    let limit =
-        limit.ok_or("only the class pubsub has a limit: other clients are paused instead")?;
-    Ok(format!("{limit}B"))
+    limits.ok_or("only the class pubsub has a limit: other clients are paused instead".into())
+}
+
+/// The value of `client-output-buffer-limit`.
+pub fn output_limits(config: &Config, soft: SoftLimit) -> String {
+    let (hard, seconds) = (config.queues.subscriber_bytes_max, soft.duration.as_secs());
+    format!("normal 0 0 0 slave 0 0 0 pubsub {hard} {} {seconds}", soft.bytes)
 }
 
 /// Our name for one of Redis' eviction policies.

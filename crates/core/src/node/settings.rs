@@ -13,6 +13,7 @@ use super::{SharedNode, level_filter};
 use ringlane_cluster::quorum::AgreedQuorums;
 use ringlane_config::Config;
 use ringlane_config::live::{self, Assignment, SettingChange};
+use ringlane_pubsub::SoftLimit;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::Users;
 
@@ -20,6 +21,11 @@ impl SharedNode {
     /// The settings as they are now.
     pub fn settings(&self) -> Arc<Config> {
         self.settings.lock().expect("a panic ends the process").clone()
+    }
+
+    /// The soft limit of a subscriber's backlog.
+    pub(crate) fn soft_limit(&self) -> MutexGuard<'_, SoftLimit> {
+        self.soft_limit.lock().expect("a panic ends the process")
     }
 
     /// How many times the settings have changed.

@@ -323,8 +323,13 @@ fn plan_change(node: &SharedNode, arguments: Arguments<'_>) -> CommandPlan {
             redis::refusal({ arguments }.nth(2 * at).unwrap_or_default(), &why)
         })
     });
-    let Err(refusal) = outcome else { return done_everywhere() };
-    CommandPlan::data(|data| data.error(&refusal))
+    if let Err(refusal) = outcome {
+        return CommandPlan::data(|data| data.error(&refusal));
+    }
+    if let Some(limit) = redis::soft_limit(arguments) {
+        *node.soft_limit() = limit;
+    }
+    done_everywhere()
 }
 
 fn plan_stats(node: &SharedNode, now: Instant, topic: Topic, form: ReplyForm) -> CommandPlan {

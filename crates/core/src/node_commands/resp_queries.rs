@@ -65,6 +65,9 @@ pub(super) fn reply_to_config(
     for (name, value) in &mut settings {
         match *name {
             "latency-monitor-threshold" => *value = (STALL_MICROS / 1000).to_string(),
+            redis::OUTPUT_LIMITS => {
+                *value = redis::output_limits(&node.settings(), *node.soft_limit());
+            }
             "cluster-enabled" if redis_cluster => *value = "yes".into(),
             _ => {}
         }

@@ -27,6 +27,8 @@ impl Core {
         } else {
             self.slow_clients.close_stalled(cx, has_waiters);
         }
+        let soft_limit = *cx.node.soft_limit();
+        cx.engine.pubsub_mut().enforce_soft_limit(soft_limit, now);
         cx.clients.probe_for_eof(&cx.node.host, now, &mut self.io);
         if cx.clients.memory().should_trim(now) || cx.engine.pubsub_mut().should_trim() {
             cx.clients.trim();

@@ -6,6 +6,7 @@ use super::prelude::*;
 use super::seconds_or_none;
 use crate::AuthFile;
 use crate::settings::LineText;
+use crate::settings::redis::{OUTPUT_LIMITS, output_limits, subscriber_limit};
 
 /// Stores a switch that revokes permissions.
 macro_rules! revokes {
@@ -87,9 +88,9 @@ pub(super) static ROWS: &[Setting] = &[
         .default("32MiB")
         .live()
         .redis(
-            &["client-output-buffer-limit"],
-            |it| format!("normal 0 0 0 slave 0 0 0 pubsub {} 0 0", it.queues.subscriber_bytes_max),
-            Set::Value(crate::settings::redis::subscriber_limit),
+            &[OUTPUT_LIMITS],
+            |config| output_limits(config, Default::default()),
+            Set::Value(subscriber_limit),
         )
         .line("subscriber queue"),
     setting("tracking-memory", Connections, field!(tracking_memory_bytes, SIZE))
