@@ -146,6 +146,42 @@ fn no_command_comes_between_a_push_and_the_client_that_waits_for_it() {
     }
 }
 
+#[test]
+fn no_command_takes_a_stream_entry_from_the_client_that_waits_for_it() {
+    const READ: &str = "XREAD BLOCK 0 STREAMS KEY $";
+    const CONSUME: &str = "XREADGROUP GROUP group waiter BLOCK 0 STREAMS KEY >";
+    let steals = [
+        "XREADGROUP GROUP group thief STREAMS KEY >",
+        "XDEL KEY 1-1",
+        "XTRIM KEY MAXLEN 0",
+        "XADD KEY MAXLEN 1 2-1 field later",
+        "XGROUP SETID KEY group $",
+        "MULTI; XDEL KEY 1-1; EXEC",
+        "EXPIRE KEY 0",
+        "DEL KEY",
+    ];
+    for flags in [&["-t", "1"][..], &["--cpus", "0,0"]] {
+        let server = Server::start(flags);
+        let (waiter, writer) = (&mut server.connect(), &mut server.connect());
+        let await_blocked_keys = |count: usize| {
+            server.wait_for("the client to enter or leave its queue", |server| {
+                server.connect().info("clients").contains(&format!("total_blocking_keys:{count}"))
+            });
+        };
+        for (key, steal) in TAGS.iter().flat_map(|key| steals.map(|steal| (key, steal))) {
+            for wait in [READ, CONSUME] {
+                let of_key = |commands: &str| commands.replace("KEY", key);
+                pipeline(writer, &of_key("DEL KEY; XGROUP CREATE KEY group $ MKSTREAM"));
+                send(waiter, &of_key(wait));
+                await_blocked_keys(1);
+                pipeline(writer, &of_key(&format!("XADD KEY 1-1 field job; {steal}")));
+                assert!(reply(waiter).contains("job"), "{steal} after {wait} on {key}");
+                await_blocked_keys(0);
+            }
+        }
+    }
+}
+
 /// Runs `check` while `clients` connections repeat `commands`.
 fn beside(server: &Server, clients: usize, commands: &str, check: impl FnOnce()) {
     let is_done = &AtomicBool::new(false);

@@ -401,11 +401,9 @@ struct BlockedClient {
 }
 
 impl BlockedClient {
-    /// See [`Engine::record_blocked`]. The readers of a stream take nothing from each other.
+    /// See [`Engine::record_blocked`].
     fn announce(&self, engine: &Engine, is_blocked: bool) {
-        if self.taking.value_type() != ValueType::Stream {
-            self.keys.iter().for_each(|key| engine.record_blocked(key.get(), is_blocked));
-        }
+        self.keys.iter().for_each(|key| engine.record_blocked(key.get(), is_blocked));
     }
 
     /// Whether the client is gone. A half-closed client still gets an element that is there at

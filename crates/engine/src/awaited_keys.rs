@@ -17,7 +17,7 @@ use ringlane_types::request::Operation;
 /// Keys that share a slot with an awaited key are only slower.
 const SLOTS: usize = 1 << 14;
 
-/// Counts the clients of a node that are blocked on lists and sorted sets, by the hash of the key.
+/// Counts the clients of a node that are blocked, by the hash of the key.
 #[derive(Debug)]
 pub(crate) struct AwaitedKeys {
     total: AtomicU32,
@@ -60,8 +60,7 @@ impl AwaitedKeys {
 }
 
 impl Engine {
-    /// Records that a client of this core begins or ceases to wait for the elements of a list or a
-    /// sorted set.
+    /// Records that a client of this core begins or ceases to wait for the elements of a key.
     pub fn record_blocked(&self, key: Key<'_>, is_blocked: bool) {
         let Some(awaited) = self.transactions.tickets.shared_awaited() else { return };
         for count in [awaited.slot(self.router.hash(key)), &awaited.total] {

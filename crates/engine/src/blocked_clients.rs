@@ -62,6 +62,8 @@ struct List {
     /// Woken readers that have not responded yet, and whether the stream has changed since. They
     /// are not woken again meanwhile, or wake-ups would pile up when changes outpace read attempts.
     reading: BTreeMap<Waiter, bool>,
+    /// The time until which other commands wait for the readers that a change has woken.
+    readers_turn: Option<Instant>,
     lines: lines::Lines,
     /// This key's entry in [`BlockedClients::due`].
     due_at: Option<Instant>,
@@ -147,11 +149,12 @@ impl BlockedClients {
     }
 
     /// Records that a key has changed and has elements.
-    pub fn record_change(&mut self, key: &KeyBuf) {
+    pub fn record_change(&mut self, key: &KeyBuf, now: Instant) {
         let Some(list) = self.by_key.get_mut(key) else { return };
         let readers = list.waiters(ValueType::Stream);
         list.readers = readers.filter(|reader| !list.reading.contains_key(reader)).collect();
         list.reading.values_mut().for_each(|has_news| *has_news = true);
+        list.readers_turn = Some(now.after(TURN));
         list.turn.take_if(|(_, waiter)| waiter.is_none());
     }
 
@@ -182,13 +185,14 @@ impl BlockedClients {
         readers.retain(|reader| is_stream || list.lines.contains(*reader));
         list.reading.extend(readers.iter().map(|reader| (*reader, false)));
         readers.into_iter().for_each(&mut call);
+        list.readers_turn.take_if(|until| list.reading.is_empty() || *until <= now);
         if let Some((value_type, _)) = stock.filter(|_| !is_stream && list.turn.is_none()) {
             let first = list.waiters(value_type).next();
             list.turn = first.inspect(|it| call(*it)).map(|_| (now.after(TURN), first));
         }
         let is_awaited = !list.places.is_empty();
         let renewal = self.foreign_bytes_max.map(|_| now.after(RENEW_EVERY));
-        let times = [list.due_at, list.turn.map(|(until, _)| until), renewal];
+        let times = [list.due_at, list.turn.map(|(until, _)| until), list.readers_turn, renewal];
         let due_at = times.into_iter().flatten().min().filter(|_| is_awaited);
         if due_at != list.due_at {
             list.due_at.into_iter().for_each(|at| _ = self.due.remove(&(at, key.clone())));
@@ -206,9 +210,11 @@ impl BlockedClients {
         self.by_key.get(key).is_some_and(|it| it.places.contains_key(&(value_type as u8, waiter)))
     }
 
-    /// Whether a client has been woken to take elements from a key, and has not done so yet.
+    /// Whether a client has been woken to take or read elements of a key, and has not done so yet.
     pub fn has_woken(&self, key: &KeyBuf) -> bool {
-        self.by_key.get(key).is_some_and(|list| matches!(list.turn, Some((_, Some(_)))))
+        self.by_key.get(key).is_some_and(|list| {
+            matches!(list.turn, Some((_, Some(_)))) || list.readers_turn.is_some()
+        })
     }
 
     /// Returns when [`BlockedClients::take_due`] will next return a key.
@@ -299,7 +305,7 @@ mod tests {
         assert_eq!(called(&mut lists, Some((List, 1)), 3000), [2]);
         list(&mut lists, 2, 3001);
         assert!(called(&mut lists, Some((List, 1)), 3002).is_empty(), "this copy may be behind");
-        lists.record_change(&key());
+        lists.record_change(&key(), Instant::default());
         assert_eq!(called(&mut lists, Some((List, 1)), 3003), [2]);
         assert!(called(&mut lists, None, 9000).is_empty());
         assert!(lists.by_key.is_empty() && lists.foreign_bytes == 0);
@@ -315,7 +321,7 @@ mod tests {
             [11, 12, 13, 14, 21, 22].into_iter().for_each(|id| list(&mut lists, id));
             assert_eq!(called(&mut lists, stock, 0), expected);
         }
-        lists.record_change(&key());
+        lists.record_change(&key(), Instant::default());
         assert_eq!(called(&mut lists, stock, 1), [11, 21]);
         list(&mut lists, 21);
         for (left, expected) in [(&[12][..], &[][..]), (&[11, 13], &[14]), (&[14, 22, 21], &[])] {
@@ -323,6 +329,28 @@ mod tests {
             assert_eq!(called(&mut lists, stock, 2), expected);
         }
         assert!(lists.by_key.is_empty());
+    }
+
+    #[test]
+    fn a_stream_is_kept_for_its_readers_until_they_answer_or_their_turn_ends() {
+        let (mut lists, stock) = (BlockedClients::default(), Some((Stream, 1)));
+        let list = |lists: &mut BlockedClients| {
+            lists.list(&key(), waiter(1, None), (Stream, None), Instant::default());
+        };
+        list(&mut lists);
+        assert_eq!(called(&mut lists, stock, 0), [1]);
+        assert!(!lists.has_woken(&key()), "nothing was added");
+        list(&mut lists);
+        for (answers, millis) in [(true, 1), (false, 500)] {
+            lists.record_change(&key(), Instant::default());
+            assert_eq!(called(&mut lists, stock, 0), [1]);
+            assert!(lists.has_woken(&key()));
+            if answers {
+                list(&mut lists);
+            }
+            assert!(called(&mut lists, stock, millis).is_empty());
+            assert!(!lists.has_woken(&key()));
+        }
     }
 
     #[test]
@@ -334,9 +362,9 @@ mod tests {
             });
             assert_eq!(called(&mut lists, stock, 0), expected);
         }
-        lists.record_change(&key());
+        lists.record_change(&key(), Instant::default());
         assert_eq!(called(&mut lists, stock, 1), [1, 2]);
-        lists.record_change(&key());
+        lists.record_change(&key(), Instant::default());
         assert!(called(&mut lists, stock, 2).is_empty(), "they are still reading");
         for expected in [&[2][..], &[]] {
             lists.list(&key(), waiter(2, None), (Stream, None), Instant::default());

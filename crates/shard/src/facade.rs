@@ -675,8 +675,8 @@ impl Shard {
         self.items.removed_streams.get_or_insert_default();
     }
 
-    /// Sets whether a blocked client is about to take a key's elements. An awaited list or sorted set
-    /// is also promised as soon as it gets elements.
+    /// Sets whether a blocked client is about to take a key's elements. An awaited key is also
+    /// promised as soon as it gets elements.
     pub fn promise_elements(&mut self, hash: KeyHash, is_promised: bool) {
         self.collections.promise_elements(hash, is_promised);
     }

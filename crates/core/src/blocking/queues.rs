@@ -147,7 +147,7 @@ impl KeyQueues {
         self.apply_database_swaps(engine);
         while let Some(mut key) = engine.shard_mut().take_filled() {
             key.database = engine.databases().shown(key.database);
-            self.lists.record_change(&key);
+            self.lists.record_change(&key, now);
             self.call_next(engine, now, &key, mesh);
         }
         for _ in 0..KEYS_PER_TURN {
@@ -160,7 +160,7 @@ impl KeyQueues {
             lists.keys(Bound::Included(&first)).take(KEYS_PER_TURN + 1).cloned().collect();
         *unseen = if some.len() > KEYS_PER_TURN { some.pop() } else { None };
         for key in some {
-            self.lists.record_change(&key);
+            self.lists.record_change(&key, now);
             self.call_next(engine, now, &key, mesh);
         }
         true

@@ -72,12 +72,8 @@ impl Collections {
             // of a stream.
             self.awaited.remove(&request.hash);
             self.filled.push(request.full_key().into());
-            let is_stream = matches!(request.operation, Operation::Call(call)
-                if call.function.value_type() == ValueType::Stream);
-            if !is_stream {
-                let fills = self.promised.entry(request.hash).or_default();
-                *fills = fills.saturating_add(1);
-            }
+            let fills = self.promised.entry(request.hash).or_default();
+            *fills = fills.saturating_add(1);
         }
     }
 }
