@@ -120,6 +120,25 @@ fn no_command_comes_between_a_push_and_the_client_that_waits_for_it() {
         ("BLPOP KEY 0", "RPUSH KEY job", "EXISTS KEY", ":0"),
         ("BLPOP KEY 0", "RPUSH KEY job", "TYPE KEY", "+none"),
         ("BLMOVE KEY taken LEFT LEFT 0", "RPUSH KEY job", "EXPIRE KEY 0", ":0"),
+        ("BLPOP KEY 0", "RPUSH KEY job", "SET KEY text; DEL KEY", ":1"),
+        ("BLPOP KEY 0", "RPUSH KEY job", "MSET KEY text; DEL KEY", ":1"),
+        ("BLPOP KEY 0", "RPUSH KEY job", "LPUSH KEY later; LPOP KEY", "later"),
+        ("BLPOP KEY 0", "FLUSHALL; RPUSH KEY job", "DBSIZE", ":0"),
+        ("BLPOP KEY 0", "RPUSH KEY job", "FLUSHALL", "+OK"),
+        ("BLMOVE KEY doing LEFT LEFT 0", "RPUSH KEY job", "LREM doing 0 job", ":1"),
+        ("BLMOVE KEY doing LEFT LEFT 0", "MULTI; RPUSH KEY job; EXEC", "LPOP doing", "job"),
+        (
+            "BLMOVE KEY doing LEFT LEFT 0",
+            "RPUSH due job; LMOVE due KEY LEFT LEFT",
+            "LPOP doing",
+            "job",
+        ),
+        (
+            "BLMOVE KEY doing LEFT LEFT 0",
+            "EVAL redis.call('RPUSH',KEYS[1],'job') 1 KEY",
+            "LPOP doing",
+            "job",
+        ),
     ];
     for flags in [&["-t", "1"][..], &["--cpus", "0,0"], &["--cpus", "0,0", "--consolidate", "on"]] {
         let server = Server::start(flags);

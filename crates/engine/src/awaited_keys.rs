@@ -3,7 +3,7 @@
 //! A shard puts off a command on a collection while its key is promised to a blocked client. It
 //! cannot do that with DEL, EXISTS or EXPIRE, because later commands of their pipeline may have
 //! executed. So the client's core runs such a command as a transaction, which can wait, whenever
-//! clients may be blocked on its key.
+//! clients may be blocked on its key. So it does with a push, whose reply waits for the hand-over.
 
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
@@ -44,14 +44,16 @@ impl AwaitedKeys {
         self.slot(hash).load(SeqCst) > 0
     }
 
-    /// Whether a request must run as a transaction, in order to yield to a blocked client.
+    /// Whether a request must run as a transaction, in order to wait for a blocked client.
     pub(crate) fn could_be_passed_by(&self, asked: &ParsedRequest<'_>) -> bool {
         use KeyCommand::{Expire, Object, Persist, ZRem};
         let concerns_elements = match asked.request.operation {
-            Operation::Delete(_) => true,
+            Operation::Delete(_) | Operation::Store(_) | Operation::Arithmetic(_) => true,
             Operation::Get(get) => get.omits_value,
-            Operation::Call(call) => matches!(call.function, Expire | Persist | Object | ZRem),
-            Operation::Store(_) | Operation::Arithmetic(_) => false,
+            Operation::Call(call) => {
+                asked.request.operation.may_change() && call.function.may_grow()
+                    || matches!(call.function, Expire | Persist | Object | ZRem)
+            }
         };
         concerns_elements
             && matches!(asked.reply_context.form, ReplyForm::Resp(_))

@@ -94,9 +94,9 @@ impl Engine {
         })
     }
 
-    /// Whether a command could delete or find a key whose elements are meant for a blocked client.
+    /// Whether a command could delete, replace or find a key whose elements are meant for a blocked client.
     fn could_pass_blocked(&self, asked: MultiKey<'_>, database: Database) -> bool {
-        !matches!(asked.command, RespCommand::MGet | RespCommand::MSet)
+        asked.command != RespCommand::MGet
             && self.awaited_keys().is_some_and(|awaited| {
                 asked.keys(database).any(|key| awaited.may_contain(self.router.hash(key)))
             })

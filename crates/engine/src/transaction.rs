@@ -26,8 +26,8 @@
 //!
 //! Commands that depend on values, such as RENAME and EVAL, run as state machines: see `program`.
 //! `flush` handles FLUSHALL and SWAPDB, `plan` orders all such commands inside MULTI, `rollback`
-//! undoes changes, `time` gives all commands one time, `publishing` delivers messages, `clustered`
-//! handles cluster mode, and `continuation` runs long single commands.
+//! undoes changes, `time` gives all commands one time, `publishing` delivers messages, `handover`
+//! waits for blocked clients, `clustered` handles cluster mode, and `continuation` runs long single commands.
 //!
 //! Rejected alternatives: always locking whole cores, which is simpler but never lets two
 //! transactions run concurrently; and taking each lock on arrival, which lets a pipeline fall before
@@ -64,6 +64,7 @@ mod executing;
 pub(crate) mod execution;
 mod fan_out;
 mod flush;
+mod handover;
 mod journaling;
 mod keyspace;
 mod locking;
@@ -180,6 +181,8 @@ struct Part {
     replies: Messages,
     planned: PartPlan,
     undo: UndoLog,
+    /// The shard's fill count after the part has given elements to blocked clients, if it has.
+    fill_count: Option<u64>,
     /// The requests to the coordinator and their results, in a cluster.
     asking: Asking,
     /// Offset of the next response whose reply has not been written yet.
@@ -198,6 +201,8 @@ enum Phase {
     Executing,
     /// Commits or rolls back the current part, and unlocks its keys.
     Unlocking,
+    /// With all keys unlocked: waits until the current part's blocked clients are served.
+    HandingOver,
     /// Finished, and returning to the client's core.
     Done,
 }
@@ -228,6 +233,9 @@ pub(crate) struct Transactions {
     claimants: Claimants,
     /// The transactions that wait for nothing but time.
     ready: VecDeque<Box<Transaction>>,
+    /// The transactions that wait for blocked clients.
+    #[allow(clippy::vec_box, reason = "they arrive and leave in their boxes")]
+    handing_over: Vec<Box<Transaction>>,
     /// The number of transactions that no client has asked for; wraps.
     unasked: u32,
     /// When flushes of databases are due. Only the first core has any.
@@ -284,6 +292,7 @@ impl Transactions {
             tickets: Tickets::new(core),
             claimants: Claimants::new(secret),
             ready: VecDeque::new(),
+            handing_over: Vec::new(),
             unasked: 0,
             recorded_flushes: BTreeMap::new(),
             snapshots: Default::default(),
@@ -508,6 +517,7 @@ impl Engine {
             Phase::Following | Phase::Executing | Phase::Unlocking => {
                 self.transactions.ready.push_back(transaction);
             }
+            Phase::HandingOver => self.transactions.handing_over.push(transaction),
             phase => unreachable!("{phase:?} begins where the phase before it ends"),
         }
     }
@@ -646,6 +656,9 @@ impl Participant<'_> {
         if !self.transactions.recorded_flushes.is_empty() {
             self.begin_recorded_flushes(now);
         }
+        if !self.transactions.handing_over.is_empty() {
+            self.end_handovers(&mut pass_on);
+        }
         loop {
             self.transactions.collect_granted();
             // Transactions that have their locks go first, because others wait for those.
@@ -664,7 +677,7 @@ impl Participant<'_> {
                 return true;
             };
             // No request has waited for a transaction that locked and finished in one step.
-            if is_new && transaction.is_done() && transaction.is_exclusive() {
+            if is_new && transaction.has_unlocked() && transaction.is_exclusive() {
                 self.transactions.locks.yields_turn();
             }
             pass_on(core, transaction);
@@ -673,6 +686,21 @@ impl Participant<'_> {
 
     /// Runs a transaction's work on this core. Returns the next core.
     fn advance(
+        &mut self,
+        transaction: &mut Transaction,
+        now: Instant,
+        budget: &mut Budget,
+    ) -> Result<u32, Pause> {
+        let before = self.storage.shard.fill_count();
+        let outcome = self.advance_phases(transaction, now, budget);
+        let fill_count = self.storage.shard.fill_count();
+        if fill_count != before {
+            transaction.record_fill(self.router.core(), fill_count);
+        }
+        if transaction.is_done() { Ok(transaction.await_handover()) } else { outcome }
+    }
+
+    fn advance_phases(
         &mut self,
         transaction: &mut Transaction,
         now: Instant,

@@ -71,9 +71,9 @@ pub(super) struct Collections {
     read_bytes: Cell<usize>,
     /// Keys on which clients are blocked.
     awaited: HashSet<KeyHash>,
-    /// The keys whose elements a blocked client is about to take, each with the number of times
-    /// that it has been filled since.
-    promised: HashMap<KeyHash, u8>,
+    /// The keys whose elements a blocked client is about to take.
+    promised: HashMap<KeyHash, ready_keys::Promise>,
+    fill_count: u64,
     /// Awaited keys that received elements.
     filled: Vec<KeyBuf>,
 
@@ -116,6 +116,7 @@ impl Collections {
             read_bytes: Cell::new(0),
             awaited: HashSet::new(),
             promised: HashMap::new(),
+            fill_count: 0,
             filled: Vec::new(),
 
             lent: None,

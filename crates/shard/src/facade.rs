@@ -693,6 +693,17 @@ impl Shard {
         self.collections.is_promised(hash)
     }
 
+    /// A number that grows whenever a key with blocked clients gets elements.
+    #[inline]
+    pub fn fill_count(&self) -> u64 {
+        self.collections.fill_count()
+    }
+
+    /// The [fill count](Shard::fill_count) at which the oldest promise began, if there is one.
+    pub fn oldest_promise(&self) -> Option<u64> {
+        self.collections.oldest_promise()
+    }
+
     /// Records that no client is blocked on any key.
     pub fn await_no_elements(&mut self) {
         self.collections.await_no_elements();

@@ -171,7 +171,7 @@ impl CoreState {
         let Outbound { mesh, mut links, .. } = outbound;
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         tracking::notify_changes(cx.engine, cx.now, mesh, links.as_deref_mut());
-        self.blocked_pops.notify_blocked_clients(cx, mesh, links)
+        self.blocked_pops.notify_blocked_clients(cx, mesh, links) | cx.engine.has_handed_over()
     }
 
     /// Applies the quotas to this turn's active clients, and sends the turn's output. True if a

@@ -505,7 +505,9 @@ impl Engine {
             });
             self.attribute_to(client);
             assert_eq!(home, Ok(here), "nothing is in its way");
-            return execution.on_complete(transaction);
+            if transaction.is_done() {
+                return execution.on_complete(transaction);
+            }
         }
         outbox.transact(core, transaction);
     }

@@ -117,7 +117,8 @@ impl Participant<'_> {
             (journaling.layout, journaling.has_new_layout, has_logged) = (layout, true, true);
         }
         let was_open = transaction.is_open;
-        transaction.is_open = (was_open || has_logged && is_descending) && !transaction.is_done();
+        transaction.is_open =
+            (was_open || has_logged && is_descending) && !transaction.has_unlocked();
         debug_assert!(is_descending || !transaction.is_open, "it could be held back for ever");
         journaling.opened += i32::from(transaction.is_open) - i32::from(was_open);
         journaling.has_transacted |= has_logged || was_open != transaction.is_open;

@@ -15,6 +15,14 @@ use ringlane_types::time::Instant;
 /// They would starve otherwise, as on a semaphore with more clients than tokens.
 const FILLS_MAX: u8 = 8;
 
+/// A key's elements are meant for a blocked client.
+pub(super) struct Promise {
+    /// The shard's [count of fills](Collections::fill_count) when the promise began.
+    since: u64,
+    /// How often the key has been filled since.
+    fills: u8,
+}
+
 impl Collections {
     pub(crate) fn await_elements(&mut self, hash: KeyHash, is_awaited: bool) {
         let awaited = &mut self.awaited;
@@ -32,10 +40,24 @@ impl Collections {
 
     pub(crate) fn promise_elements(&mut self, hash: KeyHash, is_promised: bool) {
         if is_promised {
-            self.promised.entry(hash).or_default();
+            self.promise(hash);
         } else {
             self.promised.remove(&hash);
         }
+    }
+
+    fn promise(&mut self, hash: KeyHash) -> &mut Promise {
+        self.promised.entry(hash).or_insert(Promise { since: self.fill_count, fills: 0 })
+    }
+
+    /// The number of changes to keys that had blocked clients.
+    #[inline]
+    pub(crate) fn fill_count(&self) -> u64 {
+        self.fill_count
+    }
+
+    pub(crate) fn oldest_promise(&self) -> Option<u64> {
+        self.promised.values().filter(|it| it.fills <= FILLS_MAX).map(|it| it.since).min()
     }
 
     #[inline]
@@ -45,7 +67,7 @@ impl Collections {
 
     #[inline]
     pub(crate) fn is_promised(&self, hash: KeyHash) -> bool {
-        self.has_promises() && self.promised.get(&hash).is_some_and(|fills| *fills <= FILLS_MAX)
+        self.has_promises() && self.promised.get(&hash).is_some_and(|it| it.fills <= FILLS_MAX)
     }
 
     /// Takes an awaited key that has received elements or lost its stream.
@@ -67,13 +89,19 @@ impl Collections {
         use KeyCommand::*;
         let only_delivers = matches!(request.operation, Operation::Call(call)
             if matches!(call.function, XReadGroup | XAck | XClaim | XAutoClaim));
-        if self.awaited.contains(&request.hash) && !only_delivers {
-            // One entry is enough until the blocked clients are notified, which visits all readers
-            // of a stream.
-            self.awaited.remove(&request.hash);
+        if only_delivers || self.awaited.is_empty() && self.promised.is_empty() {
+            return;
+        }
+        // One entry is enough until the blocked clients are notified, which visits all readers of a
+        // stream.
+        let is_first = self.awaited.remove(&request.hash);
+        if is_first || self.promised.contains_key(&request.hash) {
+            self.fill_count += 1;
+        }
+        if is_first {
             self.filled.push(request.full_key().into());
-            let fills = self.promised.entry(request.hash).or_default();
-            *fills = fills.saturating_add(1);
+            let promise = self.promise(request.hash);
+            promise.fills = promise.fills.saturating_add(1);
         }
     }
 }

@@ -91,8 +91,13 @@ impl<O: Outbox> Keyspace for InlineKeys<'_, O> {
         let (client, context, budget) = (self.client, self.context, &mut self.budget);
         self.engine.or_neighbour(*core, self.outbox).participate(|participant| {
             let (databases, access) = (&DatabaseMap::default(), Access::Inline(undo));
-            CoreKeys { participant, client, context, databases, access, budget }
-                .execute(asked, response)
+            let keys = &mut CoreKeys { participant, client, context, databases, access, budget };
+            let outcome = keys.execute(asked, response);
+            // Only a transaction can wait for the blocked clients.
+            if keys.participant.storage.shard.has_promises() {
+                keys.budget.spend(u32::MAX);
+            }
+            outcome
         })
     }
 
@@ -213,6 +218,9 @@ impl Engine {
             (transaction.due, transaction.parts[place].undo) = (place, undo);
             self.or_neighbour(core, outbox).participate(|it| {
                 it.claim_free_part(&mut transaction);
+                if it.storage.shard.has_promises() {
+                    transaction.record_fill(core, it.storage.shard.fill_count());
+                }
                 it.hold_expiry(&mut transaction.parts[place].locked_at, now);
             });
         }
