@@ -345,3 +345,15 @@ fn a_transaction_whose_reply_has_grown_between_two_tries_gets_it() {
     }
     assert!([40_001, 100_003].contains(&reply(&mut reader).len()));
 }
+
+#[test]
+fn no_two_commands_get_the_same_time() {
+    let server = start(&THREADS);
+    let client = &mut server.connect();
+    let script = "EVAL return(table.concat(redis.call('TIME'),'.')) 1 {a}";
+    for command in ["TIME", "MULTI; TIME; EXEC", script] {
+        let mut times = pipeline(client, &[command; 200].join("; "));
+        times.retain(|reply| !reply.starts_with('+'));
+        assert_eq!(std::collections::BTreeSet::from_iter(times).len(), 200, "{command}");
+    }
+}

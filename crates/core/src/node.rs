@@ -45,6 +45,7 @@ pub struct SharedNode {
     /// The settings at the start. Those that can change are read from [`SharedNode::settings`].
     pub config: Config,
     settings: Mutex<Arc<Config>>,
+    pub(crate) micro_clock: Arc<ringlane_engine::MicroClock>,
     /// Counts changes of `settings`.
     settings_news: AtomicU64,
     /// File descriptors that the node needs besides those of connections.
@@ -219,6 +220,7 @@ impl SharedNode {
             admin_denials: AtomicU64::new(0),
             keyspace_events,
             soft_limit: Mutex::default(),
+            micro_clock: Arc::default(),
             flushed_at_millis: AtomicU64::new(0),
             leaving: AtomicBool::new(false),
             draining: AtomicBool::new(false),

@@ -46,6 +46,7 @@ pub fn engine(
     if let Some(pool) = &node.page_pool {
         engine.shard_mut().join_pool(pool.clone(), core, &config.shard());
     }
+    engine.micro_clock = node.micro_clock.clone();
     *engine.pubsub_mut() = PubSub::new(config.pubsub());
     engine.pubsub_mut().set_change_channel(config.notifications.change_channel.as_deref());
     engine.shard_mut().put_off_long_calls();
@@ -145,5 +146,5 @@ pub fn script_host(
     }
     let facts = ScriptFacts { node: node.clone(), interests: mesh.interests.clone() };
     let host = ScriptHost::new(scripts, config.limits(), hash_secret, config.core_count());
-    Some(Arc::new(host.with_node(Box::new(facts))))
+    Some(Arc::new(host.with_node(Box::new(facts), node.micro_clock.clone())))
 }

@@ -56,6 +56,7 @@ mod defer;
 mod feed;
 mod hot_key_sampler;
 mod login;
+mod micro_clock;
 mod multi_key;
 mod neighbours;
 mod output;
@@ -86,6 +87,7 @@ pub use cluster::{AckCountRequester, QueryEvent};
 pub use config::EngineConfig;
 pub use defer::Awaited;
 pub use hot_key_sampler::HotKeySampler;
+pub use micro_clock::MicroClock;
 pub use output::BoundedOutput;
 pub use prefixes::{
     PREFIX_DELIMITER, PREFIX_WINDOWS, PREFIXES_MAX, PrefixCounters, PrefixCounts, PrefixReads,
@@ -317,6 +319,8 @@ pub struct Engine {
     scripts: Option<Arc<ScriptHost>>,
     /// The executor of programs that run without a transaction, kept for its buffers.
     inline_executor: Executor,
+    /// The source of the replies to TIME, which the cores of a node share.
+    pub micro_clock: Arc<MicroClock>,
     pubsub: PubSub,
     traffic: Traffic,
     commands: CommandStats,
@@ -340,6 +344,7 @@ impl Engine {
             transaction_rules: TransactionRules::default(),
             scripts: None,
             inline_executor: Executor::default(),
+            micro_clock: Arc::default(),
             pubsub: PubSub::default(),
             traffic: Traffic::default(),
             commands: CommandStats::default(),

@@ -57,6 +57,8 @@ pub(crate) struct Execution {
     database: Database,
     /// The time against which the commands are planned.
     now: Instant,
+    /// What TIME has replied, if it is among the commands.
+    micros: Option<u64>,
     /// Whether all conditions have been planned.
     has_conditions: bool,
     /// An already planned command reads keys only when its reply is due.
@@ -121,6 +123,7 @@ impl Execution {
             watched: Vec::new(),
             database: session.decoder.database(),
             now,
+            micros: None,
             has_conditions: false,
             has_looked: false,
             has_subscribed: false,

@@ -9,6 +9,7 @@ use super::dependent::Dependent;
 use super::split_read;
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::defer::write_reply;
+use crate::micro_clock::{is_time, time_reply};
 use crate::{BoundedOutput, Engine, Outbox, Session, Stop, quantum};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{
@@ -152,7 +153,7 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> ControlFlow<Option<Stop<'b>>> {
-        let Execution { purpose, form, commands, position, stage, .. } = execution;
+        let Execution { purpose, form, commands, position, stage, micros, .. } = execution;
         let Stage::Replying(transaction) = stage else { unreachable!("it is done") };
         let (rest, is_first) = (&commands[*position..], *position == 0);
         let (planned, now) = (context.now, transaction.times.of_execution().unwrap_or(context.now));
@@ -170,6 +171,18 @@ impl Engine {
                 }
                 self.commands.end(Failure::of(&reply_context.form, &response));
                 write_reply(&reply_context, &response, &mut session.pipeline, context.now, out);
+            }
+            Step::Reply { consumed, reply: ImmediateReply::Bytes(reply), .. }
+                if is_time(resp(&mut session.decoder), reply) =>
+            {
+                *position += consumed;
+                let time = time_reply(*micros.get_or_insert_with(|| self.micro_clock.read(now)));
+                self.reply_immediately(
+                    session,
+                    &rest[..consumed],
+                    ImmediateReply::Bytes(&time),
+                    out,
+                );
             }
             Step::Reply { consumed, reply, .. } => {
                 *position += consumed;

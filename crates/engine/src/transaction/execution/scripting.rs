@@ -38,6 +38,7 @@ pub struct ScriptHost {
     secret: HashSecret,
     pools: Box<[Pool]>,
     node: Option<Box<dyn NodeFacts>>,
+    micro_clock: Arc<crate::MicroClock>,
     pub(super) wide: wide_scripts::WideScripts,
     /// Whether a client uses MONITOR, so that scripts record their commands.
     is_monitored: AtomicBool,
@@ -85,13 +86,13 @@ impl ScriptHost {
         core_count: usize,
     ) -> Self {
         let pools = (0..core_count).map(|_| Pool::default()).collect();
-        let (wide, is_monitored) = Default::default();
-        Self { scripts, limits, secret, pools, node: None, wide, is_monitored }
+        let (micro_clock, wide, is_monitored) = Default::default();
+        Self { scripts, limits, secret, pools, node: None, micro_clock, wide, is_monitored }
     }
 
-    /// Lets scripts call INFO and other commands about the node.
-    pub fn with_node(self, node: Box<dyn NodeFacts>) -> Self {
-        Self { node: Some(node), ..self }
+    /// Lets scripts call INFO and other commands about the node, and share its clock.
+    pub fn with_node(self, node: Box<dyn NodeFacts>, micro_clock: Arc<crate::MicroClock>) -> Self {
+        Self { node: Some(node), micro_clock, ..self }
     }
 
     /// The payload of FUNCTION DUMP.

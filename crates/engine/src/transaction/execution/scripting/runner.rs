@@ -13,6 +13,7 @@ use ringlane_types::key::Database;
 use super::super::tour::Tour;
 use super::{ScriptCall, ScriptHost};
 use crate::admission::check_admin;
+use crate::micro_clock::{is_time, time_reply};
 use crate::quantum;
 use ringlane_protocol::pipeline::Pipeline;
 use ringlane_protocol::resp::{ChannelCommand, RespCommand, RespDecoder, RespForm, RespQuery};
@@ -73,6 +74,8 @@ pub(crate) struct Runner {
     now: Instant,
     /// See [`ProgramContext::present`].
     present: Instant,
+    /// What TIME has replied to the script.
+    micros: Option<u64>,
     /// When the script's limits are checked next.
     watch_at: Option<Instant>,
     /// Merges the responses of a multi-key command. If one response is an error, `failure` holds it
@@ -143,6 +146,7 @@ impl Runner {
             form: ReplyForm::Resp(RespForm::new(RespCommand::Eval, false)),
             now: Instant::default(),
             present: Instant::default(),
+            micros: None,
             watch_at: None,
             parts: Pipeline::default(),
             failure: Vec::new(),
@@ -175,6 +179,7 @@ impl Runner {
     pub(super) fn begin(&mut self, call: ScriptCall<Arguments<'_>>, foreign: Option<(&[u8], u64)>) {
         self.decoder = RespDecoder::of_script(call.user, call.database);
         (self.is_reply_unchecked, self.limit_error, self.is_aborted) = Default::default();
+        self.micros = None;
         (self.run.cores, self.scope, self.database) = (call.cores, call.scope, call.database);
         match foreign {
             Some(text) => self.run.begin_foreign(call.command, text, call.arguments, call.version3),
@@ -273,7 +278,7 @@ impl Runner {
         self.position = 0;
         let command = self.decoder.admit_scripted(&self.command, self.run.wants_version3());
         if command == Ok(RespCommand::Time) && self.present.since(self.now) > FROZEN_TIME_MAX {
-            self.now = self.present;
+            (self.now, self.micros) = (self.present, None);
         }
         let admitted = command.and_then(|command| {
             let is_message = matches!(command, RespCommand::Publish | RespCommand::SPublish);
@@ -325,6 +330,12 @@ impl Runner {
                     reported: EventOverride::AsUsual,
                     completes_change: false,
                 });
+            }
+            Step::Reply { reply: ImmediateReply::Bytes(bytes), .. }
+                if is_time(&self.decoder, bytes) =>
+            {
+                let micros = self.micros.get_or_insert_with(|| host.micro_clock.read(self.now));
+                out.extend(time_reply(*micros));
             }
             Step::Reply { reply: ImmediateReply::Bytes(bytes), .. } => out.extend_from_slice(bytes),
             Step::Reply { .. } => {}
