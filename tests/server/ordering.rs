@@ -357,3 +357,20 @@ fn no_two_commands_get_the_same_time() {
         assert_eq!(std::collections::BTreeSet::from_iter(times).len(), 200, "{command}");
     }
 }
+
+#[test]
+fn a_tracking_client_learns_of_changes_to_the_undeclared_keys_of_its_script() {
+    let server = start(&THREADS);
+    let (reader, writer) = (&mut server.connect(), &mut server.connect());
+    pipeline(reader, "HELLO 3; CLIENT TRACKING ON");
+    for script in ["return(redis.call('SCARD','hidden'))", "return(#redis.call('SUNION','hidden'))"]
+    {
+        let read = format!("EVAL {script} 0");
+        run(reader, &read);
+        assert!(reply(reader).contains("hidden"), "the first reply must not be cached");
+        assert!(run(reader, &read).starts_with(':'));
+        assert_eq!(run(reader, "PING"), "+PONG");
+        assert_eq!(run(writer, &format!("SADD hidden {}", script.len())), ":1");
+        assert!(reply(reader).contains("hidden"));
+    }
+}

@@ -62,6 +62,15 @@ impl Session {
         }
     }
 
+    /// Records a key that a script has read for the connection. Unless the key was tracked all along,
+    /// it may have changed since, so this reply must not be cached.
+    pub(crate) fn record_past_read(&self, pubsub: &mut PubSub, key: &[u8]) {
+        if let Some(id) = self.subscriber.filter(|id| !pubsub.tracks(*id, key)) {
+            pubsub.decline_to_track(id, key);
+            pubsub.track(id, key);
+        }
+    }
+
     fn is_tracked(&self, ParsedRequest { request, reply_context, .. }: &ParsedRequest<'_>) -> bool {
         match reply_context.form {
             ReplyForm::Resp(form) => form.is_tracked(),

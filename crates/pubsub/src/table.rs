@@ -141,6 +141,11 @@ impl Table {
         self.ids[kind as usize].get(name).copied()
     }
 
+    pub(crate) fn contains(&self, subscriber: u32, kind: ChannelKind, name: &[u8]) -> bool {
+        self.find(kind, name)
+            .is_some_and(|channel| self.places.get(&(channel, subscriber)).is_some())
+    }
+
     pub(crate) fn name(&self, channel: u32) -> &Arc<[u8]> {
         &self.channels[channel as usize].name
     }

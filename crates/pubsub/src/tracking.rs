@@ -74,6 +74,11 @@ impl PubSub {
         }
     }
 
+    /// Whether a subscriber gets an invalidation on the next change of a key.
+    pub fn tracks(&self, id: SubscriberId, key: &[u8]) -> bool {
+        self.tracked.contains(id.slot(), ChannelKind::Channel, key)
+    }
+
     /// Sends an immediate invalidation, so that a subscriber does not cache the value that it has
     /// read.
     pub fn decline_to_track(&mut self, id: SubscriberId, key: &[u8]) {

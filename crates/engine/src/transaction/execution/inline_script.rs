@@ -103,8 +103,16 @@ impl Engine {
             let database = super::resp(&mut session.decoder).database();
             let Some(host) = &self.scripts else { return false };
             let (scope, user) = (self.script_scope(host, (command, arguments), database), None);
-            let call =
-                ScriptCall { command, arguments, database, version3: false, user, scope, cores: 0 };
+            let call = ScriptCall {
+                command,
+                arguments,
+                database,
+                version3: false,
+                is_tracked: false,
+                user,
+                scope,
+                cores: 0,
+            };
             self.inline_cores(&call, &mut InlineCores::new(), outbox) == Err(Obstacle::Busy)
         }
     }

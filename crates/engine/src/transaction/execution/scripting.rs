@@ -26,7 +26,9 @@ mod runner;
 mod step;
 mod wide_scripts;
 
-pub(crate) use runner::{Runner, calls_and_result, needs_node, published_and_reply};
+pub(crate) use runner::{
+    Runner, calls_and_result, needs_node, published_and_reply, reads_and_result,
+};
 
 /// Idle interpreters kept per core: one for scripts, and one for a library loaded concurrently.
 const IDLE_MAX: usize = 2;
@@ -68,6 +70,8 @@ pub(crate) struct ScriptCall<A> {
     pub(crate) command: RespCommand,
     pub(crate) arguments: A,
     pub(crate) version3: bool,
+    /// Whether the client caches what it reads.
+    pub(crate) is_tracked: bool,
     pub(crate) database: Database,
     /// The user, if its rights are limited.
     pub(crate) user: Option<Arc<User>>,
@@ -249,8 +253,9 @@ impl ScriptProgram {
 
 impl<A> ScriptCall<A> {
     fn with<B>(&self, arguments: B) -> ScriptCall<B> {
-        let Self { command, version3, database, scope, cores, .. } = *self;
-        ScriptCall { command, arguments, version3, database, user: self.user.clone(), scope, cores }
+        let Self { command, version3, is_tracked, database, scope, cores, .. } = *self;
+        let user = self.user.clone();
+        ScriptCall { command, arguments, version3, is_tracked, database, user, scope, cores }
     }
 }
 

@@ -10,7 +10,7 @@
 //! In a cluster nothing is locked: a script is a step that the coordinator of its keys runs.
 
 use super::super::program::CLAIMS_AT_ONCE;
-use super::scripting::calls_and_result;
+use super::scripting::{calls_and_result, reads_and_result};
 use std::sync::Arc;
 
 use super::inline::{InlineCores, Obstacle};
@@ -51,8 +51,17 @@ impl Planner<'_> {
             session.record_written(self.coordinator, keys);
         }
         let user = session.user.as_ref().filter(|user| user.limited_rights().is_some()).cloned();
-        let version3 = form.version3;
-        let mut call = ScriptCall { command, arguments, version3, database, user, scope, cores: 0 };
+        let (version3, is_tracked) = (form.version3, form.is_tracked());
+        let mut call = ScriptCall {
+            command,
+            arguments,
+            version3,
+            is_tracked,
+            database,
+            user,
+            scope,
+            cores: 0,
+        };
         let cores =
             self.script_keys(&call).map(|bytes| self.router.core_of(Key { database, bytes }));
         call.cores = match scope {
@@ -262,7 +271,9 @@ impl Engine {
     ) {
         let (mut messages, response) = match *response {
             Response::Data(data) => {
-                let (calls, result) = calls_and_result(data);
+                let (reads, result) = reads_and_result(data);
+                reads.for_each(|key| session.record_past_read(&mut self.pubsub, key));
+                let (calls, result) = calls_and_result(result);
                 self.storage.hooks.monitor_script_calls(calls);
                 let (messages, reply) = published_and_reply(result);
                 session.spend(quantum::of_input(data.0.len()));

@@ -24,7 +24,7 @@ use ringlane_protocol::{
 use ringlane_scripts::{ScriptRun, ScriptStep, Scripts};
 use ringlane_types::call::Arguments;
 use ringlane_types::channel::Publication;
-use ringlane_types::command::Categories;
+use ringlane_types::command::{Access, Categories};
 use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::key::Key;
 use ringlane_types::limit_errors::{NOT_IN_CLUSTER, UNDECLARED_KEY, is_limit_error};
@@ -40,6 +40,9 @@ const WITH_MESSAGES: u8 = b'>';
 /// Prefix of a result that carries the script's commands for MONITOR. Their length follows, then
 /// each command after the number of its database.
 const WITH_CALLS: u8 = b'<';
+/// Prefix of a result that carries the keys that the script has read for a tracking client. Their
+/// length follows, then the keys as arguments.
+const WITH_READS: u8 = b'?';
 /// Maximum bytes of a script's commands that MONITOR shows.
 const CALLS_BYTES_MAX: usize = 256 << 10;
 /// The result of a script that has been rolled back because it needs the whole node.
@@ -53,6 +56,8 @@ const WATCH_PERIOD: Duration = Duration::from_millis(10);
 /// How long TIME stands still in a script. As in Redis, a script that waits for it ends after all.
 const FROZEN_TIME_MAX: Duration = Duration::from_secs(5);
 const TOO_LONG: &str = "OOM the answer of a command is longer than --script-memory allows";
+const TOO_MANY_READS: &str =
+    "OOM the keys that a script reads for client tracking exceed --script-memory";
 const ABORTED: &str = "ERR the script was aborted";
 const NOT_ALLOWED: &str = "ERR This command is not allowed from script";
 const NO_DATABASE: &str = "NOPERM this user has no permissions for the database";
@@ -91,6 +96,8 @@ pub(crate) struct Runner {
     publications: Vec<Publication>,
     /// The commands that the script has called while a client uses MONITOR.
     calls: Vec<u8>,
+    /// The keys that the script has read, if its client caches them.
+    reads: Option<Vec<u8>>,
     /// The first command denied to the script's user, for ACL LOG.
     denied: Vec<u8>,
     /// The reply to an admitted command has not been checked for a limit error yet.
@@ -111,6 +118,12 @@ pub(crate) fn published_and_reply(data: EncodedResp<'_>) -> (&[u8], EncodedResp<
 /// Splits a script's result into the commands for MONITOR and the rest.
 pub(crate) fn calls_and_result(data: EncodedResp<'_>) -> (&[u8], EncodedResp<'_>) {
     split_section(WITH_CALLS, data)
+}
+
+/// Splits a script's result into the keys that its client must track, and the rest.
+pub(crate) fn reads_and_result(data: EncodedResp<'_>) -> (Arguments<'_>, EncodedResp<'_>) {
+    let (keys, result) = split_section(WITH_READS, data);
+    (Arguments(keys), result)
 }
 
 fn split_section(prefix: u8, data: EncodedResp<'_>) -> (&[u8], EncodedResp<'_>) {
@@ -155,6 +168,7 @@ impl Runner {
             messages: Vec::new(),
             publications: Vec::new(),
             calls: Vec::new(),
+            reads: None,
             denied: Vec::new(),
             is_reply_unchecked: false,
             limit_error: Vec::new(),
@@ -179,7 +193,7 @@ impl Runner {
     pub(super) fn begin(&mut self, call: ScriptCall<Arguments<'_>>, foreign: Option<(&[u8], u64)>) {
         self.decoder = RespDecoder::of_script(call.user, call.database);
         (self.is_reply_unchecked, self.limit_error, self.is_aborted) = Default::default();
-        self.micros = None;
+        (self.micros, self.reads) = (None, call.is_tracked.then(Vec::new));
         (self.run.cores, self.scope, self.database) = (call.cores, call.scope, call.database);
         match foreign {
             Some(text) => self.run.begin_foreign(call.command, text, call.arguments, call.version3),
@@ -285,6 +299,10 @@ impl Runner {
             let writes = command.spec().command.categories.contain(Categories::WRITE);
             if writes || is_message { self.run.begin_write(command) } else { Ok(()) }
         });
+        let admitted = match self.reads.as_ref().map(Vec::len) {
+            Some(bytes) if bytes > host.memory_bytes() => Err(TOO_MANY_READS),
+            _ => admitted,
+        };
         self.is_reply_unchecked = admitted.is_ok();
         // In a cluster, the script may run on another node than its client's.
         if host.is_monitored.load(Ordering::Relaxed)
@@ -323,6 +341,7 @@ impl Runner {
                 self.form = reply_context.form;
                 let Request { key, operation, .. } =
                     request.with_reply_limit(ReplyLimit::of(host.memory_bytes()));
+                record_read(&mut self.reads, self.form, key);
                 return ProgramStep::Ask(Ask {
                     key,
                     database: Some(database),
@@ -395,6 +414,7 @@ impl Runner {
         let response =
             match nested.next(&ProgramContext { capacity, capacity_max: capacity, ..*context }) {
                 ProgramStep::Ask(ask) => {
+                    record_read(&mut self.reads, self.form, ask.key);
                     return ProgramStep::Ask(Ask {
                         database: ask.database.or(Some(self.decoder.database())),
                         ..ask
@@ -464,7 +484,20 @@ impl Runner {
         self.messages.extend(mem::take(&mut self.denied));
         prepend_section(WITH_MESSAGES, &self.messages, &mut self.run.buffer);
         prepend_section(WITH_CALLS, &self.calls, &mut self.run.buffer);
+        if let Some(reads) = self.reads.take() {
+            prepend_section(WITH_READS, &reads, &mut self.run.buffer);
+        }
         ProgramStep::Done(Response::Data(EncodedResp(&self.run.buffer)))
+    }
+}
+
+/// Adds `key` to the `reads` of a tracking client's script, if the command of `form` only reads.
+#[inline]
+fn record_read(reads: &mut Option<Vec<u8>>, form: ReplyForm, key: &[u8]) {
+    if let Some(reads) = reads
+        && form.command().access_max == Access::Read
+    {
+        Arguments::push(reads, key);
     }
 }
 

@@ -81,6 +81,7 @@ impl ScriptHost {
                 command,
                 arguments: step,
                 version3,
+                is_tracked: false,
                 database,
                 user,
                 scope: LockScope::Keys,
