@@ -374,3 +374,43 @@ fn a_tracking_client_learns_of_changes_to_the_undeclared_keys_of_its_script() {
         assert!(reply(reader).contains("hidden"));
     }
 }
+
+#[test]
+fn notifications_and_messages_arrive_in_the_order_of_their_commands() {
+    let each = |pattern: &str| Vec::from_iter(TAGS.iter().map(|key| pattern.replace("KEY", key)));
+    let (sets, events) = (each("SET KEY 1").join("; "), each("set KEY"));
+    let calls = each("redis.call('SET','KEY',1)").concat();
+    let renames = TAGS.windows(2).map(|keys| format!("RENAME {} {}", keys[0], keys[1]));
+    let renames = Vec::from_iter(renames).join("; ");
+    let renamed =
+        Vec::from_iter(TAGS.windows(2).flat_map(|keys| {
+            [format!("rename_from {}", keys[0]), format!("rename_to {}", keys[1])]
+        }));
+    let (first, fields) = (TAGS[0], Vec::from_iter((0..2000).map(|it| it.to_string())).join(" "));
+    let cases = [
+        (format!("{sets}; PUBLISH end all"), events.clone()),
+        (format!("MULTI; {sets}; PUBLISH end all; EXEC"), events.clone()),
+        (format!("MSET {}; PUBLISH end all", each("KEY 1").join(" ")), events.clone()),
+        (format!("EVAL {calls}redis.call('PUBLISH','end','all') 0"), events),
+        (format!("{renames}; PUBLISH end all"), renamed.clone()),
+        (format!("SADD {first} 1; {renames}; PUBLISH end all"), renamed.clone()),
+        (format!("HSET {first} {fields}; {renames}; PUBLISH end all"), renamed),
+        (format!("DEL {}; PUBLISH end all", TAGS[5]), vec![format!("del {}", TAGS[5])]),
+    ];
+    for flags in [&["-t", "1"][..], &THREADS, &["--cpus", "0,0,0", "--consolidate", "on"]] {
+        let server = Server::start(&[flags, &["--notify-keyspace-events", "Eg$"]].concat());
+        let mut subscribers = Vec::from_iter((0..3).map(|_| server.connect()));
+        for subscriber in &mut subscribers {
+            pipeline(subscriber, "PSUBSCRIBE __keyevent@0__:*; SUBSCRIBE end");
+        }
+        let client = &mut server.connect();
+        for (commands, expected) in cases.iter().cycle().take(10 * cases.len()) {
+            pipeline(client, commands);
+            for subscriber in &mut subscribers {
+                let event = || Some(reply(subscriber).rsplit_once("__:")?.1.to_owned());
+                let events = Vec::from_iter(std::iter::from_fn(event));
+                assert_eq!(&events, expected, "{commands:.100} with {flags:?}");
+            }
+        }
+    }
+}

@@ -466,7 +466,8 @@ impl Mesh {
         let staged = self.waiting_messages(core);
         match staged.back_mut() {
             Some(CoreMessage::Changes(keys))
-                if !has_listeners || keys.has_capacity(changed.key.bytes) =>
+                if !has_listeners
+                    || keys.number().is_none() && keys.has_capacity(changed.key.bytes) =>
             {
                 keys.push(changed);
             }
@@ -476,6 +477,21 @@ impl Mesh {
                 staged.push_back(CoreMessage::Changes(keys));
             }
         }
+    }
+
+    /// Numbers the latest lists of changes for core `core`, if it has subscribers. It announces the
+    /// lists of all cores in the order of their numbers.
+    pub(crate) fn number_changes(&mut self, core: u32) {
+        if !self.interests.of(core).has_listeners() {
+            return;
+        }
+        let interests = self.interests.clone();
+        let latest = self.waiting_messages(core).iter_mut().rev().map_while(|it| match it {
+            CoreMessage::Changes(keys) if keys.number().is_none() => Some(keys),
+            _ => None,
+        });
+        let latest = Vec::from_iter(latest);
+        latest.into_iter().rev().for_each(|keys| keys.set_number(interests.next_list(core)));
     }
 
     /// Notifies the clients of core `core` that any key may have changed.

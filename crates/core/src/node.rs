@@ -468,6 +468,12 @@ impl SharedNode {
         KeyspaceEvents::from_bits(self.keyspace_events.load(Ordering::Relaxed))
     }
 
+    /// Whether subscribers are notified of the changes that commands make.
+    pub(crate) fn reports_commands(&self) -> bool {
+        self.keyspace_events().concern_commands()
+            || self.config.notifications.change_channel.is_some()
+    }
+
     /// Whether subscribers are notified of any key changes.
     #[inline]
     pub fn reports_events(&self) -> bool {

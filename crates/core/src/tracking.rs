@@ -5,8 +5,12 @@
 //! Notification subscribers must receive every change, so the requests of all clients wait for the
 //! delivery, as they do in Redis. If notifications are lost nevertheless, their subscribers are
 //! disconnected.
+//!
+//! Subscribers get the notifications in the order in which the changes took effect. A core numbers
+//! each list of changes before it sends anything that could cause a later change, and the receiving
+//! core announces the lists in that order. See also [`Engine::order_events`].
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use log::Level;
 
@@ -32,11 +36,17 @@ pub(crate) mod redirects;
 const LISTS_MAX: usize = 32;
 /// Number of queued lists at which client requests are held back, if there are subscribers.
 const LISTS_BEHIND: usize = 4;
+/// The same two limits for the lists that wait for one with a lower number.
+const EARLY_MAX: usize = 1024;
+const EARLY_BEHIND: usize = 64;
 
 /// The changed keys that are still to be reported to this core's clients.
 #[derive(Default)]
 pub(crate) struct KeyChanges {
     lists: VecDeque<ChangedKeys>,
+    /// The number of the next list, and the later lists that have arrived before it.
+    next: u64,
+    early: BTreeMap<u64, ChangedKeys>,
     /// Whether other cores know that this one cannot keep up.
     is_behind: bool,
 }
@@ -44,11 +54,32 @@ pub(crate) struct KeyChanges {
 impl KeyChanges {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.lists.is_empty()
+        self.lists.is_empty() && self.early.len() < EARLY_BEHIND
     }
 
     /// Queues changed keys for delivery to clients.
     pub(crate) fn take_changed_keys(&mut self, engine: &Engine, mut keys: ChangedKeys) {
+        let Some(number) = keys.number().filter(|number| *number >= self.next) else {
+            return self.queue(engine, keys);
+        };
+        if self.early.len() >= EARLY_MAX {
+            let last = self.early.last_key_value().map_or(number, |(last, _)| number.max(*last));
+            self.early.clear();
+            self.next = last + 1;
+            keys.push_all();
+            return self.queue(engine, keys);
+        }
+        self.early.insert(number, keys);
+        while let Some(keys) = self.early.remove(&self.next) {
+            self.next += 1;
+            self.queue(engine, keys);
+        }
+    }
+
+    fn queue(&mut self, engine: &Engine, mut keys: ChangedKeys) {
+        if self.lists.back_mut().is_some_and(|last| last.append(&keys)) {
+            return;
+        }
         if self.lists.len() >= LISTS_MAX * engine.config().core_count as usize {
             self.lists.clear();
             keys.push_all();
@@ -84,7 +115,10 @@ impl KeyChanges {
                 reported += announcer.announce(key, change, pubsub);
             }
         }
-        let is_behind = has_events && self.lists.len() >= LISTS_BEHIND;
+        let announced = self.lists.iter().find_map(ChangedKeys::number).unwrap_or(self.next);
+        mesh.interests.record_announced(cx.engine.config().core, announced);
+        let is_behind =
+            has_events && self.lists.len() >= LISTS_BEHIND || self.early.len() >= EARLY_BEHIND;
         if is_behind != self.is_behind {
             self.is_behind = is_behind;
             mesh.record_interest(BEHIND_SLOT, is_behind);
@@ -100,6 +134,7 @@ pub(crate) fn track_changes(engine: &mut Engine, node: &SharedNode, mesh: &mut M
     let events = node.reports_events();
     mesh.set_reports_events(events);
     engine.coordinator_mut().into_iter().for_each(|it| it.set_reports_events(events));
+    engine.order_events(events && mesh.interests.have_listeners() && node.reports_commands());
     let is_wanted = engine.pubsub().trackers() > 0
         || mesh.want_changes(events)
         || engine.coordinator().is_some_and(Coordinator::has_trackers);
@@ -172,6 +207,9 @@ fn spread_changes(
             flushed = gone.iter().map(|it| databases.shown(it)).fold(flushed, Databases::with);
         }
     });
+    if !is_clustered {
+        cores.iter().for_each(|core| mesh.number_changes(*core));
+    }
     // The first core is flushed last. Until then clients can read old values there, whatever
     // invalidations their own cores have sent. In a cluster, cores are flushed in any order.
     if flushed != Databases::NONE && (here == 0 || is_clustered) {

@@ -16,7 +16,7 @@ use ringlane_protocol::resp::{
     ChannelCommand, RespForm, Tracking, TrackingMode, encode_confirmation, encode_push,
     encode_receivers,
 };
-use ringlane_protocol::{Decoder, Output, ReplyContext, ReplyForm};
+use ringlane_protocol::{Context, Decoder, Output, ReplyContext, ReplyForm};
 use ringlane_pubsub::{Refused, slot_of};
 use ringlane_types::channel::{ChannelKind, Publication};
 use ringlane_types::data::{DataWriter, EncodedResp};
@@ -29,6 +29,14 @@ pub const MESSAGES_PER_REQUEST: u32 = 8;
 const SUBSCRIPTION_REQUESTS: u32 = 3;
 
 impl Engine {
+    /// Sets whether subscribers of a standalone node get keyspace notifications about commands. A
+    /// connection's writes then execute one after another, also on different cores, and its messages
+    /// wait for the notifications.
+    #[inline]
+    pub fn order_events(&mut self, orders: bool) {
+        self.router.orders_events = orders && self.storage.cluster.is_none();
+    }
+
     /// Returns how many channels, patterns and shard channels a connection is subscribed to.
     pub fn subscriptions(&self, session: &Session) -> [usize; 3] {
         [ChannelKind::Channel, ChannelKind::Pattern, ChannelKind::Shard]
@@ -42,11 +50,19 @@ impl Engine {
         &mut self,
         session: &mut Session,
         (command, reply_context): (ChannelCommand<'_>, &ReplyContext<'_>),
-        now: Instant,
+        context: &Context<'_>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> Option<Stop<'static>> {
+        let now = context.now;
         if let ChannelCommand::Publish { channel, message, .. } = command {
+            if let (true, ReplyForm::Resp(form)) = (self.router.orders_events, reply_context.form) {
+                if !session.pipeline.is_empty() {
+                    return Some(Stop::HeldBack);
+                }
+                self.begin_publication(session, form, [channel, message], context, out, outbox);
+                return None;
+            }
             // Subscribers must find what the connection has written before the message.
             let is_serial = self.storage.cluster.is_none();
             if session.pipeline.has_writes() || is_serial && session.pipeline.has_loose() {

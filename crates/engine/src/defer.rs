@@ -82,7 +82,7 @@ impl Engine {
         pipeline: &mut Pipeline,
         outbox: &mut impl Outbox,
     ) -> u32 {
-        let is_held = self.transactions.is_held_by_journal();
+        let is_held = self.must_complete_first(order);
         let is_get = !order.changes() && matches!(request.operation, Operation::Get(_));
         let is_unlimited =
             is_get && pipeline.expects_write() && !is_held && outbox.pressure_level() == 0;
@@ -94,6 +94,12 @@ impl Engine {
         let sequence = pipeline.reserve_serial(reply_context, allowed, order, request);
         self.record_serial(sequence, order, pipeline, outbox);
         sequence
+    }
+
+    /// Whether a serial request must complete before its connection sends another one.
+    #[inline]
+    pub(super) fn must_complete_first(&self, order: Order) -> bool {
+        self.transactions.is_held_by_journal() || self.router.orders_events && order.changes()
     }
 
     /// Prepares for sending the serial request `sequence` through the mesh.
@@ -386,7 +392,7 @@ impl Engine {
             && (allowed.bytes < self.router.config().shard.item_bytes_max
                 || request.operation.is_on_collection());
         let holds_others = match order.is_serial() {
-            true => self.transactions.is_held_by_journal(),
+            true => self.must_complete_first(order),
             // Later requests for a key of this core could execute at once.
             false => is_backed || is_own && point.is_none() || self.storage.may_be_overtaken(),
         };

@@ -135,9 +135,7 @@ impl Engine {
                 }
                 Some(Step::Channel { consumed, command, reply_context }) => {
                     let asked = (command, &reply_context);
-                    if let Some(stop) =
-                        self.try_on_channel(session, asked, context.now, out, outbox)
-                    {
+                    if let Some(stop) = self.try_on_channel(session, asked, context, out, outbox) {
                         return session.stop_before(at, stop);
                     }
                     self.storage.hooks.monitor_step(

@@ -106,7 +106,9 @@ pub use tracking::Invalidated;
 pub use traffic::Traffic;
 use transaction::execution::Execution;
 pub use transaction::execution::{Convoy, NodeFacts, ScriptHost};
-pub use transaction::{PartialReply, SaveStart, Subscriptions, Transaction, WaitAttempt};
+pub use transaction::{
+    EventLists, PartialReply, SaveStart, Subscriptions, Transaction, WaitAttempt,
+};
 use transaction::{TransactionRules, Transactions};
 
 /// Accepts requests for other cores.

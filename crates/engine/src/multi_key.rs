@@ -162,7 +162,7 @@ impl Engine {
         here.tickets.are_followed()
             && self.backing.is_none()
             && !(here.locks.are_all_taken() || here.is_held_by_journal())
-            && !(asked.writes() && could_be_torn)
+            && !(asked.writes() && (could_be_torn || self.router.orders_events))
             && (asked.command != RespCommand::MSet || shard.evicts_any_key())
             && !pipeline.conflicts(Order::of_group(asked.writes()))
             // On a single thread it is cheaper to wait, and then to execute at once.

@@ -23,11 +23,18 @@ pub(crate) struct Router {
     config: EngineConfig,
     pinned: Databases,
     databases: DatabaseMap,
+    /// See [`Engine::order_events`](crate::Engine::order_events).
+    pub(crate) orders_events: bool,
 }
 
 impl Router {
     pub(crate) fn new(config: EngineConfig) -> Self {
-        Self { config, pinned: Databases::NONE, databases: DatabaseMap::default() }
+        Self {
+            config,
+            pinned: Databases::NONE,
+            databases: DatabaseMap::default(),
+            orders_events: false,
+        }
     }
 
     #[inline]
@@ -154,6 +161,7 @@ impl Router {
             default_ttl: self.config.default_ttl,
             hash_seed: self.config.hash_seed,
             core_count: self.config.core_count,
+            orders_events: self.orders_events,
         }
     }
 }

@@ -195,7 +195,7 @@ impl Engine {
         let order = self.order_of(request, reply_context.form);
         // If it takes the mesh after all, later requests for its key must not execute at once.
         let is_loose = is_loose || is_here && !order.is_serial();
-        let order = order.loose_if(is_loose || self.transactions.is_held_by_journal());
+        let order = order.loose_if(is_loose || self.must_complete_first(order));
         session.upcoming = InputState::Value(Box::new(StreamingBody {
             request: codec::encoded_request(request),
             sequence: session.pipeline.reserve_allowed(reply_context, Allowed::default(), order),

@@ -88,7 +88,7 @@ use flush::OnAllKeys;
 use locks::Locks;
 use messages::Messages;
 use plan::{PartPlan, Plan};
-pub use publishing::Subscriptions;
+pub use publishing::{EventLists, Subscriptions};
 pub(crate) use rollback::LONG_REPLIES;
 pub use snapshot::SaveStart;
 use time::{LockTimes, Times};

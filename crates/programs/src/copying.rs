@@ -71,6 +71,8 @@ enum Stage {
     Count,
     Deadline,
     RemoveSource,
+    /// Sets the deadline again, so that the target's event follows that of the source.
+    Announce,
     Abandon,
     Done,
 }
@@ -93,6 +95,8 @@ pub(crate) struct Copying {
     source: Option<KeyBuf>,
     target: (Vec<u8>, Option<Database>),
     moves: bool,
+    /// Whether there is a [`Stage::Announce`].
+    announces: bool,
     replaces: bool,
     event: KeyEvent,
     form: Form,
@@ -163,6 +167,7 @@ impl Copying {
             source: None,
             target,
             moves: false,
+            announces: false,
             replaces: false,
             event,
             form: Form::Pieces,
@@ -324,7 +329,8 @@ impl Copying {
             (Stage::CopyOut, Some(DataItem::Bytes(copy))) => {
                 Arguments::push(&mut self.strings, copy);
                 self.form = Form::Packed;
-                self.after_source()
+                // The copy has the deadline, but the program needs it too.
+                if self.announces { Stage::Source } else { self.after_source() }
             }
             (Stage::CopyOut, Some(DataItem::Integer(_))) => Stage::Source,
             (Stage::CopyOut, _) => self.no_source(),
@@ -362,11 +368,14 @@ impl Program for Copying {
         }
         let (stage, deadline) = (self.stage, self.deadline);
         self.has_default_ttl = context.default_ttl.is_some();
+        if stage == Stage::ReadString {
+            self.announces = self.moves && context.orders_events;
+        }
         self.arguments.clear();
         let number = match stage {
             Stage::Read => self.next.map(|index| index as u64),
             Stage::Count => Some(u32::MAX.into()),
-            Stage::Deadline => Some(deadline.as_millis().min(i64::MAX as u64)),
+            Stage::Deadline | Stage::Announce => Some(deadline.as_millis().min(i64::MAX as u64)),
             _ => None,
         };
         if let Some(number) = number {
@@ -397,8 +406,10 @@ impl Program for Copying {
             }
             Stage::Read | Stage::Count => call(KeyCommand::Dump, &self.arguments),
             Stage::Add => call(adding_function(self.value_type), self.piece().0),
-            Stage::Deadline if deadline.is_never() => call(KeyCommand::Persist, b""),
-            Stage::Deadline => call(KeyCommand::Expire, &self.arguments),
+            Stage::Deadline | Stage::Announce if deadline.is_never() => {
+                call(KeyCommand::Persist, b"")
+            }
+            Stage::Deadline | Stage::Announce => call(KeyCommand::Expire, &self.arguments),
             Stage::Done => {
                 return ProgramStep::Done(
                     codec::decode_response(&self.reply).expect("it was encoded"),
@@ -406,8 +417,10 @@ impl Program for Copying {
             }
         };
         let reported = match stage {
-            Stage::Add if self.count == 0 => EventOverride::As(self.event),
-            Stage::StoreWhole | Stage::RemoveSource => EventOverride::As(self.event),
+            Stage::Add if self.count > 0 => EventOverride::Not,
+            Stage::Add | Stage::StoreWhole if self.announces => EventOverride::Only(KeyEvent::New),
+            Stage::Add | Stage::StoreWhole | Stage::RemoveSource => EventOverride::As(self.event),
+            Stage::Announce => EventOverride::Only(self.event),
             Stage::Abandon => EventOverride::AsUsual,
             _ => EventOverride::Not,
         };
@@ -459,9 +472,9 @@ impl Program for Copying {
                     Stage::Add
                 }
             }
-            (Stage::RemoveSource, Response::Deleted | Response::NotFound) | (Stage::Abandon, _) => {
-                Stage::Done
-            }
+            (Stage::RemoveSource, Response::Deleted) if self.announces => Stage::Announce,
+            (Stage::RemoveSource, Response::Deleted | Response::NotFound)
+            | (Stage::Announce | Stage::Abandon, _) => Stage::Done,
             (
                 Stage::CopyOut
                 | Stage::Type

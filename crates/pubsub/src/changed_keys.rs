@@ -27,6 +27,8 @@ pub struct ChangedKeys {
     /// The offset of the next key to return.
     at: usize,
     are_all: bool,
+    /// Its place among the lists for one core, if their order matters.
+    number: Option<u64>,
 }
 
 impl ChangedKeys {
@@ -52,9 +54,29 @@ impl ChangedKeys {
         self.keys.extend_from_slice(key.bytes);
     }
 
+    /// The list's place among those for one core, if their order matters.
+    pub fn number(&self) -> Option<u64> {
+        self.number
+    }
+
+    /// Gives the list its [place](Self::number).
+    pub fn set_number(&mut self, number: u64) {
+        self.number = Some(number);
+    }
+
+    /// Adds the keys of a `later` list, if they fit. Returns whether they do.
+    pub fn append(&mut self, later: &Self) -> bool {
+        let fits = !self.are_all && !later.are_all && self.has_capacity(&later.keys);
+        if fits {
+            self.keys.extend_from_slice(&later.keys);
+            self.number = self.number.or(later.number);
+        }
+        fits
+    }
+
     /// Records that any key may have changed.
     pub fn push_all(&mut self) {
-        *self = Self { are_all: true, ..Self::default() };
+        *self = Self { are_all: true, number: self.number, ..Self::default() };
     }
 
     /// Returns and clears the flag that any key may have changed. Call it before `next_key`.

@@ -345,6 +345,12 @@ impl KeyspaceEvents {
         let channels = 0b11 << (LETTERS.len() - 2);
         self.0 & channels != 0 && self.0 & !channels != 0
     }
+
+    /// Whether commands cause notifications, and not only expiry and eviction.
+    pub fn concern_commands(self) -> bool {
+        let unasked = ['x', 'e', 'd'].into_iter().filter_map(bit).sum::<u16>();
+        Self(self.0 & !unasked).are_enabled()
+    }
 }
 
 fn bit(letter: char) -> Option<u16> {

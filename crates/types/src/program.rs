@@ -81,6 +81,8 @@ pub struct ProgramContext {
     pub hash_seed: u64,
     /// The number of cores.
     pub core_count: u32,
+    /// Whether subscribers get keyspace notifications in the order of the program's requests.
+    pub orders_events: bool,
 }
 
 /// What must be known of a program before it runs.
@@ -143,6 +145,8 @@ pub enum EventOverride {
     AsUsual,
     /// The given event.
     As(KeyEvent),
+    /// Only the given event, whether or not the request changes its key.
+    Only(KeyEvent),
     /// No event: another request reports the change.
     Not,
 }

@@ -7,6 +7,7 @@
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
+use ringlane_engine::EventLists;
 use ringlane_pubsub::{BEHIND_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT};
 
 /// The slots that every turn checks for the whole node.
@@ -16,14 +17,24 @@ const COUNTED_SLOTS: [usize; 3] = [TRACKERS_SLOT, LISTENERS_SLOT, BEHIND_SLOT];
 #[derive(Debug)]
 pub(crate) struct Interests {
     cores: Box<[Interest]>,
+    lists: Box<[ListCounts]>,
     /// How many cores have each of the [`COUNTED_SLOTS`].
     counts: [AtomicU32; COUNTED_SLOTS.len()],
+}
+
+/// The [`EventLists`] of one core.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct ListCounts {
+    sent: AtomicU64,
+    announced: AtomicU64,
 }
 
 impl Interests {
     pub(super) fn new(core_count: usize) -> Self {
         let cores = (0..core_count).map(|_| Interest::default()).collect();
-        Self { cores, counts: Default::default() }
+        let lists = (0..core_count).map(|_| ListCounts::default()).collect();
+        Self { cores, lists, counts: Default::default() }
     }
 
     #[inline]
@@ -47,6 +58,23 @@ impl Interests {
         trackers.load(Ordering::Acquire) > 0 || events && listeners.load(Ordering::Acquire) > 0
     }
 
+    /// Whether any core has subscribers to keyspace notifications.
+    #[inline]
+    pub(crate) fn have_listeners(&self) -> bool {
+        let [_, listeners, _] = &self.counts;
+        listeners.load(Ordering::Acquire) > 0
+    }
+
+    /// The number for the next list of keyspace notifications for `core`, which must then be sent.
+    pub(super) fn next_list(&self, core: u32) -> u64 {
+        self.lists[core as usize].sent.fetch_add(1, Ordering::SeqCst)
+    }
+
+    /// Records that `core` has queued its first `count` lists for its subscribers.
+    pub(crate) fn record_announced(&self, core: u32, count: u64) {
+        self.lists[core as usize].announced.store(count, Ordering::Relaxed);
+    }
+
     /// Whether any core cannot keep up with notifying its subscribers.
     #[inline]
     pub(super) fn is_any_behind(&self) -> bool {
@@ -58,6 +86,14 @@ impl Interests {
 impl ringlane_engine::Subscriptions for Interests {
     fn may_subscribe(&self, core: u32, slot: usize) -> bool {
         self.of(core).wants(slot)
+    }
+
+    fn event_lists(&self, core: u32) -> EventLists {
+        let ListCounts { sent, announced } = &self.lists[core as usize];
+        EventLists {
+            sent: sent.load(Ordering::SeqCst),
+            announced: announced.load(Ordering::Relaxed),
+        }
     }
 }
 

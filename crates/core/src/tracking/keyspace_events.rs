@@ -47,7 +47,10 @@ impl<'s> Announcer<'s> {
             reported += 1 + receivers + pubsub.pattern_requests();
         };
         let database = key.database.number();
-        if let Some(channel) = &self.settings.change_channel {
+        // Another event follows that of a new key alone.
+        if let Some(channel) = &self.settings.change_channel
+            && change.event != KeyEvent::New
+        {
             let message = in_json(Some(&key), action(change), key.database, self.millis);
             publish(channel.as_bytes(), message.as_bytes());
         }

@@ -126,6 +126,19 @@ impl Transaction {
         plan
     }
 
+    /// Makes the next request, which is for `core`, execute after all earlier requests.
+    pub(super) fn follow_earlier_requests(&mut self, core: u32) {
+        let is_last = match &self.plan {
+            Some(plan) => {
+                matches!(plan.steps.last(), Some(PlanStep::Requests { core: last, .. }) if *last == core)
+            }
+            None => self.parts.iter().all(|part| part.core == core),
+        };
+        if !is_last {
+            self.begin_stage();
+        }
+    }
+
     /// Plans to lock all cores below `core_count` and run `step` on each. Returns the plan.
     pub(super) fn push_for_all(&mut self, step: Option<PlanStep>, core_count: u32) -> &mut Plan {
         for core in 0..core_count {

@@ -3,6 +3,8 @@
 //! After its last command, and before it unlocks, the transaction visits each core that may have
 //! subscribers and queues its messages there. Transactions that share a key therefore publish in the
 //! order in which they took effect. One that is rolled back publishes nothing.
+//!
+//! On each core, the messages wait for the keyspace notifications that are on their way there.
 
 use super::{Participant, Pause, Transaction};
 use crate::channels::MESSAGES_PER_REQUEST;
@@ -17,6 +19,28 @@ const CHECKED_MAX: usize = 64;
 pub trait Subscriptions: Send + Sync {
     /// Whether `core` may have receivers for a channel of this [slot](slot_of).
     fn may_subscribe(&self, core: u32, slot: usize) -> bool;
+    /// The lists of keyspace notifications for `core`.
+    fn event_lists(&self, core: u32) -> EventLists;
+}
+
+/// How many lists of keyspace notifications there have been for a core.
+#[derive(Clone, Copy, Debug)]
+pub struct EventLists {
+    /// The lists that any core has sent, or is about to send.
+    pub sent: u64,
+    /// The first so many have been queued for the subscribers.
+    pub announced: u64,
+}
+
+/// The notifications that precede a transaction's messages on one core.
+#[derive(Clone, Copy, Debug, Default)]
+enum EarlierEvents {
+    #[default]
+    Unknown,
+    /// The core sends some of its own at the end of this turn.
+    Unsent,
+    /// They are in the first so many [lists](EventLists).
+    InLists(u64),
 }
 
 /// The messages of a transaction.
@@ -27,6 +51,7 @@ pub(super) struct Publications {
     /// The core that gets the messages next, and how many of them it has.
     core: u32,
     delivered: usize,
+    earlier: EarlierEvents,
     /// The index from which the replies of PUBLISH commands have not been written.
     read: usize,
 }
@@ -88,9 +113,12 @@ impl Participant<'_> {
         publications: &mut Publications,
         budget: &mut Budget,
     ) -> Result<Option<u32>, Pause> {
-        let Publications { messages, core, delivered, .. } = publications;
+        let Publications { messages, core, delivered, earlier, .. } = publications;
         while !messages.is_empty() && *core < self.router.config().core_count {
             if *core == self.router.core() {
+                if self.router.orders_events && self.may_subscribe(*core, messages) {
+                    self.await_events(earlier)?;
+                }
                 while let Some(message) = messages.get_mut(*delivered) {
                     if budget.is_spent() {
                         return Err(Pause);
@@ -103,10 +131,27 @@ impl Participant<'_> {
             } else if self.may_subscribe(*core, messages) {
                 return Ok(Some(*core));
             }
-            (*core, *delivered) = (*core + 1, 0);
+            (*core, *delivered, *earlier) = (*core + 1, 0, EarlierEvents::Unknown);
         }
         self.pubsub.counters.messages_published += messages.len() as u64;
         Ok(None)
+    }
+
+    /// Pauses until this core's subscribers have the `earlier` notifications.
+    fn await_events(&self, earlier: &mut EarlierEvents) -> Result<(), Pause> {
+        let Some(subscriptions) = &self.transactions.subscriptions else { return Ok(()) };
+        let EventLists { sent, announced } = subscriptions.event_lists(self.router.core());
+        *earlier = match *earlier {
+            EarlierEvents::Unknown if self.storage.shard.changes_recorded() > 0 => {
+                EarlierEvents::Unsent
+            }
+            EarlierEvents::Unknown | EarlierEvents::Unsent => EarlierEvents::InLists(sent),
+            known => known,
+        };
+        match *earlier {
+            EarlierEvents::InLists(count) if count <= announced => Ok(()),
+            _ => Err(Pause),
+        }
     }
 
     fn may_subscribe(&self, core: u32, messages: &[Message]) -> bool {

@@ -97,8 +97,8 @@ enum Recorded {
 /// What becomes of a record.
 #[derive(Clone, Copy)]
 enum Becomes {
-    /// The record is gone, with an optional event.
-    Gone(Option<KeyEvent>),
+    /// The record counts as changed or gone, with an optional event.
+    Known(Option<KeyEvent>),
     /// The record may have been changed by `event`.
     Changed { event: KeyEvent, before: Facts, after: Facts, terms: Terms },
 }
@@ -140,7 +140,7 @@ impl Becomes {
     /// Returns whether the record changed, and the change to report to clients.
     fn outcome(self) -> (bool, Option<KeyChange>) {
         let (event, before, after, terms) = match self {
-            Becomes::Gone(event) => return (true, event.map(KeyChange::only)),
+            Becomes::Known(event) => return (true, event.map(KeyChange::only)),
             Becomes::Changed { event, before, after, terms } => (event, before, after, terms),
         };
         let has_changed = before != after || terms.names_version;
@@ -250,15 +250,15 @@ impl Observers {
     }
 
     pub(crate) fn notify_changes(&mut self, from: usize, reported: EventOverride) {
-        match reported {
-            EventOverride::AsUsual => {}
-            EventOverride::As(name) => self.name_changes(from, name),
-            EventOverride::Not => {
-                for recorded in self.feed.iter_mut().flat_map(|feed| &mut feed.recorded[from..]) {
-                    if let Recorded::Key { cause: Cause::Client, becomes, .. } = recorded {
-                        *becomes = Becomes::Gone(None);
-                    }
-                }
+        let event = match reported {
+            EventOverride::AsUsual => return,
+            EventOverride::As(name) => return self.name_changes(from, name),
+            EventOverride::Only(event) => Some(event),
+            EventOverride::Not => None,
+        };
+        for recorded in self.feed.iter_mut().flat_map(|feed| &mut feed.recorded[from..]) {
+            if let Recorded::Key { cause: Cause::Client, becomes, .. } = recorded {
+                *becomes = Becomes::Known(event);
             }
         }
     }
@@ -338,7 +338,7 @@ impl Observers {
         self.resolve_changes(items, versions);
         self.journal_drop(key, hash, items, versions);
         if let Some(feed) = self.feed.as_mut().filter(|_| !is_intent(key)) {
-            feed.record(key, hash, Cause::Replica, Becomes::Gone(None));
+            feed.record(key, hash, Cause::Replica, Becomes::Known(None));
         }
     }
 
@@ -378,7 +378,7 @@ impl Observers {
         let memory = items.memory();
         let hash = head.hash(memory, items.hash_secret());
         if let Some(feed) = &mut self.feed {
-            feed.record(head.key(memory), hash, cause, Becomes::Gone(Some(event)));
+            feed.record(head.key(memory), hash, cause, Becomes::Known(Some(event)));
         }
     }
 

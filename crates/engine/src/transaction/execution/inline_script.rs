@@ -66,7 +66,10 @@ impl Engine {
             // The other subcommands are queued. They need an interpreter, of which few may be in
             // use, or wait for the disk or for other nodes.
             command if !command.runs_script() => return Err(Obstacle::Other),
-            _ if self.storage.cluster.is_some() => return Err(Obstacle::Other),
+            // Only a transaction delivers a script's messages after its keyspace notifications.
+            _ if self.storage.cluster.is_some() || self.router.orders_events => {
+                return Err(Obstacle::Other);
+            }
             _ if self.router.config().core_count == 1 => cores.push((here, UndoLog::default())),
             _ => self.list_cores(call, cores).ok_or(Obstacle::Other)?,
         }

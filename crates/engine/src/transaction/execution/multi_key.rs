@@ -1,9 +1,9 @@
 //! Runs a command on several keys as a transaction of that one command, where it cannot be
 //! [split](crate::multi_key). KEYS and DBSIZE are transactions too, so that they see no other one half
-//! done.
+//! done. So is a PUBLISH that has to follow keyspace notifications.
 
 use crate::{BoundedOutput, Engine, Outbox, Session};
-use ringlane_protocol::resp::{RespCommand, RespQuery, TransactionCommand};
+use ringlane_protocol::resp::{RespCommand, RespForm, RespQuery, TransactionCommand};
 use ringlane_protocol::{AdminCommand, Context, ReplyContext, ReplyForm};
 use ringlane_types::call::Arguments;
 
@@ -37,6 +37,22 @@ impl Engine {
         let command = TransactionCommand::MultiKey(form.command, Arguments(&arguments), count);
         self.begin_planning(session, (command, form), context, out, outbox);
         true
+    }
+
+    /// Begins PUBLISH or SPUBLISH as a transaction.
+    pub(crate) fn begin_publication(
+        &mut self,
+        session: &mut Session,
+        form: RespForm,
+        words: [&[u8]; 2],
+        context: &Context<'_>,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) {
+        let mut arguments = Vec::new();
+        words.into_iter().for_each(|word| Arguments::push(&mut arguments, word));
+        let command = TransactionCommand::MultiKey(form.command, Arguments(&arguments), 2);
+        self.begin_planning(session, (command, form), context, out, outbox);
     }
 }
 

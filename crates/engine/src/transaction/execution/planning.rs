@@ -253,6 +253,9 @@ impl Planner<'_> {
         let (core, time) = (self.router.owner(&request), time_of(&request.operation));
         // The executing core applies the database mapping that is current then.
         self.router.adjust(&mut request, &DatabaseMap::default(), context.now);
+        if self.router.orders_events && request.operation.may_change() {
+            transaction.follow_earlier_requests(core);
+        }
         if is_relative || time.is_none() && time_of(&request.operation).is_some() {
             let part = transaction.part(core);
             part.relative.push(part.requests.count());

@@ -196,7 +196,9 @@ impl Engine {
                     return ControlFlow::Continue(());
                 }
                 *position += consumed;
-                self.commands.call(&reply_context.form);
+                if *purpose == Purpose::Execute {
+                    self.commands.call(&reply_context.form);
+                }
             }
             Step::Transaction {
                 consumed,
