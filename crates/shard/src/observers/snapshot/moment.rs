@@ -24,10 +24,11 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
-/// The backlog may take this share of the shard's memory limit, and at least this much.
+/// The backlog may take this share of the memory that the shard uses, and at least this much.
 const LIMIT_DIVISOR: usize = 16;
 const LIMIT_BYTES_MIN: usize = 4 << 20;
-/// A backlog that grows to this multiple of its limit, although clients pause, loses the snapshot.
+/// A backlog that grows to this multiple of that share of the shard's memory limit, although clients
+/// pause, loses the snapshot.
 const LOST_TIMES: usize = 4;
 /// Bytes of the backlog that one slice takes. They only have to be copied.
 const BACKLOG_SLICE_BYTES: usize = 256 << 10;
@@ -62,6 +63,7 @@ pub(super) struct Moment {
     /// The size of the pinned values that have been deleted or replaced.
     removed_bytes: usize,
     limit_bytes: usize,
+    lost_bytes: usize,
     pub(super) is_lost: bool,
     pub(super) summary: CoreSummary,
 }
@@ -89,6 +91,7 @@ impl Moment {
         items.begin_moment();
         let mut summary = CoreSummary::default();
         summary.memory_bytes = super::memory_bytes(items);
+        let share_of = |bytes: usize| LIMIT_BYTES_MIN.max(bytes / LIMIT_DIVISOR);
         Self {
             position: 0,
             now,
@@ -97,7 +100,8 @@ impl Moment {
             pinned: HashMap::with_hasher(items.hash_secret().table_hasher()),
             heap_bytes: 0,
             removed_bytes: 0,
-            limit_bytes: LIMIT_BYTES_MIN.max(items.slab().limit_bytes() / LIMIT_DIVISOR),
+            limit_bytes: share_of(summary.memory_bytes as usize),
+            lost_bytes: LOST_TIMES * share_of(items.slab().limit_bytes()),
             is_lost: false,
             summary,
         }
@@ -156,7 +160,7 @@ impl Moment {
         } else {
             self.pin(head, items);
         }
-        self.is_lost |= self.heap_bytes > LOST_TIMES * self.limit_bytes;
+        self.is_lost |= self.heap_bytes > self.lost_bytes;
     }
 
     /// Saves an item that is about to be deleted, replaced or reclaimed after a flush.
@@ -197,7 +201,7 @@ impl Moment {
             let before = frozen.copied_bytes();
             preserve_frozen(frozen, owner, block, is_new, items);
             self.heap_bytes += frozen.copied_bytes() - before;
-            self.is_lost |= self.heap_bytes > LOST_TIMES * self.limit_bytes;
+            self.is_lost |= self.heap_bytes > self.lost_bytes;
         }
     }
 

@@ -468,6 +468,17 @@ fn a_backlog_that_nobody_takes_grows_long_then_full_and_then_loses_the_snapshot(
 }
 
 #[test]
+fn the_limit_of_the_backlog_follows_the_data_and_not_the_memory_limit() {
+    let mut old = shard(512, Eviction::None, 16);
+    (0..2000).for_each(|number| set(&mut old, &number.to_string(), &[1; 10_000]));
+    old.begin_save(NOW);
+    (0..500).for_each(|number| set(&mut old, &number.to_string(), b"new"));
+    assert_eq!(old.save_backlog(), SaveBacklog::Full);
+    (500..2000).for_each(|number| set(&mut old, &number.to_string(), b"new"));
+    assert!(old.save_removals(&mut Vec::new(), NOW).is_ok(), "there is memory for the backlog");
+}
+
+#[test]
 fn replaced_long_values_pause_clients_before_they_take_the_memory_of_live_keys() {
     let mut old = shard(32, Eviction::Lru, 17);
     (0..220).for_each(|number| set(&mut old, &number.to_string(), &[1; 100_000]));
