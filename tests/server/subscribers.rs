@@ -41,6 +41,20 @@ fn a_subscriber_that_stays_above_the_soft_limit_is_disconnected() {
 }
 
 #[test]
+fn several_subscribers_of_one_core_survive_their_own_bursts() {
+    let server = Server::start(&["-m", "1024", "-t", "1"]);
+    let mut subscribers = Vec::from_iter((0..4).map(|_| server.connect()));
+    let (publisher, message) = (&mut server.connect(), "x".repeat(1 << 20));
+    for (number, subscriber) in subscribers.iter_mut().enumerate() {
+        run(subscriber, &format!("SUBSCRIBE {number}"));
+        assert!(
+            (0..25).all(|_| ask(publisher, &["PUBLISH", &number.to_string(), &message]) == ":1")
+        );
+    }
+    subscribers.iter_mut().for_each(|it| assert!((0..25).all(|_| reply(it).ends_with(&message))));
+}
+
+#[test]
 fn a_connection_gets_20000_patterns() {
     let server = Server::start(&["-m", "1024"]);
     let client = &mut server.connect();

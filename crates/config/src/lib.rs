@@ -314,8 +314,8 @@ pub struct Queues {
     /// error. Each message is compared with all of them.
     pub patterns_max: u32,
     /// Bytes of messages that may wait for one subscriber. One that falls further behind is closed. All
-    /// of a core may have a quarter of its connection memory wait, or an eighth of the node's; beyond,
-    /// the slowest are closed.
+    /// of a core may have half of the node's connection memory wait; beyond, the slowest
+    /// are closed.
     pub subscriber_bytes_max: u64,
 }
 

@@ -22,8 +22,7 @@ impl Config {
             tracked_bytes_max: (self.tracking_memory_bytes / self.core_count() as u64) as usize,
             patterns_max: self.queues.patterns_max as usize,
             subscriber_bytes_max: self.queues.subscriber_bytes_max as usize,
-            waiting_bytes_max: (self.core_connection_memory() / 4)
-                .max(self.connection_memory_bytes as usize / 8),
+            waiting_bytes_max: self.connection_memory_bytes as usize / 2,
         }
     }
 }
