@@ -77,6 +77,18 @@ fn a_library_reaches_the_disk_after_the_earlier_writes() {
 }
 
 #[test]
+fn an_emptied_segment_is_reported() {
+    let scene = Scene::new("log-emptied");
+    converse(&scene.start("always", &[]), &[("SET lost 1", "+OK")]);
+    assert!(!scene.said().contains("has no header"));
+    let files = fs::read_dir(scene.0.data()).unwrap().map(|entry| entry.unwrap().path());
+    let newest = files.filter(|path| text(path).contains("/log-0")).max().unwrap();
+    fs::write(newest, "").unwrap();
+    converse(&scene.start("always", &[]), &[("EXISTS lost", ":0")]);
+    assert!(scene.said().contains("has no header"), "{}", scene.said());
+}
+
+#[test]
 fn a_range_of_names_among_several_scores_is_replayed_as_it_was_removed() {
     let scene = Scene::new("log-lex");
     let server = scene.start("always", &[]);

@@ -90,7 +90,15 @@ impl JournalDirectory {
             Self { path: path.to_owned(), current: None, aligned: None, _lock: Arc::new(lock) };
         // After a failed sync, the kernel may cache pages that it wrongly considers written.
         if let Some(last) = directory.segments().map_err(|it| unusable(path, &it))?.pop() {
-            forget_cached(&File::open(directory.path_of(last)).map_err(|it| unusable(path, &it))?);
+            let file = File::open(directory.path_of(last)).map_err(|it| unusable(path, &it))?;
+            forget_cached(&file);
+            if file.metadata().is_ok_and(|it| it.len() < OPENING_BYTES) {
+                log::warn!(kind = "log";
+                    "the newest log segment {} has no header: unless the node crashed while it \
+                     created that file, the file was truncated and its writes are lost",
+                    directory.path_of(last).display()
+                );
+            }
         }
         Ok(directory)
     }
