@@ -100,6 +100,7 @@ fn errorstats_names_each_code_once() {
         ("BUSYGROUP", "XGROUP CREATE s g $"),
         ("NOGROUP", "XREADGROUP GROUP none c STREAMS s >"),
         ("NOSCRIPT", "EVALSHA 0000000000000000000000000000000000000000 0"),
+        ("WRONGPASS", "AUTH nobody secret"),
         ("MINE", "EVAL return{err='MINE'} 0"),
     ];
     failing.iter().for_each(|(code, it)| assert!(run(client, it).starts_with(&format!("-{code}"))));

@@ -366,29 +366,27 @@ impl Users {
         Some((user, [state].into_iter().chain(is_open.then_some("nopass")).collect()))
     }
 
-    /// Returns each user as a line of `ACL LIST`, without passwords.
+    /// The SHA-256 digests of the passwords that rules have given a user, in hexadecimal.
+    pub fn password_digests(&self, name: &[u8]) -> Vec<String> {
+        let digests = self.accounts.get(name).into_iter().flat_map(|account| &account.digests);
+        digests.map(|digest| digest.map(|byte| format!("{byte:02x}")).concat()).collect()
+    }
+
+    /// Returns each user as a line of `ACL LIST`. It lacks the passwords that no rule has added.
     pub fn descriptions(&self) -> impl ExactSizeIterator<Item = String> {
-        self.accounts.values().map(|Account { user, is_enabled, is_open, .. }| {
-            let (name, state) =
-                (String::from_utf8_lossy(&user.name), if *is_enabled { "on" } else { "off" });
-            format!("user {name} {state}{}{}", if *is_open { " nopass" } else { "" }, user.rights)
-        })
+        self.accounts.values().map(|it| String::from_utf8_lossy(&self.line_of(it)).into())
     }
 
     /// The users as Redis' `aclfile`. It lacks the passwords that no rule has added.
     pub fn to_redis_acl(&self) -> Vec<u8> {
-        let mut file = Vec::new();
-        for Account { user, is_enabled, is_open, digests, .. } in self.accounts.values() {
-            let mut rules = String::from(if *is_enabled { " on" } else { " off" });
-            rules.extend(is_open.then_some(" nopass"));
-            for digest in digests {
-                rules += " #";
-                rules.extend(digest.map(|byte| format!("{byte:02x}")));
-            }
-            rules += &format!("{}\n", user.rights);
-            file.extend([b"user ", &*user.name, rules.as_bytes()].concat());
-        }
-        file
+        self.accounts.values().flat_map(|it| [self.line_of(it), b"\n".into()]).flatten().collect()
+    }
+
+    fn line_of(&self, Account { user, is_enabled, is_open, .. }: &Account) -> Vec<u8> {
+        let mut rules = String::from(if *is_enabled { " on" } else { " off" });
+        rules.extend(is_open.then_some(" nopass"));
+        rules.extend(self.password_digests(&user.name).iter().flat_map(|digest| [" #", digest]));
+        [b"user ", &*user.name, rules.as_bytes(), user.rights.to_string().as_bytes()].concat()
     }
 
     /// Returns the enabled user with this name, for a client that has authenticated by other means.

@@ -33,7 +33,9 @@ fn an_acl_file_of_redis_loads_with_hashes_and_commands_that_do_not_exist_here() 
         assert!(run(client, &format!("ACL SETUSER new {rule}")).starts_with("-ERR"), "{rule}");
     }
     let user = run(client, "ACL GETUSER app");
-    assert!(user.starts_with("flags on passwords  commands +@all -debug"), "{user}");
+    assert!(user.starts_with(&format!("flags on passwords {DIGEST} commands +@all")), "{user}");
+    assert!(user.contains(" commands +@all -debug"), "{user}");
+    assert!(run(client, "ACL LIST").contains(&format!("user app on #{DIGEST} ")));
     let entry = run(client, "ACL LOG 1");
     assert!(entry.starts_with("count :1 reason auth context toplevel object"), "{entry}");
     assert!(entry.contains(" entry-id :2 timestamp-created :"), "{entry}");

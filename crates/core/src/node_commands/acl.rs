@@ -1,7 +1,7 @@
 //! The ACL commands, and the counting and logging of denied requests.
 
 use ringlane_protocol::resp::dry_run;
-use ringlane_types::users::User;
+use ringlane_types::users::Users;
 use std::fmt::Display;
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
@@ -56,10 +56,7 @@ fn reply_to_acl(
         {
             return Err("ERR The 'default' user cannot be removed".into());
         }
-        AclQuery::Get(name) => match cx.node.logins().users().describe(name) {
-            Some((user, flags)) => write_user(user, &flags, reply),
-            None => reply.null(),
-        },
+        AclQuery::Get(name) => write_user(cx.node.logins().users(), name, reply),
         AclQuery::DryRun(name, words) => {
             let (logins, shown) = (cx.node.logins(), name[..name.len().min(255)].escape_ascii());
             let (user, _) =
@@ -89,14 +86,17 @@ fn reply_to_acl(
     Ok(())
 }
 
-fn write_user(user: &User, flags: &[&str], reply: &mut DataWriter<'_>) {
+fn write_user(users: &Users, name: &[u8], reply: &mut DataWriter<'_>) {
+    let Some((user, flags)) = users.describe(name) else { return reply.null() };
     let rules = user.rights().to_string();
     reply.map(6);
     reply.bytes(b"flags");
     reply.set(flags.len());
     flags.iter().for_each(|flag| reply.bytes(flag.as_bytes()));
     reply.bytes(b"passwords");
-    reply.list(0);
+    let digests = users.password_digests(name);
+    reply.list(digests.len());
+    digests.iter().for_each(|digest| reply.bytes(digest.as_bytes()));
     for (field, signs) in [("commands", ['+', '-']), ("keys", ['~', '%']), ("channels", ['&'; 2])] {
         let rules: Vec<_> = rules.split(' ').filter(|rule| rule.starts_with(signs)).collect();
         reply.bytes(field.as_bytes());

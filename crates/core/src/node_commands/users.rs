@@ -18,6 +18,7 @@ use crate::limits::rate_limiting::RateLimiters;
 use crate::node::SharedNode;
 use ringlane_io::Token;
 use ringlane_protocol::admin_command::AdminReply;
+use ringlane_protocol::resp::WRONG_PASSWORD;
 use ringlane_protocol::{Decoder, ReplyForm};
 use ringlane_types::users::{Attempt, Credentials, LoginRefusal, User};
 
@@ -171,6 +172,8 @@ fn end_login(
         (LoginRefusal::OverQuota, Decoder::Resp(_)) => {
             return CommandPlan::Data(OVER_QUOTA.into());
         }
+        // As data, the error is counted.
+        (_, Decoder::Resp(_)) => return CommandPlan::data(|data| data.error(WRONG_PASSWORD)),
         (LoginRefusal::OverQuota, Decoder::Http(decoder)) => decoder.refuse_for_quota(),
         // Otherwise a client could make unlimited guesses at the last password.
         (_, Decoder::Http(decoder)) => decoder.forget_password(),

@@ -25,8 +25,8 @@ const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 pub const UNLOGGED: &str = "MISCONF Errors writing to the AOF file: not performed";
 const BUSY: &str = "TRYAGAIN too much waits for other nodes, not performed";
 
-pub(super) const WRONG_PASSWORD: &str =
-    "WRONGPASS invalid username-password pair or user is disabled.";
+/// The error for a refused login.
+pub const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
 /// Writes the reply to one request.
 #[inline]

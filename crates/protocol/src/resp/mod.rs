@@ -40,7 +40,8 @@ pub use decode::{
     ValueOptions, Watched, dry_run, ends_pause,
 };
 pub use encode::{
-    OUT_OF_MEMORY, UNLOGGED, encode, encode_admin, encode_data, encode_list_of, encode_no_list,
+    OUT_OF_MEMORY, UNLOGGED, WRONG_PASSWORD, encode, encode_admin, encode_data, encode_list_of,
+    encode_no_list,
 };
 pub(super) use encode::{encode_further_part, encode_gathered};
 pub use reply::{RedisReply, RespValue, Unread};
