@@ -341,6 +341,16 @@ fn compare_with_redis(batches: usize, batch: impl Fn(&mut Random) -> Vec<Vec<Str
 }
 
 #[test]
+fn zscan_returns_a_small_sorted_set_whole_and_in_order() {
+    let server = crate::scripting::start(&[]);
+    let run = |command: &str| crate::rollback::run(&mut server.connect(), command);
+    let members = Vec::from_iter((0..128).map(|number| format!("{number:064}")));
+    let scored = members.iter().enumerate().map(|(score, member)| format!(" {score} {member}"));
+    assert_eq!(run(&format!("ZADD z{}", String::from_iter(scored))), ":128");
+    assert_eq!(run("ZSCAN z 0 NOSCORES"), format!("0 {}", members.join(" ")));
+}
+
+#[test]
 fn bitop_selects_bits_and_a_union_counts_its_sources() {
     use crate::rollback::{exec, run};
     let server = crate::scripting::start(&[]);

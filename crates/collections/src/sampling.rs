@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use crate::CollectionContext;
 use crate::command_context::{
     CommandContext, NOT_AN_INTEGER, OUT_OF_RANGE, Outcome, SYNTAX, reply_text,
 };
 use crate::layout::{is_live, member, score, string, value};
 use crate::memory::Memory;
 use crate::scores::written;
+use crate::sequence::Sequence;
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
 use ringlane_types::data::DataWriter;
@@ -16,6 +18,8 @@ use ringlane_types::limit_errors;
 
 /// Maximum elements per scan call, regardless of `COUNT`.
 const SCANNED_MAX: usize = 2048;
+/// The stored size of a score with a member of 64 bytes, the default limit of Redis' listpack.
+const SHORT_RANKED_BYTES: usize = 73;
 /// A cursor is a 48-bit hash plus a signature of the seed, small enough to be exact in a double.
 const HASHES: u64 = 1 << 48;
 const CURSOR_SIGNATURES: u64 = 32;
@@ -167,12 +171,14 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         // Short elements grow when encoded in a reply, and the last block may be large.
         let step = (count.min(SCANNED_MAX), context.reply_bytes_max / 16, context.seed);
         let is_ranking = value_type == ValueType::SortedSet;
-        let next = if is_ranking && collection.elements.is_packed() {
-            collection.elements.scan(cursor, step, *memory, |element| {
+        let next = if is_ranking && is_scanned_whole(&collection.elements, context, step.1) {
+            collection.elements.visit(0, *memory, |element| {
                 visit(member(element), &mut |reply| {
                     reply.bytes(written(score(element)).as_bytes())
                 });
-            })
+                true
+            });
+            0
         } else {
             let elements = if is_ranking { &collection.scores } else { &collection.elements };
             elements.scan(cursor, step, *memory, |element| {
@@ -196,6 +202,13 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.reply.0.extend_from_slice(&found);
         Ok(())
     }
+}
+
+/// Whether ZSCAN returns all of a sorted set, in the order of its scores, as for Redis' listpack.
+fn is_scanned_whole(ranked: &Sequence, context: &CollectionContext, bytes_max: usize) -> bool {
+    ranked.is_packed()
+        || ranked.count() <= context.thresholds.zset_entries as usize
+            && ranked.bytes() <= bytes_max.min(ranked.count() * SHORT_RANKED_BYTES)
 }
 
 fn visit(reply: &mut DataWriter<'_>, value_type: ValueType, element: &[u8], with_more: bool) {
