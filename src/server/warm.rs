@@ -342,7 +342,14 @@ fn judge(
         is_level_with_log: old.cores.iter().all(PersistentMemory::was_closed)
             && marks::is_all_saved_by(config, old.header.mark),
     };
-    old.header.judge(terms, &given)
+    let used = old.header.judge(terms, &given)?;
+    if old.cores.iter().any(|it| it.check().is_ok() && it.has_inexact_expiry()) {
+        log::warn!(kind = "memory";
+            "warm restart: expiry times more than 20 days ahead are rounded down to a second, and \
+             capped at 68 years"
+        );
+    }
+    Ok(used)
 }
 
 fn create(holder: &Holder, header: MemoryHeader) -> io::Result<Mapped> {

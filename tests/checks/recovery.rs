@@ -160,7 +160,12 @@ impl<'c> Run<'c> {
         self.pipeline.iter().for_each(|write| reference.execute(write, None));
         let history = reference.into_history();
         let mut recovered = contents::read_all(&mut self.deployment.connect(), history.items());
-        if self.setup.mode.may_discard_shards() && self.deployment.has_discarded_shard() {
+        let shifted = contents::undo_expiry_shifts(&mut recovered);
+        // The log is complete only when the node has stopped.
+        let may_discard = self.setup.mode.may_discard_shards();
+        let needs_log = may_discard || !shifted.is_empty();
+        let log = if needs_log { self.deployment.stop() } else { String::new() };
+        if may_discard && log.contains("in the middle of a write") {
             // The node has said so, and goes back to its last snapshot, or to no keys at all.
             report.count("discarded memory");
             self.promised = self.saved;
@@ -168,9 +173,11 @@ impl<'c> Run<'c> {
                 recovered.remove(&history::Item::Libraries);
             }
         }
-        let shifted = contents::undo_expiry_shifts(&mut recovered);
-        if !shifted.is_empty() {
-            report.fail("a distant expiry time moves closer", format!("{shifted:?}"));
+        if !shifted.is_empty() && !log.contains("capped at 68 years") {
+            report.fail(
+                "a distant expiry time moves closer without a warning",
+                format!("{shifted:?}"),
+            );
         }
         for (kind, detail) in history.judge(&recovered, self.promised) {
             report.fail(kind, detail);

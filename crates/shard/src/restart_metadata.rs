@@ -58,6 +58,8 @@ pub(super) enum Word {
     TombstonesNewest = 18,
     /// 1 while the writes of a pipeline are on their way from this core to several shards.
     AmidPipeline = 20,
+    /// 1 if this process has stored an expiry time that is exact only on its heap.
+    HasInexactExpiry = 21,
     /// The state of flushes, 34 words.
     Flush = 32,
     /// The words from here on describe the whole node, and stay when the items are dropped: which

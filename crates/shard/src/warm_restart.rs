@@ -85,6 +85,7 @@ impl Shard {
             (restart_metadata.take_summary(), restart_metadata.get(Word::Eviction));
         let doubts = restart_metadata.get(Word::Doubts);
         restart_metadata.set(Word::Doubts, doubts + 1);
+        restart_metadata.set(Word::HasInexactExpiry, 0);
         let taken =
             if summary.is_empty() { self.items.recover() } else { self.items.resume(&summary) };
         taken

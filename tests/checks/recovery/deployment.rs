@@ -145,12 +145,6 @@ impl Deployment {
         }
     }
 
-    /// Whether the last start discarded a shard of the warm-restart memory. This stops the node,
-    /// because only then is its log complete.
-    pub fn has_discarded_shard(&mut self) -> bool {
-        self.stop().contains("in the middle of a write")
-    }
-
     /// Runs the manual's backup commands for each node, with the node's paths and address.
     pub fn back_up(&self) {
         let manual = fs::read_to_string(repository().join("docs/persistence.md")).unwrap();

@@ -1,12 +1,13 @@
 //! Keeps the part of a distant expiry time that an item's four-byte code omits.
 //!
 //! Only a page that holds such an item has a table, with two bytes for each chunk. The tables are on
-//! the heap, so a warm restart rounds these expiry times down to a second.
+//! the heap, so a warm restart rounds these expiry times down to a second, and logs a warning.
 
 use std::collections::BTreeMap;
 
 use super::Slab;
 use crate::item;
+use crate::restart_metadata::Word;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Deadline;
 
@@ -49,6 +50,9 @@ impl Slab {
     /// Records the deadline of an item whose coarse code stands for `coded`.
     #[cold]
     pub(crate) fn set_distant_deadline(&mut self, item: ItemRef, coded: Deadline, exact: Deadline) {
+        if let Some(restart_metadata) = self.restart_metadata.as_mut().filter(|_| exact != coded) {
+            restart_metadata.set(Word::HasInexactExpiry, 1);
+        }
         let (page, chunk) = self.chunk_number(item);
         let chunks = self.classes[usize::from(self.class_of(item))].chunks_per_page;
         if self.deadlines.len() <= page {

@@ -161,6 +161,11 @@ impl PersistentMemory {
         self.restart_metadata.get(Word::AmidPipeline) != 0
     }
 
+    /// Whether the items may have distant expiry times that the memory holds only approximately.
+    pub fn has_inexact_expiry(&self) -> bool {
+        self.restart_metadata.get(Word::HasInexactExpiry) != 0
+    }
+
     /// Marks the memory as caught in a change that also involved other shards.
     pub fn condemn(&mut self) {
         self.restart_metadata.unsettle();
