@@ -12,7 +12,8 @@ pub fn start(flags: &[&str]) -> Server {
 pub fn reply(client: &mut Client) -> String {
     let line = client.line();
     match (line.as_bytes()[0], line[1..].parse::<usize>()) {
-        (b'*', Ok(count)) => Vec::from_iter((0..count).map(|_| reply(client))).join(" "),
+        (b'*' | b'>', Ok(count)) => Vec::from_iter((0..count).map(|_| reply(client))).join(" "),
+        (b'%', Ok(count)) => Vec::from_iter((0..2 * count).map(|_| reply(client))).join(" "),
         (b'$', Ok(bytes)) => String::from_utf8_lossy(&client.take(bytes + 2)[..bytes]).into(),
         _ => line,
     }

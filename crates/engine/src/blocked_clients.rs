@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_is_kept_for_its_readers_until_they_answer_or_their_turn_ends() {
+    fn a_stream_is_kept_for_its_readers_until_they_reply_or_their_turn_ends() {
         let (mut lists, stock) = (BlockedClients::default(), Some((Stream, 1)));
         let list = |lists: &mut BlockedClients| {
             lists.list(&key(), waiter(1, None), (Stream, None), Instant::default());
@@ -341,11 +341,11 @@ mod tests {
         assert_eq!(called(&mut lists, stock, 0), [1]);
         assert!(!lists.has_woken(&key()), "nothing was added");
         list(&mut lists);
-        for (answers, millis) in [(true, 1), (false, 500)] {
+        for (replies, millis) in [(true, 1), (false, 500)] {
             lists.record_change(&key(), Instant::default());
             assert_eq!(called(&mut lists, stock, 0), [1]);
             assert!(lists.has_woken(&key()));
-            if answers {
+            if replies {
                 list(&mut lists);
             }
             assert!(called(&mut lists, stock, millis).is_empty());

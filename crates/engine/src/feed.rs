@@ -3,7 +3,7 @@
 
 use arrayvec::ArrayVec;
 
-use crate::micro_clock::{is_time, time_reply};
+use crate::micro_clock::with_micros;
 use crate::multi_key::MultiKey;
 use crate::storage::{CLUSTERED, STANDALONE};
 use crate::{
@@ -119,12 +119,9 @@ impl Engine {
                         session.spend(quantum::of_reply(consumed, bytes.len()));
                         let command = &input[at - consumed..at];
                         let called = self.commands.replied(&session.decoder, command, bytes);
-                        if session.redis_decoder().is_some_and(|it| is_time(it, bytes)) {
-                            let time = time_reply(self.micro_clock.read(context.now));
-                            session.reply(out, |out| out.bytes(&time));
-                        } else {
-                            session.reply(out, |out| out.bytes(bytes));
-                        }
+                        let micros = || self.micro_clock.read(context.now);
+                        let bytes = with_micros(session.redis_decoder(), bytes, micros);
+                        session.reply(out, |out| out.bytes(&bytes));
                         if let Some(command) = called {
                             timing::report_call(command, b"", &session.pipeline, outbox);
                         }

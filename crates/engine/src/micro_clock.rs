@@ -4,6 +4,7 @@
 //! the members of a rate limiter's sorted set, so each reading is a microsecond after the last one
 //! unless the clock has advanced further.
 
+use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use ringlane_protocol::resp::{RespCommand, RespDecoder};
@@ -29,15 +30,21 @@ impl MicroClock {
     }
 }
 
-/// Whether `reply` is the decoder's reply to TIME, which has whole milliseconds.
+/// The decoder's `reply` to its last command. That to TIME gets the microseconds that `read` returns.
 #[inline]
-pub(crate) fn is_time(decoder: &RespDecoder, reply: &[u8]) -> bool {
-    decoder.last_command() == Some(RespCommand::Time) && reply.starts_with(b"*")
+pub(crate) fn with_micros<'r>(
+    decoder: Option<&RespDecoder>,
+    reply: &'r [u8],
+    read: impl FnOnce() -> u64,
+) -> Cow<'r, [u8]> {
+    match decoder.and_then(RespDecoder::last_command) {
+        Some(RespCommand::Time) if reply.starts_with(b"*") => time_reply(read()).into(),
+        _ => reply.into(),
+    }
 }
 
-/// The reply to TIME.
 #[cold]
-pub(crate) fn time_reply(micros: u64) -> Vec<u8> {
+fn time_reply(micros: u64) -> Vec<u8> {
     let mut reply = Vec::new();
     let writer = &mut DataWriter(&mut reply);
     writer.list(2);

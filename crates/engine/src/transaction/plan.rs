@@ -127,7 +127,7 @@ impl Transaction {
     }
 
     /// Makes the next request, which is for `core`, execute after all earlier requests.
-    pub(super) fn follow_earlier_requests(&mut self, core: u32) {
+    pub(super) fn order_next_request(&mut self, core: u32) {
         let is_last = match &self.plan {
             Some(plan) => {
                 matches!(plan.steps.last(), Some(PlanStep::Requests { core: last, .. }) if *last == core)

@@ -254,7 +254,7 @@ impl Planner<'_> {
         // The executing core applies the database mapping that is current then.
         self.router.adjust(&mut request, &DatabaseMap::default(), context.now);
         if self.router.orders_events && request.operation.may_change() {
-            transaction.follow_earlier_requests(core);
+            transaction.order_next_request(core);
         }
         if is_relative || time.is_none() && time_of(&request.operation).is_some() {
             let part = transaction.part(core);

@@ -9,7 +9,7 @@ use super::dependent::Dependent;
 use super::split_read;
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::defer::write_reply;
-use crate::micro_clock::{is_time, time_reply};
+use crate::micro_clock::with_micros;
 use crate::{BoundedOutput, Engine, Outbox, Session, Stop, quantum};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{
@@ -134,12 +134,15 @@ impl Engine {
         session: &mut Session,
         command: &[u8],
         reply: ImmediateReply<'_>,
+        (now, micros): (Instant, &mut Option<u64>),
         out: &mut impl BoundedOutput,
     ) {
         if let ImmediateReply::Bytes(bytes) = reply {
             session.spend(quantum::of_reply(command.len(), bytes.len()));
             self.commands.replied(&session.decoder, command, bytes);
-            session.reply(out, |out| out.bytes(bytes));
+            let read = || *micros.get_or_insert_with(|| self.micro_clock.read(now));
+            let bytes = with_micros(session.redis_decoder(), bytes, read);
+            session.reply(out, |out| out.bytes(&bytes));
         }
     }
 
@@ -172,21 +175,9 @@ impl Engine {
                 self.commands.end(Failure::of(&reply_context.form, &response));
                 write_reply(&reply_context, &response, &mut session.pipeline, context.now, out);
             }
-            Step::Reply { consumed, reply: ImmediateReply::Bytes(reply), .. }
-                if is_time(resp(&mut session.decoder), reply) =>
-            {
-                *position += consumed;
-                let time = time_reply(*micros.get_or_insert_with(|| self.micro_clock.read(now)));
-                self.reply_immediately(
-                    session,
-                    &rest[..consumed],
-                    ImmediateReply::Bytes(&time),
-                    out,
-                );
-            }
             Step::Reply { consumed, reply, .. } => {
                 *position += consumed;
-                self.reply_immediately(session, &rest[..consumed], reply, out);
+                self.reply_immediately(session, &rest[..consumed], reply, (now, micros), out);
             }
             Step::Channel { consumed, command, reply_context } => {
                 if !reply_to_published(session, (command, &reply_context), transaction, out)

@@ -13,7 +13,7 @@ use ringlane_types::key::Database;
 use super::super::tour::Tour;
 use super::{ScriptCall, ScriptHost};
 use crate::admission::check_admin;
-use crate::micro_clock::{is_time, time_reply};
+use crate::micro_clock::with_micros;
 use crate::quantum;
 use ringlane_protocol::pipeline::Pipeline;
 use ringlane_protocol::resp::{ChannelCommand, RespCommand, RespDecoder, RespForm, RespQuery};
@@ -342,21 +342,14 @@ impl Runner {
                 let Request { key, operation, .. } =
                     request.with_reply_limit(ReplyLimit::of(host.memory_bytes()));
                 record_read(&mut self.reads, self.form, key);
-                return ProgramStep::Ask(Ask {
-                    key,
-                    database: Some(database),
-                    operation,
-                    reported: EventOverride::AsUsual,
-                    completes_change: false,
-                });
+                let (database, reported) = (Some(database), EventOverride::AsUsual);
+                let ask = Ask { key, database, operation, reported, completes_change: false };
+                return ProgramStep::Ask(ask);
             }
-            Step::Reply { reply: ImmediateReply::Bytes(bytes), .. }
-                if is_time(&self.decoder, bytes) =>
-            {
-                let micros = self.micros.get_or_insert_with(|| host.micro_clock.read(self.now));
-                out.extend(time_reply(*micros));
+            Step::Reply { reply: ImmediateReply::Bytes(bytes), .. } => {
+                let read = || *self.micros.get_or_insert_with(|| host.micro_clock.read(self.now));
+                out.extend_from_slice(&with_micros(Some(&self.decoder), bytes, read));
             }
-            Step::Reply { reply: ImmediateReply::Bytes(bytes), .. } => out.extend_from_slice(bytes),
             Step::Reply { .. } => {}
             Step::Channel { .. } if self.messages.len() + rest.len() > host.memory_bytes() => {
                 DataWriter(out).error("OOM the messages of a script exceed --script-memory");
