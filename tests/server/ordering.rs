@@ -414,3 +414,14 @@ fn notifications_and_messages_arrive_in_the_order_of_their_commands() {
         }
     }
 }
+
+#[test]
+fn a_pipeline_takes_effect_although_its_client_closes_without_reading() {
+    let server = start(&THREADS);
+    let increments = TAGS.map(|key| format!("INCR {key}")).join("; ");
+    let transaction = format!("MULTI; {increments}; EXEC");
+    send(&mut server.connect(), &[&*transaction; 50].join("; "));
+    server.wait_for("all transactions", |it| {
+        run(&mut it.connect(), &format!("GET {}", TAGS[0])) == "50"
+    });
+}

@@ -410,7 +410,7 @@ impl BlockedClient {
     /// once.
     fn has_left(&self, clients: &mut Clients) -> bool {
         let ended = if self.is_listed { Life::HalfClosed } else { Life::Aborted };
-        clients.named(self.to.token).is_none_or(|connection| connection.life >= ended)
+        clients.named(self.to.token).is_none_or(|it| it.life >= ended || it.life == Life::Gone)
     }
 
     /// Whether a client that has found a long element still waits for the memory to take it.

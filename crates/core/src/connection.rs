@@ -343,7 +343,7 @@ impl Connection {
         self.receive != Receive::IntoItem
             && match self.life {
                 Life::Open => false,
-                Life::HalfClosed => {
+                Life::HalfClosed | Life::Gone => {
                     let waits = self.lists.contains(List::AwaitingStep);
                     self.input != Input::HeldBack && !waits && is_sent()
                 }
@@ -395,6 +395,16 @@ impl Connection {
         self.life == Life::Aborted
     }
 
+    /// Records that the socket has failed, usually because the client has closed it without reading.
+    /// As in Redis, a short pipeline that has arrived still takes effect.
+    #[cold]
+    pub(super) fn record_failure(&mut self) {
+        let has_requests = !self.pending.is_empty() || self.session.pipeline.has_writes();
+        let goes_on =
+            has_requests && self.pending.len() <= ORPHANED_BYTES_MAX && self.life <= Life::Gone;
+        self.life.advance(if goes_on { Life::Gone } else { Life::Aborted });
+    }
+
     /// Closes at once: also shuts down both directions, so that the kernel completes an armed
     /// receive.
     pub(super) fn abort(&mut self) {
@@ -411,6 +421,8 @@ const DEFERRED_BYTES_MAX: usize = 32 << 10;
 const LONG_PIPELINE_BYTES: usize = 1 << 20;
 /// The unit, in bytes, in which collected replies are counted.
 const COLLECTED_UNIT: usize = 64 << 10;
+/// Maximum buffered input that still executes after its client has gone.
+const ORPHANED_BYTES_MAX: usize = 64 << 10;
 
 #[cfg(test)]
 mod tests {

@@ -124,7 +124,7 @@ impl Sending {
                 return self.long.push_back((token, output, from));
             }
             SendOutcome::Whole => {}
-            SendOutcome::Failed(_) => connection.life.advance(Life::Aborted),
+            SendOutcome::Failed(_) => connection.record_failure(),
         }
         self.end_send(core, token, output);
     }

@@ -128,6 +128,8 @@ pub(crate) enum Life {
     Open,
     /// The client will send no more. The requests that it has sent still get their replies.
     HalfClosed,
+    /// The client has gone. The requests that it has sent still execute, and their replies are lost.
+    Gone,
     /// Closes once all due replies are sent. Further input is ignored.
     Draining,
     /// Closes at once: nothing can be sent any more.

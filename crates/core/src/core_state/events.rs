@@ -86,7 +86,7 @@ impl CoreState {
             ReceiveEnd::EndOfStream => connection.life.advance(Life::HalfClosed),
             ReceiveEnd::NoBuffers => self.clients.record_starved(token.index),
             ReceiveEnd::Cancelled => {}
-            ReceiveEnd::Failed => connection.life.advance(Life::Aborted),
+            ReceiveEnd::Failed => connection.record_failure(),
         }
         self.clients.mark_dirty(token.index);
         true
