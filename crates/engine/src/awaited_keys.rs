@@ -12,7 +12,7 @@ use ringlane_protocol::ReplyForm;
 use ringlane_types::call::KeyCommand;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
-use ringlane_types::request::Operation;
+use ringlane_types::request::{Operation, Request};
 
 /// Keys that share a slot with an awaited key are only slower.
 const SLOTS: usize = 1 << 14;
@@ -59,6 +59,14 @@ impl AwaitedKeys {
             && matches!(asked.reply_context.form, ReplyForm::Resp(_))
             && self.may_contain(asked.request.hash)
     }
+}
+
+/// Whether two requests add to one key in the same way. Only the last of such a series waits for the
+/// hand-over, or a pipeline of pushes would advance by one job for each woken client.
+pub(crate) fn is_same_push(request: &Request<'_>, next: &Request<'_>) -> bool {
+    matches!((request.operation, next.operation), (Operation::Call(one), Operation::Call(other))
+        if one.function == other.function && one.is_short_write() && one.function.may_grow())
+        && request.hash == next.hash
 }
 
 impl Engine {

@@ -173,11 +173,11 @@ impl Engine {
 
     /// Whether a request must be put off until a blocked client has taken its elements.
     #[inline]
-    pub(super) fn yields_to_blocked(&self, request: &Request<'_>) -> bool {
-        self.storage.shard.is_promised(request.hash)
-            && self.storage.cluster.is_none()
-            && request.operation.is_on_collection()
-            && !request.operation.is_short_write()
+    pub(super) fn yields_to_blocked(&mut self, request: &Request<'_>) -> bool {
+        let (operation, cluster) = (&request.operation, &self.storage.cluster);
+        self.storage.shard.holds_back(request.hash, || {
+            cluster.is_none() && operation.is_on_collection() && !operation.is_short_write()
+        })
     }
 
     /// Executes or forwards a request that may have to wait for other requests of its connection.

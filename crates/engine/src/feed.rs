@@ -3,6 +3,7 @@
 
 use arrayvec::ArrayVec;
 
+use crate::awaited_keys::is_same_push;
 use crate::micro_clock::with_micros;
 use crate::multi_key::MultiKey;
 use crate::storage::{CLUSTERED, STANDALONE};
@@ -439,8 +440,8 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) {
-        let pipeline = &mut session.pipeline;
-        for asked in batch {
+        let (pipeline, mut batch) = (&mut session.pipeline, batch.iter_mut().peekable());
+        while let Some(asked) = batch.next() {
             let is_here = asked.owner == self.router.core();
             self.traffic.taken += 1;
             self.traffic.forwarded += u64::from(!is_here);
@@ -450,6 +451,7 @@ impl Engine {
             let value_bytes = if order.is_serial()
                 && !reply_context.form.is_among_keys()
                 && self.awaited_keys().is_some_and(|keys| keys.could_be_passed_by(asked))
+                && !batch.peek().is_some_and(|next| is_same_push(request, &next.request))
             {
                 if !is_here {
                     self.storage.hooks.record_awaited(pipeline.end(), request);

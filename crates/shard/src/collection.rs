@@ -74,6 +74,8 @@ pub(super) struct Collections {
     /// The keys whose elements a blocked client is about to take.
     promised: HashMap<KeyHash, ready_keys::Promise>,
     fill_count: u64,
+    /// The keys for which a command has yielded to a blocked client, each with its fills since.
+    contested: HashMap<KeyHash, u8>,
     /// Awaited keys that received elements.
     filled: Vec<KeyBuf>,
 
@@ -117,6 +119,7 @@ impl Collections {
             awaited: HashSet::new(),
             promised: HashMap::new(),
             fill_count: 0,
+            contested: HashMap::new(),
             filled: Vec::new(),
 
             lent: None,

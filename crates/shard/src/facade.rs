@@ -687,10 +687,11 @@ impl Shard {
         self.collections.has_promises()
     }
 
-    /// Whether a key is [promised](Shard::promise_elements).
+    /// Whether a command must try again later because its key is [promised](Shard::promise_elements).
+    /// `yields` says whether the command could see or take elements.
     #[inline]
-    pub fn is_promised(&self, hash: KeyHash) -> bool {
-        self.collections.is_promised(hash)
+    pub fn holds_back(&mut self, hash: KeyHash, yields: impl FnOnce() -> bool) -> bool {
+        self.collections.may_hold_back() && yields() && self.collections.holds_back(hash)
     }
 
     /// A number that grows whenever a key with blocked clients gets elements.

@@ -37,7 +37,7 @@ impl Participant<'_> {
             }
             budget.spend(1);
             let request = decoded(message, self.router.databases());
-            if self.storage.shard.is_promised(request.hash) && !is_woken && yields(&request) {
+            if self.storage.shard.holds_back(request.hash, || !is_woken && yields(&request)) {
                 // It starts again, after the blocked client.
                 transaction.verdict = Verdict::NeedsCapacity(transaction.granted);
                 return Ok(());

@@ -11,9 +11,13 @@ use ringlane_types::key::KeyBuf;
 use ringlane_types::request::{Operation, Request};
 use ringlane_types::time::Instant;
 
-/// A key that is filled more often without a pause in its promise is open to all commands again.
-/// They would starve otherwise, as on a semaphore with more clients than tokens.
-const FILLS_MAX: u8 = 8;
+/// A command yields to blocked clients until its key has been filled this often. It would starve
+/// otherwise, as on a semaphore with more clients than tokens.
+const YIELDED_FILLS_MAX: u8 = 8;
+/// Maximum keys with commands that yield. A command whose client has left keeps its entry.
+const CONTESTED_MAX: usize = 1024;
+/// A push does not wait for a promise that has lasted for more fills than this.
+const FILLS_MAX: u8 = 64;
 
 /// A key's elements are meant for a blocked client.
 pub(super) struct Promise {
@@ -66,8 +70,21 @@ impl Collections {
     }
 
     #[inline]
-    pub(crate) fn is_promised(&self, hash: KeyHash) -> bool {
-        self.has_promises() && self.promised.get(&hash).is_some_and(|it| it.fills <= FILLS_MAX)
+    pub(crate) fn may_hold_back(&self) -> bool {
+        self.has_promises() || !self.contested.is_empty()
+    }
+
+    #[cold]
+    pub(crate) fn holds_back(&mut self, hash: KeyHash) -> bool {
+        if self.contested.len() >= CONTESTED_MAX {
+            self.contested.clear();
+        }
+        let must_yield = self.promised.contains_key(&hash)
+            && *self.contested.entry(hash).or_default() < YIELDED_FILLS_MAX;
+        if !must_yield {
+            self.contested.remove(&hash);
+        }
+        must_yield
     }
 
     /// Takes an awaited key that has received elements or lost its stream.
@@ -102,6 +119,7 @@ impl Collections {
             self.filled.push(request.full_key().into());
             let promise = self.promise(request.hash);
             promise.fills = promise.fills.saturating_add(1);
+            self.contested.entry(request.hash).and_modify(|fills| *fills = fills.saturating_add(1));
         }
     }
 }
