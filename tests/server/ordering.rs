@@ -437,3 +437,14 @@ fn a_pipeline_takes_effect_although_its_client_closes_without_reading() {
         run(&mut it.connect(), &format!("GET {}", TAGS[0])) == "50"
     });
 }
+
+#[test]
+fn a_subscriber_gets_its_own_message_next_and_one_event_for_a_copy() {
+    let server = start(&["--notify-keyspace-events", "Eg"]);
+    let client = &mut server.connect();
+    pipeline(client, "SET a 1 EX 100; HELLO 3; SUBSCRIBE own; PSUBSCRIBE __keyevent@0__:*");
+    assert_eq!(pipeline(client, "PUBLISH own 1; PING"), [":1", "message own 1"]);
+    assert_eq!(reply(client), "+PONG");
+    pipeline(&mut server.connect(), "COPY a b; DEL a");
+    assert!(reply(client).ends_with(":copy_to b") && reply(client).ends_with(":del a"));
+}

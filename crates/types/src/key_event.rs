@@ -272,7 +272,9 @@ impl KeyChange {
 
     /// The events, in Redis' order.
     pub fn events(self) -> impl Iterator<Item = KeyEvent> {
-        let expires = self.sets_deadline.then_some(KeyEvent::Expire);
+        use KeyEvent::{CopyTo, MoveTo, RenameTo};
+        let keeps_deadline = matches!(self.event, CopyTo | MoveTo | RenameTo);
+        let expires = (self.sets_deadline && !keeps_deadline).then_some(KeyEvent::Expire);
         let then = expires.or(self.is_emptied.then_some(KeyEvent::Deleted));
         let (event, then) = match self.event {
             KeyEvent::XAddAndTrim => (KeyEvent::XAdd, Some(KeyEvent::XTrim)),

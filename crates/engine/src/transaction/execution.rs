@@ -416,6 +416,10 @@ impl Engine {
                     }
                     session.upcoming = InputState::Request;
                     resp(&mut session.decoder).record_replied(execution.form.command);
+                    // The client's own messages precede the reply to its next command.
+                    if session.subscriber.is_some() {
+                        self.deliver(session, out);
+                    }
                     return None;
                 }
             }
