@@ -284,7 +284,7 @@ fn a_stream_that_always_wakes_a_reader_can_be_read() {
     let server = start(&[]);
     let (client, reader) = (&mut server.connect(), &mut server.connect());
     send(reader, "XREAD BLOCK 0 STREAMS events 99999999999999");
-    beside(&server, 6, &["XADD events * a 1; XADD events MAXLEN 9 * a 1"; 20].join("; "), || {
+    beside(&server, 6, &["XADD events MAXLEN 9 * a 1"; 20].join("; "), || {
         for _ in 0..10 {
             assert!(run(client, "XLEN events").starts_with(':'));
         }

@@ -400,8 +400,11 @@ impl Connection {
     #[cold]
     pub(super) fn record_failure(&mut self) {
         let has_requests = !self.pending.is_empty() || self.session.pipeline.has_writes();
-        let goes_on =
-            has_requests && self.pending.len() <= ORPHANED_BYTES_MAX && self.life <= Life::Gone;
+        // Long replies, and those of commands about the node, would be written for nobody.
+        let is_short = self.pending.len() <= ORPHANED_BYTES_MAX
+            && !self.is_output_full()
+            && self.input != Input::AwaitingNode;
+        let goes_on = has_requests && is_short;
         self.life.advance(if goes_on { Life::Gone } else { Life::Aborted });
     }
 

@@ -65,7 +65,7 @@ impl AwaitedKeys {
 /// hand-over, or a pipeline of pushes would advance by one job for each woken client.
 pub(crate) fn is_same_push(request: &Request<'_>, next: &Request<'_>) -> bool {
     matches!((request.operation, next.operation), (Operation::Call(one), Operation::Call(other))
-        if one.function == other.function && one.is_short_write() && one.function.may_grow())
+        if one.function == other.function && one.is_short_write() && other.is_short_write() && one.function.may_grow())
         && request.hash == next.hash
 }
 

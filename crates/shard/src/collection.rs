@@ -74,8 +74,8 @@ pub(super) struct Collections {
     /// The keys whose elements a blocked client is about to take.
     promised: HashMap<KeyHash, ready_keys::Promise>,
     fill_count: u64,
-    /// The keys for which a command has yielded to a blocked client, each with its fills since.
-    contested: HashMap<KeyHash, u8>,
+    /// The keys for which a command has yielded to a blocked client.
+    contested: HashMap<KeyHash, ready_keys::Contest>,
     /// Awaited keys that received elements.
     filled: Vec<KeyBuf>,
 

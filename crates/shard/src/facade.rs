@@ -691,7 +691,7 @@ impl Shard {
     /// `yields` says whether the command could see or take elements.
     #[inline]
     pub fn holds_back(&mut self, hash: KeyHash, yields: impl FnOnce() -> bool) -> bool {
-        self.collections.may_hold_back() && yields() && self.collections.holds_back(hash)
+        self.collections.has_promises() && yields() && self.collections.holds_back(hash)
     }
 
     /// A number that grows whenever a key with blocked clients gets elements.

@@ -11,7 +11,7 @@ use ringlane_types::key::KeyBuf;
 use ringlane_types::request::{Operation, Request};
 use ringlane_types::time::Instant;
 
-/// A command yields to blocked clients until its key has been filled this often. It would starve
+/// Commands yield to blocked clients until their key has been filled this often. They would starve
 /// otherwise, as on a semaphore with more clients than tokens.
 const YIELDED_FILLS_MAX: u8 = 8;
 /// Maximum keys with commands that yield. A command whose client has left keeps its entry.
@@ -25,6 +25,15 @@ pub(super) struct Promise {
     since: u64,
     /// How often the key has been filled since.
     fills: u8,
+}
+
+/// Commands have yielded to each of a key's latest promises.
+#[derive(Default)]
+pub(super) struct Contest {
+    /// How often the key has been filled since the first of them did.
+    fills: u8,
+    /// Whether one has yielded to the current promise.
+    has_yielded: bool,
 }
 
 impl Collections {
@@ -45,8 +54,11 @@ impl Collections {
     pub(crate) fn promise_elements(&mut self, hash: KeyHash, is_promised: bool) {
         if is_promised {
             self.promise(hash);
-        } else {
-            self.promised.remove(&hash);
+        } else if self.promised.remove(&hash).is_some()
+            && let Some(contest) = self.contested.get_mut(&hash)
+            && (contest.fills >= YIELDED_FILLS_MAX || !std::mem::take(&mut contest.has_yielded))
+        {
+            self.contested.remove(&hash);
         }
     }
 
@@ -69,22 +81,17 @@ impl Collections {
         !self.promised.is_empty()
     }
 
-    #[inline]
-    pub(crate) fn may_hold_back(&self) -> bool {
-        self.has_promises() || !self.contested.is_empty()
-    }
-
     #[cold]
     pub(crate) fn holds_back(&mut self, hash: KeyHash) -> bool {
+        if !self.promised.contains_key(&hash) {
+            return false;
+        }
         if self.contested.len() >= CONTESTED_MAX {
             self.contested.clear();
         }
-        let must_yield = self.promised.contains_key(&hash)
-            && *self.contested.entry(hash).or_default() < YIELDED_FILLS_MAX;
-        if !must_yield {
-            self.contested.remove(&hash);
-        }
-        must_yield
+        let contest = self.contested.entry(hash).or_default();
+        contest.has_yielded = true;
+        contest.fills < YIELDED_FILLS_MAX
     }
 
     /// Takes an awaited key that has received elements or lost its stream.
@@ -119,7 +126,9 @@ impl Collections {
             self.filled.push(request.full_key().into());
             let promise = self.promise(request.hash);
             promise.fills = promise.fills.saturating_add(1);
-            self.contested.entry(request.hash).and_modify(|fills| *fills = fills.saturating_add(1));
+            self.contested
+                .entry(request.hash)
+                .and_modify(|it| it.fills = it.fills.saturating_add(1));
         }
     }
 }
