@@ -173,7 +173,9 @@ impl<'c> Run<'c> {
                 recovered.remove(&history::Item::Libraries);
             }
         }
-        if !shifted.is_empty() && !log.contains("capped at 68 years") {
+        // An earlier restart may have moved the time, and the log or a snapshot has kept that.
+        let is_warned = |log: &String| log.contains("capped at 68 years");
+        if !shifted.is_empty() && !is_warned(&log) && !is_warned(&self.deployment.earlier_logs) {
             report.fail(
                 "a distant expiry time moves closer without a warning",
                 format!("{shifted:?}"),

@@ -42,6 +42,8 @@ pub struct Deployment {
     memory: PathBuf,
     /// The addresses of a cluster's nodes.
     hosts: Vec<std::net::Ipv4Addr>,
+    /// What the standalone processes that have ended have logged.
+    pub earlier_logs: String,
 }
 
 impl Deployment {
@@ -54,6 +56,7 @@ impl Deployment {
             disk: scratch_dir(&name),
             memory: format!("/dev/shm/ringlane-test-{}-{name}", std::process::id()).into(),
             hosts: (0..mode.nodes).filter(|_| mode.nodes > 1).map(|_| loopback()).collect(),
+            earlier_logs: String::new(),
         };
         deployment.restart(setup.cores);
         deployment
@@ -116,7 +119,10 @@ impl Deployment {
         let addresses = self.addresses();
         match std::mem::replace(&mut self.processes, Processes::Down) {
             Processes::Down => {}
-            Processes::One(mut server) => server.assert_alive(),
+            Processes::One(mut server) => {
+                server.assert_alive();
+                self.earlier_logs += &server.log();
+            }
             Processes::Many(mut cluster) => {
                 cluster.nodes.iter_mut().for_each(Node::kill);
                 // The kernel closes a listener some time after its process has ended.
@@ -133,6 +139,7 @@ impl Deployment {
             Processes::One(mut server) => {
                 server.signal("TERM");
                 assert!(server.wait().success(), "the node stops with an error");
+                self.earlier_logs += &server.log();
                 server.log()
             }
             Processes::Many(mut cluster) => {
