@@ -317,12 +317,34 @@ impl Shard {
             self.items.remove_found(request.hash, *entry, old, &mut self.observers);
             self.put(request, None, put, now)
         } else {
-            self.put(request, Some(old), put, now)
+            self.put(request, Some(old), put, now).or_else(|| self.displace(request, old, put, now))
         };
         if let Some(placed) = &placed {
             self.allocator.inherit_frequency(placed.item, old, now, &mut self.items);
         }
         placed
+    }
+
+    /// Stores a value for which only the memory of the much longer `old` one is left, if the policy may
+    /// evict that. Under such a policy a short store must not fail: it may be one of an MSET.
+    #[cold]
+    fn displace(
+        &mut self,
+        request: &Request<'_>,
+        old: &Head,
+        put: &Put<'_>,
+        now: Instant,
+    ) -> Option<Head> {
+        let Content::Bytes(value) = put.content else { return None };
+        let needed = 2 * (value.len() + self.items.slab().page_bytes());
+        let is_freed = self.items.keys_in_use.is_empty() && !self.items.is_pinned(old.item);
+        (self.allocator.evicts_any_key()
+            && is_freed
+            && old.value_bytes(self.items.memory()) > needed)
+            .then_some(())?;
+        let entry = self.items.find_again(request.hash, old.item);
+        self.items.remove_found(request.hash, entry, old, &mut self.observers);
+        self.put(request, None, put, now)
     }
 
     /// Writes a new value into the chunk of the old one if it fits there.

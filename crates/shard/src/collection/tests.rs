@@ -364,3 +364,20 @@ fn a_piece_of_a_copy_may_be_longer_than_an_answer() {
     bench.ask("hash", KeyCommand::HExpire, &["100", "FIELDS", "1", &field]);
     assert_eq!(bench.ask("hash", KeyCommand::Dump, &["0"]).matches(&field).count(), 2);
 }
+
+#[test]
+fn a_string_replaces_a_list_that_has_all_the_memory() {
+    let (element, value) = ("e".repeat(1000), "v".repeat(3000));
+    let fill = |bench: &mut Bench, count: usize| {
+        let is_added = |number: &usize| {
+            bench.ask("key", KeyCommand::RPush, &[&element]) == format!(":{}", number + 1)
+        };
+        (0..count).take_while(is_added).count()
+    };
+    let count = fill(&mut Bench::new(Eviction::Lru, 4 << 20), usize::MAX);
+    let bench = &mut Bench::new(Eviction::Lru, 4 << 20);
+    assert_eq!((fill(bench, count), bench.shard.items.slab().pages_free()), (count, 0));
+    let store = Store { refusal_removes: false, ..Store::set(value.as_bytes()) };
+    assert!(bench.execute("key", Operation::Store(store)).starts_with("Stored"));
+    bench.shard.check_invariants();
+}
