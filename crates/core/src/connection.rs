@@ -404,7 +404,7 @@ impl Connection {
         let is_short = self.pending.len() <= ORPHANED_BYTES_MAX
             && !self.is_output_full()
             && self.input != Input::AwaitingNode;
-        let goes_on = has_requests && is_short;
+        let goes_on = has_requests && is_short && self.life != Life::Draining;
         self.life.advance(if goes_on { Life::Gone } else { Life::Aborted });
     }
 
@@ -448,6 +448,21 @@ mod tests {
             memory,
             Instant::default(),
         )
+    }
+
+    #[test]
+    fn only_a_short_pipeline_outlives_its_client() {
+        for (bytes, before, after) in [
+            (ORPHANED_BYTES_MAX, Life::Open, Life::Gone),
+            (ORPHANED_BYTES_MAX + 1, Life::Open, Life::Aborted),
+            (1, Life::Draining, Life::Aborted),
+        ] {
+            let mut connection = connection();
+            connection.pending.extend(&vec![b'x'; bytes]);
+            connection.life.advance(before);
+            connection.record_failure();
+            assert_eq!(connection.life, after, "{bytes} bytes");
+        }
     }
 
     #[test]

@@ -228,3 +228,23 @@ pub(crate) fn notify_flush(cx: &mut CoreContext<'_>, flushed: Databases) {
         pubsub.publish(ChannelKind::Channel, channel.as_bytes(), message.as_bytes());
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ringlane_testing::node::{NodeSettings, TestNode};
+
+    use super::*;
+
+    #[test]
+    fn too_many_lists_behind_a_missing_one_count_as_a_change_of_all_keys() {
+        let (node, mut changes) = (TestNode::new(NodeSettings::default()), KeyChanges::default());
+        for number in 1..=EARLY_MAX as u64 + 1 {
+            assert!(changes.lists.is_empty(), "list 0 is missing");
+            let mut keys = ChangedKeys::default();
+            keys.push(&ChangedKey { key: Key::from(b"key"), author: 0, change: None });
+            keys.set_number(number);
+            changes.take_changed_keys(&node.engines[0], keys);
+        }
+        assert!(changes.early.is_empty() && changes.lists[0].take_all());
+    }
+}

@@ -191,10 +191,10 @@ impl Table {
         (kind, name): (ChannelKind, &[u8]),
         limits: &PubSubLimits,
     ) -> Result<(), Refused> {
-        let known = self.find(kind, name);
-        if known.is_some_and(|channel| self.places.get(&(channel, subscriber)).is_some()) {
+        if self.contains(subscriber, kind, name) {
             return Ok(());
         }
+        let known = self.find(kind, name);
         let new_bytes = if known.is_some() { 0 } else { name.len() + CHANNEL_BYTES };
         if name.len() > NAME_BYTES_MAX {
             return Err(Refused::NameTooLong);

@@ -154,3 +154,38 @@ pub(crate) fn stock(
     };
     Some((value_type, count))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+
+    use super::*;
+    use crate::{Shard, ShardConfig};
+    use ringlane_types::hash::HashSecret;
+    use ringlane_types::request::Get;
+
+    fn shard() -> Shard {
+        Shard::new(&ShardConfig::tiny(), Rc::new(HashSecret::of_seed(7)), 0, 1)
+    }
+
+    #[test]
+    fn a_push_does_not_wait_for_a_promise_that_never_ends() {
+        let (mut shard, hash) = (shard(), KeyHash::from_bits(1));
+        let request = Request { key: b"key", hash, operation: Operation::Get(Get::INSPECT) };
+        for fills in 1..=FILLS_MAX + 1 {
+            shard.collections.await_elements(hash, true);
+            shard.collections.record_filled(&request);
+            assert_eq!(shard.oldest_promise().is_some(), fills <= FILLS_MAX);
+        }
+    }
+
+    #[test]
+    fn contested_keys_are_bounded() {
+        let mut shard = shard();
+        for hash in (0..=CONTESTED_MAX as u64).map(KeyHash::from_bits) {
+            shard.collections.promise_elements(hash, true);
+            assert!(shard.collections.holds_back(hash));
+        }
+        assert_eq!(shard.collections.contested.len(), 1);
+    }
+}
