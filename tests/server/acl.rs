@@ -282,7 +282,7 @@ fn connections_end_with_the_rights_of_their_user() {
     let log = scene.redis("root", "ACL LOG");
     assert!(
         log.contains(
-            ":2 $6 reason $3 key $7 context $8 toplevel $6 object $4 llen $8 username $3 new"
+            ":1 $6 reason $3 key $7 context $8 toplevel $6 object $1 b $8 username $3 new"
         ),
         "{log}"
     );

@@ -235,7 +235,7 @@ fn each_command_needs_the_rights_of_the_user() {
     server.wait_for("the log of refusals", |_| {
         let client = &mut server.connect();
         ask(client, &["AUTH", "secret"]);
-        ask(client, &["ACL", "LOG", "100"]).to_lowercase().contains("sunion")
+        ask(client, &["ACL", "LOG", "100"]).contains("reason channel context lua object other")
     });
 }
 

@@ -1,4 +1,4 @@
-//! Records the most recent denied logins and commands for `ACL LOG`, without keys or passwords.
+//! Records the most recent denied logins and commands for `ACL LOG`.
 
 use std::collections::VecDeque;
 
@@ -21,10 +21,19 @@ pub struct AuditLog {
 pub struct AuditEvent {
     /// `auth`, or the missing permission.
     pub reason: &'static str,
-    /// The refused command.
-    pub command: &'static str,
-    /// Empty if there is no such user.
+    /// `toplevel`, `multi` or `lua`.
+    pub context: &'static str,
+    /// The refused key or channel, or else the command.
+    pub object: Box<[u8]>,
+    /// The user's name, as the client has sent it.
     pub user: Box<[u8]>,
+}
+
+impl AuditEvent {
+    /// The refusal of a command outside a transaction.
+    pub fn of_command(reason: &'static str, command: &str, user: &[u8]) -> Self {
+        Self { reason, context: "toplevel", object: command.as_bytes().into(), user: user.into() }
+    }
 }
 
 #[derive(Debug)]
@@ -62,8 +71,8 @@ impl AuditLog {
             reply.integer(*count as i64);
             for (name, value) in [
                 ("reason", event.reason.as_bytes()),
-                ("context", b"toplevel"),
-                ("object", event.command.to_lowercase().as_bytes()),
+                ("context", event.context.as_bytes()),
+                ("object", &event.object),
                 ("username", &event.user),
                 ("age-seconds", now.since(*last).as_secs_f64().to_string().as_bytes()),
                 ("client-info", b""),

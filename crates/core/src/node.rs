@@ -400,15 +400,7 @@ impl SharedNode {
 
     /// Logs and audits a login that was refused; `source` is `None` for the unix socket.
     pub fn record_refused_login(&self, name: &[u8], source: Option<IpAddr>, why: LoginRefusal) {
-        // Only the name of an existing user is recorded: a client may have sent its password as the
-        // name.
-        let is_known = self.logins().users().named(name).is_some();
-        let user = if is_known { name.into() } else { Box::default() };
-        self.audit().record(
-            AuditEvent { reason: "auth", command: "AUTH", user },
-            1,
-            self.clock.now(),
-        );
+        self.audit().record(AuditEvent::of_command("auth", "AUTH", name), 1, self.clock.now());
         let whence = source.map_or("the unix socket".to_owned(), |source| source.to_string());
         let line = format_args!("refused a login from {whence}: {}", why.sentence());
         self.log_fields(log::Level::Warn, (LogKind::Login, source), &[("client", &whence)], line);

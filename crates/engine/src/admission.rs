@@ -157,22 +157,29 @@ impl Admission {
         }
     }
 
-    /// Checks the permissions for a command inside a transaction, and records a denial.
+    /// Checks the permissions for a command inside a transaction or script, and records a denial in
+    /// that [`context`](Denied::context).
     pub(crate) fn authorize_nested(
         &mut self,
         session: &Session,
         databases: &DatabaseMap,
         step: &mut Step<'_>,
         reply_context: &ReplyContext<'_>,
+        context: &'static str,
     ) -> Result<(), Denial> {
-        let Some(rights) = session.limited_rights() else { return Ok(()) };
+        let (Some(rights), Some(user)) = (session.limited_rights(), &session.user) else {
+            return Ok(());
+        };
         acl::check_step(rights, databases, step, session.decoder.database())
-            .inspect_err(|denial| self.record(session, reply_context, Refusal::Forbidden(*denial)))
+            .inspect_err(|denial| self.denials.record(user, reply_context, *denial, context))
     }
 
     fn record(&mut self, session: &Session, reply_context: &ReplyContext<'_>, refusal: Refusal) {
         if let (Refusal::Forbidden(denial), Some(user)) = (refusal, &session.user) {
-            self.denials.record(user, reply_context, denial);
+            let is_queued =
+                session.redis_decoder().and_then(RespDecoder::collected_count).is_some();
+            let context = if is_queued { "multi" } else { "toplevel" };
+            self.denials.record(user, reply_context, denial, context);
         }
     }
 }
@@ -285,7 +292,10 @@ impl Engine {
         let (count, work) = (batch.len() as u32, self.storage.shard.work());
         for mut asked in batch.drain(..) {
             match self.admission.check_request(session, &databases, &mut asked) {
-                Some(refusal) => self.refuse(session, &asked.reply_context, refusal, now, out),
+                Some(refusal) => {
+                    let named = ReplyContext { key: asked.request.key, ..asked.reply_context };
+                    self.refuse(session, &named, refusal, now, out);
+                }
                 None if self.is_backed(&asked.request) => {
                     self.issue_backed(asked, session, now, outbox)
                 }
@@ -364,8 +374,12 @@ impl Engine {
                 self.discard_transaction(session, &step, refusal, out);
                 (consumed, 0)
             }
-            (&Step::StoreHeader { consumed, reply_context, value_bytes, trailer_bytes, .. }, _) => {
-                self.refuse(session, &reply_context, refusal, now, out);
+            (
+                &Step::StoreHeader { consumed, request, reply_context, value_bytes, trailer_bytes },
+                _,
+            ) => {
+                let named = ReplyContext { key: request.key, ..reply_context };
+                self.refuse(session, &named, refusal, now, out);
                 (consumed, u64::from(value_bytes) + u64::from(trailer_bytes))
             }
             (&Step::Admin { consumed, reply_context, .. }, Refusal::Loading) => {

@@ -25,6 +25,21 @@ impl Session {
         self.user = Some(user);
     }
 
+    /// Gives a Redis client the changed permissions of its `user`. Returns false, and changes nothing,
+    /// if the client has a subscription or a transaction that the former permissions have allowed.
+    pub fn update_user(&mut self, user: &Arc<User>) -> bool {
+        let is_at_rest =
+            !self.has_subscribed() && !self.has_transaction() && !self.is_receiving_value();
+        match &mut self.decoder {
+            Decoder::Resp(decoder) if is_at_rest && decoder.collected_count().is_none() => {
+                decoder.update_user(Arc::clone(user));
+                self.user = Some(Arc::clone(user));
+                true
+            }
+            _ => false,
+        }
+    }
+
     /// Resets a Redis client. One that is served as the default user again loses its former user.
     pub(crate) fn reset(&mut self, requires_login: bool) {
         let Decoder::Resp(decoder) = &mut self.decoder else { unreachable!("RESET is Redis'") };

@@ -276,6 +276,7 @@ impl Users {
     pub fn with_default(password: &[u8]) -> Option<Self> {
         let mut users = Self::default();
         users.add_password(Credentials { user: DEFAULT_USER, password }, &Arc::new(Rights::all()));
+        users.accounts.get_mut(DEFAULT_USER)?.digests.push(Sha256::digest(password).into());
         (1..=PASSWORD_BYTES_MAX).contains(&password.len()).then_some(users)
     }
 
@@ -366,7 +367,7 @@ impl Users {
         Some((user, [state].into_iter().chain(is_open.then_some("nopass")).collect()))
     }
 
-    /// The SHA-256 digests of the passwords that rules have given a user, in hexadecimal.
+    /// The SHA-256 digests of the passwords that rules or `--requirepass` have given a user, in hexadecimal.
     pub fn password_digests(&self, name: &[u8]) -> Vec<String> {
         let digests = self.accounts.get(name).into_iter().flat_map(|account| &account.digests);
         digests.map(|digest| digest.map(|byte| format!("{byte:02x}")).concat()).collect()

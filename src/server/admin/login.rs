@@ -94,7 +94,7 @@ impl Admin {
         denial: Denial,
         rule: &str,
     ) -> HttpResponse {
-        let event = AuditEvent { reason: denial.name(), command, user: user.name.clone() };
+        let event = AuditEvent::of_command(denial.name(), &command.to_lowercase(), &user.name);
         self.node.audit().record(event, 1, self.node.clock.now());
         self.node.admin_denials.fetch_add(1, Ordering::Relaxed);
         let name = user.name.escape_ascii();

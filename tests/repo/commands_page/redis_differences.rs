@@ -35,7 +35,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         BgSave => {
             "Needs `--snapshot-dir`. In a cluster it is [not point-in-time](../persistence.md#snapshots)."
         }
-        BgRewriteAof => "Needs `--log-dir`.",
+        BgRewriteAof => "Needs `--snapshot-dir`.",
         Rename | RenameNx | Move => "Needs memory for a copy. A cluster needs one tag.",
         BitOp => "Also has `DIFF`, `DIFF1`, `ANDOR` and `ONE` of Redis 8. A cluster needs one tag.",
         Copy | MSetNx => "A cluster needs one tag.",

@@ -218,7 +218,7 @@ fn the_key_browser_has_the_rights_of_its_user_at_any_node() {
     }
     assert_eq!(status("GET /keys".into()), 403);
     let log = console.audit_log().to_lowercase();
-    assert!(log.contains("tenant") && log.contains("\r\ndel\r\n"), "{log}");
+    assert!(log.contains("tenant") && log.contains("\r\nread11\r\n"), "{log}");
     assert_eq!(console.0.redis("root", "ACL SETUSER tenant -del, SET own abc"), "+OK +OK");
     assert_eq!(
         (status("GET /key?key=own".into()), status("DELETE /key?key=own".into())),

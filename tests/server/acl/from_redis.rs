@@ -74,6 +74,36 @@ fn acl_save_keeps_the_users_for_acl_load_and_for_a_restart() {
 }
 
 #[test]
+fn changed_permissions_apply_to_open_connections_and_the_log_names_what_was_refused() {
+    let server = Server::listening(&["--requirepass", "abc", "-t", "1"]);
+    let [mut admin, mut app, mut subscriber, mut queuing] = [(); 4].map(|()| server.connect());
+    assert_eq!(run(&mut admin, "AUTH abc"), "+OK");
+    assert!(run(&mut admin, "ACL GETUSER default").contains(DIGEST));
+    assert_eq!(run(&mut admin, "ACL SETUSER app on >abc +@all ~old &news"), "+OK");
+    for client in [&mut app, &mut subscriber, &mut queuing] {
+        assert_eq!(run(client, "AUTH app abc"), "+OK");
+    }
+    run(&mut subscriber, "SUBSCRIBE news");
+    assert_eq!(run(&mut queuing, "MULTI") + &run(&mut queuing, "SET old 1"), "+OK+QUEUED");
+    assert_eq!(run(&mut admin, "ACL SETUSER app resetkeys resetchannels ~new"), "+OK");
+    assert!(subscriber.rest().is_empty() && queuing.rest().is_empty());
+    assert_eq!(run(&mut app, "SET new 1"), "+OK");
+    for (line, entry) in [
+        ("SET old 1", "key context toplevel object old username app"),
+        ("MSET new 1 other 1", "key context toplevel object other"),
+        ("PUBLISH news 1", "channel context toplevel object news"),
+        ("EVAL return(redis.call('GET','hidden')) 0", "key context lua object hidden"),
+        ("AUTH nobody abc", "auth context toplevel object AUTH username nobody"),
+        ("MULTI", ""),
+        ("INCR queued", "key context multi object queued"),
+    ] {
+        run(&mut app, line);
+        let log = run(&mut admin, "ACL LOG 1");
+        assert!(log.contains(entry), "{line}: {log}");
+    }
+}
+
+#[test]
 fn acl_load_and_acl_save_need_a_file() {
     let server = Server::listening(&["--requirepass", "secret"]);
     let client = &mut server.connect();

@@ -46,11 +46,11 @@ impl CoreState {
         }
     }
 
-    /// Closes the connections of changed users, and replies to verified logins.
+    /// Applies changes of users to their connections, and replies to verified logins.
     #[cold]
     pub(super) fn apply_user_news(&mut self, mesh: &mut Mesh) {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
-        self.logins.close_revoked(cx.clients, cx.node);
+        self.logins.apply_changed_users(cx.clients, cx.node);
         for (index, form, plan) in self.logins.take_verified(cx, &mut self.rate_limiters) {
             self.carry_out(index, plan, &ReplyContext::plain(form), mesh);
         }

@@ -5,7 +5,7 @@ use super::CoreState;
 use crate::context::CoreContext;
 use crate::core_message::{CoreMessage, MovedConnection};
 use crate::mesh::Mesh;
-use crate::node_commands::users::is_revoked;
+use crate::node_commands::users::update_user;
 
 impl CoreState {
     /// Sends off the connections that are ready to leave this core.
@@ -42,8 +42,8 @@ impl CoreState {
         if connection.session.user().is_some() {
             self.engine.check_rights();
         }
-        // Both cores may have looked for revoked users while neither had the connection.
-        if is_revoked(connection, node) {
+        // Both cores may have looked for changed users while neither had the connection.
+        if !update_user(connection, node.logins().users()) {
             return self.clients.abort(index);
         }
         self.maintenance.catch_up(index, moved.topology);

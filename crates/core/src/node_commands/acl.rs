@@ -167,13 +167,16 @@ fn list(
 /// Counts and logs the requests that this turn has refused.
 pub(crate) fn audit_denials(cx: &mut CoreContext<'_>) {
     cx.clients.counters.access_denials += mem::take(&mut cx.engine.denials_mut().count);
-    for (Denied { user, command, denial }, count) in cx.engine.denials_mut().kept.drain(..) {
+    for (denied, count) in cx.engine.denials_mut().kept.drain(..) {
+        let Denied { user, command, denial, context, name: refused } = denied;
         let (name, reason) = (user.name.escape_ascii(), denial.name());
         let line = format_args!("refused {command} of user {name}: no permission for the {reason}");
         let fields: [(_, &dyn Display); 3] =
             [("user", &name), ("command", &command), ("reason", &reason)];
         cx.node.log_fields(Level::Warn, (LogKind::Denial, &user.name), &fields, line);
-        let event = AuditEvent { reason, command, user: user.name.clone() };
+        let object =
+            if refused.is_empty() { command.to_lowercase().as_bytes().into() } else { refused };
+        let event = AuditEvent { reason, context, object, user: user.name.clone() };
         cx.node.audit().record(event, count, cx.now);
     }
 }

@@ -71,9 +71,7 @@ pub(super) fn plan_save(node: &SharedNode, query: SaveQuery) -> CommandPlan {
             let saved_at = node.snapshot_status().and_then(|status| status.saved_at);
             reply.integer(saved_at.map_or(node.boot.0 / 1000, |at| at.as_secs()) as i64);
         }
-        (SaveQuery::Rewrite, _) if node.journal.is_none() => {
-            reply.error("ERR this node has no log: start it with --log-dir");
-        }
+        // A snapshot replaces the log so far, if there is one.
         (SaveQuery::Rewrite, Some(snapshots)) => {
             let when = if snapshots.is_busy() { "scheduled" } else { "started" };
             snapshots.request();

@@ -1,8 +1,8 @@
-//! Handles logins, and closes connections whose user has changed.
+//! Handles logins, and the connections whose user has changed.
 //!
-//! A connection keeps the permissions that its user had at login, so no request reads shared state.
-//! When the permissions change or the user is removed, the connection is closed, which also ends
-//! its subscriptions, watches and blocking commands.
+//! A connection has a copy of its user's permissions, so no request reads shared state. When they
+//! change, a Redis client between two commands gets the new ones. Any other connection is closed,
+//! which ends its subscriptions, watches and blocking commands. So is that of a removed user.
 
 use ringlane_types::users::{DEFAULT_USER, IMPLIED_USER};
 use std::mem;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::command_plan::CommandPlan;
 use super::plan::plan_welcome;
 use crate::clients::Clients;
-use crate::connection::{Connection, Life, List};
+use crate::connection::{Connection, Input, Life, List};
 use crate::context::CoreContext;
 use crate::limits::rate_limiting::RateLimiters;
 use crate::node::SharedNode;
@@ -20,7 +20,7 @@ use ringlane_io::Token;
 use ringlane_protocol::admin_command::AdminReply;
 use ringlane_protocol::resp::WRONG_PASSWORD;
 use ringlane_protocol::{Decoder, ReplyForm};
-use ringlane_types::users::{Attempt, Credentials, LoginRefusal, User};
+use ringlane_types::users::{Attempt, Credentials, LoginRefusal, User, Users};
 
 const SUBSCRIBER_STAYS: &str = "-ERR a subscriber must RESET before it becomes another user\r\n";
 const NO_PASSWORD: &str = "-ERR AUTH <password> called without any password configured for the \
@@ -97,18 +97,16 @@ impl CoreLogins {
         mem::replace(&mut self.news, news) != news
     }
 
-    /// Closes the connections whose user has changed.
+    /// Updates or closes the connections whose user has changed.
     #[cold]
-    pub(crate) fn close_revoked(&mut self, clients: &mut Clients, node: &SharedNode) {
+    pub(crate) fn apply_changed_users(&mut self, clients: &mut Clients, node: &SharedNode) {
         let logins = node.logins();
         let revision = logins.revision();
         if mem::replace(&mut self.revision, revision) == revision {
             return;
         }
-        let is_current =
-            |user: &User| logins.users().named(&user.name).is_some_and(|it| **it == *user);
         clients.abort_where(|connection| {
-            let is_revoked = !connection.session.user().is_none_or(is_current);
+            let is_revoked = !update_user(connection, logins.users());
             if !is_revoked && let Decoder::Http(decoder) = &mut connection.session.decoder {
                 decoder.forget_password();
             }
@@ -139,11 +137,16 @@ impl CoreLogins {
     }
 }
 
-/// Whether a connection's user has been changed or removed since the login.
-pub(crate) fn is_revoked(connection: &Connection, node: &SharedNode) -> bool {
-    let is_current =
-        |user: &User| node.logins().users().named(&user.name).is_some_and(|it| **it == *user);
-    !connection.session.user().is_none_or(is_current)
+/// Gives a connection the current permissions of its user. False if it must be closed instead.
+pub(crate) fn update_user(connection: &mut Connection, users: &Users) -> bool {
+    let Some(former) = connection.session.user() else { return true };
+    let Some(current) = users.named(&former.name) else { return false };
+    let quotas = |user: &User| (user.rights().connections_max, user.rights().rate_max);
+    **current == *former
+        || quotas(current) == quotas(former)
+            && connection.input != Input::AwaitingNode
+            && !connection.lists.contains(List::Watching)
+            && connection.session.update_user(current)
 }
 
 fn end_login(

@@ -13,6 +13,8 @@ use ringlane_types::users::{Denial, KeyUse, Rights, User};
 
 /// Maximum distinct denials kept until the caller takes them; further ones are only counted.
 const KEPT_MAX: usize = 32;
+/// Bytes of a refused key or channel that are kept.
+const NAME_BYTES_MAX: usize = 256;
 
 /// Requests that were refused.
 #[derive(Debug, Default)]
@@ -32,6 +34,10 @@ pub struct Denied {
     pub command: &'static str,
     /// The missing permission.
     pub denial: Denial,
+    /// Where the command was called, in the words of ACL LOG: `toplevel`, `multi` or `lua`.
+    pub context: &'static str,
+    /// The beginning of the refused key or channel; empty if there is no single one.
+    pub name: Box<[u8]>,
 }
 
 impl Denials {
@@ -40,9 +46,12 @@ impl Denials {
         user: &Arc<User>,
         reply_context: &ReplyContext<'_>,
         denial: Denial,
+        context: &'static str,
     ) {
-        let denied =
-            Denied { user: user.clone(), command: reply_context.form.command().name, denial };
+        let is_named = matches!(denial, Denial::Key | Denial::Channel);
+        let name = reply_context.key.iter().take(if is_named { NAME_BYTES_MAX } else { 0 });
+        let (command, name) = (reply_context.form.command().name, name.copied().collect());
+        let denied = Denied { user: user.clone(), command, denial, context, name };
         self.count += 1;
         match self.kept.iter().position(|(kept, _)| *kept == denied) {
             Some(at) => self.kept[at].1 += 1,

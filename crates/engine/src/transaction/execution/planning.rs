@@ -167,7 +167,7 @@ impl Planner<'_> {
             mut step @ (Step::Transaction { consumed, reply_context, .. }
             | Step::Admin { consumed, reply_context, .. }) => {
                 *position += consumed;
-                self.admission.authorize_nested(session, self.router.databases(), &mut step, &reply_context).map_err(|denial| {
+                self.admission.authorize_nested(session, self.router.databases(), &mut step, &reply_context, "multi").map_err(|denial| {
                     let name = denial.name();
                     format!(
                         "NOPERM this user has no permissions for the {name}: nothing was performed"

@@ -304,6 +304,7 @@ impl Engine {
                         self.router.databases(),
                         &mut step,
                         &reply_context,
+                        "lua",
                     );
                 }
                 break;

@@ -40,12 +40,13 @@ impl RespDecoder {
     pub(super) fn denial<'b>(
         &self,
         command: RespCommand,
-        (count, words): (usize, Arguments<'_>),
+        (count, words): (usize, Arguments<'b>),
         consumed: usize,
     ) -> Option<Decoded<'b>> {
-        let denial = check(self.limited_rights()?, command, (count, words), self.database).err()?;
-        let reply_context =
-            ReplyContext::plain(ReplyForm::Resp(RespForm::new(command, self.is_version3())));
+        let Refused { denial, name } =
+            check(self.limited_rights()?, command, (count, words), self.database).err()?;
+        let form = ReplyForm::Resp(RespForm::new(command, self.is_version3()));
+        let reply_context = ReplyContext { key: name, ..ReplyContext::plain(form) };
         Some(Ok(Step::Admin { consumed, command: AdminCommand::Denied(denial), reply_context }))
     }
 }
@@ -63,15 +64,34 @@ pub fn dry_run(rights: &Rights, words: Arguments<'_>) -> Result<Option<String>, 
         return Err(wrong_number(command));
     }
     let denial = check(rights, command, (count, words), Database::FIRST).err();
-    Ok(denial.map(|denial| denial_text(denial, command)))
+    Ok(denial.map(|refused| denial_text(refused.denial, command)))
 }
 
-pub(super) fn check(
+/// A missing permission, with the key or channel that it concerns, if there is a single one.
+pub(super) struct Refused<'b> {
+    denial: Denial,
+    name: &'b [u8],
+}
+
+impl From<Denial> for Refused<'_> {
+    fn from(denial: Denial) -> Self {
+        Self { denial, name: b"" }
+    }
+}
+
+fn check_each<'b>(
+    mut names: impl Iterator<Item = &'b [u8]>,
+    check: impl Fn(&[u8]) -> Result<(), Denial>,
+) -> Result<(), Refused<'b>> {
+    names.try_for_each(|name| check(name).map_err(|denial| Refused { denial, name }))
+}
+
+pub(super) fn check<'b>(
     rights: &Rights,
     command: RespCommand,
-    (count, words): (usize, Arguments<'_>),
+    (count, words): (usize, Arguments<'b>),
     database: Database,
-) -> Result<(), Denial> {
+) -> Result<(), Refused<'b>> {
     use RespCommand::{
         ClientTracking, PSubscribe, Publish, SPublish, SSubscribe, Select, Subscribe,
     };
@@ -87,15 +107,16 @@ pub(super) fn check(
         if let Some(call) = command.program(introspection::behind_name(words)) {
             return check_program(rights, call);
         }
-        let mut keys = introspection::keys_among(command, words, count);
-        return keys.try_for_each(|key| rights.check_key(key, wanted));
+        let keys = introspection::keys_among(command, words, count);
+        return check_each(keys, |key| rights.check_key(key, wanted));
     }
-    match command {
-        Publish | SPublish => arguments.take(1).try_for_each(|name| rights.check_channel(name)),
-        Subscribe | SSubscribe => arguments.try_for_each(|name| rights.check_channel(name)),
-        PSubscribe => arguments.try_for_each(|pattern| rights.check_channel_pattern(pattern)),
+    let channel = |name: &[u8]| rights.check_channel(name);
+    Ok(match command {
+        Publish | SPublish => return check_each(arguments.take(1), channel),
+        Subscribe | SSubscribe => return check_each(arguments, channel),
+        PSubscribe => return check_each(arguments, |it| rights.check_channel_pattern(it)),
         RespCommand::PubSubNumSub | RespCommand::PubSubShardNumSub => {
-            arguments.skip(1).try_for_each(|name| rights.check_channel(name))
+            return check_each(arguments.skip(1), channel);
         }
         PubSubChannels | PubSubShardChannels => rights.check_channel_pattern(b"*"),
         Select => {
@@ -115,17 +136,17 @@ pub(super) fn check(
             rights.check_databases(Databases::only(database)).and(rights.check_all_keys(wanted))
         }
         _ => Ok(()),
-    }
+    }?)
 }
 
-fn check_program(rights: &Rights, call: ProgramCall<'_>) -> Result<(), Denial> {
+fn check_program<'b>(rights: &Rights, call: ProgramCall<'b>) -> Result<(), Refused<'b>> {
     // The keys that patterns expand to are unknown until the program runs.
     if call.patterns().next().is_some() {
         rights.check_all_keys(KeyUse::Read)?;
     }
     let wanted = if call.kind.takes() { KeyUse::Write } else { KeyUse::Read };
-    call.sources().try_for_each(|key| rights.check_key(key, wanted))?;
-    call.target().map_or(Ok(()), |key| rights.check_key(key, KeyUse::Write))
+    check_each(call.sources(), |key| rights.check_key(key, wanted))?;
+    check_each(call.target().into_iter(), |key| rights.check_key(key, KeyUse::Write))
 }
 
 impl<'b> Invocation<'b, '_> {

@@ -62,6 +62,11 @@ impl RespDecoder {
         }
     }
 
+    /// Replaces the user that is logged in by its successor with other permissions.
+    pub fn update_user(&mut self, user: Arc<User>) {
+        self.about.get_or_insert_default().user = Some(user);
+    }
+
     /// `AUTH [user] password`
     pub(super) fn auth<'b>(&self, call: &Invocation<'b, '_>) -> Decoded<'b> {
         let mut words = call.arguments;
