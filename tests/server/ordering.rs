@@ -448,3 +448,70 @@ fn a_subscriber_gets_its_own_message_next_and_one_event_for_a_copy() {
     pipeline(&mut server.connect(), "COPY a b; DEL a");
     assert!(reply(client).ends_with(":copy_to b") && reply(client).ends_with(":del a"));
 }
+
+#[test]
+fn all_subscribers_get_messages_in_the_same_order() {
+    const ROUNDS: usize = 200;
+    let forms = [
+        "PUBLISH news TEXT",
+        "PUBLISH news TEXT",
+        "MULTI; PUBLISH news TEXT; EXEC",
+        "EVAL return(redis.call('PUBLISH','news',ARGV[1])) 1 {a} TEXT",
+    ];
+    for (flags, forms) in [(&THREADS[..], &forms[..2]), (&THREADS, &forms), (&[], &forms)] {
+        let server = start(flags);
+        let mut subscribers = [(); 4].map(|()| server.connect());
+        subscribers.iter_mut().for_each(|it| _ = run(it, "SUBSCRIBE news"));
+        let publishers = Vec::from_iter(forms.iter().map(|form| (form, server.connect())));
+        std::thread::scope(|scope| {
+            for (number, (form, mut client)) in publishers.into_iter().enumerate() {
+                let command = move |round| form.replace("TEXT", &format!("{number}.{round}"));
+                let commands = Vec::from_iter((0..ROUNDS).map(command));
+                scope.spawn(move || {
+                    commands.chunks(4).for_each(|some| _ = pipeline(&mut client, &some.join("; ")));
+                });
+            }
+        });
+        let messages = |mut client: Client| {
+            Vec::from_iter((0..forms.len() * ROUNDS).map(|_| reply(&mut client)))
+        };
+        let [first, others @ ..] = subscribers.map(messages);
+        assert!(others.iter().all(|other| *other == first), "{flags:?} {forms:?}");
+    }
+}
+
+#[test]
+fn a_message_does_not_overtake_a_script_that_a_pipeline_has_seen_earlier() {
+    let server = Server::start(&["--cpus", "0,0,0,0", "--consolidate", "off"]);
+    let [mut subscriber, mut script, mut reader, mut writer] = [(); 4].map(|()| server.connect());
+    run(&mut subscriber, "SUBSCRIBE news");
+    let slow = "redis.call('SET', KEYS[1], 'new') local start = os.clock() \
+        while os.clock() < start + 0.2 do end return redis.call('PUBLISH', 'news', 'script')";
+    let mut overtaken = 0;
+    for other in TAGS {
+        pipeline(&mut writer, &format!("DEL first {other}"));
+        script.send(&command(&["EVAL", slow, "1", "first"]));
+        for (client, commands) in [
+            (&mut reader, format!("EXISTS first; EXISTS {other}")),
+            (&mut writer, format!("SET {other} 1; PUBLISH news plain")),
+        ] {
+            std::thread::sleep(std::time::Duration::from_millis(50));
+            send(client, &commands);
+        }
+        let [seen, _] = [&mut reader, &mut writer].map(|it| [reply(it), reply(it)]);
+        let messages = [reply(&mut subscriber), reply(&mut subscriber)];
+        assert_eq!(reply(&mut script), ":1");
+        overtaken += usize::from(seen == [":1", ":0"] && messages[0].ends_with("plain"));
+    }
+    assert_eq!(overtaken, 0);
+}
+
+#[test]
+fn the_keys_that_a_script_reads_for_tracking_are_bounded() {
+    let server = start(&["--script-memory", "2MiB"]);
+    let client = &mut server.connect();
+    pipeline(client, "HELLO 3; CLIENT TRACKING ON");
+    let reads = "local key = ('k'):rep(60000) for _ = 1, 50 do redis.call('GET', key) end";
+    client.send(&command(&["EVAL", reads, "0"]));
+    assert!(reply(client).starts_with("-OOM the keys that a script reads for client tracking"));
+}

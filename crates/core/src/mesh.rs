@@ -479,19 +479,23 @@ impl Mesh {
         }
     }
 
-    /// Numbers the latest lists of changes for core `core`, if it has subscribers. It announces the
-    /// lists of all cores in the order of their numbers.
-    pub(crate) fn number_changes(&mut self, core: u32) {
-        if !self.interests.of(core).has_listeners() {
+    /// Numbers the latest lists of changes for those of the `cores` that have subscribers. Each
+    /// announces the lists of all cores in the order of their numbers.
+    pub(crate) fn number_changes(&mut self, cores: &[u32]) {
+        if !self.interests.have_listeners() {
             return;
         }
-        let interests = self.interests.clone();
-        let latest = self.waiting_messages(core).iter_mut().rev().map_while(|it| match it {
-            CoreMessage::Changes(keys) if keys.number().is_none() => Some(keys),
-            _ => None,
-        });
-        let latest = Vec::from_iter(latest);
-        latest.into_iter().rev().for_each(|keys| keys.set_number(interests.next_list(core)));
+        let (interests, mut numbering) = (self.interests.clone(), None);
+        for &core in cores.iter().filter(|core| interests.of(**core).has_listeners()) {
+            let latest = self.waiting_messages(core).iter_mut().rev().map_while(|it| match it {
+                CoreMessage::Changes(keys) if keys.number().is_none() => Some(keys),
+                _ => None,
+            });
+            for keys in Vec::from_iter(latest).into_iter().rev() {
+                numbering.get_or_insert_with(|| interests.begin_numbering());
+                keys.set_number(interests.next_list(core));
+            }
+        }
     }
 
     /// Notifies the clients of core `core` that any key may have changed.

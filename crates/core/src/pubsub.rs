@@ -8,7 +8,7 @@ use crate::node_commands::peer_queries::reply_to_peer;
 use ringlane_cluster::coordinator::PeerTicket;
 use ringlane_io::Token;
 use slab::Slab;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use log::Level;
 
@@ -45,6 +45,8 @@ const PUBLICATION_BYTES_MAX: usize = 32 << 20;
 pub(crate) struct Publications {
     waiting: VecDeque<(Requester, Publication)>,
     bytes: usize,
+    /// Those of a standalone node, by number. Each is a request in its client's pipeline.
+    numbered: BTreeMap<u64, (Requester, Publication)>,
     /// The subscriber counts that other nodes wait for.
     counts: Slab<RemoteCount>,
     /// The complete counts, until they are sent.
@@ -66,11 +68,16 @@ type Requester = Option<(u32, ReplyTo)>;
 
 impl Publications {
     fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
+        self.waiting.is_empty() && self.numbered.is_empty()
     }
 
     /// Queues a publication. False if it is dropped.
     fn push(&mut self, requester: Requester, publication: Publication) -> bool {
+        if let Some(number) = publication.number {
+            let former = self.numbered.insert(number, (requester, publication));
+            assert!(former.is_none(), "a number is taken once");
+            return true;
+        }
         let has_capacity =
             self.waiting.len() < PUBLICATIONS_MAX && self.bytes < PUBLICATION_BYTES_MAX;
         let is_kept = has_capacity || requester.is_some();
@@ -173,7 +180,10 @@ impl Publications {
         record_interests(cx.engine, mesh);
         let mut queued = 0;
         while queued < QUEUED_PER_TURN
-            && let Some((requester, publication)) = self.pop()
+            && let Some((requester, publication)) = cx
+                .engine
+                .take_next_message(|number| self.numbered.remove(&number))
+                .or_else(|| self.pop())
         {
             let Publication { kind, .. } = publication;
             let (channel, message) = (publication.channel(), publication.message());

@@ -208,7 +208,7 @@ fn spread_changes(
         }
     });
     if !is_clustered {
-        cores.iter().for_each(|core| mesh.number_changes(*core));
+        mesh.number_changes(&cores);
     }
     // The first core is flushed last. Until then clients can read old values there, whatever
     // invalidations their own cores have sent. In a cluster, cores are flushed in any order.

@@ -3,12 +3,14 @@
 //!
 //! A message is queued for local subscribers at once, and sent to each other core that may have
 //! subscribers. The cores' receiver counts are summed into the reply to PUBLISH, like the per-key
-//! results of DEL. Queued messages are written between replies, as far as the output has space.
+//! results of DEL. Queued messages are written between replies, as far as the output has space. See
+//! [`message_order`](crate::message_order) for their order.
 
 use std::collections::BTreeSet;
 use std::mem;
 
 use super::{BoundedOutput, Engine, Outbox, Session, Stop};
+use crate::message_order::Place;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_protocol::compact::push::encode_invalidation;
 use ringlane_protocol::pipeline::{Allowed, Order};
@@ -56,7 +58,9 @@ impl Engine {
     ) -> Option<Stop<'static>> {
         let now = context.now;
         if let ChannelCommand::Publish { channel, message, .. } = command {
-            if let (true, ReplyForm::Resp(form)) = (self.router.orders_events, reply_context.form) {
+            let needs_lock =
+                self.router.orders_events || self.router.message_order.has_publishers();
+            if let (true, ReplyForm::Resp(form)) = (needs_lock, reply_context.form) {
                 if !session.pipeline.is_empty() {
                     return Some(Stop::HeldBack);
                 }
@@ -76,6 +80,9 @@ impl Engine {
                 part.held_publishers.insert(outbox.requester(0).connection);
                 return Some(Stop::HeldBack);
             }
+        } else if self.router.message_order.has_pending() && !session.pipeline.is_empty() {
+            // The connection's own messages precede a change of its subscriptions.
+            return Some(Stop::HeldBack);
         }
         if self.execute_on_channel(session, command, reply_context, now, out, outbox) {
             return None;
@@ -235,14 +242,9 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) {
         self.pubsub.counters.messages_published += 1;
-        let here = self.pubsub.publish(kind, channel, message);
-        let work = here / MESSAGES_PER_REQUEST + self.pubsub.pattern_requests();
-        session.spend(work);
-        let slot = slot_of(channel);
-        // Collected once, because other cores may gain subscribers meanwhile.
-        let others: Vec<u32> = (0..self.router.config().core_count)
-            .filter(|core| *core != self.router.core() && outbox.may_subscribe(*core, slot))
-            .collect();
+        let (is_due_here, others) = self.take_places(session, slot_of(channel), outbox);
+        let here = if is_due_here { self.pubsub.publish(kind, channel, message) } else { 0 };
+        session.spend(here / MESSAGES_PER_REQUEST + self.pubsub.pattern_requests());
         let counts_nodes = form.has_reply() && !session.is_per_node;
         let nodes =
             self.coordinator().filter(|_| counts_nodes).map_or(0, |it| it.counting_nodes(now));
@@ -262,8 +264,9 @@ impl Engine {
             session.pipeline.reserve_allowed(&reply_context, allowed, order)
         });
         if !others.is_empty() {
-            let publication = Publication::new(kind, channel, message);
-            for (&core, sequence) in others.iter().zip(&mut sequences) {
+            let mut publication = Publication::new(kind, channel, message);
+            for (&Place { core, number }, sequence) in others.iter().zip(&mut sequences) {
+                publication.number = number;
                 outbox.publish(core, sequence, &publication);
             }
         }
@@ -272,6 +275,30 @@ impl Engine {
         self.storage.coordinate(now, outbox, |coordinator, turn| {
             coordinator.publish((kind, channel, message), requesters, now, turn.effects);
         });
+    }
+
+    /// Returns whether a message must be queued on this core now, and the places to which it must be
+    /// sent. Those include this core, if earlier messages are on their way here.
+    fn take_places(
+        &self,
+        session: &Session,
+        slot: usize,
+        outbox: &impl Outbox,
+    ) -> (bool, Vec<Place>) {
+        let (order, here) = (&self.router.message_order, self.router.core());
+        // A transaction may change its client's subscriptions with its next reply.
+        let needs_place = self.pubsub.subscribers() > 0 && !session.is_in_transaction();
+        let is_wanted = |core: &u32| {
+            if *core == here { needs_place } else { outbox.may_subscribe(*core, slot) }
+        };
+        let mut places = order.take_places((0..self.router.config().core_count).filter(is_wanted));
+        let own = places.iter().position(|place| place.core == here);
+        let is_due_here = own.is_none_or(|own| order.is_next(places[own]));
+        if let Some(own) = own.filter(|_| is_due_here) {
+            places.remove(own);
+            order.record_queued();
+        }
+        (is_due_here, places)
     }
 
     /// Writes a push between two replies to a RESP3 or compact client. Returns false if the output is full or

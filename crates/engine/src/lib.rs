@@ -56,6 +56,7 @@ mod defer;
 mod feed;
 mod hot_key_sampler;
 mod login;
+mod message_order;
 mod micro_clock;
 mod multi_key;
 mod neighbours;

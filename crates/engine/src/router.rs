@@ -10,6 +10,7 @@
 
 use std::time::Duration;
 
+use crate::message_order::CoreMessageOrder;
 use crate::{Batch, EngineConfig};
 use ringlane_types::DatabaseMap;
 use ringlane_types::hash::{KeyHash, core_of};
@@ -25,6 +26,7 @@ pub(crate) struct Router {
     databases: DatabaseMap,
     /// See [`Engine::order_events`](crate::Engine::order_events).
     pub(crate) orders_events: bool,
+    pub(crate) message_order: CoreMessageOrder,
 }
 
 impl Router {
@@ -34,6 +36,7 @@ impl Router {
             pinned: Databases::NONE,
             databases: DatabaseMap::default(),
             orders_events: false,
+            message_order: CoreMessageOrder::default(),
         }
     }
 

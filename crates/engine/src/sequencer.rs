@@ -24,6 +24,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::Engine;
 use crate::awaited_keys::AwaitedKeys;
+use crate::message_order::{CoreMessageOrder, MessageOrder};
 
 /// Issues the tickets of a node's shards.
 #[derive(Clone, Debug)]
@@ -32,6 +33,7 @@ pub struct Sequencer {
     /// Held while a core takes tickets that must have the same order on all shards.
     issuing: Arc<Mutex<()>>,
     awaited: Arc<AwaitedKeys>,
+    messages: Arc<MessageOrder>,
 }
 
 /// The tickets of one shard. Each shard's counters have a cache line of their own.
@@ -47,7 +49,8 @@ impl Sequencer {
     /// The sequencer of a node with this many cores.
     pub fn new(core_count: usize) -> Self {
         let issued = (0..core_count).map(|_| Issued::default()).collect();
-        Self { issued, issuing: Arc::default(), awaited: Arc::new(AwaitedKeys::new()) }
+        let messages = Arc::new(MessageOrder::new(core_count));
+        Self { issued, issuing: Arc::default(), awaited: Arc::new(AwaitedKeys::new()), messages }
     }
 
     /// Passes a ticket of each of the `cores` to `take`. No shard may learn of its ticket before this
@@ -132,6 +135,7 @@ impl Tickets {
 impl Engine {
     /// Makes a standalone node's shard follow the order of `sequencer`.
     pub fn share_sequencer(&mut self, sequencer: Sequencer) {
+        self.router.message_order = CoreMessageOrder::new(&sequencer.messages, self.router.core());
         self.transactions.tickets.sequencer = Some(sequencer);
     }
 

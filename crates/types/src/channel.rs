@@ -25,6 +25,8 @@ impl ChannelKind {
 pub struct Publication {
     /// [`ChannelKind::Channel`] or [`ChannelKind::Shard`].
     pub kind: ChannelKind,
+    /// The message's place among those for the core that it is sent to, if they are numbered.
+    pub number: Option<u64>,
     channel_bytes: usize,
     bytes: Arc<[u8]>,
 }
@@ -33,7 +35,8 @@ impl Publication {
     /// Copies a message and the name of its channel.
     pub fn new(kind: ChannelKind, channel: &[u8], message: &[u8]) -> Self {
         assert_ne!(kind, ChannelKind::Pattern, "nobody publishes to a pattern");
-        Self { kind, channel_bytes: channel.len(), bytes: [channel, message].concat().into() }
+        let bytes = [channel, message].concat().into();
+        Self { kind, number: None, channel_bytes: channel.len(), bytes }
     }
 
     /// The length of the name and the message together.

@@ -54,7 +54,7 @@ struct Client<Socket> {
 }
 
 /// Clients with these numbers subscribe to a group's channel, and read its final state.
-const SUBSCRIBER: usize = 8;
+const SUBSCRIBERS: [usize; 2] = [8, 9];
 const FIRST_AUDITOR: usize = 10;
 
 pub struct Player<'r, T: Target> {
@@ -106,11 +106,11 @@ impl<'r, T: Target> Player<'r, T> {
         let nodes = self.target.nodes();
         for group in BTreeSet::from_iter(publishing) {
             let request = Request::Pipeline(vec!["SUBSCRIBE @news".into()]);
-            self.enqueue(
-                ClientId { group, number: SUBSCRIBER },
-                nodes[group % nodes.len()],
-                request,
-            );
+            // A cluster promises no common order.
+            for number in SUBSCRIBERS.into_iter().take(if nodes.len() == 1 { 2 } else { 1 }) {
+                let node = nodes[group % nodes.len()];
+                self.enqueue(ClientId { group, number }, node, request.clone());
+            }
         }
         self.finish_requests();
         self.histories.clear();
@@ -238,16 +238,25 @@ impl<'r, T: Target> Player<'r, T> {
         }
     }
 
-    /// Gives each `PUBLISH` the position of its message. A message shows that its sender's request
-    /// took effect, even if that got no reply.
-    fn add_messages(&mut self, group: usize, history: &mut History) {
-        let Some(client) = self.clients.get_mut(&ClientId { group, number: SUBSCRIBER }) else {
-            return;
-        };
+    /// The messages that a subscriber has got, as commands.
+    fn messages_of(&mut self, subscriber: ClientId) -> Option<Vec<String>> {
+        let client = self.clients.get_mut(&subscriber)?;
         let bytes = client.socket.as_ref().and_then(|socket| self.target.read(socket));
         let messages = client.reader.receive(&bytes.unwrap_or_default());
         let text = |message: &RedisReply| format!("PUBLISH @news {}", message.list()[2].text());
-        let received = Vec::from_iter(messages.iter().map(|(message, _)| text(message)));
+        Some(messages.iter().map(|(message, _)| text(message)).collect())
+    }
+
+    /// Gives each `PUBLISH` the position of its message. A message shows that its sender's request
+    /// took effect, even if that got no reply.
+    fn add_messages(&mut self, group: usize, history: &mut History) {
+        let [received, other] =
+            SUBSCRIBERS.map(|it| self.messages_of(ClientId { group, number: it }));
+        let Some(received) = received else { return };
+        if let Some(other) = other.filter(|it| it.iter().zip(&received).any(|(a, b)| a != b)) {
+            self.report
+                .fail("subscribers get different messages", format!("{received:?} {other:?}"));
+        }
         let mut explained = 0;
         for Event { action, ended, .. } in history.iter_mut() {
             for call in action.calls.iter_mut().filter(|call| call.name() == "PUBLISH") {

@@ -6,6 +6,7 @@
 //! confirms a subscription, so any later publisher sees them.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard};
 
 use ringlane_engine::EventLists;
 use ringlane_pubsub::{BEHIND_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT};
@@ -18,6 +19,7 @@ const COUNTED_SLOTS: [usize; 3] = [TRACKERS_SLOT, LISTENERS_SLOT, BEHIND_SLOT];
 pub(crate) struct Interests {
     cores: Box<[Interest]>,
     lists: Box<[ListCounts]>,
+    numbering: Mutex<()>,
     /// How many cores have each of the [`COUNTED_SLOTS`].
     counts: [AtomicU32; COUNTED_SLOTS.len()],
 }
@@ -34,7 +36,7 @@ impl Interests {
     pub(super) fn new(core_count: usize) -> Self {
         let cores = (0..core_count).map(|_| Interest::default()).collect();
         let lists = (0..core_count).map(|_| ListCounts::default()).collect();
-        Self { cores, lists, counts: Default::default() }
+        Self { cores, lists, numbering: Mutex::default(), counts: Default::default() }
     }
 
     #[inline]
@@ -63,6 +65,11 @@ impl Interests {
     pub(crate) fn have_listeners(&self) -> bool {
         let [_, listeners, _] = &self.counts;
         listeners.load(Ordering::Acquire) > 0
+    }
+
+    /// Keeps other cores from numbering lists, so that all subscribers get the same order.
+    pub(super) fn begin_numbering(&self) -> MutexGuard<'_, ()> {
+        self.numbering.lock().expect("numbering does not panic")
     }
 
     /// The number for the next list of keyspace notifications for `core`, which must then be sent.

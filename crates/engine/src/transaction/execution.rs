@@ -227,7 +227,7 @@ impl Session {
 }
 
 impl Execution {
-    fn on_complete(&mut self, transaction: Box<Transaction>) {
+    fn on_complete(&mut self, mut transaction: Box<Transaction>) {
         assert!(transaction.is_done(), "it goes home last");
         self.stage = match transaction.verdict {
             Verdict::NeedsCapacity(bytes) if bytes <= transaction.capacity_max => {
@@ -238,6 +238,7 @@ impl Execution {
             _ => {
                 self.reserved = 0;
                 self.position = 0;
+                transaction.set_publisher(None);
                 Stage::Replying(transaction)
             }
         };
@@ -367,11 +368,11 @@ impl Engine {
             execution.stage = Stage::Planning(next);
         }
         if let (Purpose::Script, Stage::Replying(done)) = (execution.purpose, &execution.stage)
-            && done.failure().is_some_and(|failure| scripting::needs_node(&failure))
+            && let Some(need) = done.failure().and_then(|failure| scripting::further_need(&failure))
         {
             session.upcoming = InputState::Request;
             let asked = (execution.form, execution.form.command, Arguments(&execution.commands));
-            self.begin_wide_script(session, asked, context, out, outbox);
+            self.restart_script(session, asked, need, context, out, outbox);
             session.execution()?;
             return self.go_on_with_transaction(session, context, out, outbox);
         }
@@ -417,9 +418,7 @@ impl Engine {
                     session.upcoming = InputState::Request;
                     resp(&mut session.decoder).record_replied(execution.form.command);
                     // The client's own messages precede the reply to its next command.
-                    if session.subscriber.is_some() {
-                        self.deliver(session, out);
-                    }
+                    self.deliver(session, out);
                     return None;
                 }
             }

@@ -20,7 +20,6 @@ use super::publishing::Publications;
 use super::{Part, Pause, Phase, SHORT_REPLY_BYTES, Transaction, Verdict, decoded, place_of};
 use ringlane_types::Budget;
 use ringlane_types::DatabaseMap;
-use ringlane_types::channel::Publication;
 use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::Role;
@@ -164,17 +163,9 @@ impl Transaction {
             || self.on_all_keys.is_some_and(OnAllKeys::needs_locks)
     }
 
-    /// Adds a PUBLISH command. A transaction without keys begins on the core `here`.
-    pub(super) fn push_publication(&mut self, publication: Publication, here: u32) {
-        if self.parts.is_empty() {
-            self.part(here);
-        }
-        if self.plan.is_none() {
-            // Later requests may share the steps of the earlier ones.
-            self.begin_stage().stage = 0;
-        }
-        let plan = self.plan.as_mut().expect("it has just got one");
-        plan.publications.push_command(plan.programs.count(), publication);
+    /// Gives the transaction a plan in which later requests may share the steps of the earlier ones.
+    pub(super) fn begin_shared_stage(&mut self) {
+        self.begin_stage().stage = 0;
     }
 
     /// Whether the current step is a program.

@@ -82,7 +82,7 @@ struct Running {
 
 /// A key that is locked for a program, with the part and request that lock it.
 #[derive(Clone, Copy, Debug)]
-struct Claim {
+pub(super) struct Claim {
     core: u32,
     number: usize,
     hash: KeyHash,
@@ -349,7 +349,12 @@ impl Planner<'_> {
     }
 
     /// Adds the request that locks `key` for a program.
-    fn claim(&self, transaction: &mut Transaction, key: Key<'_>, databases: &DatabaseMap) -> Claim {
+    pub(super) fn claim(
+        &self,
+        transaction: &mut Transaction,
+        key: Key<'_>,
+        databases: &DatabaseMap,
+    ) -> Claim {
         let hash = databases.stored_hash(self.router.hash(key));
         let request = Request { key: key.bytes, hash, operation: Operation::Get(Get::INSPECT) };
         let part = transaction.part(self.router.owner(&request));

@@ -1,13 +1,14 @@
 //! Delivers the Pub/Sub messages of a transaction or script on a standalone node.
 //!
 //! After its last command, and before it unlocks, the transaction visits each core that may have
-//! subscribers and queues its messages there. Transactions that share a key therefore publish in the
-//! order in which they took effect. One that is rolled back publishes nothing.
+//! subscribers and queues its messages there. One that is rolled back publishes nothing.
 //!
-//! On each core, the messages wait for the keyspace notifications that are on their way there.
+//! On each core, the messages wait for the [earlier messages](crate::message_order) and keyspace
+//! notifications that are on their way there.
 
-use super::{Participant, Pause, Transaction};
+use super::{Participant, Pause, Planner, Transaction};
 use crate::channels::MESSAGES_PER_REQUEST;
+use crate::message_order::{MESSAGES_KEY, Place, Publisher};
 use ringlane_pubsub::{PubSub, slot_of};
 use ringlane_types::Budget;
 use ringlane_types::channel::Publication;
@@ -48,8 +49,13 @@ enum EarlierEvents {
 pub(super) struct Publications {
     messages: Vec<Message>,
     bytes: usize,
-    /// The core that gets the messages next, and how many of them it has.
-    core: u32,
+    /// Counts the transaction as a publisher, unless it is just one PUBLISH command.
+    pub(super) publisher: Option<Publisher>,
+    /// Whether the transaction locks [`MESSAGES_KEY`] for its PUBLISH commands.
+    has_lock: bool,
+    /// Once the delivery has begun, the cores that have yet to get the messages, the next one last.
+    places: Option<Vec<Place>>,
+    /// The number of messages that the next core has.
     delivered: usize,
     earlier: EarlierEvents,
     /// The index from which the replies of PUBLISH commands have not been written.
@@ -71,12 +77,6 @@ impl Publications {
         self.bytes + size_of_val(&self.messages[..])
     }
 
-    /// Adds the message of a PUBLISH command that follows this many programs.
-    pub(super) fn push_command(&mut self, programs: usize, publication: Publication) {
-        self.bytes += publication.bytes();
-        self.messages.push(Message { publication, programs, is_from_script: false, receivers: 0 });
-    }
-
     /// Adds the messages of the script that is program `number`.
     pub(super) fn insert_script(&mut self, number: usize, publications: Vec<Publication>) {
         self.bytes += publications.iter().map(Publication::bytes).sum::<usize>();
@@ -91,7 +91,40 @@ impl Publications {
     }
 }
 
+impl Planner<'_> {
+    /// Adds a PUBLISH command. Unless that `is_alone`, the transaction counts as a publisher.
+    pub(super) fn plan_publication(
+        &self,
+        transaction: &mut Transaction,
+        publication: Publication,
+        is_alone: bool,
+    ) {
+        if transaction.plan.is_none() {
+            transaction.begin_shared_stage();
+        }
+        let (order, plan) = (&self.router.message_order, transaction.plan.as_mut().expect("set"));
+        let (programs, publications) = (plan.programs.count(), &mut plan.publications);
+        publications.bytes += publication.bytes();
+        let message = Message { publication, programs, is_from_script: false, receivers: 0 };
+        publications.messages.push(message);
+        if order.is_active() && !std::mem::replace(&mut publications.has_lock, true) {
+            publications.publisher = if is_alone { None } else { order.add_publisher() };
+            let databases = plan.databases;
+            self.claim(transaction, MESSAGES_KEY, &databases);
+        } else if transaction.parts.is_empty() {
+            transaction.part(self.router.core());
+        }
+    }
+}
+
 impl Transaction {
+    /// Makes a planned transaction count as a `publisher`, or with `None` no longer.
+    pub(super) fn set_publisher(&mut self, publisher: Option<Publisher>) {
+        if let Some(plan) = &mut self.plan {
+            plan.publications.publisher = publisher;
+        }
+    }
+
     /// Returns the receivers of the next PUBLISH command, if the transaction has published it.
     pub(super) fn next_receivers(&mut self) -> Option<u32> {
         let Publications { messages, read, .. } = &mut self.plan.as_mut()?.publications;
@@ -113,25 +146,34 @@ impl Participant<'_> {
         publications: &mut Publications,
         budget: &mut Budget,
     ) -> Result<Option<u32>, Pause> {
-        let Publications { messages, core, delivered, earlier, .. } = publications;
-        while !messages.is_empty() && *core < self.router.config().core_count {
-            if *core == self.router.core() {
-                if self.router.orders_events && self.may_subscribe(*core, messages) {
-                    self.await_events(earlier)?;
-                }
-                while let Some(message) = messages.get_mut(*delivered) {
-                    if budget.is_spent() {
-                        return Err(Pause);
-                    }
-                    let (receivers, cost) = deliver(self.pubsub, &message.publication);
-                    message.receivers += receivers;
-                    budget.spend(cost);
-                    *delivered += 1;
-                }
-            } else if self.may_subscribe(*core, messages) {
-                return Ok(Some(*core));
+        let Publications { messages, places, delivered, earlier, .. } = publications;
+        if messages.is_empty() {
+            return Ok(None);
+        }
+        let (order, here) = (&self.router.message_order, self.router.core());
+        let is_wanted = |core: &u32| *core == here || self.may_subscribe(*core, messages);
+        let cores = (0..self.router.config().core_count).rev().filter(is_wanted);
+        let places = places.get_or_insert_with(|| order.take_places(cores));
+        while let Some(&place) = places.last() {
+            if place.core != here {
+                return Ok(Some(place.core));
             }
-            (*core, *delivered, *earlier) = (*core + 1, 0, EarlierEvents::Unknown);
+            if self.router.orders_events && self.may_subscribe(here, messages) {
+                self.await_events(earlier)?;
+            }
+            order.is_next(place).then_some(()).ok_or(Pause)?;
+            while let Some(message) = messages.get_mut(*delivered) {
+                if budget.is_spent() {
+                    return Err(Pause);
+                }
+                let (receivers, cost) = deliver(self.pubsub, &message.publication);
+                message.receivers += receivers;
+                budget.spend(cost);
+                *delivered += 1;
+            }
+            order.record_queued();
+            places.pop();
+            (*delivered, *earlier) = (0, EarlierEvents::Unknown);
         }
         self.pubsub.counters.messages_published += messages.len() as u64;
         Ok(None)

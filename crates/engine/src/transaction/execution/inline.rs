@@ -110,6 +110,10 @@ impl<O: Outbox> Keyspace for InlineKeys<'_, O> {
             true => &mut *self.engine,
             false => self.outbox.neighbour(visit.core, false).ok_or(Halt::Core(visit.core))?,
         };
+        // Only a transaction can wait for the messages that precede a script's own.
+        if engine.router.message_order.has_pending() {
+            return Err(Halt::Core(visit.core));
+        }
         let (client, context, budget) = (self.client, self.context, &mut self.budget);
         engine.participate(|participant| {
             let (databases, access) =

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use super::inline::{InlineCores, InlineKeys, Obstacle, Started, add_core};
-use super::scripting::{InlineScript, Runner, ScriptCall, ScriptHost, ScriptProgram, needs_node};
+use super::scripting::{
+    InlineScript, Need, Runner, ScriptCall, ScriptHost, ScriptLocks, ScriptProgram, further_need,
+};
 use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, program_transaction};
 use crate::transaction::program::CLAIMS_AT_ONCE;
 use crate::transaction::publishing::deliver;
@@ -21,9 +23,6 @@ use ringlane_types::time::Instant;
 
 /// Budget, in requests, of a script that starts inline. The rest runs in later turns.
 const INLINE_REQUESTS: u32 = 512;
-
-/// The script has been rolled back, and must run again with the whole node locked.
-pub(super) struct NeedsNode;
 
 /// A scripting command that begins at once.
 pub(super) struct InlineCall<'c> {
@@ -86,9 +85,7 @@ impl Engine {
         let mut keys = self.planner().script_keys(call).peekable();
         match keys.peek() {
             None => (0..self.router.config().core_count).try_for_each(add),
-            Some(_) => {
-                keys.try_for_each(|bytes| add(self.core_of(Key { database: call.database, bytes })))
-            }
+            Some(_) => keys.try_for_each(|key| add(self.core_of(key))),
         }
     }
 
@@ -105,22 +102,25 @@ impl Engine {
         outbox.convoy().is_some_and(|convoy| convoy.holds_back(now)) && {
             let database = super::resp(&mut session.decoder).database();
             let Some(host) = &self.scripts else { return false };
-            let (scope, user) = (self.script_scope(host, (command, arguments), database), None);
+            let ScriptLocks { scope, may_publish } =
+                self.script_locks(host, (command, arguments), database);
             let call = ScriptCall {
                 command,
                 arguments,
                 database,
                 version3: false,
                 is_tracked: false,
-                user,
+                user: None,
                 scope,
+                may_publish,
                 cores: 0,
             };
             self.inline_cores(&call, &mut InlineCores::new(), outbox) == Err(Obstacle::Busy)
         }
     }
 
-    /// Begins a scripting command on its `cores`, and replies if it ends within its budget.
+    /// Begins a scripting command on its `cores`, and replies if it ends within its budget. An error
+    /// means that the script has been rolled back, and must run again.
     pub(super) fn run_inline(
         &mut self,
         session: &mut Session,
@@ -128,10 +128,11 @@ impl Engine {
         context: &Context<'_>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
-    ) -> Result<(), NeedsNode> {
+    ) -> Result<(), Need> {
         // As in a transaction, the interpreter belongs to the last core.
         let (home, _) = *cores.last().expect("a script has a core");
         let logged = self.logged_by(cores, outbox);
+        let publisher = call.may_publish.then(|| self.router.message_order.add_publisher());
         session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
         let mut runner = host.begin(home, call.clone());
         // A script's only key is in use from its first command on.
@@ -153,7 +154,7 @@ impl Engine {
         .run(InlineScript { host, runner: &mut runner }, &mut executor);
         session.spend(spent);
         if has_finished {
-            let outcome = if needs_node(&executor.reply()) { Err(NeedsNode) } else { Ok(()) };
+            let outcome = further_need(&executor.reply()).map_or(Ok(()), Err);
             if outcome.is_ok() {
                 self.reply_to_script(session, (form, &executor.reply()), context, out, outbox);
             }
@@ -168,8 +169,9 @@ impl Engine {
         assert!(call.command.runs_script(), "only a script releases the locks that it is given");
         let program = Box::new(ScriptProgram::of(Arc::clone(host), home, runner));
         let (planner, database) = (self.planner(), call.database);
-        let keys = planner.script_keys(&call).map(|bytes| Key { database, bytes });
+        let keys = planner.script_keys(&call);
         planner.plan_program(&mut transaction, (program, needs_of(&call)), keys, database);
+        transaction.set_publisher(publisher.flatten());
         let has_logged = self.logged_by(cores, outbox) > logged;
         let (cores, capacity, now) = (cores.take(), CAPACITY_BYTES_MIN, context.now);
         self.take_over(transaction, Started { executor, cores, capacity, now, has_logged }, outbox);
@@ -178,7 +180,8 @@ impl Engine {
     }
 
     /// Delivers the messages of a script that has finished inline. It has counted their receivers,
-    /// so it would have become a transaction if another thread had any.
+    /// so it would have become a transaction if another thread had any, or if an earlier message were on
+    /// its way to them.
     #[inline]
     fn publish_inline(
         &mut self,

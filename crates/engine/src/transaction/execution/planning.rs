@@ -152,7 +152,8 @@ impl Planner<'_> {
             Step::Reply { consumed, .. } => *position += consumed,
             Step::Channel { consumed, command, .. } => {
                 *position += consumed;
-                self.plan_on_channel(command, transaction, &mut execution.has_subscribed);
+                let is_alone = execution.purpose == Purpose::MultiKey;
+                self.plan_on_channel(command, transaction, is_alone, &mut execution.has_subscribed);
             }
             Step::Transaction {
                 consumed,
@@ -215,13 +216,14 @@ impl Planner<'_> {
         &self,
         command: ChannelCommand<'_>,
         transaction: &mut Transaction,
+        is_alone: bool,
         has_subscribed: &mut bool,
     ) {
         match command {
             _ if *has_subscribed || self.coordinator.is_some() => {}
             ChannelCommand::Publish { kind, channel, message } => {
                 let publication = Publication::new(kind, channel, message);
-                transaction.push_publication(publication, self.router.core());
+                self.plan_publication(transaction, publication, is_alone);
             }
             ChannelCommand::Track(_) => {}
             _ => *has_subscribed = true,

@@ -22,12 +22,13 @@ use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 use ringlane_types::users::User;
 
+mod learned_needs;
 mod runner;
 mod step;
-mod wide_scripts;
 
+pub(crate) use learned_needs::Need;
 pub(crate) use runner::{
-    Runner, calls_and_result, needs_node, published_and_reply, reads_and_result,
+    Runner, calls_and_result, further_need, published_and_reply, reads_and_result,
 };
 
 /// Idle interpreters kept per core: one for scripts, and one for a library loaded concurrently.
@@ -41,7 +42,7 @@ pub struct ScriptHost {
     pools: Box<[Pool]>,
     node: Option<Box<dyn NodeFacts>>,
     micro_clock: Arc<crate::MicroClock>,
-    pub(super) wide: wide_scripts::WideScripts,
+    pub(super) needs: learned_needs::LearnedNeeds,
     /// Whether a client uses MONITOR, so that scripts record their commands.
     is_monitored: AtomicBool,
 }
@@ -77,8 +78,23 @@ pub(crate) struct ScriptCall<A> {
     pub(crate) user: Option<Arc<User>>,
     /// What the script locks: the node, the cores of its declared keys, or in a cluster nothing.
     pub(crate) scope: LockScope,
+    /// Whether those locks include that of the [messages](crate::message_order).
+    pub(crate) may_publish: bool,
     /// The cores that the script locks, as a bit mask like [`Scripts::busy_cores`].
     pub(crate) cores: u64,
+}
+
+/// What a scripting command locks.
+#[derive(Clone, Copy)]
+pub(super) struct ScriptLocks {
+    pub(super) scope: LockScope,
+    /// See [`ScriptCall::may_publish`].
+    pub(super) may_publish: bool,
+}
+
+impl ScriptLocks {
+    pub(super) const NONE: Self = Self { scope: LockScope::Keys, may_publish: false };
+    pub(super) const NODE: Self = Self { scope: LockScope::Node, may_publish: true };
 }
 
 impl ScriptHost {
@@ -90,8 +106,8 @@ impl ScriptHost {
         core_count: usize,
     ) -> Self {
         let pools = (0..core_count).map(|_| Pool::default()).collect();
-        let (micro_clock, wide, is_monitored) = Default::default();
-        Self { scripts, limits, secret, pools, node: None, micro_clock, wide, is_monitored }
+        let (micro_clock, needs, is_monitored) = Default::default();
+        Self { scripts, limits, secret, pools, node: None, micro_clock, needs, is_monitored }
     }
 
     /// Lets scripts call INFO and other commands about the node, and share its clock.
@@ -253,9 +269,19 @@ impl ScriptProgram {
 
 impl<A> ScriptCall<A> {
     fn with<B>(&self, arguments: B) -> ScriptCall<B> {
-        let Self { command, version3, is_tracked, database, scope, cores, .. } = *self;
+        let Self { command, version3, is_tracked, database, scope, may_publish, cores, .. } = *self;
         let user = self.user.clone();
-        ScriptCall { command, arguments, version3, is_tracked, database, user, scope, cores }
+        ScriptCall {
+            command,
+            arguments,
+            version3,
+            is_tracked,
+            database,
+            user,
+            scope,
+            may_publish,
+            cores,
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! entirely. If it then needs another core, it is rolled back and runs again with the whole node
 //! locked, and later calls of that *wide* script lock the node from the start. So do scripts that
 //! declare no key, scripts inside MULTI, and all scripts while a rollback would send notifications.
+//! In the same way, a script that publishes gets the core with the lock of the messages.
 //!
 //! A script whose cores are free and on this thread needs no lock at first: see `inline`.
 //!
@@ -15,9 +16,12 @@ use std::sync::Arc;
 
 use super::inline::{InlineCores, Obstacle};
 use super::inline_script::InlineCall;
-use super::scripting::{ScriptCall, ScriptHost, ScriptProgram, published_and_reply};
+use super::scripting::{
+    Need, ScriptCall, ScriptHost, ScriptLocks, ScriptProgram, published_and_reply,
+};
 use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, program_transaction, resp};
 use crate::defer::write_reply;
+use crate::message_order::MESSAGES_KEY;
 use crate::transaction::{Phase, Planner, Transaction};
 use crate::{BoundedOutput, Engine, Outbox, Session, quantum};
 use ringlane_protocol::command_stats::Failure;
@@ -41,7 +45,7 @@ impl Planner<'_> {
         session: &mut Session,
         (form, command, arguments): (RespForm, RespCommand, Arguments<'b>),
         database: Database,
-        scope: LockScope,
+        ScriptLocks { scope, may_publish }: ScriptLocks,
     ) -> ScriptCall<Arguments<'b>> {
         if form.is_tracked() {
             command.script_keys(arguments).for_each(|key| session.record_read(self.pubsub, key));
@@ -60,10 +64,10 @@ impl Planner<'_> {
             database,
             user,
             scope,
+            may_publish,
             cores: 0,
         };
-        let cores =
-            self.script_keys(&call).map(|bytes| self.router.core_of(Key { database, bytes }));
+        let cores = self.script_keys(&call).map(|key| self.router.core_of(key));
         call.cores = match scope {
             LockScope::Node => u64::MAX,
             _ => cores.fold(0, |cores, core| cores | 1 << (core % u64::BITS)),
@@ -75,11 +79,14 @@ impl Planner<'_> {
     pub(super) fn script_keys<'b>(
         &self,
         call: &ScriptCall<Arguments<'b>>,
-    ) -> impl Iterator<Item = &'b [u8]> + Clone + use<'b> {
+    ) -> impl Iterator<Item = Key<'b>> + Clone + use<'b> {
         let mut declared = call.command.script_keys(call.arguments).peekable();
         let is_pinned = call.command.runs_script() && self.router.pinned().contains(call.database);
         let any = (is_pinned && declared.peek().is_none()).then_some(&b"key"[..]);
-        declared.chain(any).take(if call.scope == LockScope::Node { 0 } else { usize::MAX })
+        let database = call.database;
+        let keys = declared.chain(any).map(move |bytes| Key { database, bytes });
+        let keys = keys.chain(call.may_publish.then_some(MESSAGES_KEY));
+        keys.take(if call.scope == LockScope::Node { 0 } else { usize::MAX })
     }
 
     /// Adds a scripting command after all other commands.
@@ -91,9 +98,9 @@ impl Planner<'_> {
         database: Database,
     ) -> Result<(), String> {
         let host = self.scripts.cloned().ok_or(SWITCHED_OFF)?;
-        let locks = asked.1.runs_script() && self.coordinator.is_none();
-        let scope = if locks { LockScope::Node } else { LockScope::Keys };
-        let call = self.script_call(session, asked, database, scope);
+        let needs_locks = asked.1.runs_script() && self.coordinator.is_none();
+        let locks = if needs_locks { ScriptLocks::NODE } else { ScriptLocks::NONE };
+        let call = self.script_call(session, asked, database, locks);
         if self.coordinator.is_some() {
             return self.plan_script_step(transaction, &host, &call);
         }
@@ -110,7 +117,7 @@ impl Planner<'_> {
         host: &ScriptHost,
         call: &ScriptCall<Arguments<'_>>,
     ) -> Result<(), String> {
-        let mut keys = self.script_keys(call).map(|bytes| Key { database: call.database, bytes });
+        let mut keys = self.script_keys(call);
         let key =
             keys.next().ok_or("ERR in a cluster MULTI takes only scripts that declare a key")?;
         if keys.any(|other| other.tag(self.router.pinned()) != key.tag(self.router.pinned())) {
@@ -136,15 +143,18 @@ impl Planner<'_> {
         // The script starts on the last core that it locks.
         let core = match call.scope {
             LockScope::Node => Some(self.router.config().core_count - 1),
-            _ => keys.clone().map(|bytes| self.router.core_of(Key { database, bytes })).max(),
+            _ => keys.clone().map(|key| self.router.core_of(key)).max(),
         };
         let (core, needs) =
             (core.unwrap_or(self.router.core()), ProgramNeeds { capacity_min, ..needs_of(&call) });
         let declared =
             (call.scope == LockScope::Node).then(|| call.command.script_keys(call.arguments));
+        let may_publish = call.may_publish;
         let program = Box::new(ScriptProgram::new(host, core, call));
-        let keys = keys.map(|bytes| Key { database, bytes });
         self.plan_program(transaction, (program, needs), keys, database);
+        if may_publish {
+            transaction.set_publisher(self.router.message_order.add_publisher());
+        }
         let declared = declared.into_iter().flatten().map(|bytes| Key { database, bytes });
         self.declare_keys(transaction, declared);
     }
@@ -201,8 +211,8 @@ impl Engine {
             let response = Response::Data(EncodedResp(error.as_bytes()));
             return self.reply_to_script(session, (form, &response), context, out, outbox);
         };
-        let scope = self.script_scope(&host, (asked.1, asked.2), database);
-        let call = self.planner().script_call(session, asked, database, scope);
+        let locks = self.script_locks(&host, (asked.1, asked.2), database);
+        let call = self.planner().script_call(session, asked, database, locks);
         let cores = &mut InlineCores::new();
         let may_begin = self.inline_cores(&call, cores, outbox);
         if let Some(convoy) = outbox.convoy().filter(|_| call.command.runs_script()) {
@@ -214,9 +224,9 @@ impl Engine {
         }
         if may_begin.is_ok() {
             let call = InlineCall { host: &host, form, call, cores };
-            if self.run_inline(session, call, context, out, outbox).is_err() {
+            if let Err(need) = self.run_inline(session, call, context, out, outbox) {
                 self.scripts = Some(host);
-                return self.begin_wide_script(session, asked, context, out, outbox);
+                return self.restart_script(session, asked, need, context, out, outbox);
             }
         } else {
             let stage = self.planner().send_script(&host, call, context, outbox);
@@ -225,39 +235,43 @@ impl Engine {
         self.scripts = Some(host);
     }
 
-    /// Starts a script again that has been rolled back because it needs the whole node.
-    pub(super) fn begin_wide_script(
+    /// Starts a script again that has been rolled back because it has a further `need`.
+    pub(super) fn restart_script(
         &mut self,
         session: &mut Session,
         asked: (RespForm, RespCommand, Arguments<'_>),
+        need: Need,
         context: &Context<'_>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) {
         let script = { asked.2 }.next().expect("a call names its script");
-        self.scripts.as_ref().expect("a script has run").wide.insert(script);
+        self.scripts.as_ref().expect("a script has run").needs.insert(script, need);
         self.begin_script(session, asked, context, out, outbox);
     }
 
     /// What a scripting command outside MULTI locks.
     #[inline]
-    pub(super) fn script_scope(
+    pub(super) fn script_locks(
         &self,
         host: &ScriptHost,
         (command, arguments): (RespCommand, Arguments<'_>),
         database: Database,
-    ) -> LockScope {
+    ) -> ScriptLocks {
         if !command.runs_script() || self.storage.cluster.is_some() {
-            return LockScope::Keys;
+            return ScriptLocks::NONE;
         }
         let is_wide = self.router.config().core_count == 1
             || self.storage.shard.is_followed()
             || command.script_keys(arguments).next().is_none()
                 && !self.router.pinned().contains(database)
             || arguments.0.len() > CLAIMS_AT_ONCE
-                && command.script_keys(arguments).nth(CLAIMS_AT_ONCE).is_some()
-            || host.wide.contains({ arguments }.next().unwrap_or_default());
-        if is_wide { LockScope::Node } else { LockScope::Cores }
+                && command.script_keys(arguments).nth(CLAIMS_AT_ONCE).is_some();
+        let script = { arguments }.next().unwrap_or_default();
+        match if is_wide { Some(Need::Node) } else { host.needs.get(script) } {
+            Some(Need::Node) => ScriptLocks::NODE,
+            need => ScriptLocks { scope: LockScope::Cores, may_publish: need.is_some() },
+        }
     }
 
     /// Writes a script's reply. In a cluster, also publishes its messages.

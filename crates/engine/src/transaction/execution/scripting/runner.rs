@@ -11,7 +11,7 @@ use bumpalo::Bump;
 use ringlane_types::key::Database;
 
 use super::super::tour::Tour;
-use super::{ScriptCall, ScriptHost};
+use super::{Need, ScriptCall, ScriptHost};
 use crate::admission::check_admin;
 use crate::micro_clock::with_micros;
 use crate::quantum;
@@ -45,8 +45,9 @@ const WITH_CALLS: u8 = b'<';
 const WITH_READS: u8 = b'?';
 /// Maximum bytes of a script's commands that MONITOR shows.
 const CALLS_BYTES_MAX: usize = 256 << 10;
-/// The result of a script that has been rolled back because it needs the whole node.
+/// The results of a script that has been rolled back because it has a further [`Need`].
 const NEEDS_NODE: &[u8] = b"!";
+const NEEDS_MESSAGES: &[u8] = b"!>";
 /// Size of a reply that always fits.
 const SHORT_BYTES: usize = 256;
 /// Buffer capacity that is retained between scripts.
@@ -66,6 +67,8 @@ const NO_DATABASE: &str = "NOPERM this user has no permissions for the database"
 pub(crate) struct Runner {
     run: ScriptRun,
     scope: LockScope,
+    /// Whether the script must start again if it publishes.
+    lacks_messages: bool,
     /// The database in which the script began.
     database: Database,
     decoder: RespDecoder,
@@ -141,9 +144,13 @@ fn prepend_section(prefix: u8, section: &[u8], result: &mut Vec<u8>) {
     }
 }
 
-/// Whether a script's result says that it must run again, with the whole node locked.
-pub(crate) fn needs_node(result: &Response<'_>) -> bool {
-    matches!(result, Response::Data(EncodedResp(NEEDS_NODE)))
+/// The need with which a script must run again, if its result says so.
+pub(crate) fn further_need(result: &Response<'_>) -> Option<Need> {
+    match result {
+        Response::Data(EncodedResp(NEEDS_NODE)) => Some(Need::Node),
+        Response::Data(EncodedResp(NEEDS_MESSAGES)) => Some(Need::Messages),
+        _ => None,
+    }
 }
 
 impl Runner {
@@ -151,6 +158,7 @@ impl Runner {
         Self {
             run: ScriptRun::new(scripts),
             scope: LockScope::Keys,
+            lacks_messages: false,
             database: Database::FIRST,
             decoder: RespDecoder::default(),
             scratch: Bump::new(),
@@ -195,6 +203,7 @@ impl Runner {
         (self.is_reply_unchecked, self.limit_error, self.is_aborted) = Default::default();
         (self.micros, self.reads) = (None, call.is_tracked.then(Vec::new));
         (self.run.cores, self.scope, self.database) = (call.cores, call.scope, call.database);
+        self.lacks_messages = call.scope == LockScope::Cores && !call.may_publish;
         match foreign {
             Some(text) => self.run.begin_foreign(call.command, text, call.arguments, call.version3),
             None => self.run.begin(call.command, call.arguments, call.version3),
@@ -296,6 +305,10 @@ impl Runner {
         }
         let admitted = command.and_then(|command| {
             let is_message = matches!(command, RespCommand::Publish | RespCommand::SPublish);
+            if is_message && self.lacks_messages {
+                self.limit_error = NEEDS_MESSAGES.to_vec();
+                return Err(ABORTED);
+            }
             let writes = command.spec().command.categories.contain(Categories::WRITE);
             if writes || is_message { self.run.begin_write(command) } else { Ok(()) }
         });
@@ -464,6 +477,8 @@ impl Runner {
         self.is_aborted = self.run.is_aborted() || !self.limit_error.is_empty();
         if self.scope == LockScope::Cores && self.limit_error == UNDECLARED_KEY {
             return ProgramStep::Done(Response::Data(EncodedResp(NEEDS_NODE)));
+        } else if self.limit_error == NEEDS_MESSAGES {
+            return ProgramStep::Done(Response::Data(EncodedResp(NEEDS_MESSAGES)));
         }
         if !self.run.buffer.starts_with(self.limit_error.trim_ascii_end()) {
             self.run.buffer = mem::take(&mut self.limit_error);

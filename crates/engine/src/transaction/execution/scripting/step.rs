@@ -85,6 +85,7 @@ impl ScriptHost {
                 database,
                 user,
                 scope: LockScope::Keys,
+                may_publish: false,
                 cores: 0,
             },
             Some((text, seed)),
