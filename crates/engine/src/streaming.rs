@@ -21,10 +21,10 @@ use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::pipeline::{Allowed, Completion, Order, Pipeline};
 use ringlane_protocol::{Context, ReplyContext, ReplyForm};
-use ringlane_shard::{Shard, StageRefusal, Staging};
-use ringlane_types::codec;
-use ringlane_types::request::{Body, Consistency, Operation, Request, Span, Staged};
+use ringlane_shard::{Shard, StageRefusal, Staging, UndoLog};
+use ringlane_types::request::{Body, Consistency, Operation, Request, Span, Staged, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::{Budget, codec};
 
 mod options;
 
@@ -265,7 +265,7 @@ impl Engine {
             };
             assert!(!value.is_lent, "the value's memory is being received into");
             if let Target::Awaited(staging) = &mut value.target {
-                match self.make_space(staging, now) {
+                match self.make_space(staging, &value.request, now) {
                     Ok(None) => return Some(Stop::MakingSpace),
                     Ok(Some(staged)) => {
                         let spans = self.storage.shard.staged_spans(&staged).collect();
@@ -327,19 +327,27 @@ impl Engine {
         value
     }
 
-    /// Allocates memory for an item in this core's shard. Returns `None` if the turn's eviction
-    /// budget runs out first.
+    /// Allocates memory for the value of the encoded `request` in this core's shard. Returns `None` if
+    /// the turn's eviction budget runs out first.
     fn make_space(
         &mut self,
         staging: &mut Staging,
+        request: &[u8],
         now: Instant,
     ) -> Result<Option<Staged>, StageRefusal> {
         if self.eviction_budget.is_spent() {
             return Ok(None);
         }
-        let before = self.storage.shard.work();
-        let made = self.storage.shard.make_space(staging, self.eviction_budget.left(), now);
-        let work = self.storage.shard.work().wrapping_sub(before);
+        let (shard, mut used) = (&mut self.storage.shard, UndoLog::default());
+        let request = codec::decode_request(request).expect(OWN);
+        // A command such as APPEND must not evict the value that it works on.
+        if matches!(request.operation, Operation::Store(store) if store.mode != StoreMode::Set) {
+            shard.use_key(&mut used, request.hash);
+        }
+        let before = shard.work();
+        let made = shard.make_space(staging, self.eviction_budget.left(), now);
+        let work = shard.work().wrapping_sub(before);
+        assert!(shard.commit(&mut used, &mut { Budget::UNLIMITED }), "the budget has no limit");
         self.eviction_budget.spend(1 + work);
         made
     }

@@ -289,8 +289,17 @@ impl Allocator {
             || self.find_index_space(hash, now, &mut keys.reborrow())
     }
 
+    /// Makes space in the index without evicting the key, whose value the request may need.
     #[inline(never)]
     fn find_index_space(&mut self, hash: KeyHash, now: Instant, keys: &mut Keyspace<'_>) -> bool {
+        let mut used = None;
+        keys.items.keys_in_use.insert(hash, &mut used);
+        let has_space = self.evict_for_index(hash, now, keys);
+        keys.items.keys_in_use.release(&mut used, &mut { Budget::UNLIMITED });
+        has_space
+    }
+
+    fn evict_for_index(&mut self, hash: KeyHash, now: Instant, keys: &mut Keyspace<'_>) -> bool {
         if keys.items.index().len() >= self.items_max && !self.make_item_space(hash, now, keys) {
             return false;
         }

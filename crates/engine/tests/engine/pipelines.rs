@@ -2,7 +2,7 @@
 
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_engine::{Sequencer, WaitAttempt};
-use ringlane_shard::{PersistentMemory, Shard, ShardConfig};
+use ringlane_shard::{Eviction, PersistentMemory, Shard, ShardConfig};
 use ringlane_testing::node::{NOW, NodeSettings, TestNode};
 use ringlane_types::Budget;
 use ringlane_types::call::KeyCommand;
@@ -243,5 +243,27 @@ fn a_long_value_does_not_come_between_the_keys_of_a_later_command() {
             node.feed();
         }
         assert!(!exists(&mut node, &here) && node.has_requests_for(0), "{head}");
+    }
+}
+
+#[test]
+fn a_long_append_does_not_evict_its_own_key() {
+    let mut settings = NodeSettings { unread_max: usize::MAX, ..Default::default() };
+    settings.shard.eviction = Eviction::Fifo;
+    let (mut node, value) = (TestNode::new(settings), "v".repeat(20_000));
+    for number in 0..1000 {
+        set(&mut node, &format!("{number:04}"), &value);
+    }
+    for _ in 0..20 {
+        let mut keys = (0..1000).map(|number| format!("{number:04}"));
+        let oldest = keys.find(|key| exists(&mut node, key)).expect("some are left");
+        node.arrive(format!("*3\r\n$6\r\nAPPEND\r\n$4\r\n{oldest}\r\n$20000\r\nv").as_bytes(), 0);
+        while node.feed() {}
+        node.arrive(format!("{}\r\n", &value[1..]).as_bytes(), 0);
+        assert_eq!(finish(&mut node), ":40000\r\n");
+        send(&mut node, &format!("DEL {oldest}"));
+        finish(&mut node);
+        set(&mut node, &format!("x{}", &oldest[1..]), &value);
+        set(&mut node, &format!("y{}", &oldest[1..]), &value);
     }
 }
