@@ -25,18 +25,24 @@ impl Session {
         self.user = Some(user);
     }
 
-    /// Gives a Redis client the changed permissions of its `user`. Returns false, and changes nothing,
-    /// if the client has a subscription or a transaction that the former permissions have allowed.
+    /// Gives a Redis client the changed permissions of its `user`. False for any other client.
     pub fn update_user(&mut self, user: &Arc<User>) -> bool {
-        let is_at_rest =
-            !self.has_subscribed() && !self.has_transaction() && !self.is_receiving_value();
-        match &mut self.decoder {
-            Decoder::Resp(decoder) if is_at_rest && decoder.collected_count().is_none() => {
-                decoder.update_user(Arc::clone(user));
-                self.user = Some(Arc::clone(user));
-                true
+        let is_redis = self.redis_decoder().is_some();
+        if is_redis {
+            self.user = Some(Arc::clone(user));
+            // A transaction's commands are decoded again for their replies, with the same outcome.
+            if !self.has_transaction() {
+                self.update_decoder_user();
             }
-            _ => false,
+        }
+        is_redis
+    }
+
+    /// Makes the decoder check the commands against the latest permissions.
+    #[inline]
+    pub(crate) fn update_decoder_user(&mut self) {
+        if let (Some(user), Decoder::Resp(decoder)) = (&self.user, &mut self.decoder) {
+            decoder.update_user(user);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use ringlane_harness::Server;
+use ringlane_harness::{Server, resp};
 
 use crate::lifecycle::scratch;
 use crate::rollback::run;
@@ -86,7 +86,8 @@ fn changed_permissions_apply_to_open_connections_and_the_log_names_what_was_refu
     run(&mut subscriber, "SUBSCRIBE news");
     assert_eq!(run(&mut queuing, "MULTI") + &run(&mut queuing, "SET old 1"), "+OK+QUEUED");
     assert_eq!(run(&mut admin, "ACL SETUSER app resetkeys resetchannels ~new"), "+OK");
-    assert!(subscriber.rest().is_empty() && queuing.rest().is_empty());
+    assert!(subscriber.rest().is_empty());
+    assert!(run(&mut queuing, "EXEC").starts_with("-NOPERM"));
     assert_eq!(run(&mut app, "SET new 1"), "+OK");
     for (line, entry) in [
         ("SET old 1", "key context toplevel object old username app"),
@@ -101,6 +102,33 @@ fn changed_permissions_apply_to_open_connections_and_the_log_names_what_was_refu
         let log = run(&mut admin, "ACL LOG 1");
         assert!(log.contains(entry), "{line}: {log}");
     }
+}
+
+#[test]
+fn a_change_of_permissions_spares_running_commands_and_binds_the_next_of_its_own_pipeline() {
+    let server = Server::listening(&["--requirepass", "abc", "--cpus", "0,0"]);
+    let [mut admin, mut script, mut subscriber] = [(); 3].map(|()| server.connect());
+    assert_eq!(run(&mut admin, "AUTH abc"), "+OK");
+    assert_eq!(run(&mut admin, "ACL SETUSER app on >abc +@all ~* &*"), "+OK");
+    [&mut script, &mut subscriber].into_iter().for_each(|it| _ = run(it, "AUTH app abc"));
+    run(&mut subscriber, "SUBSCRIBE news");
+    let slow = "local start = os.clock() while os.clock() < start + 0.3 do end return 7";
+    script.send(&resp::command(&["EVAL", slow, "1", "key"]));
+    std::thread::sleep(std::time::Duration::from_millis(50));
+    assert_eq!(run(&mut admin, "ACL SETUSER app -dbsize"), "+OK");
+    assert_eq!(script.line(), ":7");
+    assert!(run(&mut script, "DBSIZE").starts_with("-NOPERM"));
+    assert_eq!(run(&mut admin, "PUBLISH news 1"), ":1");
+
+    assert_eq!(run(&mut script, "MULTI"), "+OK");
+    assert_eq!(run(&mut admin, "ACL SETUSER app -exec"), "+OK");
+    assert!(run(&mut script, "EXEC").starts_with("-NOPERM"));
+    assert_eq!(run(&mut script, "PING"), "+PONG", "the transaction has ended");
+
+    script.send(b"ACL SETUSER app -@all\r\nACL SETUSER app +@all\r\nGET key\r\n");
+    assert_eq!([(); 3].map(|()| script.line()[..3].to_owned()), ["+OK", "-NO", "-NO"]);
+    admin.send(b"ACL SETUSER default off\r\nACL SETUSER default on\r\n");
+    assert_eq!(admin.rest(), b"+OK\r\n");
 }
 
 #[test]

@@ -9,8 +9,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use log::Level;
 
 use super::command_plan::CommandPlan;
+use super::users::update_user;
 use crate::audit::AuditEvent;
 use crate::clients::Clients;
+use crate::connection::Life;
 use crate::context::CoreContext;
 use crate::node::SharedNode;
 use ringlane_engine::Denied;
@@ -29,6 +31,11 @@ pub(super) fn plan_acl(cx: &mut CoreContext<'_>, query: AclQuery<'_>, index: u32
     if let Err(error) = reply_to_acl(cx, query, index, &mut DataWriter(&mut reply)) {
         reply.clear();
         DataWriter(&mut reply).error(&error);
+    }
+    // The other connections get their changes in the next turn.
+    let connection = cx.clients.at(index);
+    if !update_user(connection, cx.node.logins().users()) {
+        connection.life.advance(Life::Draining);
     }
     CommandPlan::Data(reply)
 }

@@ -1,8 +1,9 @@
 //! Handles logins, and the connections whose user has changed.
 //!
 //! A connection has a copy of its user's permissions, so no request reads shared state. When they
-//! change, a Redis client between two commands gets the new ones. Any other connection is closed,
-//! which ends its subscriptions, watches and blocking commands. So is that of a removed user.
+//! change, a Redis client gets the new ones. Its connection is closed instead if it subscribes to,
+//! tracks, watches or waits for something that it may no longer see. So are the connections of other
+//! protocols, and those of a removed user.
 
 use ringlane_types::users::{DEFAULT_USER, IMPLIED_USER};
 use std::mem;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use super::command_plan::CommandPlan;
 use super::plan::plan_welcome;
 use crate::clients::Clients;
-use crate::connection::{Connection, Input, Life, List};
+use crate::connection::{Connection, Life, List};
 use crate::context::CoreContext;
 use crate::limits::rate_limiting::RateLimiters;
 use crate::node::SharedNode;
@@ -142,9 +143,11 @@ pub(crate) fn update_user(connection: &mut Connection, users: &Users) -> bool {
     let Some(former) = connection.session.user() else { return true };
     let Some(current) = users.named(&former.name) else { return false };
     let quotas = |user: &User| (user.rights().connections_max, user.rights().rate_max);
+    let is_listening =
+        connection.session.has_subscribed() || connection.lists.contains(List::Blocked);
     **current == *former
         || quotas(current) == quotas(former)
-            && connection.input != Input::AwaitingNode
+            && (!is_listening || current.rights().keep_names_of(former.rights()))
             && !connection.lists.contains(List::Watching)
             && connection.session.update_user(current)
 }

@@ -368,9 +368,10 @@ impl Engine {
             execution.stage = Stage::Planning(next);
         }
         if let (Purpose::Script, Stage::Replying(done)) = (execution.purpose, &execution.stage)
-            && let Some(need) = done.failure().and_then(|failure| scripting::further_need(&failure))
+            && let Some(need) = done.need_of_script()
         {
             session.upcoming = InputState::Request;
+            session.update_decoder_user();
             let asked = (execution.form, execution.form.command, Arguments(&execution.commands));
             self.restart_script(session, asked, need, context, out, outbox);
             session.execution()?;
@@ -417,6 +418,7 @@ impl Engine {
                     }
                     session.upcoming = InputState::Request;
                     resp(&mut session.decoder).record_replied(execution.form.command);
+                    session.update_decoder_user();
                     // The client's own messages precede the reply to its next command.
                     self.deliver(session, out);
                     return None;

@@ -399,8 +399,8 @@ impl RespDecoder {
                     _ => UNAUTHENTICATED.into(),
                 })
             }
-            Ok(_) if denial.is_some() => {
-                self.record_refusal();
+            Ok(command) if denial.is_some() => {
+                self.record_denial(command);
                 denial.expect("it is there")
             }
             Ok(command) if self.collects(command) => {

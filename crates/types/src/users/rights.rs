@@ -88,6 +88,13 @@ impl Rights {
         rights
     }
 
+    /// Whether these permissions have all the `former` rules for keys, channels and databases.
+    pub fn keep_names_of(&self, former: &Self) -> bool {
+        former.keys.iter().all(|rule| self.keys.contains(rule))
+            && former.channels.iter().all(|rule| self.channels.contains(rule))
+            && self.check_databases(former.databases).is_ok()
+    }
+
     /// Adds a rule. `is_command` recognises the names of commands.
     ///
     /// # Errors

@@ -62,9 +62,12 @@ impl RespDecoder {
         }
     }
 
-    /// Replaces the user that is logged in by its successor with other permissions.
-    pub fn update_user(&mut self, user: Arc<User>) {
-        self.about.get_or_insert_default().user = Some(user);
+    /// Replaces the user that is logged in, if any, by its successor with other permissions.
+    pub fn update_user(&mut self, user: &Arc<User>) {
+        let former = self.about.as_mut().and_then(|about| about.user.as_mut());
+        if let Some(former) = former.filter(|former| !Arc::ptr_eq(former, user)) {
+            *former = Arc::clone(user);
+        }
     }
 
     /// `AUTH [user] password`

@@ -202,6 +202,15 @@ impl RespDecoder {
         }
     }
 
+    /// Like `record_refusal`, for a command that its user may not run. EXEC still ends the transaction.
+    #[cold]
+    pub(super) fn record_denial(&mut self, command: RespCommand) {
+        self.record_refusal();
+        if command == RespCommand::Exec && self.mode == Mode::Collecting {
+            self.end_transaction();
+        }
+    }
+
     /// Whether a command must be queued for EXEC.
     #[inline]
     pub(super) fn collects(&self, command: RespCommand) -> bool {
