@@ -397,7 +397,9 @@ impl Mesh {
     /// requests that are due.
     #[inline]
     pub(crate) fn has_own(&self) -> bool {
-        !self.own.is_empty() || self.due.has_next() || self.incoming.contains(self.core as usize)
+        !self.own.is_empty()
+            || self.due.has_next() && !self.due.is_blocked
+            || self.incoming.contains(self.core as usize)
     }
 
     /// Queues a response for a core whose request did not complete at once.

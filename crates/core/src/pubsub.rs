@@ -67,8 +67,11 @@ const REMOTE: Token = Token { index: u32::MAX, generation: 0 };
 type Requester = Option<(u32, ReplyTo)>;
 
 impl Publications {
-    fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.numbered.is_empty()
+    /// Whether a publication can be queued for the subscribers now.
+    #[inline]
+    fn has_due(&self, engine: &Engine) -> bool {
+        let is_next = |(number, _): (&u64, _)| Some(*number) == engine.next_message_number();
+        !self.waiting.is_empty() || self.numbered.first_key_value().is_some_and(is_next)
     }
 
     /// Queues a publication. False if it is dropped.
@@ -92,6 +95,11 @@ impl Publications {
         self.waiting.pop_front().inspect(|(_, publication)| self.bytes -= publication.bytes())
     }
 
+    fn pop_numbered(&mut self, engine: &Engine) -> Option<(Requester, Publication)> {
+        let next = self.numbered.remove(&engine.next_message_number()?);
+        next.inspect(|_| engine.record_queued_message())
+    }
+
     /// Queues messages that other cores have published, and writes what waits for this core's
     /// subscribers to their outputs. True if there is more to do.
     #[inline]
@@ -104,7 +112,7 @@ impl Publications {
         for (publication, ticket) in cx.engine.take_publications() {
             self.spread(cx.engine, publication, ticket, mesh);
         }
-        if cx.engine.pubsub().is_idle() && self.is_empty() && changes.is_empty() {
+        if cx.engine.pubsub().is_idle() && !self.has_due(cx.engine) && changes.is_empty() {
             return false;
         }
         self.carry_messages(cx, changes, mesh)
@@ -180,10 +188,8 @@ impl Publications {
         record_interests(cx.engine, mesh);
         let mut queued = 0;
         while queued < QUEUED_PER_TURN
-            && let Some((requester, publication)) = cx
-                .engine
-                .take_next_message(|number| self.numbered.remove(&number))
-                .or_else(|| self.pop())
+            && let Some((requester, publication)) =
+                self.pop_numbered(cx.engine).or_else(|| self.pop())
         {
             let Publication { kind, .. } = publication;
             let (channel, message) = (publication.channel(), publication.message());
@@ -214,7 +220,7 @@ impl Publications {
             cx.node.log(Level::Warn, LogKind::Subscriber, index, line);
         }
         let more = cx.engine.pubsub_mut().maintain();
-        more || cx.engine.pubsub().has_due() || !self.is_empty() || !changes.is_empty()
+        more || cx.engine.pubsub().has_due() || self.has_due(cx.engine) || !changes.is_empty()
     }
 }
 

@@ -218,6 +218,7 @@ impl Core {
         let is_log_overrun = self.is_log_overrun();
         let mut more = !is_log_overrun
             && self.core.advance_transactions(outbound(&mut self.mesh, &mut self.cluster));
+        self.mesh.review_blocked(self.core.engine());
         self.core.end_part(StallCause::Transactions);
         let paths = outbound(&mut self.mesh, &mut self.cluster);
         self.core.resume_all(&mut Outbound { neighbours: Some(neighbours), ..paths });

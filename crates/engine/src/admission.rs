@@ -26,7 +26,8 @@ pub(crate) use acl::check_admin;
 pub use acl::{Denials, Denied};
 
 const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in memory\r\n";
-const BUSY: &[u8] = b"-BUSY a script is running: wait, or use SCRIPT KILL or FUNCTION KILL\r\n";
+pub(crate) const BUSY: &[u8] =
+    b"-BUSY a script is running: wait, or use SCRIPT KILL or FUNCTION KILL\r\n";
 
 /// How a core treats requests for items while the node loads its data. Logins, statistics,
 /// settings and pub/sub work in every state.
@@ -88,6 +89,11 @@ impl Admission {
             || self.is_oom
             || self.busy_cores != 0
             || self.loading != LoadingState::Full
+    }
+
+    /// Whether any script has been running for too long.
+    pub(crate) fn has_busy_script(&self) -> bool {
+        self.busy_cores != 0
     }
 
     fn is_busy(&self, core: u32) -> bool {

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use super::{BoundedOutput, Engine, Outbox, Session, Stop};
+use crate::admission::BUSY;
 use crate::message_order::Place;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_protocol::compact::push::encode_invalidation;
@@ -64,7 +65,12 @@ impl Engine {
                 if !session.pipeline.is_empty() {
                     return Some(Stop::HeldBack);
                 }
-                self.begin_publication(session, form, [channel, message], context, out, outbox);
+                if !self.admission.has_busy_script() {
+                    self.begin_publication(session, form, [channel, message], context, out, outbox);
+                } else if form.has_reply() {
+                    self.commands.record_code(&BUSY[1..]);
+                    out.bytes(BUSY);
+                }
                 return None;
             }
             // Subscribers must find what the connection has written before the message.

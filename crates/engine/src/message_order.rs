@@ -127,11 +127,14 @@ impl CoreMessageOrder {
 }
 
 impl Engine {
-    /// Passes the number of this core's next message to `take`. If that returns the message, the
-    /// caller must queue it for the subscribers at once.
-    pub fn take_next_message<T>(&self, take: impl FnOnce(u64) -> Option<T>) -> Option<T> {
-        let order = &self.router.message_order;
-        take(order.next_number()?).inspect(|_| order.record_queued())
+    /// The number of the message that this core must queue next, if the node numbers them.
+    pub fn next_message_number(&self) -> Option<u64> {
+        self.router.message_order.next_number()
+    }
+
+    /// Records that the message with that number has been queued for the subscribers.
+    pub fn record_queued_message(&self) {
+        self.router.message_order.record_queued();
     }
 }
 

@@ -528,6 +528,12 @@ impl Engine {
         !self.transactions.locks.are_none()
     }
 
+    /// Whether a transaction has all keys of this core, or is the next to get them.
+    #[inline]
+    pub fn is_locked_whole(&self) -> bool {
+        self.transactions.locks.are_all_claimed()
+    }
+
     /// Whether a lock has been released for which a request or a transaction waits.
     #[inline]
     pub fn has_unblocked(&self) -> bool {

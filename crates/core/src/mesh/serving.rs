@@ -22,6 +22,8 @@ pub(super) struct DueTickets {
     tickets: VecDeque<Option<Due>>,
     /// Whether some messages of the first entry have been served.
     is_amid: bool,
+    /// Whether the next message waits for a transaction, so that the thread may sleep.
+    pub(super) is_blocked: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -99,6 +101,12 @@ impl Mesh {
         served
     }
 
+    /// Lets the next ticket count as work again, unless a transaction still has all keys of the shard.
+    #[inline]
+    pub(crate) fn review_blocked(&mut self, engine: &Engine) {
+        self.due.is_blocked = self.due.is_blocked && engine.is_locked_whole();
+    }
+
     /// Executes a request that has waited for a lock. False if there is none.
     #[inline(never)]
     fn serve_queued(
@@ -159,6 +167,7 @@ impl Mesh {
         requests_in.messages.advance(handled_bytes);
         self.due.advance(handled_bytes);
         engine.record_served_tickets(self.due.next, self.due.is_amid);
+        self.due.is_blocked = outcome.is_blocked;
         !outcome.is_blocked
     }
 }

@@ -91,6 +91,11 @@ impl Locks {
         matches!(self.all_keys, AllKeys::Locked(_))
     }
 
+    /// Whether one owner has locked all keys, or waits for them.
+    pub(crate) fn are_all_claimed(&self) -> bool {
+        matches!(self.all_keys, AllKeys::Awaited(_) | AllKeys::Locked(_))
+    }
+
     /// Whether a request for the key with this hash has to wait.
     #[inline]
     pub(crate) fn hold(&self, hash: KeyHash) -> bool {
