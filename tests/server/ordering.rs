@@ -515,3 +515,66 @@ fn the_keys_that_a_script_reads_for_tracking_are_bounded() {
     client.send(&command(&["EVAL", reads, "0"]));
     assert!(reply(client).starts_with("-OOM the keys that a script reads for client tracking"));
 }
+
+#[test]
+fn publish_gets_busy_behind_a_long_script_that_publishes() {
+    let server = start(&["--script-busy-after", "100ms"]);
+    let [mut script, mut client] = [(); 2].map(|()| server.connect());
+    let source = "while ARGV[1] do end return redis.call('PUBLISH', 'news', 1)";
+    script.send(&command(&["EVAL", source, "1", "key"]));
+    assert_eq!(reply(&mut script), ":0");
+    script.send(&command(&["EVAL", source, "1", "key", "for ever"]));
+    wait_for("the script to be busy", || run(&mut client, "PING").starts_with("-BUSY"));
+    assert!(run(&mut client, "PUBLISH news 1").starts_with("-BUSY"));
+    assert_eq!(run(&mut client, "SCRIPT KILL"), "+OK");
+}
+
+#[test]
+fn more_scripts_than_interpreters_run_across_threads_and_lock_what_they_turn_out_to_need() {
+    let server = start(&THREADS);
+    let both = "EVAL redis.call('INCR',KEYS[1]);return(redis.call('INCR',KEYS[2])) 2";
+    let undeclared = "EVAL redis.call('INCR',KEYS[1]);return(redis.call('INCR',KEYS[1]..'+')) 1";
+    let mut clients = Vec::from_iter((0..60).map(|_| server.connect()));
+    for _ in 0..20 {
+        for (number, client) in clients.iter_mut().enumerate() {
+            let tag = TAGS[number % TAGS.len()];
+            send(client, &format!("{both} {tag}{number} {number}; {undeclared} {tag}{number}"));
+        }
+        clients.iter_mut().for_each(|it| assert_eq!(reply(it), reply(it)));
+    }
+    assert_eq!(run(&mut clients[0], "MGET {a}0 0 {a}0+"), "40 20 20");
+}
+
+#[test]
+fn a_runaway_script_does_not_hold_up_one_that_has_begun_on_other_keys() {
+    let server = start(&THREADS);
+    let mut script = server.connect();
+    let mut runaways = [(); 2].map(|()| server.connect());
+    let source = "for _ = 1, 1000 do for _, key in ipairs(KEYS) do redis.call('INCR', key) end end";
+    script.send(&command(&[&["EVAL", source, "6"][..], &TAGS].concat()));
+    std::thread::sleep(std::time::Duration::from_millis(20));
+    // They declare keys of both threads, and so cannot begin inline.
+    for (number, runaway) in runaways.iter_mut().enumerate() {
+        let keys = TAGS.map(|tag| format!("{tag}{number}"));
+        let words =
+            ["EVAL", "while true do end", "6"].into_iter().chain(keys.iter().map(|it| &**it));
+        runaway.send(&command(&Vec::from_iter(words)));
+    }
+    assert_eq!(reply(&mut script), "$-1");
+    assert_eq!(run(&mut script, "SCRIPT KILL"), "+OK", "they are still running");
+}
+
+#[test]
+fn scripts_that_find_no_memory_together_run_one_after_another() {
+    let server = start(&[&THREADS[..], &["-m", "64"]].concat());
+    let source = "redis.call('DEL', KEYS[1]) redis.call('SETRANGE', KEYS[1], 10000000, 'x') \
+        for _ = 1, 200 do redis.call('INCR', KEYS[2]) redis.call('INCR', KEYS[3]) end return 1";
+    let mut clients = [(); 8].map(|()| server.connect());
+    for tag in TAGS {
+        for (number, client) in clients.iter_mut().enumerate() {
+            let keys = ["{a}long", tag, "{b}short"].map(|it| format!("{it}{number}"));
+            client.send(&command(&["EVAL", source, "3", &keys[0], &keys[1], &keys[2]]));
+        }
+        clients.iter_mut().for_each(|client| assert_eq!(reply(client), ":1"));
+    }
+}

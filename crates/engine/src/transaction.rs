@@ -65,6 +65,7 @@ pub(crate) mod execution;
 mod fan_out;
 mod flush;
 mod handover;
+mod interpreters;
 mod journaling;
 mod keyspace;
 mod locking;
@@ -127,6 +128,8 @@ pub struct Transaction {
     wait: Option<u64>,
     /// Whether that command has waited, and so may take what is promised to blocked clients.
     is_woken: bool,
+    /// Whether this is a script that locks only its keys: see `interpreters`.
+    is_script_on_keys: bool,
     /// The reply to the continuation may come in parts.
     takes_parts: bool,
     /// Whether the transaction is partly logged in the journal.
@@ -236,6 +239,7 @@ pub(crate) struct Transactions {
     /// The transactions that wait for blocked clients.
     #[allow(clippy::vec_box, reason = "they arrive and leave in their boxes")]
     handing_over: Vec<Box<Transaction>>,
+    waiting_scripts: interpreters::WaitingScripts,
     /// The number of transactions that no client has asked for; wraps.
     unasked: u32,
     /// When flushes of databases are due. Only the first core has any.
@@ -293,6 +297,7 @@ impl Transactions {
             claimants: Claimants::new(secret),
             ready: VecDeque::new(),
             handing_over: Vec::new(),
+            waiting_scripts: Default::default(),
             unasked: 0,
             recorded_flushes: BTreeMap::new(),
             snapshots: Default::default(),
@@ -313,7 +318,11 @@ impl Transactions {
 
     /// The transactions that are here, apart from those of a cluster.
     fn iter(&self) -> impl Iterator<Item = &Transaction> {
-        self.ready.iter().map(|it| &**it).chain(self.claimants.iter())
+        self.ready
+            .iter()
+            .map(|it| &**it)
+            .chain(self.claimants.iter())
+            .chain(self.waiting_scripts.iter())
     }
 
     /// Whether the write-ahead log waits for a moment at which nothing is partly logged.
@@ -351,6 +360,7 @@ impl Transaction {
             consistency: Consistency::Configured,
             wait: None,
             is_woken: false,
+            is_script_on_keys: false,
             takes_parts: false,
             is_open: false,
             executor: Executor::default(),
@@ -667,8 +677,9 @@ impl Participant<'_> {
         }
         loop {
             self.transactions.collect_granted();
+            self.resume_waiting_script();
             // Transactions that have their locks go first, because others wait for those.
-            let mut transaction = match self.transactions.ready.front() {
+            let transaction = match self.transactions.ready.front() {
                 // Short transactions do not check the budget themselves.
                 Some(_) if budget.is_spent() => return true,
                 Some(_) => self.transactions.ready.pop_front().expect("it is the first"),
@@ -677,9 +688,14 @@ impl Participant<'_> {
                     other => return other.is_err(),
                 },
             };
+            let Some(mut transaction) = self.await_interpreter(transaction) else { continue };
             let is_new = transaction.phase == Phase::Locking;
             let Ok(core) = self.advance_as_change(&mut transaction, now, budget) else {
-                self.transactions.ready.push_front(transaction);
+                // A script may never end, and the transactions behind it hold locks too.
+                match transaction.is_script_on_keys {
+                    true => self.transactions.ready.push_back(transaction),
+                    false => self.transactions.ready.push_front(transaction),
+                }
                 return true;
             };
             // No request has waited for a transaction that locked and finished in one step.

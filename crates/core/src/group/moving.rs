@@ -57,6 +57,7 @@ impl CoreGroup {
         assert!(!core.has_stopped(), "a stopped core gets no turn on another thread");
         assert!(self.present.insert(number), "a core has one owner");
         core.attach(&self.event_loop, self.thread);
+        core.engine_mut().hold_scripts(false);
         self.members[number] = Some(Member::new(core));
         self.runnable.insert(number);
         self.moves.member_count += 1;
@@ -134,7 +135,12 @@ impl CoreGroup {
         // Read first, so that a concurrent change is applied twice, never missed.
         let mut placed_for = self.node.thread_count();
         for number in self.cores() {
-            if self.destination(number) == self.thread {
+            let stays = self.destination(number) == self.thread;
+            // Scripts can overlap without end, and none may be running when the core leaves.
+            if self.core_mut(number).engine_mut().hold_scripts(!stays) && stays {
+                self.runnable.insert(number);
+            }
+            if stays {
                 continue;
             }
             placed_for = 0;

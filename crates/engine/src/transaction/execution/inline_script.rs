@@ -102,7 +102,7 @@ impl Engine {
         outbox.convoy().is_some_and(|convoy| convoy.holds_back(now)) && {
             let database = super::resp(&mut session.decoder).database();
             let Some(host) = &self.scripts else { return false };
-            let ScriptLocks { scope, may_publish } =
+            let ScriptLocks { scope, may_publish, .. } =
                 self.script_locks(host, (command, arguments), database);
             let call = ScriptCall {
                 command,

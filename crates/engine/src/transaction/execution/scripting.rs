@@ -31,8 +31,9 @@ pub(crate) use runner::{
     Runner, calls_and_result, further_need, published_and_reply, reads_and_result,
 };
 
-/// Idle interpreters kept per core: one for scripts, and one for a library loaded concurrently.
-const IDLE_MAX: usize = 2;
+/// Interpreters that a core keeps when they are idle, and of which scripts may use at a time. A round
+/// trip to another thread serves this many scripts.
+const INTERPRETERS_MAX: usize = 8;
 
 /// What all cores of a node need to run scripts.
 pub struct ScriptHost {
@@ -90,11 +91,15 @@ pub(super) struct ScriptLocks {
     pub(super) scope: LockScope,
     /// See [`ScriptCall::may_publish`].
     pub(super) may_publish: bool,
+    /// Whether a transaction of this script locks just the declared keys, and not their cores.
+    pub(super) is_on_keys: bool,
 }
 
 impl ScriptLocks {
-    pub(super) const NONE: Self = Self { scope: LockScope::Keys, may_publish: false };
-    pub(super) const NODE: Self = Self { scope: LockScope::Node, may_publish: true };
+    pub(super) const NONE: Self =
+        Self { scope: LockScope::Keys, may_publish: false, is_on_keys: false };
+    pub(super) const NODE: Self =
+        Self { scope: LockScope::Node, may_publish: true, is_on_keys: false };
 }
 
 impl ScriptHost {
@@ -148,6 +153,17 @@ impl ScriptHost {
         self.pools[core as usize].idle.lock().expect("a panic ends the process")
     }
 
+    /// The number of interpreters of `core` that are in use.
+    fn lent(&self, core: u32) -> usize {
+        let idle = self.idle(core);
+        Arc::strong_count(&self.pools[core as usize].count) - 1 - idle.len()
+    }
+
+    /// Whether one more script may begin on `core`.
+    pub(crate) fn has_interpreter(&self, core: u32) -> bool {
+        self.lent(core) < INTERPRETERS_MAX
+    }
+
     fn take(&self, core: u32) -> Box<Runner> {
         let (idle, count) = (self.idle(core).pop(), &self.pools[core as usize].count);
         idle.unwrap_or_else(|| Box::new(Runner::new(Arc::clone(&self.scripts), Arc::clone(count))))
@@ -157,7 +173,7 @@ impl ScriptHost {
     pub(crate) fn end(&self, core: u32, mut runner: Box<Runner>) {
         if runner.end() {
             let mut idle = self.idle(core);
-            if idle.len() < IDLE_MAX {
+            if idle.len() < INTERPRETERS_MAX {
                 idle.push(runner);
             }
         }
@@ -167,11 +183,7 @@ impl ScriptHost {
 impl Engine {
     /// Whether a script has begun on this core and has not ended. It runs only on this thread.
     pub fn has_running_script(&self) -> bool {
-        self.scripts.as_ref().is_some_and(|host| {
-            let core = self.router.core();
-            let idle = host.idle(core);
-            Arc::strong_count(&host.pools[core as usize].count) > 1 + idle.len()
-        })
+        self.scripts.as_ref().is_some_and(|host| host.lent(self.router.core()) > 0)
     }
 
     /// Drops this core's idle interpreters, which run only on this thread.

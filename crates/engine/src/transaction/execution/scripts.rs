@@ -1,17 +1,17 @@
 //! Decides where a Lua script (EVAL, FCALL) runs and what it locks, and writes its reply.
 //!
-//! A script may access any key of a standalone node. It locks the cores of its declared keys
-//! entirely. If it then needs another core, it is rolled back and runs again with the whole node
-//! locked, and later calls of that *wide* script lock the node from the start. So do scripts that
-//! declare no key, scripts inside MULTI, and all scripts while a rollback would send notifications.
-//! In the same way, a script that publishes gets the core with the lock of the messages.
+//! A script may access any key of a standalone node. It locks its declared keys. If it then needs
+//! more, it is rolled back and runs again with more locks, as do its later calls: the lock of the
+//! messages if it publishes, the whole cores of its keys for an undeclared key, and at last the whole
+//! node. Such a *wide* script is also one that declares no key, one inside MULTI, and every script
+//! while a rollback would send notifications.
 //!
 //! A script whose cores are free and on this thread needs no lock at first: see `inline`.
 //!
 //! In a cluster nothing is locked: a script is a step that the coordinator of its keys runs.
 
 use super::super::program::CLAIMS_AT_ONCE;
-use super::scripting::{calls_and_result, reads_and_result};
+use super::scripting::{calls_and_result, further_need, reads_and_result};
 use std::sync::Arc;
 
 use super::inline::{InlineCores, Obstacle};
@@ -38,6 +38,20 @@ use ringlane_types::transaction::ESTIMATE_BYTES_MAX;
 pub(super) const SWITCHED_OFF: &str =
     "ERR scripts are switched off: start the server with --scripts on";
 
+impl Transaction {
+    /// The need with which a finished script must run again, if any.
+    pub(super) fn need_of_script(&self) -> Option<Need> {
+        let failure = self.failure()?;
+        // Scripts that overlap keep their keys from eviction, so one may succeed alone.
+        let is_oom = matches!(failure, Response::Data(EncodedResp([b'-', b'O', b'O', b'M', ..])));
+        match further_need(&failure) {
+            Some(Need::Node) if self.is_script_on_keys => Some(Need::Cores),
+            None if is_oom && self.is_script_on_keys => Some(Need::Cores),
+            need => need,
+        }
+    }
+}
+
 impl Planner<'_> {
     /// Builds the call for a connection's scripting command, and records its keys.
     fn script_call<'b>(
@@ -45,7 +59,7 @@ impl Planner<'_> {
         session: &mut Session,
         (form, command, arguments): (RespForm, RespCommand, Arguments<'b>),
         database: Database,
-        ScriptLocks { scope, may_publish }: ScriptLocks,
+        ScriptLocks { scope, may_publish, .. }: ScriptLocks,
     ) -> ScriptCall<Arguments<'b>> {
         if form.is_tracked() {
             command.script_keys(arguments).for_each(|key| session.record_read(self.pubsub, key));
@@ -145,8 +159,9 @@ impl Planner<'_> {
             LockScope::Node => Some(self.router.config().core_count - 1),
             _ => keys.clone().map(|key| self.router.core_of(key)).max(),
         };
-        let (core, needs) =
-            (core.unwrap_or(self.router.core()), ProgramNeeds { capacity_min, ..needs_of(&call) });
+        let core = core.unwrap_or(self.router.core());
+        let reach = if transaction.is_script_on_keys { LockScope::Keys } else { call.scope };
+        let needs = ProgramNeeds { reach, capacity_min, ..needs_of(&call) };
         let declared =
             (call.scope == LockScope::Node).then(|| call.command.script_keys(call.arguments));
         let may_publish = call.may_publish;
@@ -164,10 +179,12 @@ impl Planner<'_> {
         &self,
         host: &Arc<ScriptHost>,
         call: ScriptCall<Arguments<'_>>,
+        is_on_keys: bool,
         context: &Context<'_>,
         outbox: &mut impl Outbox,
     ) -> Stage {
         let mut transaction = program_transaction(context, outbox);
+        transaction.is_script_on_keys = is_on_keys;
         let planned_bytes = super::PLANNED_TIMES * call.arguments.0.len();
         if planned_bytes > super::CAPACITY_BYTES && !outbox.admits(planned_bytes) {
             transaction.fail(super::NO_CONNECTION_MEMORY);
@@ -229,7 +246,7 @@ impl Engine {
                 return self.restart_script(session, asked, need, context, out, outbox);
             }
         } else {
-            let stage = self.planner().send_script(&host, call, context, outbox);
+            let stage = self.planner().send_script(&host, call, locks.is_on_keys, context, outbox);
             await_script(session, asked, context.now, stage);
         }
         self.scripts = Some(host);
@@ -268,9 +285,13 @@ impl Engine {
             || arguments.0.len() > CLAIMS_AT_ONCE
                 && command.script_keys(arguments).nth(CLAIMS_AT_ONCE).is_some();
         let script = { arguments }.next().unwrap_or_default();
-        match if is_wide { Some(Need::Node) } else { host.needs.get(script) } {
-            Some(Need::Node) => ScriptLocks::NODE,
-            need => ScriptLocks { scope: LockScope::Cores, may_publish: need.is_some() },
+        match (!is_wide).then(|| host.needs.get(script)).filter(|it| !it.contain(Need::Node)) {
+            None => ScriptLocks::NODE,
+            Some(needs) => ScriptLocks {
+                scope: LockScope::Cores,
+                may_publish: needs.contain(Need::Messages),
+                is_on_keys: !needs.contain(Need::Cores) && !self.router.pinned().contains(database),
+            },
         }
     }
 
