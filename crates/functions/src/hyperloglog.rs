@@ -124,9 +124,16 @@ pub(super) fn add(
 /// Whether `elements` are a single one that raises no register of a sparse value.
 fn is_counted(mut elements: Arguments<'_>, value: &[u8]) -> Result<bool, Refusal> {
     let (Some(element), None) = (elements.next(), elements.next()) else { return Ok(false) };
-    let ((wanted, rank), mut is_counted) = (register_of(element), false);
-    visit_runs(value, |run, held| is_counted |= run.contains(&wanted) && held >= rank)?;
-    Ok(is_counted)
+    let ((wanted, rank), mut end) = (register_of(element), 0);
+    let mut codes = value[HEADER_BYTES..].iter().copied();
+    // As in Redis, the value is read only up to the register.
+    while let Some((held, length)) = next_run(&mut codes)? {
+        end += length;
+        if wanted < end {
+            return Ok(held >= rank && end <= REGISTERS);
+        }
+    }
+    Ok(false)
 }
 
 /// PFADD on a dense value. Overwrites only the range from the first to the last changed byte.
@@ -237,23 +244,30 @@ fn visit(value: &[u8], mut visit: impl FnMut(Register)) -> Result<(), Refusal> {
     visit_runs(value, |run, rank| run.for_each(|index| visit((index, rank))))
 }
 
+/// Decodes the next run of a sparse value into the rank and the number of its registers.
+#[inline(always)]
+fn next_run(codes: &mut impl Iterator<Item = u8>) -> Result<Option<(u8, usize)>, Refusal> {
+    let Some(code) = codes.next() else { return Ok(None) };
+    let (rank, last) = match code >> 6 {
+        0 => (0, usize::from(code)),
+        1 => (0, usize::from(code & 63) << 8 | usize::from(codes.next().ok_or(CORRUPT)?)),
+        _ => ((code >> 2 & 31) + 1, usize::from(code & 3)),
+    };
+    Ok(Some((rank, last + 1)))
+}
+
 /// Visits the runs of equal registers of a sparse value in order, apart from those of zeros.
 #[inline]
 fn visit_runs(value: &[u8], mut visit: impl FnMut(Range<usize>, u8)) -> Result<(), Refusal> {
     let (mut codes, mut index) = (value[HEADER_BYTES..].iter().copied(), 0);
-    while let Some(code) = codes.next() {
-        let (rank, last) = match code >> 6 {
-            0 => (0, usize::from(code)),
-            1 => (0, usize::from(code & 63) << 8 | usize::from(codes.next().ok_or(CORRUPT)?)),
-            _ => ((code >> 2 & 31) + 1, usize::from(code & 3)),
-        };
-        if index + last >= REGISTERS {
+    while let Some((rank, length)) = next_run(&mut codes)? {
+        if index + length > REGISTERS {
             return Err(CORRUPT);
         }
         if rank > 0 {
-            visit(index..index + last + 1, rank);
+            visit(index..index + length, rank);
         }
-        index += last + 1;
+        index += length;
     }
     if index == REGISTERS { Ok(()) } else { Err(CORRUPT) }
 }

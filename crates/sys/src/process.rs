@@ -99,7 +99,7 @@ pub fn reserve_descriptors(any: impl AsFd, count: u64) {
 
 /// Buffers of at least this size are mapped individually (`M_MMAP_THRESHOLD`).
 #[cfg(target_env = "gnu")]
-const LONG_BUFFER_BYTES: i32 = 256 << 10;
+const LONG_BUFFER_BYTES: i32 = 1 << 20;
 /// Free memory at the end of a heap that is not worth giving back.
 #[cfg(target_env = "gnu")]
 const FREE_BYTES_KEPT: i32 = 2 << 20;

@@ -302,10 +302,9 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Opt
         && keys.len() < query.bytes_max
         && let Some(position) = next
     {
-        let limit = left.min(RECORDS_COUNTED);
-        left -= limit;
+        let (limit, mut seen) = (left.min(RECORDS_COUNTED), 0);
         next = engine.shard().scan_records(position, limit, now, |key, record| {
-            compared += key.bytes.len();
+            (compared, seen) = (compared + key.bytes.len(), seen + 1);
             if record.item.is_some_and(|it| !it.is_placeholder())
                 && count < query.keys_max
                 && is_wanted(key, record.value_type)
@@ -315,6 +314,8 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Opt
                 count += 1;
             }
         });
+        // A step visits whole buckets, which can hold more records.
+        left = left.saturating_sub(limit.max(seen));
     }
     engine.shard().scan_uncommitted(begin, next, |key, value_type| {
         if count < query.keys_max && is_wanted(key, value_type) {
