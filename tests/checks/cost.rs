@@ -11,6 +11,7 @@ mod callgrind;
 mod complexity;
 mod fixture;
 mod probe;
+mod threads;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

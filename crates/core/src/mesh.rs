@@ -72,6 +72,8 @@ pub struct Mesh {
     /// Whether keyspace notifications are enabled in this turn.
     reports_events: bool,
     sleepers: Vec<RawFd>,
+    /// How often this core has published messages to another core.
+    pub(crate) batches_sent: u64,
     full: bool,
     /// Remaining byte budgets of this turn, which ends with [`Mesh::publish`]: for serving other
     /// cores, and for accepting their responses.
@@ -118,6 +120,7 @@ pub fn build(core_count: usize, ring_bytes: usize, host: &Host) -> (Vec<Mesh>, V
             interests: interests.clone(),
             reports_events: false,
             sleepers: Vec::new(),
+            batches_sent: 0,
             full: false,
             serve_bytes_left: TURN_BYTES,
             take_bytes_left: TURN_BYTES,
@@ -330,8 +333,11 @@ impl Mesh {
             published |= lane.as_mut().is_some_and(|lane| lane.publish());
             if core == self.core as usize {
                 self.incoming.insert(core);
-            } else if published && self.senders[core].insert(self.core as usize) {
-                self.sleepers.extend(self.host.notify(core));
+            } else if published {
+                self.batches_sent += 1;
+                if self.senders[core].insert(self.core as usize) {
+                    self.sleepers.extend(self.host.notify(core));
+                }
             }
             if peer.requests_out.is_behind()
                 || peer.replies_out.staged_bytes() > 0

@@ -172,6 +172,11 @@ impl Core {
         self.number
     }
 
+    /// How often the core has passed a batch of messages to another core.
+    pub fn batches_sent(&self) -> u64 {
+        self.mesh.batches_sent
+    }
+
     /// The next operation for the back end.
     #[inline]
     pub(crate) fn poll_output(&mut self) -> Option<IoRequest> {

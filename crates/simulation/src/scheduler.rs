@@ -35,6 +35,8 @@ pub struct Simulation {
     pub nodes: Vec<Option<SimNode>>,
     /// How often a core has moved to another thread.
     pub core_moves: u64,
+    /// The turns that all threads have run.
+    pub turns: u64,
     /// Prints each event of a test's interest.
     pub tracer: Option<fn(&str)>,
     random: Xoshiro256PlusPlus,
@@ -76,6 +78,7 @@ impl Simulation {
             shape,
             nodes: Vec::new(),
             core_moves: 0,
+            turns: 0,
             tracer,
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
             hosts: Vec::new(),
@@ -258,6 +261,7 @@ impl Simulation {
             if node.turn_at(thread).is_some_and(|at| at <= now)
                 && self.random.random_bool(self.shape.turn_chance)
             {
+                self.turns += 1;
                 self.core_moves += node.turn(thread, now) as u64;
             }
         }
