@@ -3,6 +3,7 @@
 import csv
 import json
 import math
+import socket
 import subprocess
 import tempfile
 import time
@@ -11,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from rows import COMMANDS, Command, GetSet, Layout
+from rows import COMMANDS, Command, GetSet, Layout, LongCommand
 from servers import HOST, Failure, Running, ask, encode, listed, placement
 
 KEYS = 100_000
@@ -178,3 +179,41 @@ class ValkeyBenchmark:
             flags += f" -r {self.load.keys}"
         _, cpus = placement(self.layout)
         return execute(self.program, [*flags.split(), *words], cpus, seconds)
+
+
+class OneConnection:
+    """Sends one long command in each run: it is too long for the arguments of valkey-benchmark."""
+
+    def __init__(self, server: Running, load: LongCommand) -> None:
+        keys = [f"key:{number:012}" for number in range(load.keys)]
+        self.port = server.port
+        self.fill = encode("MSET", *(word for key in keys for word in (key, "xxx")))
+        self.command, self.reply = {
+            "DEL": (encode("DEL", *keys), f":{load.keys}\r\n".encode()),
+            "MGET": (encode("MGET", *keys), encode(*["xxx"] * load.keys)),
+            "MSET": (self.fill, b"+OK\r\n"),
+        }[load.name]
+
+    def warm_up(self, seconds: float) -> None:
+        self.prepare(seconds)
+        self.run(seconds)
+
+    def prepare(self, seconds: float) -> None:
+        self.call(self.fill, b"+OK\r\n")
+
+    def run(self, seconds: float) -> Outcome:
+        start = time.monotonic()
+        self.call(self.command, self.reply)
+        span = time.monotonic() - start
+        return Outcome(1, 1 / span, span * 1e6)
+
+    def call(self, command: bytes, expected: bytes) -> None:
+        try:
+            with socket.create_connection((HOST, self.port), timeout=15) as client:
+                client.sendall(command)
+                with client.makefile("rb") as replies:
+                    reply = replies.read(len(expected))
+        except OSError as error:
+            raise Failure(f"the long command: {error}") from None
+        if reply != expected:
+            raise Failure(f"the long command got {reply[:100]!r}")

@@ -19,10 +19,10 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from generators import Generator, Memtier, Ringload, ValkeyBenchmark
+from generators import Generator, Memtier, OneConnection, Ringload, ValkeyBenchmark
 from measure import find_tracer, sample, system_calls
 from report import HEADER, Cell, Comparison
-from rows import ONE_CORE_AGAINST_BASELINE, ROWS, Command, Layout, Row, Target
+from rows import ONE_CORE_AGAINST_BASELINE, ROWS, Command, Layout, LongCommand, Row, Target
 from servers import CPUS, HOST, Failure, Kind, Running, Server, ask, encode, started
 
 TRACED_SECONDS = 0.2
@@ -68,8 +68,11 @@ def knows(peer: Server, words: tuple[str, ...]) -> bool:
 
 
 def takes_part(peer: Server, row: Row) -> bool:
-    if row.layout is Layout.ROUTED or (row.layout is Layout.CLUSTER and peer.kind is Kind.OTHER):
+    needs_valkey = row.layout in (Layout.CLUSTER, Layout.SYNCED)
+    if row.layout is Layout.ROUTED or (needs_valkey and peer.kind is Kind.OTHER):
         return False
+    if isinstance(row.load, LongCommand):
+        return protocol_of(peer) == "redis"
     if isinstance(row.load, Command):
         return protocol_of(peer) == "redis" and knows(peer, row.load.words)
     return True
@@ -102,6 +105,8 @@ def opponents(options: argparse.Namespace, row: Row, cores: int) -> dict[Entrant
 def program_for(options: argparse.Namespace, row: Row) -> str:
     if isinstance(row.load, Command):
         return "valkey-benchmark"
+    if isinstance(row.load, LongCommand):
+        return sys.executable
     return str(
         options.memtier if options.memtier and row.layout is not Layout.ROUTED else options.ringload
     )
@@ -113,6 +118,8 @@ def generator_for(
     program = program_for(options, row)
     if isinstance(row.load, Command):
         return ValkeyBenchmark(program, server, row.layout, row.load)
+    if isinstance(row.load, LongCommand):
+        return OneConnection(server, row.load)
     kind = Memtier if program == options.memtier else Ringload
     return kind(program, server, row.layout, row.load, protocol)
 

@@ -7,6 +7,7 @@ from enum import Enum, auto
 class Layout(Enum):
     SHARED = auto()  # One server. It shares all CPUs with the generator.
     PINNED = auto()  # The same, but each core of Ringlane keeps a thread of its own.
+    SYNCED = auto()  # Like SHARED, with a log that is synced before each reply.
     ONE_CPU = auto()  # All of its threads are on the first CPU, and the generator on the last.
     CLUSTER = auto()  # Three processes with a copy each. They share all CPUs with the generator.
     ROUTED = auto()  # A port for each core. Server and generator have half of the CPUs each.
@@ -37,6 +38,14 @@ class Command:
 
 
 @dataclass(frozen=True)
+class LongCommand:
+    """DEL, MGET or MSET of many keys that exist, from one connection."""
+
+    name: str
+    keys: int = 100_000
+
+
+@dataclass(frozen=True)
 class Target:
     """Bounds on Ringlane's figures divided by a peer's: most CPU, least rate, most p99."""
 
@@ -48,7 +57,7 @@ class Target:
 @dataclass(frozen=True)
 class Row:
     name: str
-    load: GetSet | Command
+    load: GetSet | Command | LongCommand
     target: Target
     layout: Layout = Layout.SHARED
     # The only peer to which the target applies.
@@ -133,6 +142,12 @@ FAMILIES = {
         "SUNIONSTORE {s}:all {s}:a {s}:b",
         "SADD {s}:a a:__rand_int__ ; SADD {s}:b b:__rand_int__",
     ),
+    "SINTER": ("SINTER a b", "SADD a member:__rand_int__ ; SADD b member:__rand_int__"),
+    "SORT": ("SORT numbers LIMIT 0 10", "SADD numbers __rand_int__"),
+    "ZUNIONSTORE": (
+        "ZUNIONSTORE {z}:all 2 {z}:a {z}:b",
+        "ZADD {z}:a 1 a:__rand_int__ ; ZADD {z}:b 2 b:__rand_int__",
+    ),
     "ZADD": ("ZADD scores __rand_int__ player:__rand_int__", ""),
     "ZRANGE": ("ZRANGE scores 0 9 WITHSCORES", "ZADD scores __rand_int__ player:__rand_int__"),
     "GEOSEARCH": (
@@ -142,6 +157,12 @@ FAMILIES = {
     "XREADGROUP": (
         "XADD events * a 1 ; XREADGROUP GROUP workers w COUNT 1 STREAMS events >",
         "EVAL redis.pcall('XGROUP','CREATE',KEYS[1],'workers',0,'MKSTREAM') 1 events",
+    ),
+    # XCLAIM makes the entry pending again.
+    "XACK": (
+        "XCLAIM events workers w 0 1-1 FORCE JUSTID ; XACK events workers 1-1",
+        "EVAL redis.pcall('XADD',KEYS[1],'1-1','a',1)"
+        "redis.pcall('XGROUP','CREATE',KEYS[1],'workers',0) 1 events",
     ),
     "PUBLISH": ("PUBLISH channel __data__", ""),
     "SCAN": ("SCAN 0 COUNT 10", STRINGS),
@@ -187,6 +208,11 @@ ROWS = [
         Row(f"{name} of {size} KB", spelled(words, 1, 200, STRINGS, size * 1000), Target(0.9))
         for name, words in (("SET", STRINGS), ("GET", f"GET {KEY}"))
         for size in (16, 256)
+    ),
+    Row("SET with fsync always", spelled(STRINGS, 1, 100_000, ""), Target(0.9, 1.0), Layout.SYNCED),
+    *(
+        Row(f"{name} of 100,000 keys", LongCommand(name), Target(1.5))
+        for name in ("DEL", "MGET", "MSET")
     ),
     *(
         Row(f"family {name}", spelled(words, 16, 1000, fill), Target(1.2), target_peer="valkey")

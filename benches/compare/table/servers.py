@@ -124,6 +124,13 @@ def peer_commands(server: Server, layout: Layout, threads: int, ports: range) ->
     return [f"{first} --repl-diskless-sync-delay 0", *replicas]
 
 
+def sync_flags(server: Server, directory: Path) -> list[str]:
+    if server.kind is Kind.VALKEY:
+        return ["--appendonly", "yes", "--appendfsync", "always"]
+    data = str(directory / "data")
+    return ["--snapshot-dir", data, "--log-dir", data, "--fsync", "always"]
+
+
 def replicates(server: Server, ports: range) -> bool:
     """Whether a write through the first process can be read through the other two."""
     if ask(ports[0], encode("SET", "formed", "1")) != "+OK":
@@ -157,6 +164,8 @@ def started(server: Server, layout: Layout, cores: int) -> Iterator[Running]:
             words = shlex.split(command)
             if server.kind is Kind.VALKEY:
                 words += ["--dir", str(directory), "--dbfilename", f"{number}.rdb"]
+            if layout is Layout.SYNCED:
+                words += sync_flags(server, directory)
             process = stack.enter_context(subprocess.Popen(taskset + words, stdout=log, stderr=log))
             stack.callback(process.kill)
             processes.append(process)
