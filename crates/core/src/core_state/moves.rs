@@ -5,7 +5,7 @@ use super::CoreState;
 use crate::context::CoreContext;
 use crate::core_message::{CoreMessage, MovedConnection};
 use crate::mesh::Mesh;
-use crate::node_commands::users::update_user;
+use crate::node_commands::acl::update_user;
 
 impl CoreState {
     /// Sends off the connections that are ready to leave this core.

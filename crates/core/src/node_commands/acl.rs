@@ -1,7 +1,7 @@
 //! The ACL commands, and the counting and logging of denied requests.
 
 use ringlane_protocol::resp::dry_run;
-use ringlane_types::users::Users;
+use ringlane_types::users::{User, Users};
 use std::fmt::Display;
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,10 +9,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use log::Level;
 
 use super::command_plan::CommandPlan;
-use super::users::update_user;
 use crate::audit::AuditEvent;
 use crate::clients::Clients;
-use crate::connection::Life;
+use crate::connection::{Connection, Life, List};
 use crate::context::CoreContext;
 use crate::node::SharedNode;
 use ringlane_engine::Denied;
@@ -192,4 +191,18 @@ pub(crate) fn audit_denials(cx: &mut CoreContext<'_>) {
 pub(crate) fn count_admin_refusals(clients: &mut Clients, node: &SharedNode) {
     clients.counters.auth_errors += node.admin_auth_errors.swap(0, Relaxed);
     clients.counters.access_denials += node.admin_denials.swap(0, Relaxed);
+}
+
+/// Gives a connection the current permissions of its user. False if it must be closed instead.
+pub(crate) fn update_user(connection: &mut Connection, users: &Users) -> bool {
+    let Some(former) = connection.session.user() else { return true };
+    let Some(current) = users.named(&former.name) else { return false };
+    let quotas = |user: &User| (user.rights().connections_max, user.rights().rate_max);
+    let is_listening =
+        connection.session.has_subscribed() || connection.lists.contains(List::Blocked);
+    **current == *former
+        || quotas(current) == quotas(former)
+            && (!is_listening || current.rights().keep_names_of(former.rights()))
+            && !connection.lists.contains(List::Watching)
+            && connection.session.update_user(current)
 }

@@ -10,10 +10,11 @@ use std::mem;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::acl::update_user;
 use super::command_plan::CommandPlan;
 use super::plan::plan_welcome;
 use crate::clients::Clients;
-use crate::connection::{Connection, Life, List};
+use crate::connection::{Life, List};
 use crate::context::CoreContext;
 use crate::limits::rate_limiting::RateLimiters;
 use crate::node::SharedNode;
@@ -21,7 +22,7 @@ use ringlane_io::Token;
 use ringlane_protocol::admin_command::AdminReply;
 use ringlane_protocol::resp::WRONG_PASSWORD;
 use ringlane_protocol::{Decoder, ReplyForm};
-use ringlane_types::users::{Attempt, Credentials, LoginRefusal, User, Users};
+use ringlane_types::users::{Attempt, Credentials, LoginRefusal, User};
 
 const SUBSCRIBER_STAYS: &str = "-ERR a subscriber must RESET before it becomes another user\r\n";
 const NO_PASSWORD: &str = "-ERR AUTH <password> called without any password configured for the \
@@ -136,20 +137,6 @@ impl CoreLogins {
         }
         ended
     }
-}
-
-/// Gives a connection the current permissions of its user. False if it must be closed instead.
-pub(crate) fn update_user(connection: &mut Connection, users: &Users) -> bool {
-    let Some(former) = connection.session.user() else { return true };
-    let Some(current) = users.named(&former.name) else { return false };
-    let quotas = |user: &User| (user.rights().connections_max, user.rights().rate_max);
-    let is_listening =
-        connection.session.has_subscribed() || connection.lists.contains(List::Blocked);
-    **current == *former
-        || quotas(current) == quotas(former)
-            && (!is_listening || current.rights().keep_names_of(former.rights()))
-            && !connection.lists.contains(List::Watching)
-            && connection.session.update_user(current)
 }
 
 fn end_login(
