@@ -297,8 +297,11 @@ impl Allocator {
         let has_space = self.evict_for_index(hash, now, keys);
         keys.items.keys_in_use.release(&mut used, &mut { Budget::UNLIMITED });
         has_space
+            && (!keys.items.index().is_chain_full(keys.items.memory(), hash)
+                || self.evict_from_chain(hash, now, keys))
     }
 
+    /// Makes space under the limit on items, and for an overflow bucket.
     fn evict_for_index(&mut self, hash: KeyHash, now: Instant, keys: &mut Keyspace<'_>) -> bool {
         if keys.items.index().len() >= self.items_max && !self.make_item_space(hash, now, keys) {
             return false;
@@ -315,27 +318,27 @@ impl Allocator {
                 return false;
             }
         }
-        !keys.items.index().is_chain_full(keys.items.memory(), hash)
-            || self.evict_from_chain(hash, now, keys)
+        true
     }
 
     /// Removes an item from the full chain of `hash`: a dead one, or the least recently used one.
-    /// Independent of the policy, since the choice is among one chain's items only. False if none
-    /// is evictable.
+    /// An item with this very hash goes last, since the request may need it. Independent of the
+    /// policy, since the choice is among one chain's items only. False if none is evictable.
     #[cold]
     fn evict_from_chain(&mut self, hash: KeyHash, now: Instant, keys: &mut Keyspace<'_>) -> bool {
         let view = keys.items.view(now);
-        let mut victim: Option<(u32, Head)> = None;
+        let mut victim: Option<((bool, u32), Head)> = None;
         keys.items.index().visit_chain(view.slab.memory(), hash, |item| {
-            let (age, head) = match view.classify(Head::read(view.slab.memory(), item)) {
-                ChunkState::Dead(head) => (u32::MAX, head),
+            let (rank, head) = match view.classify(Head::read(view.slab.memory(), item)) {
+                ChunkState::Dead(head) => ((true, u32::MAX), head),
                 ChunkState::Live(head) if self.may_evict(&head, keys.items) => {
-                    (view.age(&head), head)
+                    let is_other_key = keys.items.hash_of(&head) != hash;
+                    ((is_other_key, view.age(&head)), head)
                 }
                 ChunkState::Live(_) | ChunkState::Unevictable => return,
             };
-            if victim.is_none_or(|(oldest, _)| age > oldest) {
-                victim = Some((age, head));
+            if victim.is_none_or(|(highest, _)| rank > highest) {
+                victim = Some((rank, head));
             }
         });
         let Some((_, head)) = victim else { return false };
