@@ -202,6 +202,8 @@ fn dirty_items_are_neither_evicted_nor_expired_and_clean_ones_delete_no_row() {
     for work in sidecar.take_all(2) {
         assert_eq!((work.kind, sidecar.commit(&work)), (Store, Status::Ok));
     }
+    // An expired item is served until the end of the millisecond of its commit.
+    std::thread::sleep(Duration::from_millis(20));
     converse(&server, &[("EXPIRE b:1 0", ":1")]);
     for key in ["b:1", "b:2"] {
         let mut reader = begin(server.address(), &format!("GET {key}"));
