@@ -33,9 +33,13 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let old = found.as_ref().map(|found| hash.get(found, self.memory));
         let is_new = !old.is_some_and(|old| is_live(old, self.now));
         let before = old.and_then(deadline);
+        let mut limits = self.context.thresholds.order_limits(ValueType::Hash);
+        if self.progress.is_bulk {
+            limits.count_max = 0;
+        }
         let growth = Growth {
             count: hash.count() + usize::from(old.is_none()),
-            count_max: if self.progress.is_bulk { 0 } else { self.context.thresholds.hash_entries },
+            limits,
             bytes: self.element.len().saturating_sub(old.map_or(0, <[u8]>::len)),
         };
         let longest = field.len().max(new.len());

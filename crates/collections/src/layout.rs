@@ -221,6 +221,15 @@ pub(crate) fn listed_before(bytes: &[u8], end: usize) -> usize {
     }
 }
 
+/// The size of a string of `length` bytes with its prefix.
+pub(crate) fn stored_bytes(length: usize) -> usize {
+    match length {
+        _ if length < LONG as usize => 1 + length,
+        _ if length <= u16::MAX as usize => 3 + length,
+        _ => 5 + length,
+    }
+}
+
 /// Adds a string.
 pub(crate) fn push_string(to: &mut Vec<u8>, string: &[u8]) {
     match string.len() {

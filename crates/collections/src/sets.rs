@@ -27,8 +27,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         }
         self.prepare(&[member])?;
         let (set, seed) = (&mut self.collection.elements, self.context.seed);
-        let count_max = self.context.thresholds.set_entries;
-        let growth = Growth { count, count_max, bytes: self.element.len() };
+        let limits = self.context.thresholds.order_limits(ValueType::Set);
+        let growth = Growth { count, limits, bytes: self.element.len() };
         set.prepare_growth(growth, seed, self.memory)?;
         Ok(set.insert_hashed(&self.element, seed, self.memory)?)
     }

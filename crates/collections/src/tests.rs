@@ -19,6 +19,7 @@ struct Bench {
     /// Slices of the last command.
     slices: u32,
     is_bounded: bool,
+    thresholds: Thresholds,
 }
 
 impl Bench {
@@ -30,6 +31,7 @@ impl Bench {
             pace: Pace::IfShort,
             slices: 0,
             is_bounded: false,
+            thresholds: Thresholds::default(),
         }
     }
 
@@ -50,7 +52,7 @@ impl Bench {
             is_bounded: self.is_bounded,
             sends_parts: false,
             now: Instant::default(),
-            thresholds: Thresholds::default(),
+            thresholds: self.thresholds,
         };
         let mut progress = SliceProgress::default();
         self.slices = 0;

@@ -3,6 +3,10 @@
 
 use ringlane_types::ValueType;
 
+/// The default of `*-max-listpack-value`, here and in Redis.
+const VALUE_BYTES: u32 = 1024;
+const REDIS_VALUE_BYTES: u32 = 64;
+
 /// The Redis settings of the same names. Regardless of them, a packed form never exceeds about
 /// 2,000 bytes (twice that for integers), because each command copies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,26 +36,48 @@ impl Default for Thresholds {
         Self {
             list_size: -2,
             hash_entries: 512,
-            hash_value: 1024,
+            hash_value: VALUE_BYTES,
             intset_entries: 512,
             set_entries: 128,
-            set_value: 1024,
+            set_value: VALUE_BYTES,
             zset_entries: 128,
-            zset_value: 1024,
+            zset_value: VALUE_BYTES,
         }
     }
 }
 
+/// The size up to which a hash or set keeps the order of insertion.
+#[derive(Clone, Copy)]
+pub(crate) struct OrderLimits {
+    pub(crate) count_max: usize,
+    pub(crate) string_bytes_max: usize,
+}
+
 impl Thresholds {
+    /// The limits within which Redis keeps a hash or set in a listpack. The default of a value limit
+    /// stands for Redis' default, because ordered elements are searched one by one.
+    pub(crate) fn order_limits(&self, value_type: ValueType) -> OrderLimits {
+        let (count_max, bytes_max) = self.of(value_type);
+        let bytes_max = if bytes_max == VALUE_BYTES { 0 } else { bytes_max };
+        let string_bytes_max = bytes_max.max(REDIS_VALUE_BYTES) as usize;
+        OrderLimits { count_max: count_max as usize, string_bytes_max }
+    }
+
     /// Whether a collection of `count` elements with a string of `bytes` may be packed.
     #[inline]
     pub(crate) fn allow(&self, value_type: ValueType, count: usize, bytes: usize) -> bool {
-        let (count_max, bytes_max) = match value_type {
+        let (count_max, bytes_max) = self.of(value_type);
+        count <= count_max as usize && bytes <= bytes_max as usize
+    }
+
+    /// The most elements, and the longest string.
+    #[inline]
+    fn of(&self, value_type: ValueType) -> (u32, u32) {
+        match value_type {
             ValueType::Hash => (self.hash_entries, self.hash_value),
             ValueType::Set => (self.set_entries, self.set_value),
             ValueType::SortedSet => (self.zset_entries, self.zset_value),
             _ => (self.list_size.cast_unsigned().max(1), u32::MAX),
-        };
-        count <= count_max as usize && bytes <= bytes_max as usize
+        }
     }
 }

@@ -5,23 +5,22 @@
 
 use super::{BLOCK_BYTES, Sequence, WIDE_BLOCK_BYTES_MAX};
 use crate::blocks::Place;
-use crate::layout::Layout;
+use crate::layout::{Layout, stored_bytes};
 use crate::memory::{Memory, NoMemory};
+use crate::thresholds::OrderLimits;
 
-/// The stored size of a string of 64 bytes, which is the default limit of Redis' listpack.
-const SHORT_STRING_BYTES: usize = 65;
 /// What a deadline adds to a field.
 const TIMED_BYTES: usize = 10;
-/// Bounds the search for an element, whatever the thresholds are.
-const ORDERED_BYTES_MAX: usize = 128 << 10;
+/// Bound the search for an element, and the bytes that a change moves, whatever the thresholds are.
+const ORDERED_COUNT_MAX: usize = 64 << 10;
+const ORDERED_BYTES_MAX: usize = 4 << 20;
 
 /// The size that a collection is about to have.
 #[derive(Clone, Copy)]
 pub(crate) struct Growth {
     /// The number of elements afterwards.
     pub(crate) count: usize,
-    /// The most elements of a small collection.
-    pub(crate) count_max: u32,
+    pub(crate) limits: OrderLimits,
     /// The bytes that are added.
     pub(crate) bytes: usize,
 }
@@ -43,7 +42,14 @@ impl Sequence {
             self.spread(memory)?;
         }
         let needed = self.bytes() + growth.bytes;
-        if growth.count <= growth.count_max as usize && self.are_short(growth.count, needed) {
+        let OrderLimits { count_max, string_bytes_max } = growth.limits;
+        let element_bytes = match self.layout {
+            Layout::Field => 2 * stored_bytes(string_bytes_max) + TIMED_BYTES,
+            _ => stored_bytes(string_bytes_max),
+        };
+        // Only the average length is known.
+        let are_short = |count: usize, bytes| bytes <= ORDERED_BYTES_MAX.min(count * element_bytes);
+        if growth.count <= count_max.min(ORDERED_COUNT_MAX) && are_short(growth.count, needed) {
             if !self.has_capacity(Place::default(), growth.bytes, memory) {
                 self.widen(Place::default(), BLOCK_BYTES.max(needed + needed / 8), memory)?;
             }
@@ -51,7 +57,7 @@ impl Sequence {
         }
         // Halving such a block would leave its capacity, and with it a long search, for ever.
         let has_grown =
-            self.bytes() > WIDE_BLOCK_BYTES_MAX && self.are_short(self.count(), self.bytes());
+            self.bytes() > WIDE_BLOCK_BYTES_MAX && are_short(self.count(), self.bytes());
         if has_grown {
             self.distribute(seed, memory)?;
         }
@@ -60,15 +66,6 @@ impl Sequence {
 
     fn has_several_blocks(&self) -> bool {
         !self.is_packed() && self.blocks.last() != Place::default()
-    }
-
-    /// Whether `count` elements with this total size are short on average.
-    fn are_short(&self, count: usize, bytes: usize) -> bool {
-        let element_bytes = match self.layout {
-            Layout::Field => 2 * SHORT_STRING_BYTES + TIMED_BYTES,
-            _ => SHORT_STRING_BYTES,
-        };
-        bytes <= ORDERED_BYTES_MAX.min(count * element_bytes)
     }
 
     /// Moves the elements of the only block into blocks of the normal size.

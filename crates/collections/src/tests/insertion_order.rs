@@ -38,6 +38,21 @@ fn a_set_keeps_its_order_up_to_the_thresholds_of_redis() {
 }
 
 #[test]
+fn raised_thresholds_keep_the_order_of_longer_strings() {
+    let (names, value) = (names(600, 300), "v".repeat(300));
+    let (mut hash, mut set) = (Bench::new(ValueType::Hash), Bench::new(ValueType::Set));
+    let raised = Thresholds { hash_entries: 600, hash_value: 300, ..Thresholds::default() };
+    hash.thresholds = raised;
+    set.thresholds = Thresholds { set_entries: 600, set_value: 300, ..raised };
+    for name in &names {
+        assert_eq!(hash.ask(HSet, &format!("{name} {value}")), ":1");
+        assert_eq!(set.ask(SAdd, name), ":1");
+    }
+    assert_eq!(hash.ask(HKeys, ""), listed(&names));
+    assert_eq!(set.ask(SMembers, "")[1..], listed(&names)[1..]);
+}
+
+#[test]
 fn a_hash_that_is_no_longer_small_gets_blocks_of_the_normal_size() {
     let (fields, value) = (names(513, 20), "v".repeat(40));
     let mut hash = hash_of(&fields[..512], &value);
