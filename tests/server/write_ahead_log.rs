@@ -77,6 +77,24 @@ fn a_library_reaches_the_disk_after_the_earlier_writes() {
 }
 
 #[test]
+fn a_transaction_changes_either_libraries_or_keys() {
+    let scene = Scene::new("log-library-multi");
+    let server = scene.start("always", &[]);
+    let library = "#!lua name=a\nredis.register_function('f', function() return 7 end)";
+    let mut client = server.connect();
+    let mut execute_with = |command: &[&str]| {
+        let commands = [&["MULTI"][..], &["FUNCTION", "LOAD", library], command, &["EXEC"]];
+        commands.map(|words| crate::scripting::ask(&mut client, words))[3].clone()
+    };
+    for write in [&["SET", "key", "1"][..], &["FCALL", "f", "0"], &["FLUSHALL"]] {
+        assert!(execute_with(write).contains("cannot change both"), "{write:?}");
+    }
+    converse(&server, &[("EXISTS key", ":0"), ("FCALL f 0", "-ERR Function not found")]);
+    assert!(!execute_with(&["EXISTS", "key"]).contains("ERR"));
+    converse(&server, &[("FCALL f 0", ":7")]);
+}
+
+#[test]
 fn an_emptied_segment_is_reported() {
     let scene = Scene::new("log-emptied");
     converse(&scene.start("always", &[]), &[("SET lost 1", "+OK")]);

@@ -389,6 +389,12 @@ impl Transaction {
         self.push(core, request);
     }
 
+    /// Whether any planned command may change a key.
+    fn may_write(&self) -> bool {
+        self.parts.iter().any(|part| part.writes)
+            || self.plan.as_ref().is_some_and(|plan| !plan.only_reads())
+    }
+
     /// Adds a request for core `core`.
     fn push(&mut self, core: u32, request: &Request<'_>) {
         let hash = self.plan.as_ref().map(|plan| plan.databases.stored_hash(request.hash));

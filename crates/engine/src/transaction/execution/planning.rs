@@ -9,7 +9,9 @@ use super::dependent::{Dependent, check_write};
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::transaction::Planner;
 use crate::{Session, quantum};
-use ringlane_protocol::resp::{ChannelCommand, RespDecoder, RespForm, TransactionCommand, Watched};
+use ringlane_protocol::resp::{
+    ChannelCommand, RespCommand, RespDecoder, RespForm, TransactionCommand, Watched,
+};
 use ringlane_protocol::{Context, ImmediateReply, ReplyContext, ReplyForm, Step};
 use ringlane_types::DatabaseMap;
 use ringlane_types::backing::BackingError;
@@ -20,6 +22,10 @@ use ringlane_types::limit_errors::is_limit_error;
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Delete, Get, Operation, Request, Store};
 use ringlane_types::transaction::WatchedState;
+
+/// The libraries have their own file, so a crash could keep them and lose the writes.
+const LIBRARIES_AND_KEYS: &str = "ERR with --log-dir, a transaction cannot change both function \
+    libraries and keys: send FUNCTION before MULTI";
 
 impl Planner<'_> {
     /// Plans conditions and commands, and counts them in `planned`. Returns false if planning
@@ -162,6 +168,7 @@ impl Planner<'_> {
             } => {
                 *position += consumed;
                 check_write(*has_looked && command.spec().command.access == Access::Write)?;
+                execution.changes_libraries |= changes_libraries(command);
                 self.plan_script(transaction, session, (*form, command, arguments), chosen)?;
                 session.spend(quantum::of_words(consumed));
             }
@@ -187,6 +194,12 @@ impl Planner<'_> {
             }
             Step::Incomplete => {
                 assert_eq!(*position, commands.len(), "collected as whole commands");
+                if std::mem::take(&mut execution.changes_libraries)
+                    && self.shard.has_journal()
+                    && transaction.may_write()
+                {
+                    return Err(LIBRARIES_AND_KEYS.into());
+                }
                 // A SELECT in the transaction takes effect only once the transaction has executed.
                 decoder.select(*database);
                 return Ok(false);
@@ -264,6 +277,11 @@ impl Planner<'_> {
         }
         transaction.push(core, &request);
     }
+}
+
+fn changes_libraries(command: RespCommand) -> bool {
+    use RespCommand::*;
+    matches!(command, FunctionLoad | FunctionRestore | FunctionDelete | FunctionFlush)
 }
 
 /// Whether a command only reads.
