@@ -493,6 +493,32 @@ fn a_dumped_value_keeps_its_flags_of_memcached() {
 }
 
 #[test]
+fn a_restored_key_gets_its_idle_time_or_its_frequency() {
+    let server = Server::listening(&["--cores", "2"]);
+    let mut client = server.connect();
+    let mut ask = |words: &[&str]| crate::scripting::ask(&mut client, words);
+    ask(&["SET", "string", "value"]);
+    ask(&["RPUSH", "list", "value"]);
+    let restore = "local dump = redis.call('dump', KEYS[1])
+        return redis.call('restore', KEYS[2], 90000, dump, ARGV[1], ARGV[2], 'replace')";
+    for key in ["string", "list"] {
+        let mut restored = |policy: &str, option: &str, asked: &str| {
+            assert_eq!(ask(&["CONFIG", "SET", "maxmemory-policy", policy]), "+OK");
+            let (name, number) = option.split_once(' ').unwrap();
+            assert_eq!(ask(&["EVAL", restore, "2", key, "copy", name, number]), "+OK");
+            ask(&["OBJECT", asked, "copy"])[1..].parse::<u32>().unwrap()
+        };
+        for policy in ["allkeys-lru", "noeviction"] {
+            assert!((1000..1060).contains(&restored(policy, "IDLETIME 1000", "IDLETIME")));
+            assert!(restored(policy, "FREQ 20", "IDLETIME") < 60);
+        }
+        // A period of decay can end at any moment.
+        assert!((19..=20).contains(&restored("allkeys-lfu", "FREQ 20", "FREQ")));
+        assert!((30..=31).contains(&restored("allkeys-lfu", "FREQ 255", "FREQ")));
+    }
+}
+
+#[test]
 fn any_key_of_any_core_is_found_by_chance() {
     let server = Server::listening(&["--cores", "2"]);
     let mut connection = Connection::open(&server.address().to_string(), Form::Arrays);

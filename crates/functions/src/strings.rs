@@ -305,7 +305,8 @@ fn collection_encoding(item: &Item<'_>) -> &'static [u8] {
     }
 }
 
-/// `TYPE|ENCODING|FREQ|REFCOUNT`: replies as Redis' TYPE and OBJECT would.
+/// `TYPE|ENCODING|FREQ|REFCOUNT`: replies as Redis' TYPE and OBJECT would. If the arguments are a
+/// [`Usage`](ringlane_types::dump::Usage), the shard has applied it, and the reply means nothing.
 pub(super) fn object(
     arguments: &mut Arguments<'_>,
     item: Option<&Item<'_>>,

@@ -1,5 +1,5 @@
 //! Stores a value of any type and size under a key: another key's value (RENAME, RENAMENX, COPY,
-//! MOVE), or a dump that is not one of Ringlane's strings (RESTORE).
+//! MOVE), or a dump (RESTORE, unless one request can store it).
 //!
 //! A string or a small collection is read and stored in one request each. A large collection is
 //! stored in pieces, after the target's old value has been deleted. A dump is validated first, so
@@ -73,6 +73,8 @@ enum Stage {
     RemoveSource,
     /// Sets the deadline again, so that the target's event follows that of the source.
     Announce,
+    /// Applies RESTORE's `IDLETIME` or `FREQ`.
+    Usage,
     Abandon,
     Done,
 }
@@ -104,6 +106,8 @@ pub(crate) struct Copying {
     deadline: Deadline,
     /// The TTL that RESTORE names, in milliseconds.
     ttl: Option<u64>,
+    /// RESTORE's `IDLETIME` or `FREQ` and its number, as arguments; empty without such an option.
+    usage: Vec<u8>,
     /// Whether a stored string gets a TTL that the source did not have.
     has_default_ttl: bool,
     /// The whole value, or the elements of a piece, of which `added_bytes` have been added.
@@ -144,15 +148,20 @@ impl Copying {
         let mut copying = Self::to((key, None), Stage::Target, KeyEvent::Restore);
         let millis =
             arguments.next().and_then(integer).filter(|it| *it > 0).map(i64::cast_unsigned);
-        // Any other payload gets no collection type. Its errors are reported unless the key already
-        // exists.
+        // Any other payload is decoded as one of Redis. Its errors are reported unless the key
+        // already exists.
         let payload = arguments.next().unwrap_or_default();
         (copying.strings, copying.value_type) = match dump::read(payload) {
             Some((strings @ [_, ..], Dumped::Collection(value_type))) => {
                 (strings.into(), value_type)
             }
+            Some((value, Dumped::String(flags))) => {
+                copying.form = Form::String(flags);
+                (value.into(), ValueType::String)
+            }
             _ => (payload.into(), ValueType::String),
         };
+        copying.usage = dump::usage_option(arguments).map_or(Vec::new(), |option| option.0.into());
         copying.replaces = { arguments }.any(|word| is(word, "REPLACE"));
         match arguments.any(|word| is(word, "ABSTTL")) {
             true => copying.deadline = millis.map_or(Deadline::NEVER, Deadline::from_millis),
@@ -174,6 +183,7 @@ impl Copying {
             value_type: ValueType::String,
             deadline: Deadline::NEVER,
             ttl: None,
+            usage: Vec::new(),
             has_default_ttl: false,
             strings: Vec::new(),
             added_bytes: 0,
@@ -228,7 +238,11 @@ impl Copying {
     fn stored(&mut self) -> Stage {
         let says_ok = self.source.is_none() || self.moves && self.replaces;
         let done = self.end(if says_ok { OK } else { b":1\r\n" });
-        if self.moves { Stage::RemoveSource } else { done }
+        match self.moves {
+            true => Stage::RemoveSource,
+            false if self.usage.is_empty() => done,
+            false => Stage::Usage,
+        }
     }
 
     /// The next strings to add, and their number. Elements, and fields with a TTL, stay whole.
@@ -388,6 +402,7 @@ impl Program for Copying {
             Stage::Check(longest) => return ProgramStep::Worked(self.check(longest)),
             Stage::Measure(_) => call(KeyCommand::ElementBytesMax, b""),
             Stage::Type => call(KeyCommand::Object, b"$4\r\nTYPE\r\n"),
+            Stage::Usage => call(KeyCommand::Object, &self.usage),
             Stage::ReadString => {
                 let reply_limit = match context.capacity < context.capacity_max {
                     true => ReplyLimit::of(context.capacity / STRING_COPIES),
@@ -444,10 +459,11 @@ impl Program for Copying {
                 Some(_) => b":0\r\n",
                 None => b"-BUSYKEY Target key name already exists.\r\n",
             }),
-            (Stage::Target, Response::Hit(_) | Response::Miss) => match self.value_type {
-                ValueType::String if self.source.is_none() => Stage::Decode,
-                _ if self.source.is_none() => Stage::Check(0),
-                _ => self.first_write(),
+            (Stage::Target, Response::Hit(_) | Response::Miss) => match self.form {
+                Form::Pieces if self.source.is_some() => Stage::Clear,
+                Form::Pieces if self.value_type == ValueType::String => Stage::Decode,
+                Form::Pieces => Stage::Check(0),
+                Form::String(_) | Form::Packed => Stage::StoreWhole,
             },
             (Stage::ReadString, Response::Hit(hit)) => {
                 (self.strings, self.deadline) = (hit.value.to_vec(), hit.deadline);
@@ -474,7 +490,7 @@ impl Program for Copying {
             }
             (Stage::RemoveSource, Response::Deleted) if self.announces => Stage::Announce,
             (Stage::RemoveSource, Response::Deleted | Response::NotFound)
-            | (Stage::Announce | Stage::Abandon, _) => Stage::Done,
+            | (Stage::Announce | Stage::Usage | Stage::Abandon, _) => Stage::Done,
             (
                 Stage::CopyOut
                 | Stage::Type

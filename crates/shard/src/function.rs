@@ -15,6 +15,7 @@ use ringlane_types::ValueType;
 use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::command::Access;
 use ringlane_types::data::EncodedResp;
+use ringlane_types::dump::Usage;
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
@@ -83,6 +84,7 @@ impl Shard {
             KeyCommand::Dump if self.has_collection(request, now) => {
                 return self.call_collection(request, call, now);
             }
+            KeyCommand::Object => self.restore_usage(request, call, now),
             KeyCommand::ContinueReply => return self.read_on(request.hash, call, now),
             KeyCommand::ElementBytesMax => return self.reply_element_bytes_max(now),
             // A string needs no slices.
@@ -90,6 +92,15 @@ impl Shard {
             _ => {}
         }
         self.call_string(request, call, now)
+    }
+
+    /// Sets an item's idle time or frequency, if the arguments are such an option of RESTORE.
+    fn restore_usage(&mut self, request: &Request<'_>, call: &Call<'_>, now: Instant) {
+        if let Some(usage) = Usage::read(call.arguments)
+            && let Ok((_, head)) = self.find_settled(request, now)
+        {
+            self.allocator.restore_usage(&head, usage, now, &mut self.items);
+        }
     }
 
     /// Runs a command on a string, or on a key of any type.

@@ -12,6 +12,7 @@
 //! can do no more than that command. An `rl2` stream lacks the counters that XINFO reports.
 
 use crate::ValueType;
+use crate::call::{Arguments, integer};
 use crate::data::DataWriter;
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -82,6 +83,34 @@ pub fn read(payload: &[u8]) -> Option<(&[u8], Dumped)> {
 pub fn restored(payload: &[u8]) -> Option<(&[u8], u32)> {
     let (value, Dumped::String(flags)) = read(payload)? else { return None };
     Some((value, flags))
+}
+
+/// How a key was used before it was dumped: the option `IDLETIME` or `FREQ` of RESTORE.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Usage {
+    /// The time since the last use.
+    IdleSeconds(u64),
+    /// The counter of an LFU policy.
+    Frequency(u8),
+}
+
+impl Usage {
+    /// Parses the first two arguments.
+    pub fn read(mut arguments: Arguments<'_>) -> Option<Self> {
+        let (name, number) = (arguments.next()?, integer(arguments.next()?)?);
+        if name.eq_ignore_ascii_case(b"IDLETIME") {
+            return number.try_into().ok().map(Self::IdleSeconds);
+        }
+        number.try_into().ok().filter(|_| name.eq_ignore_ascii_case(b"FREQ")).map(Self::Frequency)
+    }
+}
+
+/// Skips RESTORE's options up to its [`Usage`]; `None` if it has none.
+pub fn usage_option(mut options: Arguments<'_>) -> Option<Arguments<'_>> {
+    while Usage::read(options).is_none() {
+        options.next()?;
+    }
+    Some(options)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use super::Allocator;
 use crate::eviction::frequency;
 use crate::item::{self, Head};
 use crate::items::Items;
+use ringlane_types::dump::Usage;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
@@ -85,6 +86,12 @@ impl Allocator {
     pub(crate) fn use_item(&mut self, head: &Head, now: Instant, items: &mut Items) {
         let accessed = self.access_time_used(head, now, items);
         items.record_use(head, accessed);
+    }
+
+    /// Gives an item the usage that it had on another server.
+    pub(crate) fn restore_usage(&self, head: &Head, usage: Usage, now: Instant, items: &mut Items) {
+        let accessed = self.policy.restored(head.accessed, usage, now);
+        item::set_accessed(items.memory_mut(), head.item, accessed);
     }
 
     /// Counts a use of an item. Returns true if the policy must learn from this use.

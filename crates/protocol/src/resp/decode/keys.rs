@@ -121,7 +121,6 @@ pub(super) fn restore_terms(
 ) -> Result<(&[u8], StoreMode, Deadline), Refusal> {
     let (millis, payload) = (arguments.next().ok_or(SYNTAX)?, arguments.next().ok_or(SYNTAX)?);
     let (mut mode, mut unit) = (StoreMode::Add, Unit::PX);
-    // IDLETIME and FREQ are validated but ignored: a restored item starts as a new one.
     let mut has_use = false;
     while let Some(option) = arguments.next() {
         match &option.to_ascii_uppercase()[..] {

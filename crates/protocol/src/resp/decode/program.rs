@@ -32,9 +32,10 @@ impl RespCommand {
         if matches!(self, Self::Restore | Self::RestoreAsking) {
             // For an invalid payload, Redis first reports whether the key exists.
             // A payload of Redis may contain anything, but has a zero before its checksum.
-            let is_program = { arguments }.nth(2).is_some_and(|payload| {
+            let mut rest = arguments;
+            let is_program = rest.nth(2).is_some_and(|payload| {
                 !dump::is_string(payload) || payload.iter().nth_back(8) == Some(&0)
-            });
+            }) || dump::usage_option(rest).is_some();
             return is_program.then_some(ProgramCall { kind: ProgramKind::Restore, arguments });
         }
         let kind = same_names!(self,
