@@ -173,11 +173,22 @@ impl Admission {
         reply_context: &ReplyContext<'_>,
         context: &'static str,
     ) -> Result<(), Denial> {
-        let (Some(rights), Some(user)) = (session.limited_rights(), &session.user) else {
-            return Ok(());
-        };
+        let Some(rights) = session.limited_rights() else { return Ok(()) };
         acl::check_step(rights, databases, step, session.decoder.database())
-            .inspect_err(|denial| self.denials.record(user, reply_context, *denial, context))
+            .inspect_err(|denial| self.record_nested(session, reply_context, *denial, context))
+    }
+
+    /// Records the denial of a command inside a transaction or script.
+    pub(crate) fn record_nested(
+        &mut self,
+        session: &Session,
+        reply_context: &ReplyContext<'_>,
+        denial: Denial,
+        context: &'static str,
+    ) {
+        if let Some(user) = &session.user {
+            self.denials.record(user, reply_context, denial, context);
+        }
     }
 
     fn record(&mut self, session: &Session, reply_context: &ReplyContext<'_>, refusal: Refusal) {

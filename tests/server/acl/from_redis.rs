@@ -132,6 +132,33 @@ fn a_change_of_permissions_spares_running_commands_and_binds_the_next_of_its_own
 }
 
 #[test]
+fn a_revoked_command_fails_in_an_open_transaction_and_ends_a_wait() {
+    let server = Server::listening(&["--requirepass", "abc"]);
+    let [mut admin, mut queuing, mut blocked] = [(); 3].map(|()| server.connect());
+    assert_eq!(run(&mut admin, "AUTH abc"), "+OK");
+    assert_eq!(run(&mut admin, "ACL SETUSER app on >abc +@all ~job* &news"), "+OK");
+    [&mut queuing, &mut blocked].into_iter().for_each(|it| _ = run(it, "AUTH app abc"));
+    assert_eq!(run(&mut queuing, "MULTI") + &run(&mut queuing, "CLIENT SETNAME a"), "+OK+QUEUED");
+    assert_eq!(run(&mut admin, "ACL SETUSER app -client"), "+OK");
+    assert!(run(&mut queuing, "EXEC").contains("NOPERM"));
+
+    let mut block = |change: &str| {
+        blocked.send(b"BLPOP jobs 0\r\n");
+        server.wait_for("a blocked client", |server| {
+            let watcher = &mut server.connect();
+            (run(watcher, "AUTH abc") + &run(watcher, "INFO clients")).contains("blocked_clients:1")
+        });
+        assert_eq!(run(&mut admin, &format!("ACL SETUSER app {change}")), "+OK");
+    };
+    block("allkeys allchannels");
+    assert_eq!(run(&mut queuing, "RPUSH jobs first"), ":1");
+    assert_eq!(run(&mut queuing, "LLEN jobs"), ":0", "more rights keep a client blocked");
+    block("-blpop");
+    assert!(blocked.rest().ends_with(b"first\r\n"));
+    assert_eq!(run(&mut admin, "RPUSH jobs second") + &run(&mut admin, "LLEN jobs"), ":1:1");
+}
+
+#[test]
 fn acl_load_and_acl_save_need_a_file() {
     let server = Server::listening(&["--requirepass", "secret"]);
     let client = &mut server.connect();

@@ -15,8 +15,8 @@ use crate::connection::{Connection, Life, List};
 use crate::context::CoreContext;
 use crate::node::SharedNode;
 use ringlane_engine::Denied;
-use ringlane_protocol::is_command;
 use ringlane_protocol::resp::AclQuery;
+use ringlane_protocol::{Decoder, is_command};
 use ringlane_types::data::DataWriter;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::DEFAULT_USER;
@@ -198,11 +198,17 @@ pub(crate) fn update_user(connection: &mut Connection, users: &Users) -> bool {
     let Some(former) = connection.session.user() else { return true };
     let Some(current) = users.named(&former.name) else { return false };
     let quotas = |user: &User| (user.rights().connections_max, user.rights().rate_max);
-    let is_listening =
-        connection.session.has_subscribed() || connection.lists.contains(List::Blocked);
+    let is_blocked = connection.lists.contains(List::Blocked);
+    let is_listening = connection.session.has_subscribed() || is_blocked;
+    let may_complete = || {
+        let Decoder::Resp(decoder) = &connection.session.decoder else { return true };
+        let blocked = decoder.last_command().map(|command| &command.spec().command);
+        blocked.is_none_or(|it| current.rights().check_command(it.name, it.categories).is_ok())
+    };
     **current == *former
         || quotas(current) == quotas(former)
             && (!is_listening || current.rights().keep_names_of(former.rights()))
+            && (!is_blocked || may_complete())
             && !connection.lists.contains(List::Watching)
             && connection.session.update_user(current)
 }

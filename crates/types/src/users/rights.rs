@@ -88,10 +88,13 @@ impl Rights {
         rights
     }
 
-    /// Whether these permissions have all the `former` rules for keys, channels and databases.
+    /// Whether these permissions have all the `former` rules for keys, channels and databases, or `*`.
     pub fn keep_names_of(&self, former: &Self) -> bool {
-        former.keys.iter().all(|rule| self.keys.contains(rule))
-            && former.channels.iter().all(|rule| self.channels.contains(rule))
+        let has_keys = |(names, wanted): &(Names, KeyUse)| {
+            self.keys_for(*wanted).any(|given| given == names || given.0 == "*")
+        };
+        former.keys.iter().all(has_keys)
+            && former.channels.iter().all(|it| self.check_channel_pattern(it.0.as_bytes()).is_ok())
             && self.check_databases(former.databases).is_ok()
     }
 

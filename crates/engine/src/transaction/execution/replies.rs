@@ -26,6 +26,7 @@ use ringlane_types::key::Database;
 use ringlane_types::request::Response;
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::transaction::{WatchedState, seen_in};
+use ringlane_types::users::Denial;
 
 /// A state that never matches a key, because such an item would have expired.
 const NEVER_SEEN: WatchedState = WatchedState::Item(0, Deadline::from_millis(1));
@@ -202,6 +203,11 @@ impl Engine {
                 let reply = transaction.next_program_reply();
                 self.reply_to_script(session, (form, &reply), context, out, outbox);
             }
+            // Planning skips the commands about the connection, and the user may have lost one since.
+            Step::Admin { consumed, command: AdminCommand::Denied(denial), reply_context } => {
+                *position += consumed;
+                self.reply_denied(session, denial, &reply_context, out);
+            }
             step @ (Step::Transaction { consumed, reply_context, .. }
             | Step::Admin { consumed, reply_context, .. }) => {
                 let dependent = self.planner().dependent(&step, session.decoder.database());
@@ -223,6 +229,22 @@ impl Engine {
             step => unreachable!("no transaction has {step:?}"),
         }
         ControlFlow::Continue(())
+    }
+
+    #[cold]
+    fn reply_denied(
+        &mut self,
+        session: &mut Session,
+        denial: Denial,
+        reply_context: &ReplyContext<'_>,
+        out: &mut impl BoundedOutput,
+    ) {
+        self.admission.record_nested(session, reply_context, denial, "multi");
+        if reply_context.form.has_reply() {
+            let mut bytes = Vec::new();
+            encode_admin(reply_context, AdminReply::Forbidden(denial), &mut bytes);
+            session.reply(out, |out| out.bytes(&bytes));
+        }
     }
 
     /// Replies to MSETNX, MSET or DEL.
