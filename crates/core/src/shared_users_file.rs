@@ -2,7 +2,7 @@
 //! waiting for the disk.
 
 use std::sync::mpsc::{self, Receiver, SyncSender};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use ringlane_protocol::resp::UsersFileQuery;
 
@@ -10,8 +10,19 @@ use ringlane_protocol::resp::UsersFileQuery;
 const JOBS_MAX: usize = 64;
 
 /// The queue to the thread that reads and writes the users file.
-#[derive(Debug, Default)]
-pub struct SharedUsersFile(OnceLock<SyncSender<Arc<UsersFileJob>>>);
+#[derive(Debug)]
+pub struct SharedUsersFile {
+    sender: SyncSender<Arc<UsersFileJob>>,
+    /// Holds the jobs until the thread has started, which can be after the first clients are served.
+    receiver: Mutex<Option<Receiver<Arc<UsersFileJob>>>>,
+}
+
+impl Default for SharedUsersFile {
+    fn default() -> Self {
+        let (sender, receiver) = mpsc::sync_channel(JOBS_MAX);
+        Self { sender, receiver: Mutex::new(Some(receiver)) }
+    }
+}
 
 /// One load or save of the users file.
 #[derive(Debug)]
@@ -23,16 +34,15 @@ pub struct UsersFileJob {
 }
 
 impl SharedUsersFile {
-    /// Opens the queue, and returns the end for the file's thread. `None` if it is open already.
+    /// Returns the end of the queue for the file's thread. `None` if it has been taken.
     pub fn open(&self) -> Option<Receiver<Arc<UsersFileJob>>> {
-        let (sender, receiver) = mpsc::sync_channel(JOBS_MAX);
-        self.0.set(sender).is_ok().then_some(receiver)
+        self.receiver.lock().expect("a panic ends the process").take()
     }
 
-    /// Queues a job. `None` if the queue is full, or no thread serves it.
+    /// Queues a job. `None` if the queue is full.
     pub fn request(&self, query: UsersFileQuery) -> Option<Arc<UsersFileJob>> {
         let job = Arc::new(UsersFileJob { query, outcome: OnceLock::new() });
-        self.0.get()?.try_send(job.clone()).is_ok().then_some(job)
+        self.sender.try_send(job.clone()).is_ok().then_some(job)
     }
 }
 
@@ -44,9 +54,8 @@ mod tests {
     #[test]
     fn jobs_keep_their_order_and_a_full_queue_refuses_at_once() {
         let file = SharedUsersFile::default();
-        assert!(file.request(Load).is_none());
-        let jobs = file.open().unwrap();
         let first = file.request(Save).unwrap();
+        let jobs = file.open().unwrap();
         assert_eq!(std::iter::from_fn(|| file.request(Load)).count(), JOBS_MAX - 1);
         jobs.try_recv().unwrap().outcome.set(Ok(())).unwrap();
         assert_eq!(first.outcome.get(), Some(&Ok(())));
