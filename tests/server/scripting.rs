@@ -130,6 +130,23 @@ fn a_script_without_an_end_is_told_of_and_killed() {
 }
 
 #[test]
+fn a_transaction_does_not_wait_for_scripts_on_other_keys() {
+    let server = start(&["--script-busy-after", "10m", "--script-time-limit", "10m"]);
+    let script = "while not redis.call('get', KEYS[1]) do for i = 1, 1e5 do end end";
+    let mut stuck = Vec::from_iter((0..12).map(|_| server.connect()));
+    for (number, client) in stuck.iter_mut().enumerate() {
+        let keys = [format!("a{number}"), format!("b{number}")];
+        client.send(&resp::command(&["EVAL", script, "2", &keys[0], &keys[1]]));
+    }
+    let client = &mut server.connect();
+    for number in 0..200 {
+        assert_eq!(ask(client, &["MULTI"]), "+OK");
+        assert_eq!(ask(client, &["INCR", &format!("counter{number}")]), "+QUEUED");
+        assert_eq!(ask(client, &["EXEC"]), ":1");
+    }
+}
+
+#[test]
 fn transactions_are_discarded_while_a_busy_script_has_all_keys() {
     let server = start(&[
         "--script-busy-after",

@@ -98,6 +98,8 @@ use time::{LockTimes, Times};
 const SLICE: usize = 512;
 /// Maximum bytes of requests and replies of such a part.
 const SLICE_BYTES: usize = 256 << 10;
+/// The budget for the transactions that have arrived, in a turn that others have used up.
+const ARRIVED_REQUESTS: u32 = 32;
 const OWN: &str = "a request, encoded by a core of this process";
 
 /// A transaction that travels between the cores that own its keys.
@@ -225,6 +227,15 @@ enum Verdict {
 /// A transaction pauses on its current core, because the turn has no time left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Pause;
+
+/// The transactions that a core advances.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Queue {
+    /// Those that have their locks, and then those that have arrived.
+    Ready,
+    /// Only those that have yet to claim their keys.
+    Arrived,
+}
 
 /// The transactions that are at a core.
 pub(crate) struct Transactions {
@@ -681,18 +692,38 @@ impl Participant<'_> {
         if !self.transactions.handing_over.is_empty() {
             self.end_handovers(&mut pass_on);
         }
+        let has_more = self.advance_queue(Queue::Ready, now, budget, &mut pass_on);
+        // Slow scripts can use up every turn, and would starve the transactions that arrive.
+        if has_more {
+            let budget = &mut Budget::new(ARRIVED_REQUESTS);
+            self.advance_queue(Queue::Arrived, now, budget, &mut pass_on);
+        }
+        has_more
+    }
+
+    /// Advances the transactions of `queue` until none can go on. Returns true if the budget is spent.
+    fn advance_queue(
+        &mut self,
+        queue: Queue,
+        now: Instant,
+        budget: &mut Budget,
+        pass_on: &mut impl FnMut(u32, Box<Transaction>),
+    ) -> bool {
         loop {
             self.transactions.collect_granted();
             self.resume_waiting_script();
             // Transactions that have their locks go first, because others wait for those.
-            let transaction = match self.transactions.ready.front() {
+            let transaction = if queue == Queue::Ready && !self.transactions.ready.is_empty() {
                 // Short transactions do not check the budget themselves.
-                Some(_) if budget.is_spent() => return true,
-                Some(_) => self.transactions.ready.pop_front().expect("it is the first"),
-                None => match self.claim_arrived(budget) {
+                if budget.is_spent() {
+                    return true;
+                }
+                self.transactions.ready.pop_front().expect("it is not empty")
+            } else {
+                match self.claim_arrived(budget) {
                     Ok(Some(transaction)) => transaction,
                     other => return other.is_err(),
-                },
+                }
             };
             let Some(mut transaction) = self.await_interpreter(transaction) else { continue };
             let is_new = transaction.phase == Phase::Locking;

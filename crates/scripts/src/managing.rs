@@ -1,5 +1,7 @@
 //! The subcommands of SCRIPT and FUNCTION that need no interpreter.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use ringlane_protocol::resp::{RespCommand, dumped, restored};
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
@@ -117,10 +119,13 @@ impl Scripts {
         Ok(())
     }
 
-    /// Kills all long-running scripts, or functions, that have not written yet.
+    /// Kills the busy scripts, or functions, that have not written yet. If none is busy, the command
+    /// concerns the one that has run longest.
     fn kill(&self, functions: bool) -> Result<(), &'static str> {
         let long = self.long_scripts();
-        let meant = long.iter().filter(|script| script.function.is_some() == functions);
+        let busy: Vec<_> = long.iter().filter(|script| script.is_busy.load(Relaxed)).collect();
+        let meant = if busy.is_empty() { long.iter().take(1).collect() } else { busy };
+        let meant = meant.into_iter().filter(|script| script.function.is_some() == functions);
         let fates: Vec<Fate> =
             meant.map(|script| *script.fate.get_or_init(|| Fate::Killed)).collect();
         Err(match (long.is_empty(), fates.is_empty()) {

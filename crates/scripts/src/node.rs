@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::thread::ThreadId;
 use std::time::Duration;
 
 use crate::library_persistence::LibraryKeeping;
@@ -33,6 +34,8 @@ pub struct ScriptSettings {
 #[derive(Debug)]
 pub(crate) struct LongScript {
     pub(crate) began: Duration,
+    /// The thread on which it runs.
+    pub(crate) thread: ThreadId,
     /// The first words of its command, if it is a function.
     pub(crate) function: Option<Vec<Vec<u8>>>,
     /// The cores whose keys the script has locked: see [`Scripts::busy_cores`].
@@ -144,6 +147,11 @@ impl Scripts {
 
     pub(crate) fn long_scripts(&self) -> MutexGuard<'_, Vec<Arc<LongScript>>> {
         self.long.lock().expect(SOUND)
+    }
+
+    /// A script's share of the `elapsed` time, since the scripts of a thread take turns.
+    pub(crate) fn share_of(&self, script: &LongScript, elapsed: Duration) -> Duration {
+        elapsed / self.long_scripts().iter().filter(|it| it.thread == script.thread).count() as u32
     }
 
     /// Marks a script as busy if its run time, `span`, has reached the threshold.

@@ -122,6 +122,9 @@ pub struct ScriptRun {
     is_aborted: bool,
     calls: u32,
     long: Option<Arc<LongScript>>,
+    /// The run time of the long script, and when that was last measured.
+    run_time: Duration,
+    measured_at: Duration,
     /// No time limit applies.
     is_patient: bool,
     /// The error with which the script was interrupted.
@@ -154,6 +157,8 @@ impl ScriptRun {
             is_aborted: false,
             calls: 0,
             long: None,
+            run_time: Duration::ZERO,
+            measured_at: Duration::ZERO,
             is_patient: false,
             verdict: None,
             seed: None,
@@ -300,15 +305,19 @@ impl ScriptRun {
             let words = Arguments(&self.heading).map(<[u8]>::to_vec);
             let long = Arc::new(LongScript {
                 began: now,
+                thread: std::thread::current().id(),
                 function: is_function.then(|| [name].into_iter().chain(words).collect()),
                 cores: self.cores,
                 fate: if self.has_written { Fate::HasWritten.into() } else { OnceLock::new() },
                 is_busy: false.into(),
             });
             self.node.long_scripts().push(Arc::clone(&long));
+            (self.run_time, self.measured_at) = (Duration::ZERO, now);
             long
         });
-        let span = now.saturating_sub(long.began);
+        let elapsed = now.saturating_sub(mem::replace(&mut self.measured_at, now));
+        self.run_time += self.node.share_of(long, elapsed);
+        let span = self.run_time;
         self.node.record_running(long, span);
         let verdict = match (long.fate.get(), &self.stage) {
             (Some(Fate::Killed), _) if is_function => {

@@ -226,6 +226,34 @@ fn only_a_script_that_has_not_written_is_killed() {
     }
 }
 
+#[test]
+fn scripts_that_take_turns_share_the_time_and_only_the_busy_one_is_killed() {
+    thread_local!(static NOW: std::cell::Cell<Duration> = const { std::cell::Cell::new(Duration::ZERO) });
+    let clock = || NOW.replace(NOW.get() + Duration::from_micros(100));
+    let time_limit = Duration::from_secs(60);
+    let node = Arc::new(Scripts::new(ScriptSettings { clock, time_limit, ..*node().settings() }));
+    node.set_busy_after(Duration::from_secs(5));
+    let [mut first, mut second, mut other] = [1, 2, 0].map(|cores| {
+        let mut run = ScriptRun::new(node.clone());
+        run.cores = cores;
+        run
+    });
+    let pass = |seconds, runs: &mut [&mut ScriptRun]| {
+        NOW.set(NOW.get() + Duration::from_secs(seconds));
+        runs.iter_mut().for_each(|run| assert_eq!(run.resume(), ScriptStep::Pause));
+        node.busy_cores()
+    };
+    [&mut first, &mut second]
+        .into_iter()
+        .for_each(|run| begin(run, Eval, &[b"while true do end", b"0"]));
+    assert_eq!([pass(0, &mut [&mut first]), pass(2, &mut [&mut first, &mut second])], [0, 0]);
+    assert_eq!(pass(4, &mut [&mut first, &mut second]), 0, "after 6 s, the first has had 4");
+    assert_eq!(pass(4, &mut [&mut first, &mut second]), 1);
+    assert!(ask(&mut other, ScriptKill, &[]).starts_with("+OK"));
+    assert!(String::from_utf8_lossy(&finish(&mut first)).contains("killed by user"));
+    assert_eq!([pass(0, &mut [&mut second]), pass(0, &mut [&mut second])], [0, 0]);
+}
+
 /// Any value that JSON and MessagePack can hold, as Lua writes it.
 fn literal() -> impl Strategy<Value = String> {
     let text = |bytes: Vec<u8>| {
