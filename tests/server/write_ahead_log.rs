@@ -95,6 +95,19 @@ fn a_transaction_changes_either_libraries_or_keys() {
 }
 
 #[test]
+fn a_restart_keeps_the_order_that_raised_thresholds_promise() {
+    let (scene, flags) = (Scene::new("log-order"), ["--hash-max-listpack-value", "512"]);
+    let fields = Vec::from_iter((0..100).map(|number| format!("field{number}")));
+    let server = scene.start("always", &flags);
+    for field in &fields {
+        converse(&server, &[(&format!("HSET hash {field} {}", "v".repeat(500)), ":1")]);
+    }
+    scene.cut_power(server);
+    let server = scene.start("always", &flags);
+    assert_eq!(crate::scripting::ask(&mut server.connect(), &["HKEYS", "hash"]), fields.join(" "));
+}
+
+#[test]
 fn an_emptied_segment_is_reported() {
     let scene = Scene::new("log-emptied");
     converse(&scene.start("always", &[]), &[("SET lost 1", "+OK")]);

@@ -3,9 +3,12 @@
 
 use ringlane_types::ValueType;
 
-/// The default of `*-max-listpack-value`, here and in Redis.
+/// The default of `*-max-listpack-value`.
 const VALUE_BYTES: u32 = 1024;
-const REDIS_VALUE_BYTES: u32 = 64;
+/// The most bytes that keep their order with strings above Redis' default limit: with the default
+/// [`VALUE_BYTES`], and with any other. Ordered elements are searched one by one.
+const DEFAULT_ORDERED_BYTES: usize = 32 << 10;
+pub(crate) const ORDERED_BYTES_MAX: usize = 4 << 20;
 
 /// The Redis settings of the same names. Regardless of them, a packed form never exceeds about
 /// 2,000 bytes (twice that for integers), because each command copies it.
@@ -51,16 +54,20 @@ impl Default for Thresholds {
 pub(crate) struct OrderLimits {
     pub(crate) count_max: usize,
     pub(crate) string_bytes_max: usize,
+    /// The total size up to which strings may be longer than Redis allows by default.
+    pub(crate) bytes_max: usize,
 }
 
 impl Thresholds {
-    /// The limits within which Redis keeps a hash or set in a listpack. The default of a value limit
-    /// stands for Redis' default, because ordered elements are searched one by one.
+    /// The limits within which a hash or set keeps its order, as in Redis' listpack.
     pub(crate) fn order_limits(&self, value_type: ValueType) -> OrderLimits {
-        let (count_max, bytes_max) = self.of(value_type);
-        let bytes_max = if bytes_max == VALUE_BYTES { 0 } else { bytes_max };
-        let string_bytes_max = bytes_max.max(REDIS_VALUE_BYTES) as usize;
-        OrderLimits { count_max: count_max as usize, string_bytes_max }
+        let (count_max, value_bytes) = self.of(value_type);
+        let is_default = value_bytes == VALUE_BYTES;
+        OrderLimits {
+            count_max: count_max as usize,
+            string_bytes_max: value_bytes as usize,
+            bytes_max: if is_default { DEFAULT_ORDERED_BYTES } else { ORDERED_BYTES_MAX },
+        }
     }
 
     /// Whether a collection of `count` elements with a string of `bytes` may be packed.

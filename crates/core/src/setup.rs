@@ -50,6 +50,8 @@ pub fn engine(
     *engine.pubsub_mut() = PubSub::new(config.pubsub());
     engine.pubsub_mut().set_change_channel(config.notifications.change_channel.as_deref());
     engine.shard_mut().put_off_long_calls();
+    // Stored data is loaded before the core takes its settings.
+    engine.shard_mut().set_thresholds(config.thresholds);
     engine.pin_databases(config.pinned_databases);
     if !config.backed.is_empty() {
         engine.back_keys(config.backed.clone());

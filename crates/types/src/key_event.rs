@@ -272,8 +272,8 @@ impl KeyChange {
 
     /// The events, in Redis' order.
     pub fn events(self) -> impl Iterator<Item = KeyEvent> {
-        use KeyEvent::{CopyTo, MoveTo, RenameTo};
-        let keeps_deadline = matches!(self.event, CopyTo | MoveTo | RenameTo);
+        use KeyEvent::{CopyTo, MoveTo, RenameTo, Restore};
+        let keeps_deadline = matches!(self.event, CopyTo | MoveTo | RenameTo | Restore);
         let expires = (self.sets_deadline && !keeps_deadline).then_some(KeyEvent::Expire);
         let then = expires.or(self.is_emptied.then_some(KeyEvent::Deleted));
         let (event, then) = match self.event {

@@ -7,13 +7,14 @@ use super::{BLOCK_BYTES, Sequence, WIDE_BLOCK_BYTES_MAX};
 use crate::blocks::Place;
 use crate::layout::{Layout, stored_bytes};
 use crate::memory::{Memory, NoMemory};
-use crate::thresholds::OrderLimits;
+use crate::thresholds::{ORDERED_BYTES_MAX, OrderLimits};
 
 /// What a deadline adds to a field.
 const TIMED_BYTES: usize = 10;
-/// Bound the search for an element, and the bytes that a change moves, whatever the thresholds are.
+/// The default limit of a string in Redis' listpack.
+const SHORT_STRING_BYTES: usize = 64;
+/// Bounds the search for an element, whatever the thresholds are.
 const ORDERED_COUNT_MAX: usize = 64 << 10;
-const ORDERED_BYTES_MAX: usize = 4 << 20;
 
 /// The size that a collection is about to have.
 #[derive(Clone, Copy)]
@@ -42,22 +43,18 @@ impl Sequence {
             self.spread(memory)?;
         }
         let needed = self.bytes() + growth.bytes;
-        let OrderLimits { count_max, string_bytes_max } = growth.limits;
-        let element_bytes = match self.layout {
-            Layout::Field => 2 * stored_bytes(string_bytes_max) + TIMED_BYTES,
-            _ => stored_bytes(string_bytes_max),
-        };
-        // Only the average length is known.
-        let are_short = |count: usize, bytes| bytes <= ORDERED_BYTES_MAX.min(count * element_bytes);
-        if growth.count <= count_max.min(ORDERED_COUNT_MAX) && are_short(growth.count, needed) {
+        let limits = growth.limits;
+        if growth.count <= limits.count_max.min(ORDERED_COUNT_MAX)
+            && self.are_short(growth.count, needed, limits)
+        {
             if !self.has_capacity(Place::default(), growth.bytes, memory) {
                 self.widen(Place::default(), BLOCK_BYTES.max(needed + needed / 8), memory)?;
             }
             return Ok(false);
         }
         // Halving such a block would leave its capacity, and with it a long search, for ever.
-        let has_grown =
-            self.bytes() > WIDE_BLOCK_BYTES_MAX && are_short(self.count(), self.bytes());
+        let has_grown = self.bytes() > WIDE_BLOCK_BYTES_MAX
+            && self.are_short(self.count(), self.bytes(), limits);
         if has_grown {
             self.distribute(seed, memory)?;
         }
@@ -66,6 +63,16 @@ impl Sequence {
 
     fn has_several_blocks(&self) -> bool {
         !self.is_packed() && self.blocks.last() != Place::default()
+    }
+
+    /// Whether `count` elements with this total size are short on average.
+    fn are_short(&self, count: usize, bytes: usize, limits: OrderLimits) -> bool {
+        let size_with = |string_bytes| match self.layout {
+            Layout::Field => count * (2 * stored_bytes(string_bytes) + TIMED_BYTES),
+            _ => count * stored_bytes(string_bytes),
+        };
+        bytes <= size_with(SHORT_STRING_BYTES).min(ORDERED_BYTES_MAX)
+            || bytes <= size_with(limits.string_bytes_max).min(limits.bytes_max)
     }
 
     /// Moves the elements of the only block into blocks of the normal size.
