@@ -211,6 +211,18 @@ fn random_commands_on_streams_are_answered_as_by_redis() {
 }
 
 #[test]
+fn a_transaction_returns_a_stream_that_is_far_longer_than_its_memory() {
+    use crate::rollback::{exec, run};
+    let server = crate::scripting::start(&[]);
+    let (client, name) = (&mut server.connect(), "n".repeat(900));
+    (1..=3000).for_each(|number| _ = run(client, &format!("XADD stream {number}-0 {name} 1")));
+    let all = Vec::from_iter((1..=3000).map(|number| format!("{number}-0 {name} 1"))).join(" ");
+    assert!(exec(client, "XRANGE stream - +; INCR other") == format!("{all} :1"));
+    assert!(exec(client, "XREAD STREAMS stream 0; INCR other") == format!("stream {all} :2"));
+    assert!(run(client, "XREAD STREAMS stream missing 0 0") == format!("stream {all}"));
+}
+
+#[test]
 fn a_dump_that_cannot_be_stored_removes_nothing() {
     use ringlane_types::ValueType::{Hash, List, SortedSet};
     use ringlane_types::data::DataWriter;

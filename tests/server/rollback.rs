@@ -183,6 +183,25 @@ fn a_limit_on_any_core_rolls_back_all_cores_and_the_log() {
 }
 
 #[test]
+fn a_collection_that_shrinks_is_packed_again_unless_that_is_rolled_back() {
+    let server = start(&["--script-instructions", "1000000"]);
+    let client = &mut server.connect();
+    let members = Vec::from_iter((0..1000).map(|number| format!("{number} member{number}")));
+    assert_eq!(run(client, &format!("ZADD set {}", members.join(" "))), ":1000");
+    let shrink =
+        "redis.call('zremrangebyrank', KEYS[1], 2, -1) redis.call('zadd', KEYS[1], 5, 'a')";
+    let endless = format!("{shrink} while true do end");
+    assert!(ask(client, &["EVAL", &endless, "1", "set"]).contains("--script-instructions"));
+    assert_eq!(
+        exec(client, "ZCARD set; ZSCORE set member999; OBJECT ENCODING set"),
+        ":1000 999 skiplist"
+    );
+    ask(client, &["EVAL", shrink, "1", "set"]);
+    assert_eq!(exec(client, "ZRANGE set 0 -1; OBJECT ENCODING set"), "member0 member1 a listpack");
+    assert!(count(client, "MEMORY USAGE set") < 200);
+}
+
+#[test]
 fn a_script_cannot_catch_a_limit() {
     let server = start(&["-I", "1m"]);
     let mut subscriber = server.connect();

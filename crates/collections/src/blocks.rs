@@ -166,7 +166,7 @@ impl Blocks {
     /// Adds the first block.
     pub(crate) fn begin(&mut self, block: Block) {
         assert!(self.is_empty(), "it has none");
-        self.groups.push(Group { blocks: Row::of(&[block]), count: block.count as usize });
+        self.groups = vec![Group { blocks: Row::of(&[block]), count: block.count as usize }];
         (self.count, self.bytes) = (block.count as usize, block.bytes as usize);
     }
 

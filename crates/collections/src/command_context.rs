@@ -60,6 +60,7 @@ impl<'a, 'b, M: Memory> CommandContext<'a, 'b, M> {
         progress: &'a mut SliceProgress,
     ) -> Self {
         let (element, random) = (std::mem::take(&mut collection.element), context.random);
+        collection.elements.is_replicated = context.is_replicated;
         let (arguments, reply_limit) = (call.arguments, call.reply_limit.0 as usize);
         Self {
             reply_limit,
@@ -112,7 +113,11 @@ impl<'a, 'b, M: Memory> CommandContext<'a, 'b, M> {
 
     /// Refuses an element that is too long.
     pub(crate) fn check(&self, part: &[u8]) -> Outcome {
-        if part.len() > self.context.element_bytes_max { Err(TOO_LONG) } else { Ok(()) }
+        self.check_length(part.len())
+    }
+
+    pub(crate) fn check_length(&self, bytes: usize) -> Outcome {
+        if bytes > self.context.element_bytes_max { Err(TOO_LONG) } else { Ok(()) }
     }
 
     /// Encodes `parts` as one element in the scratch buffer.

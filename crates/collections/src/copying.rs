@@ -10,7 +10,7 @@
 
 use crate::blocks::Block;
 use crate::memory::{Memory, NoMemory};
-use crate::sequence::{BLOCK_BYTES, Sequence};
+use crate::sequence::Sequence;
 use crate::{Collection, ValueType};
 
 impl Collection {
@@ -67,7 +67,7 @@ fn fill(
         let order = u64::from_le_bytes(take(copy));
         let (count, bytes) = (u32::from_le_bytes(take(copy)), u32::from_le_bytes(take(copy)));
         let (content, rest) = copy.split_at(bytes as usize);
-        let id = memory.allocate(BLOCK_BYTES.max(content.len())).ok_or(NoMemory)?;
+        let id = memory.allocate(content.len().max(1)).ok_or(NoMemory)?;
         memory.bytes_mut(id)[..content.len()].copy_from_slice(content);
         sequence.blocks_mut().push(Block { id, count, bytes, order });
         sequence.label(sequence.blocks().last(), memory);

@@ -7,19 +7,21 @@
 //! ```text
 //! form:4 | bytes of each value of a hash:6 | bytes of each first string:6 | the strings
 //! ```
+//!
+//! A sorted set uses the same header for [narrow scores](crate::narrow_scores).
 
 use ringlane_types::PackedForm;
 
-use crate::layout::{COUNT_BYTES, Layout, PACKED_BYTES_MAX};
+use crate::layout::{COUNT_BYTES, Layout};
 
 /// Maximum string length, and the size of one copy step. Longer strings would save little.
-const STEP: usize = 32;
+pub(crate) const STEP: usize = 32;
 
 /// The lengths of the strings of each element.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Even {
-    first: usize,
-    second: usize,
+    pub(crate) first: usize,
+    pub(crate) second: usize,
 }
 
 impl Even {
@@ -30,6 +32,10 @@ impl Even {
         (form == PackedForm::Even).then_some(Self { first: number & 63, second: number >> 6 })
     }
 
+    pub(crate) fn header(self) -> [u8; COUNT_BYTES] {
+        PackedForm::Even.header(self.second << 6 | self.first)
+    }
+
     /// Whether `packed` consists of whole elements of `layout`, and its plain form also fits.
     pub(crate) fn is_sound(self, layout: Layout, packed: &[u8]) -> bool {
         let has_parts = layout == Layout::Field
@@ -38,10 +44,13 @@ impl Even {
             && (1..=STEP).contains(&self.first)
             && self.second <= STEP
             && (packed.len() - COUNT_BYTES).is_multiple_of(self.first + self.second)
-            && self.count(packed) * self.stride(layout) <= PACKED_BYTES_MAX
+            && self.count(packed) * self.stride(layout) <= layout.packed_bytes_max(false)
     }
 
     pub(crate) fn count(self, packed: &[u8]) -> usize {
+        if self.first == 0 {
+            return crate::narrow_scores::count_prefixed(self, packed);
+        }
         (packed.len() - COUNT_BYTES) / (self.first + self.second)
     }
 
@@ -74,7 +83,7 @@ impl Even {
         let Some(even) = Self::lengths_of(layout, plain) else { return false };
         let (Self { first, second }, mut to) = (even, COUNT_BYTES);
         packed.resize(plain.len() + STEP, 0);
-        packed[..COUNT_BYTES].copy_from_slice(&PackedForm::Even.header(second << 6 | first));
+        packed[..COUNT_BYTES].copy_from_slice(&even.header());
         for from in (COUNT_BYTES..plain.len()).step_by(even.stride(layout)) {
             if usize::from(plain[from]) != first
                 || layout == Layout::Field && usize::from(plain[from + 1 + first]) != second
@@ -107,7 +116,7 @@ impl Even {
 
 /// Copies at least `bytes` bytes: a fixed-size copy needs no call and no loop.
 #[inline]
-fn copy(from: &[u8], to: &mut [u8], bytes: usize) {
+pub(crate) fn copy(from: &[u8], to: &mut [u8], bytes: usize) {
     match from.first_chunk::<STEP>() {
         Some(step) => to[..STEP].copy_from_slice(step),
         None => to[..bytes].copy_from_slice(&from[..bytes]),

@@ -14,6 +14,7 @@ use crate::memory::Memory;
 use crate::progress::SLICE_ELEMENTS;
 use crate::scores::{read, written};
 use crate::sequence::visit_integers;
+use crate::streams::PlainStream;
 use crate::{BlockList, Collection, layout_of};
 
 /// A piece of a partial dump ends with the element that reaches this size.
@@ -64,22 +65,42 @@ impl Collection {
             Some((PackedForm::Even, _)) => {
                 let mut plain = Self::new(value_type);
                 plain.load(value_type, packed);
-                let all = plain.elements.packed_elements();
-                all.for_each(|element| visit_element(layout_of(value_type), element, &mut visit));
+                let mut reader = BlockReader::new(value_type);
+                plain.elements.packed_elements().for_each(|it| reader.visit(it, &mut visit));
             }
-            _ => Self::visit_block(value_type, &packed[COUNT_BYTES..], visit),
+            _ => BlockReader::new(value_type).visit(&packed[COUNT_BYTES..], visit),
         }
-    }
-
-    /// Like `visit_packed`, for the elements in one of the [blocks](Self::element_blocks).
-    pub fn visit_block(value_type: ValueType, elements: &[u8], mut visit: impl FnMut(&[u8])) {
-        let layout = layout_of(value_type);
-        layout.elements(elements).for_each(|element| visit_element(layout, element, &mut visit));
     }
 
     /// Lists the element blocks of a large collection in order, with their used bytes.
     pub fn element_blocks(&self) -> BlockList {
         self.elements.blocks().list_all()
+    }
+}
+
+/// Visits the strings of one collection as [`Collection::visit_packed`] does, given all its
+/// [blocks](Collection::element_blocks) in order.
+#[derive(Debug)]
+pub struct BlockReader {
+    value_type: ValueType,
+    stream: PlainStream,
+}
+
+impl BlockReader {
+    /// Begins before the first block.
+    pub fn new(value_type: ValueType) -> Self {
+        Self { value_type, stream: PlainStream::default() }
+    }
+
+    /// Visits the strings of the next `elements`.
+    pub fn visit(&mut self, elements: &[u8], mut visit: impl FnMut(&[u8])) {
+        let layout = layout_of(self.value_type);
+        for element in layout.elements(elements) {
+            match self.value_type {
+                ValueType::Stream => visit(self.stream.convert(element)),
+                _ => visit_element(layout, element, &mut visit),
+            }
+        }
     }
 }
 
@@ -91,8 +112,15 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let first = self.arguments.next().map(|text| integer(text)?.try_into().ok());
         let first: Option<usize> = first.map(|it| it.ok_or(NOT_AN_INTEGER)).transpose()?;
         let range = first.map_or(0..count, |it| it.min(count)..count.min(it + SLICE_ELEMENTS));
+        let mut stream = match value_type {
+            ValueType::Stream if range.start + self.progress.position > 0 => {
+                PlainStream::after(self.collection.elements.beginning_at(0, self.memory))
+            }
+            _ => PlainStream::default(),
+        };
         self.for_range(range.clone(), false, |_, element, reply, _| {
             match layout_of(value_type) {
+                _ if value_type == ValueType::Stream => reply.bytes(stream.convert(element)),
                 Layout::Ranked => {
                     reply.bytes(written(score(element)).as_bytes());
                     reply.bytes(text(&element[SCORE_BYTES..]));

@@ -85,7 +85,9 @@ impl Collection {
         collection.elements.assemble(elements, &read)?;
         collection.scores.assemble(scores, &read)?;
         let indexed = match value_type {
-            ValueType::SortedSet => collection.count()..=collection.count(),
+            ValueType::SortedSet if collection.has_name_index() => {
+                collection.count()..=collection.count()
+            }
             ValueType::Hash => 0..=collection.count(),
             _ => 0..=0,
         };

@@ -31,8 +31,10 @@ const LONGEST: u8 = 0xff;
 const TIMED: u8 = 1;
 /// Bytes of a deadline.
 pub(crate) const DEADLINE_BYTES: usize = 6;
-/// Maximum size of the packed form.
+/// Maximum size of the packed form of a list or stream, and of any that is sent to another node.
 pub(crate) const PACKED_BYTES_MAX: usize = 2000;
+/// Maximum size of any other packed form.
+pub(crate) const WIDE_PACKED_BYTES_MAX: usize = 4000;
 /// Size of the packed form's header, which holds the element count and the encoding.
 pub(crate) const COUNT_BYTES: usize = 2;
 /// Bytes of a score.
@@ -42,6 +44,11 @@ impl Layout {
     /// Whether elements are found by the hash of their first string.
     pub(crate) fn is_hashed(self) -> bool {
         matches!(self, Self::Member | Self::Field | Self::Scored)
+    }
+
+    /// Maximum size of the packed form. Lists change too often to be copied at the larger size.
+    pub(crate) fn packed_bytes_max(self, is_replicated: bool) -> usize {
+        if is_replicated || self == Self::Listed { PACKED_BYTES_MAX } else { WIDE_PACKED_BYTES_MAX }
     }
 
     /// Length of the element with which `bytes` begin.

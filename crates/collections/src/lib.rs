@@ -31,6 +31,7 @@ mod limits;
 mod lists;
 mod long_reply;
 mod memory;
+mod narrow_scores;
 mod options;
 mod progress;
 mod ranges;
@@ -54,7 +55,7 @@ use command_context::CommandContext;
 pub use command_context::fault_of_count;
 pub use deadlines::{push_timed_call, timed_call};
 use fixed_width::Even;
-pub use iter::{adding_function, longest_dumped};
+pub use iter::{BlockReader, adding_function, longest_dumped};
 use layout::Layout;
 pub use layout::score_order;
 pub use long_reply::LongReply;
@@ -68,13 +69,16 @@ use sequence::Sequence;
 pub use streams::{Kept, Trim, name_missing_group};
 pub use thresholds::Thresholds;
 
+/// The size of the elements at which a collection can become packed again.
+const SHRUNKEN_BYTES_MAX: usize = 500;
+
 /// A collection, either packed or stored in blocks.
 #[derive(Clone, Debug)]
 pub struct Collection {
     value_type: ValueType,
     /// The elements; in score order for a sorted set.
     elements: Sequence,
-    /// The secondary index: a large sorted set's scores by member name, or a large hash's expiring
+    /// The secondary index: a large sorted set's scores by member name, unless it has few members, or a large hash's expiring
     /// fields in deadline order.
     scores: Sequence,
     /// Scratch buffer for the element being inserted.
@@ -101,6 +105,8 @@ pub struct CollectionContext {
     pub pace: Pace,
     /// Commands cannot run in slices, so long ones are rejected.
     pub is_bounded: bool,
+    /// Packed collections are sent to other nodes, and so keep to the forms of link version 18.
+    pub is_replicated: bool,
     /// The remainder of a long reply may be deferred to [`SliceProgress::rest`].
     pub sends_parts: bool,
     /// The command's execution time, the same in all its slices; see [`timed_call`].
@@ -138,11 +144,34 @@ impl Collection {
         self.elements.load(layout_of(value_type), packed);
     }
 
-    /// Returns the packed form, or `None` if the collection has blocks.
-    pub fn packed(&mut self) -> Option<&[u8]> {
+    /// Returns the packed form, or `None` if the collection has blocks. See
+    /// [`CollectionContext::is_replicated`].
+    pub fn packed(&mut self, is_replicated: bool) -> Option<&[u8]> {
         let plain = self.elements.packed()?;
-        let is_even = Even::compact(layout_of(self.value_type), plain, &mut self.even);
+        let is_even = match layout_of(self.value_type) {
+            Layout::Ranked => !is_replicated && narrow_scores::compact(plain, &mut self.even),
+            layout => Even::compact(layout, plain, &mut self.even),
+        };
         Some(if is_even { &self.even } else { plain })
+    }
+
+    /// Returns a packed copy of a collection with blocks that has become very small.
+    pub fn shrunken(&self, thresholds: &Thresholds, memory: &impl Memory) -> Option<Self> {
+        if self.elements.bytes() > SHRUNKEN_BYTES_MAX || self.is_timed() {
+            return None;
+        }
+        let (mut plain, mut longest) = (PackedForm::Plain.header(self.count()).to_vec(), 0);
+        self.elements.visit(0, memory, |element| {
+            plain.extend_from_slice(element);
+            longest = longest.max(element.len());
+            true
+        });
+        // Half of the threshold, so that a collection near it does not change its form all the time.
+        thresholds.allow(self.value_type, 2 * self.count(), longest).then(|| {
+            let mut packed = Self::new(self.value_type);
+            packed.load(self.value_type, &plain);
+            packed
+        })
     }
 
     /// Number of the elements of a packed form.
@@ -253,7 +282,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         match function {
             Dump => self.dump(),
             LPush => self.push(true, false),
-            RPush | XLoad => self.push(false, false),
+            RPush => self.push(false, false),
             LPushX => self.push(true, true),
             RPushX => self.push(false, true),
             LPop => self.pop(true),
@@ -297,6 +326,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
                 self.search_places(function)
             }
             XAdd => self.add_entry(),
+            XLoad => self.load_entries(),
             XTrim => self.trim_entries(),
             XDel => self.delete_entries(),
             XLen => self.count_entries(),

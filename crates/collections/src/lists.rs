@@ -15,7 +15,7 @@ use ringlane_types::call::integer;
 const PASSED_AT_ONCE: usize = 16;
 
 impl<M: Memory> CommandContext<'_, '_, M> {
-    fn prepare_listed(&mut self, value: &[u8]) -> Outcome {
+    pub(crate) fn prepare_listed(&mut self, value: &[u8]) -> Outcome {
         self.check(value)?;
         self.element.clear();
         push_listed(&mut self.element, value);

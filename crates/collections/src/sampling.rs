@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::CollectionContext;
 use crate::command_context::{
     CommandContext, NOT_AN_INTEGER, OUT_OF_RANGE, Outcome, SYNTAX, reply_text,
 };
 use crate::layout::{is_live, member, score, string, value};
 use crate::memory::Memory;
 use crate::scores::written;
-use crate::sequence::Sequence;
+use crate::{Collection, CollectionContext};
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
 use ringlane_types::data::DataWriter;
@@ -171,7 +170,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         // Short elements grow when encoded in a reply, and the last block may be large.
         let step = (count.min(SCANNED_MAX), context.reply_bytes_max / 16, context.seed);
         let is_ranking = value_type == ValueType::SortedSet;
-        let next = if is_ranking && is_scanned_whole(&collection.elements, context, step.1) {
+        let next = if is_ranking && is_scanned_whole(collection, context, step.1) {
             collection.elements.visit(0, *memory, |element| {
                 visit(member(element), &mut |reply| {
                     reply.bytes(written(score(element)).as_bytes())
@@ -205,8 +204,9 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 }
 
 /// Whether ZSCAN returns all of a sorted set, in the order of its scores, as for Redis' listpack.
-fn is_scanned_whole(ranked: &Sequence, context: &CollectionContext, bytes_max: usize) -> bool {
-    ranked.is_packed()
+fn is_scanned_whole(set: &Collection, context: &CollectionContext, bytes_max: usize) -> bool {
+    let ranked = &set.elements;
+    !set.has_name_index()
         || ranked.count() <= context.thresholds.zset_entries as usize
             && ranked.bytes() <= bytes_max.min(ranked.count() * SHORT_RANKED_BYTES)
 }

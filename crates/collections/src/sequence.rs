@@ -12,10 +12,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blocks::{Block, Blocks, Place};
 use crate::fixed_width::Even;
-use crate::layout::{
-    COUNT_BYTES, Layout, PACKED_BYTES_MAX, are_equal, deadline, listed_before, text,
-};
+use crate::layout::{COUNT_BYTES, Layout, are_equal, deadline, listed_before, text};
 use crate::memory::{Memory, NoMemory};
+use crate::narrow_scores;
 
 mod capacity;
 mod insertion_order;
@@ -29,6 +28,8 @@ pub(crate) use integers::{are_integers, visit_integers};
 
 /// Size of a normal block: 2 KiB with the allocator's overhead.
 pub(crate) const BLOCK_BYTES: usize = 2032;
+/// A block that is still filling has this fraction of the sequence's bytes to spare.
+const SPARE_DIVISOR: usize = 16;
 /// Long elements share a block up to this size.
 const WIDE_BLOCK_BYTES_MAX: usize = 4 * BLOCK_BYTES;
 
@@ -59,6 +60,8 @@ pub(crate) struct Sequence {
     pub(crate) is_index: bool,
     /// Whether the packed form may hold fields with deadlines.
     pub(crate) is_timed: bool,
+    /// Whether the packed form may be sent to another node.
+    pub(crate) is_replicated: bool,
 }
 
 /// Returns the offset and length of the element called `name`.
@@ -78,7 +81,13 @@ impl Sequence {
     pub(crate) fn new(layout: Layout) -> Self {
         let packed = vec![0; COUNT_BYTES];
         let blocks = Blocks::default();
-        Self { layout, packed, packed_count: 0, blocks, is_index: false, is_timed: false }
+        let (is_index, is_timed, is_replicated) = (false, false, true);
+        Self { layout, packed, packed_count: 0, blocks, is_index, is_timed, is_replicated }
+    }
+
+    /// Creates an empty sequence that is to take the place of this one.
+    pub(crate) fn successor(&self, layout: Layout) -> Self {
+        Self { is_timed: self.is_timed, is_replicated: self.is_replicated, ..Self::new(layout) }
     }
 
     /// Replaces the layout, and the contents with `packed`.
@@ -90,11 +99,12 @@ impl Sequence {
     /// Replaces the contents with `packed`, in the current layout.
     pub(crate) fn load_packed(&mut self, packed: &[u8]) {
         assert!(self.is_packed(), "blocks have an owner");
-        if let Some(even) = Even::of(packed) {
-            even.expand(self.layout, packed, &mut self.packed);
-        } else {
-            self.packed.clear();
-            self.packed.extend_from_slice(packed);
+        match Even::of(packed) {
+            Some(_) if self.layout == Layout::Ranked => {
+                narrow_scores::expand(packed, &mut self.packed).expect("it was packed here");
+            }
+            Some(even) => even.expand(self.layout, packed, &mut self.packed),
+            None => packed.clone_into(&mut self.packed),
         }
         let (form, count) = PackedForm::of(&self.packed).expect("it was packed here");
         (self.packed_count, self.is_timed) = (count, form == PackedForm::Timed);
@@ -153,7 +163,8 @@ impl Sequence {
 
     /// Whether the sequence can grow by `bytes` and stay packed.
     pub(crate) fn stays_packed(&self, bytes: usize) -> bool {
-        self.is_packed() && self.packed.len() + bytes <= PACKED_BYTES_MAX
+        self.is_packed()
+            && self.packed.len() + bytes <= self.layout.packed_bytes_max(self.is_replicated)
     }
 
     /// The elements of a block.
@@ -406,7 +417,7 @@ impl Sequence {
     /// Moves the elements into blocks.
     pub(crate) fn spread(&mut self, memory: &mut impl Memory) -> Result<(), NoMemory> {
         let bytes = &self.packed[COUNT_BYTES..];
-        let id = memory.allocate(BLOCK_BYTES.max(bytes.len())).ok_or(NoMemory)?;
+        let id = memory.allocate(self.capacity_for(bytes.len())).ok_or(NoMemory)?;
         memory.bytes_mut(id)[..bytes.len()].copy_from_slice(bytes);
         let order = if bytes.is_empty() { 0 } else { self.layout.order(bytes) };
         let (count, bytes) = (self.packed_count as u32, bytes.len() as u32);
@@ -574,6 +585,12 @@ impl Sequence {
         self.blocks.last_up_to(hash)
     }
 
+    /// The size of a block for `bytes`. Only a short sequence has blocks below the normal size, since
+    /// such a block is copied each time it grows.
+    pub(crate) fn capacity_for(&self, bytes: usize) -> usize {
+        (bytes + self.bytes() / SPARE_DIVISOR).clamp(1, BLOCK_BYTES).max(bytes)
+    }
+
     fn has_capacity(&self, place: Place, bytes: usize, memory: &impl Memory) -> bool {
         let block = self.blocks.get(place);
         block.bytes as usize + bytes <= memory.capacity(block.id)
@@ -629,7 +646,7 @@ impl Sequence {
             if self.blocks.is_empty() {
                 self.become_empty();
             }
-        } else if (block.bytes as usize) < BLOCK_BYTES / 4 {
+        } else if (block.bytes as usize) < memory.capacity(block.id) / 2 {
             self.join(cursor.place, memory);
         }
     }

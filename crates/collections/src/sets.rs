@@ -5,7 +5,7 @@ use crate::layout::{Layout, text};
 use crate::long_reply::Shown;
 use crate::memory::{Memory, NoMemory};
 use crate::progress::Removal;
-use crate::sequence::{Growth, Sequence};
+use crate::sequence::Growth;
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
 
@@ -42,7 +42,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             true
         });
         crate::layout::push_string(&mut all, member);
-        let mut set = Sequence::new(Layout::Member);
+        let mut set = self.collection.elements.successor(Layout::Member);
         if !self.context.thresholds.allow(ValueType::Set, self.collection.count() + 1, longest) {
             set.spread(self.memory)?;
         }

@@ -1,10 +1,11 @@
 //! Sorted-set commands (ZADD, ZINCRBY, ZRANGE, ZPOPMIN and others).
 //!
-//! Members are stored in score order. A large set stores the members and their scores a second
+//! Members are stored in score order. A set with many members stores them and their scores a second
 //! time, for lookup by name.
 
 use std::ops::Range;
 
+use crate::Collection;
 use crate::command_context::{CommandContext, Outcome, Refusal, SYNTAX};
 use crate::layout::{SCORE_BYTES, are_equal, member, push_ranked, push_string, score, string};
 use crate::long_reply::{Shown, reply_member};
@@ -18,6 +19,16 @@ use ringlane_types::call::{Arguments, KeyCommand};
 
 const NO_FLOAT: Refusal = "ERR value is not a valid float";
 const NO_NUMBER: Refusal = "ERR resulting score is not a number (NaN)";
+
+/// The size up to which a set may be searched for a name element by element.
+const UNINDEXED_BYTES_MAX: usize = 16 << 10;
+
+impl Collection {
+    /// Whether a sorted set lists its members by name.
+    pub(crate) fn has_name_index(&self) -> bool {
+        self.scores.count() > 0
+    }
+}
 
 /// The options of ZADD.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,12 +67,20 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.find_member(name).map(|(score, _)| score)
     }
 
-    /// Returns a member's score and, in a large set, its entry in the name index.
+    /// Returns a member's score and its entry in the name index, if there is one.
     fn find_member(&self, name: &[u8]) -> Option<(f64, Option<Found>)> {
         let (set, scores) = (&self.collection.elements, &self.collection.scores);
         if set.is_packed() {
             let found = set.packed_elements().find(|element| are_equal(member(element), name));
             return found.map(|element| (score(element), None));
+        }
+        if !self.collection.has_name_index() {
+            let mut found = None;
+            set.visit(0, self.memory, |element| {
+                found = are_equal(member(element), name).then(|| (score(element), None));
+                found.is_none()
+            });
+            return found;
         }
         let found = scores.find(name, self.context.seed, self.memory)?;
         let element = scores.get(&found, self.memory);
@@ -97,15 +116,24 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     fn insert_member(&mut self, name: &[u8], value: f64) -> Outcome {
         self.check(name)?;
         self.prepare_named(name, value);
-        let (set, seed) = (&self.collection.elements, self.context.seed);
-        if set.is_packed() {
-            if set.stays_packed(self.element.len())
-                && self.context.thresholds.allow(ValueType::SortedSet, set.count() + 1, name.len())
-            {
-                return self.insert_ranked(name, value);
-            }
-            self.spread()?;
+        if self.collection.has_name_index() {
+            return self.insert_indexed(name, value);
         }
+        let (set, thresholds) = (&mut self.collection.elements, &self.context.thresholds);
+        let (count, bytes) = (set.count() + 1, set.bytes() + self.element.len());
+        if set.is_packed() && !thresholds.allow(ValueType::SortedSet, count, name.len()) {
+            set.spread(self.memory)?;
+        }
+        if count <= thresholds.zset_entries as usize && bytes <= UNINDEXED_BYTES_MAX {
+            return self.insert_ranked(name, value);
+        }
+        (self.build_name_index().and_then(|()| self.insert_indexed(name, value)))
+            .inspect_err(|_| self.collection.scores.clear(self.memory))
+    }
+
+    /// Adds a member, whose entry for the name index is in the scratch buffer.
+    fn insert_indexed(&mut self, name: &[u8], value: f64) -> Outcome {
+        let seed = self.context.seed;
         self.collection.scores.insert_hashed(&self.element, seed, self.memory)?;
         self.insert_ranked(name, value).inspect_err(|_| {
             let scores = &mut self.collection.scores;
@@ -121,13 +149,14 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         (old, listed): (f64, Option<Found>),
         new: f64,
     ) -> Outcome {
-        let Some(listed) = listed else {
+        if self.collection.is_packed() {
             // Removing first frees space, so the set stays packed.
             self.remove_ranked_member(name, old);
             return self.insert_ranked(name, new);
-        };
+        }
         self.insert_ranked(name, new)?;
         self.remove_ranked_member(name, old);
+        let Some(listed) = listed else { return Ok(()) };
         self.prepare_named(name, new);
         Ok(self.collection.scores.replace(
             &listed,
@@ -137,9 +166,12 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         )?)
     }
 
-    /// Moves a packed set into blocks, and builds its name index.
-    fn spread(&mut self) -> Outcome {
+    /// Lists all members by name. Only a set with blocks has such an index.
+    fn build_name_index(&mut self) -> Outcome {
         let (set, scores) = (&mut self.collection.elements, &mut self.collection.scores);
+        if set.is_packed() {
+            set.spread(self.memory)?;
+        }
         let mut all = Vec::new();
         set.visit(0, self.memory, |element| {
             let mut named = element[SCORE_BYTES..].to_vec();
@@ -148,18 +180,11 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             true
         });
         // A packed index would live on the heap, where it has no label for a warm restart.
-        let mut outcome =
-            if self.memory.wants_labels() { scores.spread(self.memory) } else { Ok(()) };
-        for named in &all {
-            outcome =
-                outcome.and_then(|()| scores.insert_hashed(named, self.context.seed, self.memory));
+        if self.memory.wants_labels() {
+            scores.spread(self.memory)?;
         }
-        outcome = outcome.and_then(|()| set.spread(self.memory));
-        if let Err(error) = outcome {
-            scores.clear(self.memory);
-            return Err(error.into());
-        }
-        Ok(())
+        let seed = self.context.seed;
+        Ok(all.iter().try_for_each(|named| scores.insert_hashed(named, seed, self.memory))?)
     }
 
     /// Removes a member. False if the set lacks it.
@@ -175,7 +200,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             return;
         }
         let (set, scores) = (&mut self.collection.elements, &mut self.collection.scores);
-        if !set.is_packed() {
+        if scores.count() > 0 {
             let (mut names, mut left) = (Vec::new(), range.len());
             set.visit(range.start, self.memory, |element| {
                 names.push(member(element).to_vec());

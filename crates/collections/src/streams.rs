@@ -1,8 +1,8 @@
 //! Stream commands (XADD, XTRIM, XDEL, XLEN, XRANGE) on entries of fields and values with
 //! increasing ids.
 //!
-//! A stream is stored like a list. Each element is a 16-byte id followed by the entry's fields and
-//! values, encoded as [`Arguments`]. The first element is not an entry but the [`floor`], so that
+//! A stream is stored like a list. Each element has the id, fields and values of one of its
+//! [`entries`]. The first element is not an entry but the [`floor`], so that
 //! the stream still exists when no entries are left. The [`rows`] of the consumer groups are stored
 //! between the floor and the entries.
 //!
@@ -12,46 +12,34 @@
 use std::ops::Range;
 
 use crate::command_context::{CommandContext, Outcome, Refusal, SYNTAX};
-use crate::layout::{push_listed, string};
+use crate::layout::push_listed;
 use crate::memory::Memory;
 use crate::progress::Removal;
+use arrayvec::ArrayVec;
+use entries::{Entry, FieldNames, NAMES_BYTES_MAX, put_compact, split_plain};
 use ringlane_types::call::Arguments;
-use ringlane_types::data::DataWriter;
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::EventOverride;
 use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
 use rows::ROW_ELEMENTS;
 
 mod delivery;
+mod entries;
 mod floor;
 mod groups;
+mod plain;
 mod reports;
 mod rows;
 mod trim;
 
 pub use groups::name_missing_group;
+pub(crate) use plain::PlainStream;
 pub use trim::{Kept, Trim};
 
 const NOT_GREATER: Refusal =
     "ERR The ID specified in XADD is equal or smaller than the target stream top item";
 const EXHAUSTED: Refusal =
     "ERR The stream has exhausted the last possible ID, unable to add more items";
-
-/// Splits an element, or its beginning, into its id and its strings.
-fn entry(element: &[u8]) -> (StreamId, Arguments<'_>) {
-    let (start, end) = string(element);
-    let content = &element[start..end.min(element.len())];
-    let (id, words) = content.split_first_chunk().unwrap_or((&[0; 16], b""));
-    (StreamId(u128::from_be_bytes(*id)), Arguments(words))
-}
-
-fn reply_entry(reply: &mut DataWriter<'_>, element: &[u8]) {
-    let (id, words) = entry(element);
-    reply.list(2);
-    reply.bytes(id.to_string().as_bytes());
-    reply.list(words.count());
-    words.for_each(|word| reply.bytes(word));
-}
 
 fn parse_id(word: &[u8], sequence: u64) -> Result<StreamId, Refusal> {
     StreamId::parse(word, sequence).ok_or(INVALID_STREAM_ID)
@@ -94,7 +82,7 @@ fn new_id(word: &[u8], millis: u64, last: StreamId) -> Result<StreamId, Refusal>
 
 impl<M: Memory> CommandContext<'_, '_, M> {
     fn id_at(&self, index: usize) -> StreamId {
-        entry(self.collection.elements.beginning_at(index, self.memory)).0
+        Entry::of(self.collection.elements.beginning_at(index, self.memory)).id()
     }
 
     /// The indexes of all entries.
@@ -106,7 +94,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// Returns the index of the first entry for whose id `is_before` is false.
     fn first_entry_not(&self, is_before: impl Fn(StreamId) -> bool) -> usize {
-        let is_before = |element: &[u8]| match entry(element).0 {
+        let is_before = |element: &[u8]| match Entry::of(element).id() {
             StreamId(0) => true,
             id => is_before(id),
         };
@@ -130,22 +118,63 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.context.check_removed(blocks).and(self.expect(blocks))
     }
 
-    /// Encodes an element with an id and these words in the scratch buffer.
-    fn prepare_entry(&mut self, id: StreamId, words: &[u8]) -> Outcome {
-        let content = [&id.0.to_be_bytes()[..], words].concat();
-        self.check(&content)?;
-        self.element.clear();
-        push_listed(&mut self.element, &content);
-        Ok(())
+    /// Encodes a plain element with an id and these words in the scratch buffer.
+    fn prepare_plain(&mut self, id: StreamId, words: &[u8]) -> Outcome {
+        self.prepare_listed(&[&id.0.to_be_bytes()[..], words].concat())
     }
 
-    /// Inserts an element with an id and these words.
-    fn insert_entry(&mut self, index: usize, id: StreamId, words: &[u8]) -> Outcome {
-        self.prepare_entry(id, words)?;
+    /// Inserts a plain element with an id and these words.
+    fn insert_plain(&mut self, index: usize, id: StreamId, words: &[u8]) -> Outcome {
+        self.prepare_plain(id, words)?;
         let list = &mut self.collection.elements;
         let cursor = if index == list.count() { list.end() } else { list.seek(index, self.memory) };
         list.insert(cursor, &self.element, self.memory)?;
         Ok(())
+    }
+
+    /// Appends an entry after the floor and any others, in the compact form if possible.
+    fn append_entry(&mut self, id: StreamId, words: Arguments<'_>) -> Outcome {
+        self.check_length(size_of::<StreamId>() + words.0.len())?;
+        let mut content = Vec::with_capacity(words.0.len().min(128));
+        // Other nodes get the packed form as it is.
+        let is_sent = self.context.is_replicated && self.collection.is_packed();
+        if is_sent || !put_compact(id, words, self.field_names(), &mut content) {
+            return self.insert_plain(self.collection.count(), id, words.0);
+        }
+        self.element.clear();
+        push_listed(&mut self.element, &content);
+        let list = &mut self.collection.elements;
+        list.insert(list.end(), &self.element, self.memory)?;
+        if entries::has_own_names(&content) {
+            self.share_field_names(words);
+        }
+        Ok(())
+    }
+
+    /// Writes the entry with this index.
+    fn reply_entry(&mut self, index: usize) {
+        let elements = &self.collection.elements;
+        let names = floor::field_names(elements.beginning_at(0, self.memory));
+        Entry::of(elements.at_index(index, self.memory)).reply(names, &mut self.reply);
+    }
+
+    /// Appends plain elements, as a snapshot or dump has them.
+    pub(crate) fn load_entries(&mut self) -> Outcome {
+        self.check_arguments()?;
+        self.for_arguments(|run| {
+            let (content, loaded) = (run.argument()?, run.progress.tally);
+            let outcome = match split_plain(content) {
+                (id, words) if run.is_empty() => run.insert_plain(0, id, floor::counters(words)),
+                (id, words) => run.append_entry(id, words),
+            };
+            if outcome.is_err() {
+                let list = &mut run.collection.elements;
+                list.remove_range(list.count() - loaded, loaded, run.memory);
+            }
+            run.has_changed |= outcome.is_ok() || loaded > 0;
+            outcome.map(|()| true)
+        })?;
+        self.count()
     }
 
     /// Returns how many entries a trim removes, counting `added` as an appended entry.
@@ -180,7 +209,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         if is_new {
             self.add_floor()?;
         }
-        self.insert_entry(self.collection.count(), id, words.0).inspect_err(|_| {
+        self.append_entry(id, words).inspect_err(|_| {
             if is_new {
                 self.collection.elements.remove_range(0, 1, self.memory);
             }
@@ -272,6 +301,13 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let count = most.min(end - start);
         self.reply.list(count);
         let range = if is_reversed { end - count..end } else { start..start + count };
-        self.reply_range(range, is_reversed, reply_entry)
+        if range.is_empty() {
+            return Ok(());
+        }
+        let names = ArrayVec::<u8, NAMES_BYTES_MAX>::try_from(self.field_names().0);
+        let names = names.expect("longer ones are ignored");
+        self.reply_range(range, is_reversed, |reply, element| {
+            Entry::of(element).reply(FieldNames(&names), reply);
+        })
     }
 }

@@ -5,6 +5,7 @@ use crate::testing::Heap;
 use ringlane_seeded::prelude::*;
 use ringlane_types::call::Arguments;
 
+mod compactness;
 mod groups;
 mod insertion_order;
 mod polygons;
@@ -19,6 +20,7 @@ struct Bench {
     /// Slices of the last command.
     slices: u32,
     is_bounded: bool,
+    is_replicated: bool,
     thresholds: Thresholds,
 }
 
@@ -31,6 +33,7 @@ impl Bench {
             pace: Pace::IfShort,
             slices: 0,
             is_bounded: false,
+            is_replicated: false,
             thresholds: Thresholds::default(),
         }
     }
@@ -41,7 +44,11 @@ impl Bench {
         for argument in arguments.split(' ').filter(|argument| !argument.is_empty()) {
             Arguments::push(&mut list, argument.as_bytes());
         }
-        let (mut reply, call) = (Vec::new(), Call::new(function, Arguments(&list)));
+        self.ask_encoded(function, &list)
+    }
+
+    fn ask_encoded(&mut self, function: KeyCommand, list: &[u8]) -> String {
+        let (mut reply, call) = (Vec::new(), Call::new(function, Arguments(list)));
         self.random += 1;
         let mut context = CollectionContext {
             pace: self.pace,
@@ -50,6 +57,7 @@ impl Bench {
             element_bytes_max: 100_000,
             reply_bytes_max: 1 << 20,
             is_bounded: self.is_bounded,
+            is_replicated: self.is_replicated,
             sends_parts: false,
             now: Instant::default(),
             thresholds: self.thresholds,
@@ -229,7 +237,7 @@ proptest! {
             prop_assert_eq!(bench.ask(KeyCommand::ZRank, &format!("{name} WITHSCORE")), format!("*2 :{rank} ,{score}"));
         }
         let set = &bench.collection;
-        prop_assert!(set.is_packed() || set.scores.count() == set.elements.count());
+        prop_assert!(set.count() <= 128 && !set.has_name_index() || set.scores.count() == set.count());
     }
 
     #[test]
@@ -270,7 +278,7 @@ fn without_memory_a_sorted_set_stays_whole() {
         }
         let set = &bench.collection;
         assert!(set.count() == kept && kept > 50, "{kept} with {capacity} blocks");
-        assert!(set.is_packed() || set.scores.count() == kept);
+        assert!(kept <= 128 && !set.has_name_index() || set.scores.count() == kept);
     }
 }
 
@@ -284,10 +292,12 @@ fn packed_forms_are_short_and_sound() {
         (SAdd, "3 70000", 8),
         (HSet, "a 12 b 34", 6),
         (HLoad, "a 1 a 123456", 14),
+        (ZAdd, "1 abc 300 def", 10),
+        (ZAdd, "1 abc 2 de", 9),
     ] {
         let (value_type, mut bench) = (function.value_type(), Bench::new(function.value_type()));
         bench.ask(function, arguments);
-        let packed = bench.collection.packed().expect("it is small").to_vec();
+        let packed = bench.collection.packed(false).expect("it is small").to_vec();
         assert_eq!(packed.len() - 2, bytes, "{function:?} {arguments}");
         assert!(Collection::is_sound(value_type, &packed), "{function:?} {arguments}");
         assert!(!Collection::is_sound(value_type, &packed[..packed.len() - 1]));

@@ -3,11 +3,11 @@
 use ringlane_types::{PackedForm, ValueType};
 
 use crate::fixed_width::Even;
-use crate::layout::{COUNT_BYTES, PACKED_BYTES_MAX};
+use crate::layout::COUNT_BYTES;
 use crate::layout::{DEADLINE_BYTES, Layout, SCORE_BYTES, is_timed, listed_before, string, text};
 use crate::layout::{compare, member, score};
 use crate::sequence::are_integers;
-use crate::{Collection, layout_of};
+use crate::{Collection, layout_of, narrow_scores};
 
 /// Maximum size of a string's length prefix, or of a list element's length suffix.
 const LENGTH_BYTES_MAX: usize = 5;
@@ -22,6 +22,11 @@ impl Collection {
         let (layout, mut rest, mut count) = (layout_of(value_type), &packed[COUNT_BYTES..], 0);
         let Some((form, reported)) = PackedForm::of(packed) else { return false };
         match form {
+            PackedForm::Even if layout == Layout::Ranked => {
+                let mut plain = Vec::new();
+                return narrow_scores::expand(packed, &mut plain).is_some()
+                    && Self::is_sound(value_type, &plain);
+            }
             PackedForm::Even => {
                 return Even::of(packed).is_some_and(|it| it.is_sound(layout, packed));
             }
@@ -29,7 +34,7 @@ impl Collection {
                 return value_type == ValueType::Set && are_integers(rest, width.into(), reported);
             }
             PackedForm::Timed if layout != Layout::Field => return false,
-            _ if packed.len() > PACKED_BYTES_MAX => return false,
+            _ if packed.len() > layout.packed_bytes_max(false) => return false,
             _ => {}
         }
         let (mut names, mut last) = (Vec::new(), None);

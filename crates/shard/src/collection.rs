@@ -45,6 +45,7 @@ mod moving;
 pub(crate) mod ready_keys;
 mod replicas;
 mod settings;
+mod shrinking;
 
 pub use replicas::{AmendError, CollectionEffect};
 
@@ -217,10 +218,13 @@ impl Shard {
         let has_changed = self.run_slice(call, head, &mut collection, &mut long, now);
         let has_failed = has_changed && is_out_of_memory(&self.scratch.reply);
         let has_changed = has_changed && (changes_blocks.is_some() || !has_failed);
-        let mut has_elements = collection.count() > 0;
+        let (mut has_elements, bytes) = (collection.count() > 0, collection.bytes());
         let is_kept = self.return_collection(request, found, collection, has_changed, now);
         if has_failed && has_changed && !is_lent {
             self.evict_if_torn(request, call, now);
+        }
+        if has_changed && changes_blocks.is_some() && !has_failed && !long.progress.is_paused() {
+            self.pack_if_small(request, bytes, now);
         }
         self.end_group_call(request, call, head.filter(|_| has_changed));
         self.expiry.timed_call.clear();
@@ -413,7 +417,7 @@ impl Shard {
             return true;
         }
         let value_type = collection.value_type();
-        if let Some(packed) = collection.packed() {
+        if let Some(packed) = collection.packed(self.versions.has_tombstones()) {
             let stored = (value_type, Stored::Packed(packed));
             let is_kept = head.is_some_and(|head| {
                 overwrite_packed(&head, packed, Fit::Snug, &mut self.items, &mut self.versions)

@@ -190,7 +190,8 @@ impl MemoryHeader {
         out
     }
 
-    /// Decodes a header of this `format` from the start of `bytes`. Format 2 is valid as format 3.
+    /// Decodes a header of this `format` from the start of `bytes`. Earlier formats, from 2 on, are valid
+    /// as this one.
     ///
     /// # Errors
     /// If the header is missing, damaged or of another format.
@@ -199,7 +200,7 @@ impl MemoryHeader {
         match (reader.array()?, reader.u32()?) {
             ([0, 0, 0, 0, 0, 0, 0, 0], _) => return Err(MemoryRefusal::Unfinished),
             (magic, _) if magic != *MAGIC => return Err(MemoryRefusal::Damaged),
-            (_, other) if other != format && (other, format) != (2, 3) => {
+            (_, other) if other != format && !(2..format).contains(&other) => {
                 return Err(MemoryRefusal::OtherFormat(other));
             }
             _ => {}

@@ -1,8 +1,11 @@
-//! Splits a collection's full blocks and merges its nearly empty blocks.
+//! Enlarges or splits a collection's full blocks, and merges or shrinks its half-empty blocks.
 
-use super::{BLOCK_BYTES, Cursor, Sequence, WIDE_BLOCK_BYTES_MAX};
+use super::{BLOCK_BYTES, Cursor, SPARE_DIVISOR, Sequence, WIDE_BLOCK_BYTES_MAX};
 use crate::blocks::{Block, Place};
 use crate::memory::{BlockId, Memory, NoMemory};
+
+/// A shard gives out no smaller block.
+const BLOCK_BYTES_MIN: usize = 1008;
 
 impl Sequence {
     /// Makes space for an element of `more` bytes at `cursor`, or returns another cursor at which
@@ -16,7 +19,7 @@ impl Sequence {
         let block = *self.blocks.get(cursor.place);
         let used = block.bytes as usize;
         if widens(&block, more) {
-            self.widen(cursor.place, used + more, memory)?;
+            self.widen(cursor.place, self.capacity_for(used + more), memory)?;
             return Ok(cursor);
         }
         let is_end = cursor.at == used;
@@ -31,7 +34,7 @@ impl Sequence {
         }
         if block.count == 1 || (neighbour.is_none() && (is_end || cursor.at == 0)) {
             // Start a new block instead of splitting, so that growth at an end leaves full blocks.
-            let id = memory.allocate(BLOCK_BYTES.max(more)).ok_or(NoMemory)?;
+            let id = memory.allocate(self.capacity_for(more)).ok_or(NoMemory)?;
             let fresh = Block { id, count: 0, bytes: 0, order: block.order };
             let place = self.blocks.insert(cursor.place, !is_end, fresh);
             self.label_new(place, memory);
@@ -57,7 +60,7 @@ impl Sequence {
             (half, left) = (end, left + 1);
         }
         let rest = all[half..].to_vec();
-        let fresh = memory.allocate(BLOCK_BYTES.max(rest.len())).ok_or(NoMemory)?;
+        let fresh = memory.allocate(self.capacity_for(rest.len())).ok_or(NoMemory)?;
         memory.bytes_mut(fresh)[..rest.len()].copy_from_slice(&rest);
         self.blocks.update(cursor.place, |block| (block.count, block.bytes) = (left, half as u32));
         self.label(cursor.place, memory);
@@ -85,7 +88,7 @@ impl Sequence {
         let block = *self.blocks.get(place);
         let used = block.bytes as usize;
         if widens(&block, more) {
-            return self.widen(place, used + more, memory);
+            return self.widen(place, self.capacity_for(used + more), memory);
         }
         let elements = self.hashes_of(place, seed, memory);
         if self.share_hashed((place, &elements), more, memory) {
@@ -147,7 +150,7 @@ impl Sequence {
         self.label_new(place, memory);
     }
 
-    /// Merges a nearly empty block with a neighbour that has enough free space, or releases the
+    /// Merges a half-empty block with a neighbour that has enough free space, or releases the
     /// block's unused memory.
     pub(super) fn join(&mut self, place: Place, memory: &mut impl Memory) {
         let next = self.blocks.next(place).map(|next| (place, next));
@@ -155,7 +158,7 @@ impl Sequence {
         for (left, right) in pairs.into_iter().flatten() {
             let (into, from) = (*self.blocks.get(left), *self.blocks.get(right));
             let (start, end) = (into.bytes as usize, (into.bytes + from.bytes) as usize);
-            if end <= BLOCK_BYTES * 3 / 4 && end <= memory.capacity(into.id) {
+            if end <= BLOCK_BYTES * 7 / 8 && end <= memory.capacity(into.id) {
                 let moved = memory.bytes(from.id)[..from.bytes as usize].to_vec();
                 memory.bytes_mut(into.id)[start..end].copy_from_slice(&moved);
                 self.free_block(right, memory);
@@ -166,16 +169,19 @@ impl Sequence {
                 return;
             }
         }
-        if memory.capacity(self.blocks.get(place).id) > 2 * BLOCK_BYTES
-            && let Some(id) = memory.allocate(BLOCK_BYTES)
+        let Block { id, bytes, .. } = *self.blocks.get(place);
+        let wanted = self.capacity_for(bytes as usize + bytes as usize / SPARE_DIVISOR);
+        if memory.capacity(id) >= 2 * wanted.max(BLOCK_BYTES_MIN)
+            && let Some(id) = memory.allocate(wanted)
         {
             self.exchange(place, id, memory);
         }
     }
 }
 
-/// Whether to enlarge the block for an element of `more` bytes: long elements share a block.
+/// Whether to enlarge the block for an element of `more` bytes: it is below the normal size, or long
+/// elements share it.
 fn widens(block: &Block, more: usize) -> bool {
-    let wide = more > BLOCK_BYTES / 4 && block.bytes as usize + more <= WIDE_BLOCK_BYTES_MAX;
-    block.count == 0 || wide
+    let bytes_max = if more > BLOCK_BYTES / 4 { WIDE_BLOCK_BYTES_MAX } else { BLOCK_BYTES };
+    block.count == 0 || block.bytes as usize + more <= bytes_max
 }

@@ -3,7 +3,7 @@
 //! The elements of one block are in that order. So a small collection that has outgrown its packed
 //! form stays in a single block, which grows, and is divided by hash only when it is no longer small.
 
-use super::{BLOCK_BYTES, Sequence, WIDE_BLOCK_BYTES_MAX};
+use super::{SPARE_DIVISOR, Sequence, WIDE_BLOCK_BYTES_MAX};
 use crate::blocks::Place;
 use crate::layout::{Layout, stored_bytes};
 use crate::memory::{Memory, NoMemory};
@@ -48,7 +48,7 @@ impl Sequence {
             && self.are_short(growth.count, needed, limits)
         {
             if !self.has_capacity(Place::default(), growth.bytes, memory) {
-                self.widen(Place::default(), BLOCK_BYTES.max(needed + needed / 8), memory)?;
+                self.widen(Place::default(), needed + needed / SPARE_DIVISOR, memory)?;
             }
             return Ok(false);
         }
@@ -79,7 +79,8 @@ impl Sequence {
     #[cold]
     fn distribute(&mut self, seed: u64, memory: &mut impl Memory) -> Result<(), NoMemory> {
         let all = self.elements(Place::default(), memory).to_vec();
-        let mut divided = Self { is_timed: self.is_timed, ..Self::new(self.layout) };
+        let mut divided = self.successor(self.layout);
+        divided.spread(memory)?;
         (self.layout.elements(&all))
             .try_for_each(|element| divided.insert_hashed(element, seed, memory))
             .inspect_err(|_| divided.clear(memory))?;

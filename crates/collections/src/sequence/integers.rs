@@ -3,9 +3,9 @@
 //!
 //! Visitors receive the integers as decimal strings, like any other members.
 
-use super::{COUNT_BYTES, Cursor, Found, PACKED_BYTES_MAX, Sequence};
+use super::{COUNT_BYTES, Cursor, Found, Sequence};
 use crate::blocks::Place;
-use crate::layout::Layout;
+use crate::layout::{Layout, WIDE_PACKED_BYTES_MAX};
 use ringlane_types::call::integer;
 
 impl Sequence {
@@ -38,7 +38,7 @@ impl Sequence {
         let bytes = number.to_le_bytes();
         let fits = |width: &usize| *width >= narrow && read(&bytes[..*width]) == number;
         let width = [2, 4].into_iter().find(fits).unwrap_or(8);
-        if (self.packed_count + 1) * width > 2 * PACKED_BYTES_MAX {
+        if (self.packed_count + 1) * width > WIDE_PACKED_BYTES_MAX {
             return false;
         }
         if width > narrow {
@@ -68,7 +68,7 @@ pub(crate) fn visit_integers(numbers: &[u8], width: usize, visit: &mut dyn FnMut
 /// Whether these are `count` numbers of `width` bytes that ascend.
 pub(crate) fn are_integers(numbers: &[u8], width: usize, count: usize) -> bool {
     numbers.len() == count * width
-        && numbers.len() <= 2 * PACKED_BYTES_MAX
+        && numbers.len() <= WIDE_PACKED_BYTES_MAX
         && numbers.chunks(width).map(read).is_sorted_by(|one, next| one < next)
 }
 

@@ -17,9 +17,16 @@ pub(super) type Hashed = Vec<(u64, usize)>;
 impl Sequence {
     /// Returns the neighbour with the most free space, and half of that space, if the half fits an
     /// element of `more` bytes.
-    fn nonfull_neighbour(&self, place: Place, more: usize) -> Option<(Place, usize)> {
-        let capacity =
-            |other| (other, BLOCK_BYTES.saturating_sub(self.blocks.get(other).bytes as usize));
+    fn nonfull_neighbour(
+        &self,
+        place: Place,
+        more: usize,
+        memory: &impl Memory,
+    ) -> Option<(Place, usize)> {
+        let capacity = |other| {
+            let block = self.blocks.get(other);
+            (other, BLOCK_BYTES.min(memory.capacity(block.id)).saturating_sub(block.bytes as usize))
+        };
         let neighbours = [self.blocks.previous(place), self.blocks.next(place)];
         let (other, capacity) =
             neighbours.into_iter().flatten().map(capacity).max_by_key(|it| it.1)?;
@@ -34,7 +41,7 @@ impl Sequence {
         memory: &mut impl Memory,
     ) -> Option<Cursor> {
         let Cursor { place, at } = cursor;
-        let (other, capacity) = self.nonfull_neighbour(place, more)?;
+        let (other, capacity) = self.nonfull_neighbour(place, more, memory)?;
         let (all, is_next) = (self.elements(place, memory), other > place);
         let (mut border, mut before) = (0, 0);
         while border < all.len() {
@@ -70,7 +77,9 @@ impl Sequence {
         more: usize,
         memory: &mut impl Memory,
     ) -> bool {
-        let Some((other, capacity)) = self.nonfull_neighbour(place, more) else { return false };
+        let Some((other, capacity)) = self.nonfull_neighbour(place, more, memory) else {
+            return false;
+        };
         let count = elements.len() * capacity / self.blocks.get(place).bytes as usize;
         if count == 0 || count >= elements.len() {
             return false;

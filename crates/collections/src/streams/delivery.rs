@@ -7,7 +7,7 @@
 
 use super::groups::{Position, consumer_row, group_row};
 use super::rows::{Kind, number_of};
-use super::{parse_bound, parse_id, reply_entry};
+use super::{parse_bound, parse_id};
 use crate::command_context::{CommandContext, Outcome, Refusal, SYNTAX};
 use crate::memory::Memory;
 use ringlane_types::call::integer;
@@ -58,10 +58,6 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
 
     fn has_enough(&self, handover: &Handover<'_>, most: usize) -> bool {
         handover.entries.len() >= most.min(HANDED_MAX) || self.reply.0.len() >= HANDED_BYTES
-    }
-
-    fn reply_entry(&mut self, index: usize) {
-        reply_entry(&mut self.reply, self.collection.elements.at_index(index, self.memory));
     }
 
     /// Records the delivery of the entries in the reply. Only a new consumer causes a keyspace

@@ -1,8 +1,9 @@
 //! A stream's *floor*: its first element, which remembers the entries that have been removed. XSETID
 //! sets it, and a group's `entries-read` and `lag` are computed from it by Redis' rules.
 //!
-//! The floor's id is the stream's last id if that entry is gone. Its one string has a fixed length,
-//! so that a removal needs no memory. Snapshot format 2 has no such string.
+//! The floor's id is the stream's last id if that entry is gone. Its first string has a fixed length,
+//! so that a removal needs no memory. Snapshot format 2 has no such string. In memory, the lists of
+//! [field names](FieldNames) follow.
 //!
 //! ```text
 //! removed entries u64 | greatest id that XDEL has removed u128      big-endian
@@ -10,7 +11,8 @@
 
 use std::ops::Range;
 
-use super::{entry, parse_id};
+use super::entries::{FieldNames, NAMES_BYTES_MAX, content, split_plain};
+use super::parse_id;
 use crate::command_context::{CommandContext, Outcome, SYNTAX};
 use crate::memory::Memory;
 use ringlane_types::call::Arguments;
@@ -25,13 +27,27 @@ struct Floor {
 }
 
 impl Floor {
-    fn words(self) -> Vec<u8> {
-        let (mut counters, mut words) = ([0; 24], Vec::with_capacity(32));
+    fn words(self, names: FieldNames<'_>) -> Vec<u8> {
+        let (mut counters, mut words) = ([0; 24], Vec::with_capacity(32 + names.0.len()));
         counters[..8].copy_from_slice(&self.removed.to_be_bytes());
         counters[8..].copy_from_slice(&self.max_deleted.0.to_be_bytes());
         Arguments::push(&mut words, &counters);
+        words.extend_from_slice(names.0);
         words
     }
+}
+
+/// The first of a floor's `words`, in its encoding.
+pub(super) fn counters(words: Arguments<'_>) -> &[u8] {
+    let mut rest = words;
+    if rest.next().is_some() { &words.0[..words.0.len() - rest.0.len()] } else { b"" }
+}
+
+/// The field names in a floor, or in its beginning.
+pub(super) fn field_names(floor: &[u8]) -> FieldNames<'_> {
+    let (_, mut words) = split_plain(content(floor));
+    let is_sound = words.next().is_some() && words.0.len() <= NAMES_BYTES_MAX;
+    FieldNames(if is_sound { words.0 } else { b"" })
 }
 
 /// The facts about a stream from which the positions of its groups are computed.
@@ -81,7 +97,8 @@ impl History {
 
 impl<M: Memory> CommandContext<'_, '_, M> {
     fn floor(&self) -> Floor {
-        let (id, mut words) = entry(self.collection.elements.at_index(0, self.memory));
+        let (id, mut words) =
+            split_plain(content(self.collection.elements.beginning_at(0, self.memory)));
         let counters = words.next().and_then(|word| {
             let (removed, deleted) = word.split_first_chunk()?;
             Some((u64::from_be_bytes(*removed), u128::from_be_bytes(deleted.try_into().ok()?)))
@@ -90,27 +107,44 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Floor { id, removed, max_deleted: StreamId(deleted) }
     }
 
+    pub(super) fn field_names(&self) -> FieldNames<'_> {
+        field_names(self.collection.elements.beginning_at(0, self.memory))
+    }
+
     /// Begins a new stream.
     pub(super) fn add_floor(&mut self) -> Outcome {
-        self.insert_entry(0, StreamId(0), &Floor::default().words())
+        self.insert_plain(0, StreamId(0), &Floor::default().words(FieldNames::default()))
     }
 
     fn set_floor(&mut self, floor: Floor) -> Outcome {
-        let words = floor.words();
-        self.prepare_entry(floor.id, &words)?;
+        self.replace_floor(floor.id, &floor.words(self.field_names()))
+    }
+
+    fn replace_floor(&mut self, id: StreamId, words: &[u8]) -> Outcome {
+        self.prepare_plain(id, words)?;
         if !self.collection.elements.overwrite_first(&self.element, self.memory) {
-            self.insert_entry(0, floor.id, &words)?;
+            self.insert_plain(0, id, words)?;
             self.collection.elements.remove_range(1, 1, self.memory);
         }
         self.has_changed = true;
         Ok(())
     }
 
+    /// Lets later entries share the field names of the entry `words`, if there is space for them.
+    pub(super) fn share_field_names(&mut self, words: Arguments<'_>) {
+        if let Some(names) = self.field_names().with(words) {
+            let floor = self.floor();
+            // Without memory, later entries keep their own names.
+            let _ = self.replace_floor(floor.id, &floor.words(FieldNames(&names)));
+        }
+    }
+
     /// The greatest id that the stream has had.
     pub(super) fn last_id(&self) -> StreamId {
         match self.collection.count() {
             0 => StreamId(0),
-            count => self.id_at(0).max(self.id_at(count - 1)),
+            1 => self.floor().id,
+            count => self.floor().id.max(self.id_at(count - 1)),
         }
     }
 

@@ -5,8 +5,8 @@
 use std::ops::Range;
 
 use super::groups::Position;
+use super::parse_bound;
 use super::rows::{Kind, number_of};
-use super::{parse_bound, reply_entry};
 use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome, SYNTAX};
 use crate::memory::Memory;
 use ringlane_types::call::integer;
@@ -168,10 +168,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             {
                 self.reply.bytes(field.as_bytes());
                 match index {
-                    Some(index) => reply_entry(
-                        &mut self.reply,
-                        self.collection.elements.at_index(index, self.memory),
-                    ),
+                    Some(index) => self.reply_entry(index),
                     None => self.reply.null(),
                 }
             }
@@ -210,7 +207,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.write_list("entries", entries.len());
         for index in entries {
             if self.reply_fits() {
-                reply_entry(&mut self.reply, self.collection.elements.at_index(index, self.memory));
+                self.reply_entry(index);
             }
         }
         while row < self.entries().start {

@@ -14,7 +14,7 @@
 
 use std::ops::Range;
 
-use super::entry;
+use super::entries::Entry;
 use crate::command_context::{CommandContext, Outcome, Refusal};
 use crate::memory::Memory;
 use crate::progress::PAUSED;
@@ -96,8 +96,7 @@ pub(super) fn number_of(word: Option<&[u8]>) -> i64 {
 
 /// The key and values of an element, or of its beginning, unless it is an entry.
 fn row(element: &[u8]) -> Option<(RowKey<'_>, Arguments<'_>)> {
-    let (id, mut words) = entry(element);
-    (id == StreamId(0)).then_some(())?;
+    let Entry::Plain(StreamId(0), mut words) = Entry::of(element) else { return None };
     let (group, kind, name) = (words.next()?, *words.next()?.first()?, words.next()?);
     (group.len().max(name.len()) <= NAME_BYTES_MAX).then_some(())?;
     Some((RowKey { group, kind, name, id: id_of(words.next()) }, words))
@@ -155,7 +154,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         for row in rows {
             let found = self.find_row(row.key).map(|(index, _)| index);
             let index = found.unwrap_or_else(|index| index);
-            if let Err(refusal) = self.insert_entry(index, StreamId(0), &row.words) {
+            if let Err(refusal) = self.insert_plain(index, StreamId(0), &row.words) {
                 for index in inserted.into_iter().rev() {
                     self.collection.elements.remove_range(index, 1, self.memory);
                 }

@@ -67,6 +67,6 @@ fn a_hash_that_is_no_longer_small_gets_blocks_of_the_normal_size() {
     hash.memory.left = usize::MAX;
     assert_eq!(hash.ask(HSet, &last), ":1");
     let normal = hash.collection.block_count() * crate::sequence::BLOCK_BYTES;
-    assert_eq!(hash.memory.used(), normal);
+    assert!((normal - crate::sequence::BLOCK_BYTES / 8..=normal).contains(&hash.memory.used()));
     fields.iter().for_each(|field| assert_eq!(hash.ask(HGet, field), value));
 }

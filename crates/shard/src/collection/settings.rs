@@ -28,6 +28,7 @@ impl Collections {
             is_bounded: versions.has_tombstones()
                 && pace == Pace::Whole
                 && self.replication.replayed.is_empty(),
+            is_replicated: versions.has_tombstones(),
             sends_parts: false,
             now,
             thresholds: self.thresholds,

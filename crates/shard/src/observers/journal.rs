@@ -18,7 +18,7 @@ use crate::items::Items;
 use crate::items::linking::RemovalReason;
 use crate::versions::Versions;
 use crate::versions::records::StoredRecord;
-use ringlane_collections::Collection;
+use ringlane_collections::{BlockReader, Collection};
 use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
 use ringlane_snapshot::put_element;
 use ringlane_types::ValueType;
@@ -371,12 +371,11 @@ fn put_collection(key: Key<'_>, item: JournalItem, head: &Head, out: &mut Vec<u8
     };
     let collection = items.chain(chain).collection.as_ref().expect("one of this type");
     let blocks = collection.element_blocks().filter(|(_, bytes)| *bytes > 0);
+    let mut reader = BlockReader::new(value_type);
     for (number, (block, bytes)) in blocks.enumerate() {
         let elements = items.slab().block_bytes(block);
         JournalItem { is_first: number == 0, ..item }.put(key, out, |out| {
-            Collection::visit_block(value_type, &elements[..bytes as usize], |it| {
-                put_element(it, out)
-            });
+            reader.visit(&elements[..bytes as usize], |it| put_element(it, out));
         });
     }
 }

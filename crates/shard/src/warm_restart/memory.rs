@@ -18,8 +18,9 @@ use ringlane_types::time::{Deadline, Instant};
 /// metadata, buckets, headers, labels, deadline codes and collection elements. A release that
 /// changes any of these must raise the version; a test detects such changes.
 ///
-/// Memory of version 2 is valid as version 3, which adds the contents of snapshot format 3.
-pub const MEMORY_FORMAT: u32 = 3;
+/// Memory of an earlier version is valid as a later one. Version 3 adds the contents of snapshot
+/// format 3, and version 4 the compact forms of collections and streams.
+pub const MEMORY_FORMAT: u32 = 4;
 /// The version of the further state needed to reuse items in place: the summary, the slots of the
 /// TTL wheel, the hashes of elements, the bits of eviction policies.
 const STATE_VERSION: u64 = 1;

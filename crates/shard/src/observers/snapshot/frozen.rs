@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, HashSet};
 use super::{PART_BYTES, saved_item};
 use crate::item::Head;
 use crate::items::Items;
-use ringlane_collections::{BlockId, BlockList, Collection};
+use ringlane_collections::{BlockId, BlockList, BlockReader};
 use ringlane_snapshot::{CoreSummary, SavedItem, put_element};
 use ringlane_types::key::Key;
 use ringlane_types::request::ItemRef;
@@ -28,6 +28,7 @@ pub(crate) struct Frozen {
     saved: SavedItem,
     /// Its blocks, with the bytes of their elements.
     blocks: BlockList,
+    reader: BlockReader,
     /// Blocks that need no copy: they have been written or copied, or are new.
     settled: Settled,
     copies: BTreeMap<u32, Box<[u8]>>,
@@ -92,6 +93,7 @@ pub(crate) fn freeze_blocks(
         saved: saved_item(head, now, items),
         settled: Settled::new(blocks.len(), hasher),
         blocks,
+        reader: BlockReader::new(items.type_of(head)),
         copies: BTreeMap::new(),
         copied_bytes: 0,
     }
@@ -122,10 +124,11 @@ pub(crate) fn visit_frozen_block(
     items: &Items,
     visit: impl FnMut(&[u8]),
 ) -> bool {
-    let value_type = frozen.saved.value_type;
-    with_frozen_block(frozen, items, |elements| {
-        Collection::visit_block(value_type, elements, visit)
-    })
+    let empty = BlockReader::new(frozen.saved.value_type);
+    let mut reader = std::mem::replace(&mut frozen.reader, empty);
+    let has_more = with_frozen_block(frozen, items, |elements| reader.visit(elements, visit));
+    frozen.reader = reader;
+    has_more
 }
 
 /// Like `visit_frozen_block`, with the raw bytes.

@@ -1,0 +1,92 @@
+//! Medium collections and streams take little more memory than their elements.
+use super::*;
+use KeyCommand::*;
+
+fn ranking(count: usize, bytes: usize) -> Bench {
+    let mut set = Bench::new(ValueType::SortedSet);
+    (0..count).for_each(|it| assert_eq!(set.ask(ZAdd, &format!("{it} {it:0bytes$}")), ":1"));
+    set
+}
+
+#[test]
+fn a_sorted_set_of_a_hundred_members_is_packed_unless_it_is_replicated() {
+    let mut set = ranking(100, 16);
+    assert_eq!(set.collection.packed(false).map(<[u8]>::len), Some(2 + 100 * 17));
+    let mut replicated = Bench { is_replicated: true, ..Bench::new(ValueType::SortedSet) };
+    (0..79).for_each(|it| _ = replicated.ask(ZAdd, &format!("{it} {it:016}")));
+    assert_eq!(replicated.collection.packed(true).map(<[u8]>::len), Some(2 + 79 * 25));
+    replicated.ask(ZAdd, &format!("79 {:016}", 79));
+    assert!(!replicated.collection.is_packed());
+}
+
+#[test]
+fn a_sorted_set_gets_an_index_only_with_many_members() {
+    let (mut set, last) = (ranking(128, 100), format!("{:0100}", 127));
+    assert!(!set.collection.has_name_index() && set.memory.used() < 128 * 125);
+    assert_eq!(set.ask(ZIncrBy, &format!("-200 {last}")), ",-73");
+    assert_eq!(set.ask(ZRank, &last), ":0");
+    assert!(set.ask(ZScan, "0").starts_with("*2 0 *256 "));
+
+    let used = set.memory.used();
+    set.memory.left = 3;
+    assert!(set.ask(ZAdd, "1 new").starts_with("-OOM"));
+    assert_eq!((set.collection.has_name_index(), set.memory.used()), (false, used));
+    set.memory.left = usize::MAX;
+    assert_eq!([set.ask(ZAdd, "1 new"), set.ask(ZScore, &last)], [":1", ",-73"]);
+    assert_eq!(set.collection.scores.count(), 129);
+}
+
+#[test]
+fn blocks_fit_a_short_list_and_shrink_with_a_set() {
+    let mut list = Bench::new(ValueType::List);
+    for number in 1..=2000 {
+        list.ask(RPush, &format!("{number:016}"));
+        assert!(list.memory.used() <= number * 18 * 11 / 10, "{number}");
+    }
+    let mut set = Bench::new(ValueType::Set);
+    (0..20_000).for_each(|it| _ = set.ask(SAdd, &format!("member:{it}")));
+    (0..20_000).filter(|it| it % 10 < 7).for_each(|it| _ = set.ask(SRem, &format!("member:{it}")));
+    assert!(set.memory.used() < 2 * set.collection.bytes(), "{}", set.memory.used());
+}
+
+fn event(number: usize) -> String {
+    format!("user u{number:03} item {number} count {} state ok", number % 60)
+}
+
+#[test]
+fn stream_entries_share_their_field_names() {
+    for is_replicated in [false, true] {
+        let mut stream = Bench { is_replicated, ..Bench::new(ValueType::Stream) };
+        (0..1000).for_each(|it| _ = stream.ask(XAdd, &format!("1800000000000 * {}", event(it))));
+        assert!(stream.memory.used() < 1000 * 26, "{}", stream.memory.used());
+        let expected = format!("*1 *2 1800000000000-700 *8 {}", event(700));
+        assert_eq!(stream.ask(XRange, "1800000000000-700 + COUNT 1"), expected);
+    }
+}
+
+#[test]
+fn a_stream_leaves_in_its_plain_form_and_is_compacted_again() {
+    let mut stream = Bench::new(ValueType::Stream);
+    // More lists of names than a stream shares, and an entry that is too long to be compacted.
+    let words = |number: usize| match number {
+        77 => format!("long {}", "v".repeat(5000)),
+        _ => format!("kind{} {number}", number % 11),
+    };
+    (1..400).for_each(|it| _ = stream.ask(XAdd, &format!("0 {it}-1 {}", words(it))));
+    assert_eq!(stream.ask(XDel, "5-1"), ":1");
+    let (mut reader, mut strings) = (BlockReader::new(ValueType::Stream), Vec::new());
+    for (block, bytes) in stream.collection.element_blocks() {
+        let elements = &stream.memory.bytes(block)[..bytes as usize];
+        reader.visit(elements, |string| Arguments::push(&mut strings, string));
+    }
+    let plain: Vec<_> = Arguments(&strings).collect();
+    assert_eq!((plain.len(), plain[0].len()), (399, 16 + 31));
+    let id = (12_u128 << 64 | 1).to_be_bytes();
+    assert_eq!(plain[11], [&id[..], b"$5\r\nkind1\r\n$2\r\n12\r\n"].concat());
+
+    let mut copy = Bench::new(ValueType::Stream);
+    assert_eq!(copy.ask_encoded(XLoad, &strings), ":399");
+    assert_eq!(copy.ask(XRange, "- +"), stream.ask(XRange, "- +"));
+    assert_eq!(copy.ask(Dump, ""), stream.ask(Dump, ""));
+    assert_eq!(copy.collection.bytes(), stream.collection.bytes());
+}
