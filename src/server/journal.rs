@@ -17,8 +17,8 @@ use super::node::Node;
 use ringlane_config::Fsync;
 use ringlane_core::shared_journal::{POISON, SharedJournal};
 use ringlane_journal::{
-    FORMAT_VERSION, FORMAT_VERSION_MIN, JournalDisk, JournalIntake, JournalRecovery, JournalWriter,
-    SegmentOrigin,
+    CLUSTER_FORMAT_VERSION, FORMAT_VERSION, FORMAT_VERSION_MIN, JournalDisk, JournalIntake,
+    JournalRecovery, JournalWriter, SegmentOrigin,
 };
 use ringlane_sys::log_directory::JournalDirectory;
 use ringlane_sys::random::random_seed;
@@ -232,11 +232,10 @@ impl JournalHandle {
     /// Begins a segment of the current format once the cluster's upgrade is finalized.
     fn renew_format(&self, Writing { writer, .. }: &mut Writing) {
         // When the node stops, the last segment must be that of the final snapshot.
-        if writer.format() < FORMAT_VERSION
+        if writer.format() < format_of(&self.node)
             && writer.is_whole()
             && !self.shared.is_failing()
             && !self.node.is_stopping()
-            && self.node.writes_current_formats()
         {
             // The old segment stays in use after an error, and the next write reports a faulty disk.
             let _ = writer.rotate(0, origin(&self.node));
@@ -397,7 +396,15 @@ impl JournalHandle {
     }
 }
 
+/// The version of the format that the node may write now.
+fn format_of(node: &Node) -> u32 {
+    match node.config.cluster {
+        None => FORMAT_VERSION,
+        Some(_) if node.writes_current_formats() => CLUSTER_FORMAT_VERSION,
+        Some(_) => FORMAT_VERSION_MIN,
+    }
+}
+
 fn origin(node: &Node) -> SegmentOrigin {
-    let format = if node.writes_current_formats() { FORMAT_VERSION } else { FORMAT_VERSION_MIN };
-    SegmentOrigin { salt: random_seed(), now: node.clock.now(), format }
+    SegmentOrigin { salt: random_seed(), now: node.clock.now(), format: format_of(node) }
 }

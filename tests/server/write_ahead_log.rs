@@ -108,6 +108,39 @@ fn a_restart_keeps_the_order_that_raised_thresholds_promise() {
 }
 
 #[test]
+fn a_long_string_is_logged_in_parts_and_outlives_its_first_deadline() {
+    use crate::rollback::run;
+    let (scene, admin) = (Scene::new("log-long-string"), free_port());
+    let address = format!("127.0.0.1:{admin}");
+    let server = scene.start("always", &["--admin", &address]);
+    let (client, mut value) = (&mut server.connect(), "v".repeat(100_000));
+    for key in ["saved", "logged", "expired"] {
+        assert_eq!(run(client, &format!("SET {key} {value} PX 3000")), "+OK");
+        if key == "saved" {
+            assert_eq!(run(client, "SAVE") + &run(client, "EXPIRE saved 1000"), "+OK:1");
+        }
+    }
+    let begun = std::time::Instant::now();
+    let before = metric(admin, "ringlane_log_written_bytes_total");
+    for key in ["saved", "logged", "expired"] {
+        assert_eq!(run(client, &format!("APPEND {key} tail")), ":100004");
+        assert_eq!(run(client, &format!("SETRANGE {key} 100002 ---")), ":100005");
+        assert_eq!(run(client, &format!("SETBIT {key} 7 1")), ":0");
+    }
+    assert_eq!(run(client, "EXPIRE saved 2000") + &run(client, "PERSIST logged"), ":1:1");
+    assert!(metric(admin, "ringlane_log_written_bytes_total") - before < 50_000.0);
+    scene.cut_power(server);
+    std::thread::sleep(Duration::from_millis(3001).saturating_sub(begun.elapsed()));
+
+    let server = scene.start("always", &[]);
+    let client = &mut server.connect();
+    value = format!("w{}ta---", &value[1..]);
+    assert!(run(client, "MGET saved logged expired") == format!("{value} {value} $-1"));
+    assert_eq!(run(client, "TTL logged"), ":-1");
+    assert!((1900..=2000).contains(&run(client, "TTL saved")[1..].parse().unwrap()));
+}
+
+#[test]
 fn an_emptied_segment_is_reported() {
     let scene = Scene::new("log-emptied");
     converse(&scene.start("always", &[]), &[("SET lost 1", "+OK")]);

@@ -40,9 +40,11 @@ pub use replay::JournalReplay;
 pub use segment::OPENING_BYTES;
 pub use writer::{JournalWriter, SegmentOrigin};
 
-/// The version of the format that is written. Version 2 has the layout of version 1, which is read
-/// too, and adds the contents of snapshot format 3 and commands such as HSETEX and XSETID.
-pub const FORMAT_VERSION: u32 = 2;
+/// The version of the format that a standalone node writes. All versions have one layout. Version 2
+/// adds the contents of snapshot format 3 and commands such as HSETEX, and version 3 the deltas of strings.
+pub const FORMAT_VERSION: u32 = 3;
+/// The version that a cluster node writes, whose log has no deltas of strings.
+pub const CLUSTER_FORMAT_VERSION: u32 = 2;
 /// The oldest version that is read. A cluster node writes it until its upgrade is finalized.
 pub const FORMAT_VERSION_MIN: u32 = 1;
 

@@ -19,6 +19,8 @@
 //!
 //! Since format 2, one combination of marks makes an item [dirty](ringlane_types::backing), and a
 //! `delta` that keeps the version and has no command records its commit to the database.
+//!
+//! Since format 3, a `delta` can also apply to a string, with SETRANGE or without a command.
 
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
@@ -70,7 +72,7 @@ pub enum KeyState<'b> {
     Gone(Option<u64>),
     /// The key has this item, with all or part of its content.
     Item(JournalItem, &'b [u8]),
-    /// The key's collection has changed.
+    /// The key's collection or long string has changed.
     Amended(Delta<'b>),
 }
 
@@ -93,7 +95,7 @@ pub struct JournalItem {
     pub token: Option<u64>,
 }
 
-/// A change to a collection, which applies to one specific version.
+/// A change to a collection or a long string, which applies to one specific version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delta<'b> {
     /// The version that it applies to; `None` if it creates the collection.
@@ -270,7 +272,8 @@ fn delta<'b>(kind: u8, reader: &mut Reader<'b>) -> Result<Delta<'b>, CodecError>
         (0, _) => None,
         (code, arguments) => {
             let function = KeyCommand::from_code(code);
-            let function = function.filter(|it| it.value_type() != ValueType::String);
+            let function = function
+                .filter(|it| it.value_type() != ValueType::String || *it == KeyCommand::SetRange);
             Some(Call::new(function.ok_or(CodecError::Unknown)?, Arguments(arguments)))
         }
     };

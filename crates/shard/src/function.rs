@@ -166,6 +166,9 @@ impl Shard {
         {
             self.allocator.use_item(head, now, &mut self.items);
         }
+        if let Change::Overwrite { at } = change {
+            self.observers.journal_range(at..at + new.len());
+        }
         let fits = self.apply(request, found, change, new, now);
         self.end_call(scratch, now);
         if !fits {
@@ -189,6 +192,7 @@ impl Shard {
         mut scratch: Scratch,
         now: Instant,
     ) -> Response<'_> {
+        self.observers.journal_range(at..at + scratch.value.len());
         let (overlap, added) = scratch.value.split_at(head.value_bytes(self.items.memory()) - at);
         let joined = (at + scratch.value.len(), self.versions.next_version(), 0);
         let fits = if self.join_in_place(&head, Content::Bytes(added), false, joined, now) {

@@ -3,11 +3,11 @@
 //!
 //! The snapshot was taken while the earliest changes were being made, so it may already contain any
 //! of those changes. An item or deletion record replaces the key's current state, and the last
-//! record wins. A delta (a logged command) applies to one version of a collection; a newer version
-//! already includes the delta.
+//! record wins. A delta (a logged command) applies to one version of a collection or long string; a
+//! newer version already includes the delta.
 //!
-//! A later record may extend the deadline of a collection that has already expired. Such a
-//! collection is *overdue*: it is kept without a deadline until replay ends.
+//! A later delta may extend the deadline of an item that has already expired. Such an
+//! item is *overdue*: it is kept without a deadline until replay ends.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use crate::versions::records::LiveRecord;
 use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
 use ringlane_snapshot::{SavedItem, SavedRecord};
 use ringlane_types::ValueType;
+use ringlane_types::backing::is_dirty;
 use ringlane_types::key::{Databases, Key, KeyBuf};
 use ringlane_types::request::{Operation, Request, Response, Value};
 use ringlane_types::time::{Deadline, Instant};
@@ -28,7 +29,7 @@ use ringlane_types::time::{Deadline, Instant};
 /// A deadline that is nearer might pass before the replay ends.
 const REPLAY_MAX: Duration = Duration::from_secs(3600);
 
-/// The version and deadline of each overdue collection.
+/// The version and deadline of each overdue item.
 pub(super) type Overdue = HashMap<KeyBuf, (u64, Deadline)>;
 
 impl Shard {
@@ -91,12 +92,13 @@ impl Shard {
         LoadOutcome::Done
     }
 
-    /// Gives overdue collections their deadlines, or removes them.
+    /// Gives overdue items their deadlines, or removes them.
     pub fn end_replay(&mut self, now: Instant) {
         *self.collections.replayed_versions() = HashMap::new();
         for (key, (version, deadline)) in *self.overdue.take().unwrap_or_default() {
             let request = self.look_up(key.get());
-            if let Some(head) = self.collection_of(&request, now).filter(|it| it.version == version)
+            if let Ok((_, head)) = self.find_settled(&request, now)
+                && head.version == version
                 && (deadline.is_past(now) || !self.give_deadline(&request, &head, deadline, now))
             {
                 keyspace!(self).remove_record(request.key, request.hash);
@@ -107,7 +109,10 @@ impl Shard {
     /// The deadline with which an item is loaded.
     pub(super) fn reprieve(&mut self, key: Key<'_>, saved: &SavedItem, now: Instant) -> Deadline {
         match saved.value_type {
-            ValueType::String => saved.deadline,
+            ValueType::String => {
+                self.overdue.iter_mut().for_each(|overdue| forget(overdue, key));
+                saved.deadline
+            }
             _ => self.deadline_meanwhile(key, saved.version, saved.deadline, now),
         }
     }
@@ -173,9 +178,13 @@ impl Shard {
         if is_further && self.versions.has_tombstones() && replayed != Some(&delta.after) {
             return LoadOutcome::Done;
         }
-        match delta.before.map(|before| (before, self.collection_of(&request, now))) {
+        match delta.before.map(|before| (before, self.amended_item(&request, delta, now))) {
             None => keyspace!(self).remove_record(request.key, request.hash),
             Some((before, Some(head))) if head.version == before => {}
+            // A client can give a string a lower version, which a later record then has.
+            Some((_, Some(head))) if self.items.type_of(&head) == ValueType::String => {
+                return LoadOutcome::Done;
+            }
             // The collection has missed a change.
             Some((before, Some(head))) if head.version < before => return self.leave_out(&request),
             Some(_) => return LoadOutcome::Done,
@@ -193,7 +202,7 @@ impl Shard {
                 return self.leave_out(&request);
             }
         }
-        let Some(head) = self.collection_of(&request, now) else {
+        let Some(head) = self.amended_item(&request, delta, now) else {
             // A command of a backlog is recorded before it is known whether it leaves any elements.
             let is_emptied = self.versions.record_version(request.key, request.hash, &self.items)
                 == Some(delta.after);
@@ -209,6 +218,24 @@ impl Shard {
         } else {
             self.leave_out(&request)
         }
+    }
+
+    /// The key's item, if it is of a kind to which `delta` can apply.
+    fn amended_item(
+        &mut self,
+        request: &Request<'_>,
+        delta: &Delta<'_>,
+        now: Instant,
+    ) -> Option<Head> {
+        let (_, head) = self.find_settled(request, now).ok()?;
+        let is_string = self.items.type_of(&head) == ValueType::String;
+        let applies = match delta.call {
+            Some(call) => is_string == (call.function.value_type() == ValueType::String),
+            // For a string of a replica or a backed key, this records a commit to the database.
+            None if is_string => !self.versions.has_tombstones() && !is_dirty(head.marks),
+            None => true,
+        };
+        applies.then_some(head)
     }
 
     /// Sets a deadline; false without memory.

@@ -3,8 +3,9 @@
 //! The journal uses the same hooks as the change feed (`changes`), and so costs nothing while it is
 //! disabled. A request that may change its key is registered before it runs. The key's resulting
 //! state is recorded when the next request arrives or the turn (event-loop iteration) ends, while
-//! the item is still in the CPU cache. A string is recorded whole. For a collection only the
-//! command is recorded, with the versions before and after it.
+//! the item is still in the CPU cache. A short string is recorded whole. For a collection only the
+//! command is recorded, with the versions before and after it, and for a [long string](long_strings)
+//! only the bytes that have changed.
 //!
 //! Evictions are recorded too: deleting an evicted key changes nothing, so replay would otherwise
 //! bring the deleted key back.
@@ -12,12 +13,15 @@
 //! Rejected alternative: reading the change feed itself. The feed reports a key's state at the end
 //! of the turn, which does not reveal what a command did to a collection.
 
+use std::ops::Range;
+
 use super::Observers;
 use crate::item::Head;
 use crate::items::Items;
 use crate::items::linking::RemovalReason;
 use crate::versions::Versions;
-use crate::versions::records::StoredRecord;
+use crate::versions::records::{LiveRecord, StoredRecord};
+use long_strings::{LONG_BYTES, LongString, LongStrings, PartialChange};
 use ringlane_collections::{BlockReader, Collection};
 use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
 use ringlane_snapshot::put_element;
@@ -27,6 +31,8 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{Operation, Request, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
+
+mod long_strings;
 
 /// Record bytes that cost as much as moving an item, so that a turn ends before it writes too many.
 const BYTES_PER_WORK: usize = 512;
@@ -40,6 +46,9 @@ pub(crate) struct Journal {
     /// The last request, if its outcome is still to be recorded, and its key.
     pending: Option<Pending>,
     key: Vec<u8>,
+    /// The only bytes of a string that the last request has written, if it has named them.
+    written: Option<Range<usize>>,
+    long_strings: LongStrings,
     /// Writes are refused.
     refuses: bool,
     /// A write that leaves no item is recorded even if the key was missing.
@@ -225,11 +234,26 @@ impl Observers {
         self.journal.iter_mut().for_each(|journal| journal.is_marked = false);
     }
 
-    /// Records a removal that no request asked for. The expiry of a string needs no record.
+    /// Records that the current request writes only these bytes of an existing string.
+    #[inline]
+    pub(crate) fn journal_range(&mut self, written: Range<usize>) {
+        if let Some(journal) = &mut self.journal {
+            journal.written = Some(written);
+        }
+    }
+
+    /// Records that a snapshot begins, from which replay may start.
+    pub(super) fn journal_snapshot(&mut self) {
+        self.journal.iter_mut().for_each(|journal| journal.long_strings.forget_all());
+    }
+
+    /// Records a removal that no request asked for. Replay drops an expired short string by itself.
     pub(super) fn journal_removal(&mut self, head: &Head, reason: RemovalReason, items: &Items) {
-        let is_recorded = reason == RemovalReason::Evicted
-            || reason == RemovalReason::Expired && items.type_of(head) != ValueType::String;
-        if let Some(journal) = self.journal.as_mut().filter(|_| is_recorded) {
+        let Some(journal) = &mut self.journal else { return };
+        let is_short = items.type_of(head) == ValueType::String
+            && head.value_bytes(items.memory()) < LONG_BYTES;
+        if reason == RemovalReason::Evicted || reason == RemovalReason::Expired && !is_short {
+            journal.long_strings.forget(items.hash_of(head));
             let key = head.full_key(items.memory());
             JournalRecord::Key(key, KeyState::Gone(None)).put(&mut journal.records);
         }
@@ -292,7 +316,7 @@ impl Observers {
         if let Some(journal) = &mut self.journal {
             journal.key.clear();
             journal.key.extend_from_slice(key);
-            journal.pending = Some(pending);
+            (journal.pending, journal.written) = (Some(pending), None);
         }
     }
 
@@ -304,13 +328,24 @@ impl Observers {
     pub(crate) fn journal_last_change(&mut self, items: &mut Items, versions: &Versions) {
         let Some(pending) = self.journal.as_mut().and_then(|it| it.pending.take()) else { return };
         let mut journal = self.journal.take().expect("it has a request");
-        let Journal { records, key, records_misses, .. } = &mut *journal;
+        let Journal { records, key, written, long_strings, records_misses, .. } = &mut *journal;
         let (start, record) =
             (records.len(), versions.record(key, pending.hash, pending.now, items));
         let is_miss = *records_misses && pending.is_write && record.is_none();
         if is_miss || pending.before != Some(facts(record.as_ref())) {
             let key = Key { database: pending.hash.database(), bytes: key };
-            put_outcome(key, record, &pending, records, items);
+            // Replicas and backed keys give their deltas other meanings.
+            let has_deltas = !versions.has_tombstones() && self.dirty.is_none();
+            match record.as_ref().and_then(|it| long_string(key, pending.hash, it)) {
+                Some(string) if has_deltas => {
+                    let change = pending.partial_change(written.take());
+                    long_strings.put(string, change, self.is_saving(), records);
+                }
+                _ => {
+                    long_strings.forget(pending.hash);
+                    put_outcome(key, record, &pending, records, items);
+                }
+            }
         }
         items.add_work(((records.len() - start) / BYTES_PER_WORK) as u32);
         self.journal = Some(journal);
@@ -335,6 +370,34 @@ pub(crate) fn repeatable<'c>(
     })
 }
 
+impl Pending {
+    /// The request's change, if it has left the rest of an existing string as it was.
+    fn partial_change(&self, written: Option<Range<usize>>) -> Option<PartialChange> {
+        let Some(Some((version, Some((deadline, _))))) = self.before else { return None };
+        let written = written.or(self.keeps_elements.then_some(0..0))?;
+        Some(PartialChange { version, deadline, written })
+    }
+}
+
+#[inline]
+fn journal_item(record: &StoredRecord<'_>, live: &LiveRecord<'_>) -> JournalItem {
+    let (&StoredRecord { version, value_type, .. }, &LiveRecord { marks, flags, .. }) =
+        (record, live);
+    let (deadline, token) = (live.deadline, live.token);
+    JournalItem { is_first: true, value_type, marks, flags, version, deadline, token }
+}
+
+#[inline]
+fn long_string<'s>(
+    key: Key<'s>,
+    hash: KeyHash,
+    record: &StoredRecord<'s>,
+) -> Option<LongString<'s>> {
+    let live = record.item.as_ref().filter(|_| record.value_type == ValueType::String)?;
+    let is_long = live.value.len() >= LONG_BYTES;
+    is_long.then(|| LongString { key, hash, item: journal_item(record, live), value: live.value })
+}
+
 #[inline]
 fn put_outcome(
     key: Key<'_>,
@@ -343,11 +406,11 @@ fn put_outcome(
     out: &mut Vec<u8>,
     items: &Items,
 ) {
-    let Some(StoredRecord { version, item: Some(live), value_type, .. }) = record else {
+    let Some(stored @ StoredRecord { item: Some(live), .. }) = &record else {
         return JournalRecord::Key(key, KeyState::Gone(record.map(|it| it.version))).put(out);
     };
-    let (marks, flags, deadline, token) = (live.marks, live.flags, live.deadline, live.token);
-    let item = JournalItem { is_first: true, value_type, marks, flags, version, deadline, token };
+    let item @ JournalItem { value_type, version, deadline, marks, .. } =
+        journal_item(stored, live);
     if value_type == ValueType::String {
         item.put(key, out, |out| live.value.parts().for_each(|it| out.extend_from_slice(it)));
     } else if let Some(Some((before, _))) = pending.before.filter(|_| pending.keeps_elements) {

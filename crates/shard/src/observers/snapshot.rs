@@ -98,12 +98,14 @@ impl Observers {
         items: &mut Items,
         versions: &Versions,
     ) {
+        self.journal_snapshot();
         self.end_save(items, versions);
         let scan = Scan::Moment(Moment::begin(now, items));
         (self.saving, self.is_watched) = (Some(Box::new(Saving(scan))), true);
     }
 
     pub(crate) fn begin_rolling_save(&mut self, items: &mut Items, versions: &Versions) {
+        self.journal_snapshot();
         self.end_save(items, versions);
         let scan = Scan::Rolling(Rolling::begin(versions));
         (self.saving, self.is_watched) = (Some(Box::new(Saving(scan))), true);

@@ -1,0 +1,115 @@
+//! Decides when a change to a long string is logged as a delta, instead of with the whole value.
+//!
+//! Replay drops a string whose deadline has passed, so a delta that postpones a deadline needs a base
+//! that replay keeps. A long string is therefore logged without its deadline, which follows as a
+//! delta. A snapshot has the real deadline, so after one the value is logged once more.
+
+use std::collections::HashSet;
+use std::ops::Range;
+
+use ringlane_journal::{Delta, JournalItem, JournalRecord, KeyState};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::Key;
+use ringlane_types::request::Value;
+use ringlane_types::time::Deadline;
+
+/// The length from which a string is long.
+pub(super) const LONG_BYTES: usize = 4 << 10;
+/// Maximum keys whose deadline can be postponed by a delta. Others are logged whole.
+const POSTPONABLE_MAX: usize = 64 << 10;
+
+/// The long strings that replay keeps whatever their deadline is.
+#[derive(Default)]
+pub(super) struct LongStrings {
+    postponable: HashSet<KeyHash, ahash::RandomState>,
+}
+
+/// What a request has changed in a string that existed before it.
+pub(super) struct PartialChange {
+    pub(super) version: u64,
+    pub(super) deadline: Deadline,
+    /// The bytes that were written; empty if only the metadata has changed.
+    pub(super) written: Range<usize>,
+}
+
+/// A long string after a request.
+pub(super) struct LongString<'s> {
+    pub(super) key: Key<'s>,
+    pub(super) hash: KeyHash,
+    pub(super) item: JournalItem,
+    pub(super) value: Value<'s>,
+}
+
+impl LongStrings {
+    /// Records that the latest base of every key may have a deadline.
+    pub(super) fn forget_all(&mut self) {
+        self.postponable.clear();
+    }
+
+    /// Records that the latest base of a key may have a deadline.
+    #[inline]
+    pub(super) fn forget(&mut self, hash: KeyHash) {
+        if !self.postponable.is_empty() {
+            self.postponable.remove(&hash);
+        }
+    }
+
+    /// Appends the records of a change. While a snapshot `is_saving`, it may yet capture the deadline.
+    pub(super) fn put(
+        &mut self,
+        LongString { key, hash, item, value }: LongString<'_>,
+        change: Option<PartialChange>,
+        is_saving: bool,
+        out: &mut Vec<u8>,
+    ) {
+        let JournalItem { version: after, deadline, marks, .. } = item;
+        let put_delta = |before, call, out: &mut Vec<u8>| {
+            let delta = Delta { before: Some(before), after, deadline, marks, call };
+            JournalRecord::Key(key, KeyState::Amended(delta)).put(out);
+        };
+        let change = change.filter(|it| {
+            it.written.len() <= value.len() / 2
+                && (deadline <= it.deadline || self.postponable.contains(&hash))
+        });
+        let mut keep = || {
+            let has_space = self.postponable.len() < POSTPONABLE_MAX;
+            let is_kept = !deadline.is_never() && !is_saving && has_space;
+            _ = if is_kept {
+                self.postponable.insert(hash)
+            } else {
+                self.postponable.remove(&hash)
+            };
+            is_kept
+        };
+        if let Some(PartialChange { version, deadline: former, written }) = change {
+            if former.is_never() {
+                keep();
+            }
+            let arguments = (!written.is_empty()).then(|| range_arguments(value, written));
+            let call = arguments.as_ref().map(|it| Call::new(KeyCommand::SetRange, Arguments(it)));
+            return put_delta(version, call, out);
+        }
+        let is_kept = keep();
+        let base =
+            JournalItem { deadline: if is_kept { Deadline::NEVER } else { deadline }, ..item };
+        base.put(key, out, |out| value.parts().for_each(|it| out.extend_from_slice(it)));
+        if is_kept {
+            put_delta(after, None, out);
+        }
+    }
+}
+
+/// The arguments of the SETRANGE that writes this range of `value`.
+fn range_arguments(value: Value<'_>, range: Range<usize>) -> Vec<u8> {
+    let (mut bytes, mut start) = (Vec::with_capacity(range.len()), 0);
+    for part in value.parts() {
+        let within = |at: usize| at.saturating_sub(start).min(part.len());
+        bytes.extend_from_slice(&part[within(range.start)..within(range.end)]);
+        start += part.len();
+    }
+    let mut arguments = Vec::with_capacity(range.len() + 32);
+    Arguments::push(&mut arguments, range.start.to_string().as_bytes());
+    Arguments::push(&mut arguments, &bytes);
+    arguments
+}
