@@ -141,6 +141,39 @@ fn a_long_string_is_logged_in_parts_and_outlives_its_first_deadline() {
 }
 
 #[test]
+fn large_collections_of_every_type_are_renamed_and_copied_through_the_log() {
+    use crate::rollback::run;
+    let scene = Scene::new("log-renamed");
+    let server = scene.start("always", &[]);
+    let client = &mut server.connect();
+    let words = |word: fn(usize) -> String| Vec::from_iter((0..9000).map(word)).join(" ");
+    run(client, &format!("ZADD zset {}", words(|it| format!("{it} member:{it:09}"))));
+    run(client, &format!("HSET hash {}", words(|it| format!("field:{it} value:{it:09}"))));
+    run(client, &format!("HEXPIRE hash 9000 FIELDS 9000 {}", words(|it| format!("field:{it}"))));
+    run(client, &format!("RPUSH list {}", words(|it| format!("element:{it:09}"))));
+    (1..400).for_each(|it| _ = run(client, &format!("XADD stream {it}-1 name {it:0400}")));
+    let queries = [
+        ("zset", "ZREM zset+ member:000000007", "ZRANGE zset+ 0 -1 WITHSCORES"),
+        ("hash", "HDEL hash+ field:7", "HMGET hash+ field:7 field:8 field:8999"),
+        ("list", "LREM list+ 1 element:000000007", "LRANGE list+ 0 -1"),
+        ("stream", "XDEL stream+ 7-1", "XRANGE stream+ - +"),
+    ];
+    let expected = queries.map(|(key, change, query)| {
+        assert_eq!(run(client, &format!("COPY {key} copy REPLACE")), ":1");
+        assert_eq!(run(client, &format!("RENAME copy {key}+")), "+OK");
+        assert_eq!([change.replace('+', ""), change.into()].map(|it| run(client, &it)), [":1"; 2]);
+        let original = run(client, &query.replacen('+', "", 1));
+        assert!(original.len() > 20 && run(client, query) == original, "{key}");
+        original
+    });
+    scene.cut_power(server);
+    let server = scene.start("always", &[]);
+    let client = &mut server.connect();
+    assert!(queries.map(|(_, _, query)| run(client, query)) == expected);
+    assert!(run(client, "HTTL hash+ FIELDS 1 field:8")[1..].parse::<u32>().unwrap() > 8000);
+}
+
+#[test]
 fn an_emptied_segment_is_reported() {
     let scene = Scene::new("log-emptied");
     converse(&scene.start("always", &[]), &[("SET lost 1", "+OK")]);

@@ -1,83 +1,109 @@
-//! Serializes a collection for transfer to another core, by copying its blocks unchanged.
+//! Serializes a collection for another key or core, by copying its blocks unchanged. A long
+//! collection is copied in pieces.
 //!
 //! ```text
-//! type u8 | for its elements, then for its scores: number of blocks u32 | packed form u32 + bytes, or
-//!           order u64, count u32, bytes u32 + bytes for each block
+//! piece    type u8 | part ...
+//! part     is of the index u8 | order u64 | count u32, or all ones for a packed form | bytes u32 | bytes
 //! ```
 //!
 //! All cores of a process hash elements the same way, so the receiver does not have to reorder
 //! them.
 
+use ringlane_types::wire::{CodecError, Reader, Writer};
+
 use crate::blocks::Block;
-use crate::memory::{Memory, NoMemory};
-use crate::sequence::Sequence;
+use crate::memory::Memory;
 use crate::{Collection, ValueType};
 
-impl Collection {
-    /// Appends the serialized collection to `copy`.
-    pub fn copy_to(&mut self, memory: &impl Memory, copy: &mut Vec<u8>) {
-        copy.push(self.value_type as u8);
-        for sequence in [&mut self.elements, &mut self.scores] {
-            copy.extend_from_slice(&(sequence.blocks().len() as u32).to_le_bytes());
-            if let Some(packed) = sequence.packed() {
-                copy.extend_from_slice(&(packed.len() as u32).to_le_bytes());
-                copy.extend_from_slice(packed);
-            }
-            for Block { id, count, bytes, order } in sequence.blocks().iter() {
-                copy.extend_from_slice(&order.to_le_bytes());
-                copy.extend_from_slice(&count.to_le_bytes());
-                copy.extend_from_slice(&bytes.to_le_bytes());
-                copy.extend_from_slice(&memory.bytes(*id)[..*bytes as usize]);
-            }
-        }
+/// The count of a part that is a packed form.
+const PACKED: u32 = u32::MAX;
+
+/// A block, or a packed sequence.
+struct Part<'p> {
+    is_index: bool,
+    order: u64,
+    count: u32,
+    content: &'p [u8],
+}
+
+impl<'p> Part<'p> {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_u8(self.is_index.into());
+        out.put_u64(self.order);
+        out.put_u32(self.count);
+        out.put_long(self.content);
     }
 
-    /// Rebuilds a collection from `copy`. Returns `None` when out of memory.
+    fn read(reader: &mut Reader<'p>) -> Result<Self, CodecError> {
+        let (is_index, order, count) = (reader.u8()? != 0, reader.u64()?, reader.u32()?);
+        Ok(Self { is_index, order, count, content: reader.long()? })
+    }
+}
+
+impl Collection {
+    /// Appends a piece that begins with block number `first`, and ends once it has `bytes_max`. Returns
+    /// the number of the next piece's first block, if there is one.
+    pub fn copy_to(
+        &mut self,
+        first: usize,
+        bytes_max: usize,
+        memory: &impl Memory,
+        copy: &mut Vec<u8>,
+    ) -> Option<usize> {
+        copy.push(self.value_type as u8);
+        let elements = self.elements.blocks().iter().map(|block| (false, block));
+        let all = elements.chain(self.scores.blocks().iter().map(|block| (true, block)));
+        for (number, (is_index, &Block { id, count, bytes, order })) in all.enumerate().skip(first)
+        {
+            if number > first && copy.len() >= bytes_max {
+                return Some(number);
+            }
+            Part { is_index, order, count, content: &memory.bytes(id)[..bytes as usize] }.put(copy);
+        }
+        for sequence in [&mut self.elements, &mut self.scores] {
+            let is_index = sequence.is_index;
+            if let Some(content) = sequence.packed() {
+                Part { is_index, order: 0, count: PACKED, content }.put(copy);
+            }
+        }
+        None
+    }
+
+    /// Rebuilds a collection from the first piece of a copy. Returns `None` when out of memory.
     ///
     /// # Panics
     /// If `copy` was not written by `copy_to`.
-    pub fn from_copy(mut copy: &[u8], memory: &mut impl Memory) -> Option<Self> {
-        let value_type = ValueType::from_bits(take::<1>(&mut copy)[0]);
-        let mut collection = Self::new(value_type);
-        let Self { elements, scores, .. } = &mut collection;
-        let is_whole =
-            fill(elements, &mut copy, memory).and_then(|()| fill(scores, &mut copy, memory));
-        if is_whole.is_err() {
-            elements.clear(memory);
-            scores.clear(memory);
+    pub fn from_copy(copy: &[u8], memory: &mut impl Memory) -> Option<Self> {
+        let mut collection = Self::new(ValueType::from_bits(copy[0]));
+        if !collection.append_copy(copy, memory) {
+            collection.elements.clear(memory);
+            collection.scores.clear(memory);
             return None;
         }
         Some(collection)
     }
-}
 
-fn fill(
-    sequence: &mut Sequence,
-    copy: &mut &[u8],
-    memory: &mut impl Memory,
-) -> Result<(), NoMemory> {
-    let blocks = u32::from_le_bytes(take(copy));
-    if blocks == 0 {
-        let length = u32::from_le_bytes(take(copy)) as usize;
-        let (packed, rest) = copy.split_at(length);
-        sequence.load_packed(packed);
-        *copy = rest;
+    /// Adds the next piece of a copy. Returns false if memory has run out midway. No command may run
+    /// on the collection until it has all pieces.
+    ///
+    /// # Panics
+    /// If `copy` was not written by `copy_to`.
+    #[must_use]
+    pub fn append_copy(&mut self, copy: &[u8], memory: &mut impl Memory) -> bool {
+        let mut reader = Reader::new(&copy[1..]);
+        while reader.left() > 0 {
+            let Part { is_index, order, count, content } =
+                Part::read(&mut reader).expect("a copy is whole");
+            let sequence = if is_index { &mut self.scores } else { &mut self.elements };
+            if count == PACKED {
+                sequence.load_packed(content);
+                continue;
+            }
+            let Some(id) = memory.allocate(content.len().max(1)) else { return false };
+            memory.bytes_mut(id)[..content.len()].copy_from_slice(content);
+            sequence.blocks_mut().push(Block { id, count, bytes: content.len() as u32, order });
+            sequence.label(sequence.blocks().last(), memory);
+        }
+        true
     }
-    for _ in 0..blocks {
-        let order = u64::from_le_bytes(take(copy));
-        let (count, bytes) = (u32::from_le_bytes(take(copy)), u32::from_le_bytes(take(copy)));
-        let (content, rest) = copy.split_at(bytes as usize);
-        let id = memory.allocate(content.len().max(1)).ok_or(NoMemory)?;
-        memory.bytes_mut(id)[..content.len()].copy_from_slice(content);
-        sequence.blocks_mut().push(Block { id, count, bytes, order });
-        sequence.label(sequence.blocks().last(), memory);
-        *copy = rest;
-    }
-    Ok(())
-}
-
-fn take<const N: usize>(copy: &mut &[u8]) -> [u8; N] {
-    let (bytes, rest) = copy.split_first_chunk().expect("a copy is whole");
-    *copy = rest;
-    *bytes
 }

@@ -83,13 +83,13 @@ impl Collection {
 #[derive(Debug)]
 pub struct BlockReader {
     value_type: ValueType,
-    stream: PlainStream,
+    stream: Option<Box<PlainStream>>,
 }
 
 impl BlockReader {
     /// Begins before the first block.
     pub fn new(value_type: ValueType) -> Self {
-        Self { value_type, stream: PlainStream::default() }
+        Self { value_type, stream: None }
     }
 
     /// Visits the strings of the next `elements`.
@@ -97,7 +97,7 @@ impl BlockReader {
         let layout = layout_of(self.value_type);
         for element in layout.elements(elements) {
             match self.value_type {
-                ValueType::Stream => visit(self.stream.convert(element)),
+                ValueType::Stream => visit(self.stream.get_or_insert_default().convert(element)),
                 _ => visit_element(layout, element, &mut visit),
             }
         }

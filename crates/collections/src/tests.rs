@@ -322,7 +322,7 @@ fn a_copy_is_the_same() {
             bench.ask(KeyCommand::ZAdd, &format!("{} member:{number}", number % 50));
         }
         let mut copy = Vec::new();
-        bench.collection.copy_to(&bench.memory, &mut copy);
+        assert_eq!(bench.collection.copy_to(0, usize::MAX, &bench.memory, &mut copy), None);
         let all = bench.ask(KeyCommand::ZRange, "0 -1 WITHSCORES");
         let mut memory = Heap::default();
         let collection = Collection::from_copy(&copy, &mut memory).expect("room");

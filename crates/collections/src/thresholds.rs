@@ -10,8 +10,8 @@ const VALUE_BYTES: u32 = 1024;
 const DEFAULT_ORDERED_BYTES: usize = 32 << 10;
 pub(crate) const ORDERED_BYTES_MAX: usize = 4 << 20;
 
-/// The Redis settings of the same names. Regardless of them, a packed form never exceeds about
-/// 2,000 bytes (twice that for integers), because each command copies it.
+/// The Redis settings of the same names. Regardless of them, a packed form never exceeds
+/// 4,000 bytes, because each command copies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Thresholds {
     /// Most elements of a list. Redis' negative numbers stand for 4 KiB and more, so they set no limit here.
@@ -34,7 +34,7 @@ pub struct Thresholds {
 
 impl Default for Thresholds {
     /// Redis' defaults, except for its 64-byte value limits: a session with one longer value would
-    /// take a 2 KiB block.
+    /// take a block of 1 KiB.
     fn default() -> Self {
         Self {
             list_size: -2,

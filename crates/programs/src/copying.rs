@@ -2,7 +2,8 @@
 //! MOVE), or a dump (RESTORE, unless one request can store it).
 //!
 //! A string or a small collection is read and stored in one request each. A large collection is
-//! stored in pieces, after the target's old value has been deleted. A dump is validated first, so
+//! stored in pieces: of its blocks on a standalone node, and of its elements in a cluster, after the
+//! target's old value has been deleted. A dump is validated first, so
 //! a dump that cannot be stored removes nothing. A dump of Redis is decoded before that, in
 //! slices.
 
@@ -33,8 +34,6 @@ const STRING_COPIES: usize = 3;
 const DECODING_COST: u32 = 64;
 /// The factor by which the capacity grows when such a dump does not fit.
 const DECODING_GROWTH: usize = 4;
-/// The argument that limits [`KeyCommand::CopyOut`] to small collections.
-const ONLY_SMALL: &[u8] = b"$5\r\nSHORT\r\n";
 
 const OK: &[u8] = b"+OK\r\n";
 const BAD_DUMP: &[u8] = b"-ERR Bad data format\r\n";
@@ -49,8 +48,11 @@ enum Stage {
     ReadString,
     /// The string has this length, for which the program needs more capacity.
     Grow(usize),
-    /// The source's value, if it is a small collection.
+    /// The source's value if it is a small collection, or its first blocks.
     CopyOut,
+    /// Its further blocks.
+    ReadBlocks,
+    AddBlocks,
     /// The deadline of a large collection.
     Source,
     Type,
@@ -84,7 +86,7 @@ enum Stage {
 enum Form {
     /// A string with these flags.
     String(u32),
-    /// The result of [`KeyCommand::CopyOut`].
+    /// The results of [`KeyCommand::CopyOut`].
     Packed,
     Pieces,
 }
@@ -309,6 +311,16 @@ impl Copying {
         1 + strings as u32 / 4
     }
 
+    /// Takes a reply of [`KeyCommand::CopyOut`]: blocks, and where the next ones begin.
+    fn take_blocks(&mut self, copy: &[u8], mut data: EncodedResp<'_>) {
+        self.strings.clear();
+        Arguments::push(&mut self.strings, copy);
+        self.next = match data.nth(1) {
+            Some(DataItem::Integer(next)) => Some(next as usize),
+            _ => None,
+        };
+    }
+
     /// Takes a piece of the source, and the index of the next one. `None` if the source has gone.
     fn take_piece(&mut self, mut data: EncodedResp<'_>) -> Option<Stage> {
         let all = data.0;
@@ -341,11 +353,17 @@ impl Copying {
         let evicted = |this: &mut Self| this.respond(&Response::OutOfMemory, Stage::Abandon);
         match (self.stage, { data }.next()) {
             (Stage::CopyOut, Some(DataItem::Bytes(copy))) => {
-                Arguments::push(&mut self.strings, copy);
+                self.take_blocks(copy, data);
                 self.form = Form::Packed;
                 // The copy has the deadline, but the program needs it too.
                 if self.announces { Stage::Source } else { self.after_source() }
             }
+            (Stage::ReadBlocks, Some(DataItem::Bytes(copy))) => {
+                self.take_blocks(copy, data);
+                Arguments::push(&mut self.strings, b"MORE");
+                Stage::AddBlocks
+            }
+            (Stage::ReadBlocks, _) => evicted(self),
             (Stage::CopyOut, Some(DataItem::Integer(_))) => Stage::Source,
             (Stage::CopyOut, _) => self.no_source(),
             (Stage::Type, Some(DataItem::Word(name))) => {
@@ -387,7 +405,7 @@ impl Program for Copying {
         }
         self.arguments.clear();
         let number = match stage {
-            Stage::Read => self.next.map(|index| index as u64),
+            Stage::Read | Stage::CopyOut | Stage::ReadBlocks => self.next.map(|index| index as u64),
             Stage::Count => Some(u32::MAX.into()),
             Stage::Deadline | Stage::Announce => Some(deadline.as_millis().min(i64::MAX as u64)),
             _ => None,
@@ -414,8 +432,8 @@ impl Program for Copying {
                 self.stage = Stage::ReadString;
                 return ProgramStep::NeedsCapacity(context.capacity_max.min(STRING_COPIES * bytes));
             }
-            Stage::CopyOut => call(KeyCommand::CopyOut, ONLY_SMALL),
-            Stage::StoreWhole => self.store_whole(),
+            Stage::CopyOut | Stage::ReadBlocks => call(KeyCommand::CopyOut, &self.arguments),
+            Stage::StoreWhole | Stage::AddBlocks => self.store_whole(),
             Stage::Clear | Stage::RemoveSource | Stage::Abandon => {
                 Operation::Delete(Delete::default())
             }
@@ -440,7 +458,7 @@ impl Program for Copying {
             _ => EventOverride::Not,
         };
         let is_source = matches!(stage, Stage::ReadString | Stage::CopyOut | Stage::Source)
-            || matches!(stage, Stage::Type | Stage::Read | Stage::RemoveSource);
+            || matches!(stage, Stage::Type | Stage::Read | Stage::ReadBlocks | Stage::RemoveSource);
         let (key, database) = match self.source.as_ref().filter(|_| is_source).map(KeyBuf::get) {
             Some(Key { database, bytes }) => (bytes, Some(database)),
             None => (&self.target.0[..], self.target.1),
@@ -474,7 +492,12 @@ impl Program for Copying {
             (Stage::ReadString, Response::ReplyTooLarge { value_bytes, .. }) => {
                 Stage::Grow(value_bytes as usize)
             }
-            (Stage::StoreWhole, Response::Stored { .. }) => {
+            (Stage::StoreWhole | Stage::AddBlocks, Response::Stored { .. })
+                if matches!(self.form, Form::Packed) && self.next.is_some() =>
+            {
+                Stage::ReadBlocks
+            }
+            (Stage::StoreWhole | Stage::AddBlocks, Response::Stored { .. }) => {
                 self.strings = Vec::new();
                 let is_persistent = matches!(self.form, Form::String(_))
                     && self.deadline.is_never()
@@ -496,12 +519,14 @@ impl Program for Copying {
                 | Stage::Type
                 | Stage::Measure(_)
                 | Stage::Read
+                | Stage::ReadBlocks
                 | Stage::Add
                 | Stage::Count
                 | Stage::Deadline,
                 Response::Data(data),
             ) => self.after_data(data),
-            (Stage::Read | Stage::Add | Stage::Count | Stage::Deadline, failure) => {
+            (Stage::ReadBlocks | Stage::AddBlocks, failure)
+            | (Stage::Read | Stage::Add | Stage::Count | Stage::Deadline, failure) => {
                 self.respond(&failure, Stage::Abandon)
             }
             (_, failure) => self.respond(&failure, Stage::Done),

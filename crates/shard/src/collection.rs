@@ -237,15 +237,7 @@ impl Shard {
             let refusal = observers.begin_reading(head, rest, now, scratch, items).err();
             return Response::Data(EncodedResp(refusal.unwrap_or(&scratch.reply)));
         }
-        // An earlier slice has already notified clients.
-        let reported = if long.has_changed && has_elements {
-            EventOverride::Not
-        } else {
-            long.progress.reported
-        };
-        if reported != EventOverride::AsUsual {
-            self.observers.notify_request(reported);
-        }
+        self.name_event(&long, has_elements);
         self.allocator.drain_inline(now, &mut keyspace!(self));
         self.items.end_change();
         if !is_kept {
@@ -258,6 +250,17 @@ impl Shard {
             self.journal_slice(request, call, &long);
         }
         self.respond(call, long, is_lent, head.is_some())
+    }
+
+    /// Passes on a slice's choice of its keyspace event.
+    #[inline(always)]
+    fn name_event(&mut self, long: &Continuation, has_elements: bool) {
+        // An earlier slice has already notified clients.
+        let is_reported = long.has_changed && has_elements;
+        let reported = if is_reported { EventOverride::Not } else { long.progress.reported };
+        if reported != EventOverride::AsUsual {
+            self.observers.notify_request(reported);
+        }
     }
 
     /// The response after a slice. A lent command that has paused is kept for its lender.

@@ -41,9 +41,6 @@ impl Shard {
         let marks = if store.binary_key { BINARY_KEY } else { 0 };
         let front = store.mode == StoreMode::Prepend;
         let reply = Response::Stored { cas: version, value_bytes: value_bytes as u32 };
-        if !front {
-            self.observers.journal_range(old_bytes..value_bytes);
-        }
         if self.join_in_place(old, content, front, (value_bytes, version, marks), now) {
             return Ok(reply);
         }

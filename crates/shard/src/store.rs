@@ -128,7 +128,13 @@ impl Shard {
                 self.items.drop_content(content, &mut self.observers);
                 Ok(reply)
             }
-            Decision::Join(head) => self.concat(request, store, &head, content, now),
+            Decision::Join(head) => {
+                if store.mode == StoreMode::Append {
+                    let end = head.value_bytes(self.items.memory());
+                    self.observers.journal_range(end..end + content.len());
+                }
+                self.concat(request, store, &head, content, now)
+            }
             Decision::Put { deadline, .. } if deadline.is_past(now) => {
                 // Stored and expired at once.
                 self.items.drop_content(content, &mut self.observers);

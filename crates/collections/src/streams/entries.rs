@@ -137,7 +137,11 @@ pub(super) fn put_compact(
 ) -> bool {
     let mut rest = words;
     let is_short = words.0.len() <= COMPACT_BYTES_MAX - 32;
-    if !is_short || id == StreamId(0) || rest.by_ref().count() % 2 != 0 || !rest.0.is_empty() {
+    if !is_short
+        || id == StreamId(0)
+        || !rest.by_ref().count().is_multiple_of(2)
+        || !rest.0.is_empty()
+    {
         return false;
     }
     let known = names.position(words);

@@ -283,6 +283,25 @@ impl Observers {
         }
     }
 
+    /// Records that the collection of the header `old` has gained blocks after its first `known` ones.
+    pub(crate) fn journal_blocks(
+        &mut self,
+        request: &Request<'_>,
+        old: &Head,
+        known: usize,
+        items: &Items,
+    ) {
+        // The index has no records, but changes the version too.
+        self.journal_delta(request, None, Some(old.version), items);
+        let Some(journal) = &mut self.journal else { return };
+        let head = Head::read(items.memory(), old.item);
+        let (value_type, deadline) = (items.type_of(&head), items.deadline_of(&head));
+        let (marks, version, flags, token) = (head.marks, head.version, 0, None);
+        let item =
+            JournalItem { is_first: false, value_type, marks, flags, version, deadline, token };
+        put_collection(request.full_key(), item, (&head, known), &mut journal.records, items);
+    }
+
     /// Bytes of the records that have not been taken.
     pub(crate) fn journal_bytes(&self) -> usize {
         self.journal.as_ref().map_or(0, |journal| journal.records.len())
@@ -418,13 +437,19 @@ fn put_outcome(
         JournalRecord::Key(key, KeyState::Amended(delta)).put(out);
     } else {
         let (_, head) = items.find_any(key.bytes, pending.hash).expect("it has a record");
-        put_collection(key, item, &head, out, items);
+        put_collection(key, item, (&head, 0), out, items);
     }
 }
 
-/// Appends a whole collection, a block in each part.
+/// Appends a collection after its first `known` blocks, a block in each part.
 #[cold]
-fn put_collection(key: Key<'_>, item: JournalItem, head: &Head, out: &mut Vec<u8>, items: &Items) {
+fn put_collection(
+    key: Key<'_>,
+    item: JournalItem,
+    (head, known): (&Head, usize),
+    out: &mut Vec<u8>,
+    items: &Items,
+) {
     let (memory, value_type) = (items.memory(), item.value_type);
     let Some(chain) = head.chain(memory) else {
         let packed = head.unchained_value(memory);
@@ -435,8 +460,13 @@ fn put_collection(key: Key<'_>, item: JournalItem, head: &Head, out: &mut Vec<u8
     let collection = items.chain(chain).collection.as_ref().expect("one of this type");
     let blocks = collection.element_blocks().filter(|(_, bytes)| *bytes > 0);
     let mut reader = BlockReader::new(value_type);
-    for (number, (block, bytes)) in blocks.enumerate() {
+    // The first block of a stream has its field names.
+    for (number, (block, bytes)) in blocks.enumerate().filter(|it| it.0 == 0 || it.0 >= known) {
         let elements = items.slab().block_bytes(block);
+        if number < known {
+            reader.visit(&elements[..bytes as usize], |_| ());
+            continue;
+        }
         JournalItem { is_first: number == 0, ..item }.put(key, out, |out| {
             reader.visit(&elements[..bytes as usize], |it| put_element(it, out));
         });

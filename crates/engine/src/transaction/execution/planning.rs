@@ -148,12 +148,8 @@ impl Planner<'_> {
                 }
                 self.plan_request(request, is_relative, transaction, context);
             }
-            Step::Reply { reply: ImmediateReply::Bytes(reply_context), .. }
-                if is_limit_error(reply_context) =>
-            {
-                return Err(
-                    String::from_utf8_lossy(reply_context[1..].trim_ascii_end()).into_owned()
-                );
+            Step::Reply { reply: ImmediateReply::Bytes(error), .. } if is_limit_error(error) => {
+                return Err(String::from_utf8_lossy(error[1..].trim_ascii_end()).into_owned());
             }
             Step::Reply { consumed, .. } => *position += consumed,
             Step::Channel { consumed, command, .. } => {
@@ -194,12 +190,10 @@ impl Planner<'_> {
             }
             Step::Incomplete => {
                 assert_eq!(*position, commands.len(), "collected as whole commands");
-                if std::mem::take(&mut execution.changes_libraries)
-                    && self.shard.has_journal()
-                    && transaction.may_write()
-                {
-                    return Err(LIBRARIES_AND_KEYS.into());
-                }
+                self.check_libraries(
+                    std::mem::take(&mut execution.changes_libraries),
+                    transaction,
+                )?;
                 // A SELECT in the transaction takes effect only once the transaction has executed.
                 decoder.select(*database);
                 return Ok(false);
@@ -207,6 +201,16 @@ impl Planner<'_> {
             step => unreachable!("no transaction has {step:?}"),
         }
         Ok(true)
+    }
+
+    /// Refuses a planned transaction that `changes` libraries, if it could be torn by a crash.
+    fn check_libraries(
+        &self,
+        changes: bool,
+        transaction: &Transaction,
+    ) -> Result<(), &'static str> {
+        let could_tear = changes && self.shard.has_journal() && transaction.may_write();
+        if could_tear { Err(LIBRARIES_AND_KEYS) } else { Ok(()) }
     }
 
     /// Records a program's keys for client-side caching and for WAIT.
