@@ -62,6 +62,43 @@ fn a_long_string_and_a_list_displace_the_idle_keys_of_all_cores() {
 }
 
 #[test]
+fn two_growing_queues_displace_idle_keys_and_not_each_other() {
+    for policy in ["adaptive", "lru"] {
+        let server = Server::start(&["-m", "48", "-t", "1", "--eviction", policy]);
+        let client = &mut server.connect();
+        fill(client, 30_000);
+        let value = "v".repeat(20_000);
+        (0..2400)
+            .for_each(|it| assert_eq!(ask(client, &["SET", &format!("l{it}"), &value]), "+OK"));
+        std::thread::sleep(std::time::Duration::from_secs(3));
+        let element = "e".repeat(1000);
+        for (number, key) in (2..82).zip(["first", "second"].into_iter().cycle()) {
+            let command = [&["RPUSH", key][..], &[element.as_str(); 100]].concat();
+            assert_eq!(ask(client, &command), format!(":{}", number / 2 * 100), "{policy}");
+            run(client, &format!("LINDEX {key} 0"));
+        }
+    }
+}
+
+#[test]
+fn neither_a_lower_limit_nor_a_hopeless_rename_evicts_what_is_in_use() {
+    let server = start(&["--eviction", "lru"]);
+    let (client, value) = (&mut server.connect(), "v".repeat(5000));
+    (0..10_000).for_each(|it| _ = ask(client, &["SET", &format!("{{idle}}{it}"), &value]));
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    assert_eq!(push(client, "list", 500), 500);
+    assert_eq!(run(client, "CONFIG SET maxmemory 88mb"), "+OK");
+    server.wait_for("the lower limit", |server| {
+        let client = &mut server.connect();
+        assert_eq!(run(client, "LINDEX list 0").len(), 1000);
+        info(client, "used_memory") <= 88 << 20
+    });
+    assert!(run(client, "RENAME list other").starts_with("-OOM"));
+    assert!(run(client, "DBSIZE")[1..].parse::<u32>().unwrap() > 2000);
+    assert_eq!(run(client, "LLEN list"), ":50000");
+}
+
+#[test]
 fn a_flush_returns_the_memory() {
     let server = start(&[]);
     let (client, empty) = (&mut server.connect(), server.rss_bytes());

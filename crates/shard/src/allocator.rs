@@ -223,9 +223,11 @@ impl Allocator {
         let last = (class + LARGER_CLASSES).min(keys.items.slab().classes.len() as u8 - 1);
         (class + 1..=last).find_map(|larger| {
             keys.items.slab_mut().allocate(larger).or_else(|| {
-                self.evict_from(larger, now, keys)
-                    .then(|| keys.items.slab_mut().allocate(larger))
-                    .flatten()
+                let victim = self.victim(larger, now, keys.items)?;
+                // A page of the coldest items costs less.
+                (!pages::is_live_collection(&victim, now, keys.items)).then_some(())?;
+                self.evict(&victim, now, keys);
+                keys.items.slab_mut().allocate(larger)
             })
         })
     }
@@ -375,6 +377,7 @@ impl Allocator {
         {
             if keys.items.slab().page(drain.page).held == 0
                 && !keys.items.has_chunks_at_work(drain.page)
+                && !pages::has_busy_collection(drain.page, now, keys.items)
             {
                 self.empty_page(drain.page, now, keys);
                 return true;
@@ -416,9 +419,10 @@ impl Allocator {
     }
 
     /// Among some pages, the one with the coldest items. A sparse page counts as up to four times colder.
+    /// The pages of a collection in use come last, because one of them costs all.
     fn cheapest_page(&mut self, now: Instant, items: &Items) -> Option<u32> {
         let count = items.slab().page_count();
-        let mut best: Option<(u128, u32)> = None;
+        let mut best: Option<((bool, u128), u32)> = None;
         let mut looked_at = 0;
         for _ in 0..count {
             self.page_cursor = (self.page_cursor + 1) % count;
@@ -432,13 +436,15 @@ impl Allocator {
                 page.used * items.slab().chunk_bytes_of(items.slab().chunk(number, 0)) as u32;
             let cheapness =
                 ((age + 1) << 20) / u128::from(bytes.max(items.slab().page_bytes() as u32 / 4));
+            let is_idle = !pages::has_busy_collection(number, now, items);
+            let cheapness = (is_idle, cheapness);
             if best.is_none_or(|(most, _)| cheapness > most) {
                 if items.has_chunks_at_work(number) {
                     continue;
                 }
                 best = Some((cheapness, number));
             }
-            looked_at += 1;
+            looked_at += u32::from(is_idle);
             if looked_at == CANDIDATE_PAGES {
                 break;
             }

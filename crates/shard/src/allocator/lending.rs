@@ -33,6 +33,8 @@ pub(super) struct Lending {
     /// `None` before the first turn, so that a starting shard leaves the free pages to those that load.
     level: Option<PoolLevel>,
     in_debt_since: Instant,
+    /// When the shard first lacked pages after its limit was lowered.
+    over_limit_since: Option<Instant>,
     last_use: LastUse,
     published_at: Instant,
     published_changes: u32,
@@ -47,6 +49,7 @@ impl Default for Lending {
         Self {
             level: None,
             in_debt_since: Instant::default(),
+            over_limit_since: None,
             last_use: LastUse::NOTHING,
             published_at: Instant::default(),
             published_changes: 0,
@@ -98,6 +101,16 @@ impl Allocator {
 
     pub(crate) fn repayments(&self) -> u64 {
         self.lending.repayments
+    }
+
+    /// Whether a shard whose limit was just lowered waits until the others have published how cold they are.
+    pub(super) fn awaits_others(&mut self, now: Instant, items: &Items) -> bool {
+        let has_others = items.slab().loan().is_some_and(|loan| loan.pool.core_count() > 1);
+        if !has_others || !items.slab().is_over_limit() {
+            self.lending.over_limit_since = None;
+            return false;
+        }
+        now.distance(*self.lending.over_limit_since.get_or_insert(now)) < DEBT_GRACE
     }
 
     /// Borrows pages in place of evicting, if the pool has some or another shard is much colder.

@@ -59,6 +59,14 @@ struct Needing {
     difference_min: u64,
 }
 
+/// What a class loses if it gets no page.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AtStake {
+    OneChunk,
+    /// All blocks of a large collection, which is worth a write that waits for a page.
+    Collection,
+}
+
 /// How many times older the items of `class` must be for it to give up a page.
 fn balance_ratio(class: u8, items: &Items) -> u64 {
     match items.slab().classes[class as usize].pages.len() {
@@ -80,6 +88,20 @@ fn sample_chunks(class: u8, items: &Items) -> impl Iterator<Item = ItemRef> {
 /// Whether a long value may have been stored too recently to have been read.
 fn is_new(head: &Head, now: Instant, items: &Items) -> bool {
     head.chain(items.memory()).is_some() && items.view(now).age(head) < NEW_AGE_MAX
+}
+
+/// Whether an item is a large collection, whose eviction frees many chunks to gain one.
+pub(super) fn is_live_collection(head: &Head, now: Instant, items: &Items) -> bool {
+    head.is_typed() && head.chain(items.memory()).is_some() && !items.view(now).is_dead(head)
+}
+
+/// Whether some chunks of `page` belong to a large collection that has just been used.
+pub(super) fn has_busy_collection(page: u32, now: Instant, items: &Items) -> bool {
+    let (slab, fresh) = (items.slab(), items.slab().page(page).fresh);
+    (0..fresh).step_by(1 + (fresh / SAMPLED_CHUNKS) as usize).any(|chunk| {
+        matches!(items.view(now).chunk_state(slab.chunk(page, chunk)),
+            ChunkState::Live(head) if head.is_typed() && is_new(&head, now, items))
+    })
 }
 
 /// The page being emptied.
@@ -246,7 +268,7 @@ impl Allocator {
         is_short(items) && {
             self.borrow_instead(now, items);
             // Colder shards free the pages of one that is entitled to them.
-            is_short(items) && (items.slab().is_over_limit() || !items.slab().is_entitled())
+            is_short(items) && !items.slab().is_entitled() && !self.awaits_others(now, items)
         }
     }
 
@@ -261,15 +283,24 @@ impl Allocator {
         keys: &mut Keyspace<'_>,
     ) -> bool {
         if keys.items.class_mut(class).evictions_to_balance == 0
-            && self.grow_class(class, budget, now, keys)
+            && self.grow_class(class, AtStake::OneChunk, budget, now, keys)
         {
             return true;
         }
-        let has_evicted = self.evict_from(class, now, keys);
-        if has_evicted {
-            self.balance(class, now, keys);
+        let Some(victim) = self.victim(class, now, keys.items) else { return false };
+        if is_live_collection(&victim, now, keys.items) {
+            // The attempt can move items, so the victim is chosen anew.
+            if self.grow_class(class, AtStake::Collection, budget, now, keys) {
+                return true;
+            }
+            if !self.evict_to_move(class, now, keys) {
+                return false;
+            }
+        } else {
+            self.evict(&victim, now, keys);
         }
-        has_evicted
+        self.balance(class, now, keys);
+        true
     }
 
     /// Takes a step to give `class` a page at once, if it is far behind in the balance.
@@ -277,6 +308,7 @@ impl Allocator {
     fn grow_class(
         &mut self,
         class: u8,
+        at_stake: AtStake,
         budget: u32,
         now: Instant,
         keys: &mut Keyspace<'_>,
@@ -285,16 +317,18 @@ impl Allocator {
             return true;
         }
         let Some(age) = self.sampled_age(class, now, keys.items) else { return false };
-        let age =
-            age.saturating_mul(GROWTH_RATIO / BALANCE_RATIO).max(self.policy.growth_age_min());
+        let is_collection = at_stake == AtStake::Collection;
+        let age_min = if is_collection { 0 } else { self.policy.growth_age_min() };
+        let age = age.saturating_mul(GROWTH_RATIO / BALANCE_RATIO).max(age_min);
         let needing = Needing { class, age, difference_min: GROWTH_AGE_MIN };
         let Some((donor, donor_age)) = self.donor(needing, now, keys.items) else { return false };
         // Under `adaptive`, free chunks are no sign of a change, and the usual balance takes them.
-        if donor_age == u64::MAX && self.policy.growth_age_min() > 0 {
+        if donor_age == u64::MAX && age_min > 0 {
             return false;
         }
         // For small chunks, a write would wait for many times its own size. They use the reserve.
-        if keys.items.slab().classes[class as usize].chunks_per_page <= DRAINING_CHUNKS_MAX
+        let chunks_per_page = keys.items.slab().classes[class as usize].chunks_per_page;
+        if (is_collection || chunks_per_page <= DRAINING_CHUNKS_MAX)
             && (self.drain.is_some() || self.start_drain_of(donor, None, donor_age / 2, keys.items))
         {
             self.drain_some(now, &mut Budget::new(budget), keys);
@@ -527,7 +561,7 @@ impl Allocator {
         self.drain = None;
     }
 
-    /// Like `evict_from`, but takes an older item in place of a new long value.
+    /// Evicts the victim of `class`, but takes an older item in place of a new long value.
     fn evict_to_move(&mut self, class: u8, now: Instant, keys: &mut Keyspace<'_>) -> bool {
         let Some(mut victim) = self.victim(class, now, keys.items) else { return false };
         if is_new(&victim, now, keys.items) {

@@ -40,6 +40,9 @@ impl Shard {
         let is_whole = first.is_none() || self.versions.has_tombstones();
         let bytes_max = self.collections.reply_bytes_max(&self.items).max(COPIED_BYTES_MIN);
         let found = self.find_settled(request, now).ok();
+        if !is_whole && found.is_some_and(|(_, head)| self.fills_half_the_pool(&head)) {
+            return Response::OutOfMemory;
+        }
         let mut reply = std::mem::take(&mut self.scratch.reply);
         reply.clear();
         match found.filter(|(_, head)| self.items.type_of(head) != ValueType::String) {
@@ -70,6 +73,13 @@ impl Shard {
         }
         self.scratch.reply = reply;
         Response::Data(EncodedResp(&self.scratch.reply))
+    }
+
+    /// Whether no copy of an item can fit, so that nothing should be evicted for one.
+    fn fills_half_the_pool(&self, head: &Head) -> bool {
+        let slab = self.items.slab();
+        let pool_bytes = slab.loan().map(|loan| loan.pool.total() as usize * slab.page_bytes());
+        pool_bytes.is_some_and(|bytes| 2 * head.value_bytes(self.items.memory()) > bytes)
     }
 
     /// Stores a copy, replacing any existing value. With a second argument, adds a further piece.
