@@ -214,7 +214,7 @@ fn random_commands_on_streams_are_answered_as_by_redis() {
 fn a_transaction_returns_a_stream_that_is_far_longer_than_its_memory() {
     use crate::rollback::{exec, run};
     let server = crate::scripting::start(&[]);
-    let (client, name) = (&mut server.connect(), "n".repeat(900));
+    let (client, name) = (&mut server.connect(), "n".repeat(480));
     (1..=3000).for_each(|number| _ = run(client, &format!("XADD stream {number}-0 {name} 1")));
     let all = Vec::from_iter((1..=3000).map(|number| format!("{number}-0 {name} 1"))).join(" ");
     assert!(exec(client, "XRANGE stream - +; INCR other") == format!("{all} :1"));

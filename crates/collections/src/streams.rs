@@ -164,7 +164,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.for_arguments(|run| {
             let (content, loaded) = (run.argument()?, run.progress.tally);
             let outcome = match split_plain(content) {
-                (id, words) if run.is_empty() => run.insert_plain(0, id, floor::counters(words)),
+                (id, words) if run.is_empty() => run.insert_plain(0, id, words.0),
                 (id, words) => run.append_entry(id, words),
             };
             if outcome.is_err() {

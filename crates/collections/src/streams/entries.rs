@@ -21,9 +21,10 @@ use crate::layout::string;
 const OWN_NAMES: u8 = 128;
 /// Longest entry that is compacted. A search may see only the beginning of a much longer one.
 const COMPACT_BYTES_MAX: usize = 4 << 10;
-/// Maximum bytes of the field names of a stream.
-pub(super) const NAMES_BYTES_MAX: usize = 1 << 10;
+/// Maximum lists of field names that a stream shares, and the bytes of one and of all.
 const NAME_LISTS_MAX: usize = 8;
+const NAME_LIST_BYTES_MAX: usize = 512;
+pub(super) const NAMES_BYTES_MAX: usize = NAME_LISTS_MAX * NAME_LIST_BYTES_MAX;
 
 /// The lists of field names that a stream's entries share, each as one string of [`Arguments`].
 #[derive(Clone, Copy, Default)]
@@ -34,6 +35,11 @@ impl<'n> FieldNames<'n> {
         Arguments(self.0).take(NAME_LISTS_MAX).map(Arguments)
     }
 
+    /// Whether further lists are refused. Which lists are shared then depends on the stream's past.
+    pub(super) fn are_full(self) -> bool {
+        self.lists().count() == NAME_LISTS_MAX
+    }
+
     fn position(self, words: Arguments<'_>) -> Option<usize> {
         self.lists().position(|names| names.eq(words.step_by(2)))
     }
@@ -41,11 +47,11 @@ impl<'n> FieldNames<'n> {
     /// Returns these lists and that of the entry `words`; `None` if it is known or does not fit.
     pub(super) fn with(self, words: Arguments<'_>) -> Option<Vec<u8>> {
         let is_wanted = words.0.len() <= COMPACT_BYTES_MAX && self.position(words).is_none();
-        (is_wanted && self.lists().count() < NAME_LISTS_MAX).then_some(())?;
+        (is_wanted && !self.are_full()).then_some(())?;
         let (mut names, mut all) = (Vec::new(), self.0.to_vec());
         words.step_by(2).for_each(|name| Arguments::push(&mut names, name));
         Arguments::push(&mut all, &names);
-        (all.len() <= NAMES_BYTES_MAX).then_some(all)
+        (all.len() - self.0.len() <= NAME_LIST_BYTES_MAX).then_some(all)
     }
 }
 

@@ -2,8 +2,8 @@
 //! sets it, and a group's `entries-read` and `lag` are computed from it by Redis' rules.
 //!
 //! The floor's id is the stream's last id if that entry is gone. Its first string has a fixed length,
-//! so that a removal needs no memory. Snapshot format 2 has no such string. In memory, the lists of
-//! [field names](FieldNames) follow.
+//! so that a removal needs no memory. Snapshot format 2 has no such string. The lists of
+//! [field names](FieldNames) follow, which releases without compact entries ignore.
 //!
 //! ```text
 //! removed entries u64 | greatest id that XDEL has removed u128      big-endian
@@ -35,12 +35,6 @@ impl Floor {
         words.extend_from_slice(names.0);
         words
     }
-}
-
-/// The first of a floor's `words`, in its encoding.
-pub(super) fn counters(words: Arguments<'_>) -> &[u8] {
-    let mut rest = words;
-    if rest.next().is_some() { &words.0[..words.0.len() - rest.0.len()] } else { b"" }
 }
 
 /// The field names in a floor, or in its beginning.

@@ -1,6 +1,6 @@
 //! Converts a stream's elements to the plain form in which they leave the shard.
 
-use super::entries::{Entry, FieldNames, content, split_plain};
+use super::entries::{Entry, FieldNames, content};
 use super::floor;
 
 /// Converts the elements of one stream, beginning with its floor.
@@ -20,9 +20,11 @@ impl PlainStream {
     /// Returns the content of the next element.
     pub(crate) fn convert<'e>(&'e mut self, element: &'e [u8]) -> &'e [u8] {
         let Some(names) = &self.names else {
-            self.names = Some(floor::field_names(element).0.to_vec());
-            let (content, words) = (content(element), split_plain(content(element)).1);
-            return &content[..content.len() - words.0.len() + floor::counters(words).len()];
+            let (names, content) = (floor::field_names(element), content(element));
+            self.names = Some(names.0.to_vec());
+            // A reader finds the same lists or fewer by itself, unless some were refused.
+            let left_out = if names.are_full() { 0 } else { names.0.len() };
+            return &content[..content.len() - left_out];
         };
         match Entry::of(element) {
             Entry::Plain(..) => content(element),

@@ -80,7 +80,7 @@ fn a_stream_leaves_in_its_plain_form_and_is_compacted_again() {
         reader.visit(elements, |string| Arguments::push(&mut strings, string));
     }
     let plain: Vec<_> = Arguments(&strings).collect();
-    assert_eq!((plain.len(), plain[0].len()), (399, 16 + 31));
+    assert_eq!(plain.len(), 399);
     let id = (12_u128 << 64 | 1).to_be_bytes();
     assert_eq!(plain[11], [&id[..], b"$5\r\nkind1\r\n$2\r\n12\r\n"].concat());
 
@@ -88,5 +88,29 @@ fn a_stream_leaves_in_its_plain_form_and_is_compacted_again() {
     assert_eq!(copy.ask_encoded(XLoad, &strings), ":399");
     assert_eq!(copy.ask(XRange, "- +"), stream.ask(XRange, "- +"));
     assert_eq!(copy.ask(Dump, ""), stream.ask(Dump, ""));
-    assert_eq!(copy.collection.bytes(), stream.collection.bytes());
+    assert!(copy.collection.bytes() <= stream.collection.bytes());
+}
+
+#[test]
+fn a_stream_is_loaded_with_the_field_names_that_it_has_shared() {
+    for others in [0, 8] {
+        let mut stream = Bench::new(ValueType::Stream);
+        let names = (0..300).map(|it| if (1..=others).contains(&it) { it } else { 0 });
+        names.for_each(|name| _ = stream.ask(XAdd, &format!("1 * {name:0100} value")));
+        assert_eq!(stream.ask(XTrim, "MAXLEN 299"), ":1");
+        let (mut strings, mut copy) = (Vec::new(), Bench::new(ValueType::Stream));
+        let mut reader = BlockReader::new(ValueType::Stream);
+        for (block, bytes) in stream.collection.element_blocks() {
+            let elements = &stream.memory.bytes(block)[..bytes as usize];
+            reader.visit(elements, |string| Arguments::push(&mut strings, string));
+        }
+        let floor_bytes = Arguments(&strings).next().unwrap().len();
+        assert_eq!(
+            floor_bytes == 16 + 31,
+            others == 0,
+            "the names are saved only if they are needed"
+        );
+        assert_eq!(copy.ask_encoded(XLoad, &strings), ":300");
+        assert!(copy.collection.bytes() <= stream.collection.bytes() + 110);
+    }
 }
