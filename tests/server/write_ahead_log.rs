@@ -174,6 +174,39 @@ fn large_collections_of_every_type_are_renamed_and_copied_through_the_log() {
 }
 
 #[test]
+fn strings_that_expired_during_one_stop_take_no_memory_in_the_next_replay() {
+    let (scene, value) = (Scene::new("log-overdue"), "v".repeat(20_000));
+    let flags = ["--eviction", "none", "--log-rewrite-size", "1GiB"];
+    for (prefix, ttl) in [("old", "PX 4000"), ("new", "EX 1000")] {
+        let server = scene.start("always", &flags);
+        converse(&server, &[("DBSIZE", ":0")]);
+        let writes = Vec::from_iter((0..2400).map(|it| format!("SET {prefix}{it} {value} {ttl}")));
+        let mut client = server.connect();
+        for batch in writes.chunks(100) {
+            assert!(send(&mut client, &Vec::from_iter(batch.iter().map(String::as_str))));
+            batch.iter().for_each(|_| assert_eq!(client.line(), "+OK"));
+        }
+        scene.cut_power(server);
+        std::thread::sleep(Duration::from_secs(if prefix == "old" { 4 } else { 0 }));
+    }
+    converse(&scene.start("always", &flags), &[("DBSIZE", ":2400")]);
+}
+
+#[test]
+fn a_long_value_that_is_stale_and_has_a_binary_key_keeps_its_later_changes() {
+    let scene = Scene::new("log-stale");
+    let server = scene.start("always", &[]);
+    let mut client = server.connect();
+    assert_eq!(client.ask(&format!("ms YQ== 5000 b T100\r\n{}", "v".repeat(5000))), "HD");
+    for command in ["md YQ== b I", "mg YQ== b", "mg YQ== b T5000"] {
+        assert!(client.ask(command).starts_with("HD"), "{command}");
+    }
+    converse(&server, &[("EXPIRE a 9000", ":1"), ("APPEND a tail", ":5004")]);
+    scene.cut_power(server);
+    converse(&scene.start("always", &[]), &[("STRLEN a", ":5004"), ("EXPIRE a 8000 LT", ":1")]);
+}
+
+#[test]
 fn an_emptied_segment_is_reported() {
     let scene = Scene::new("log-emptied");
     converse(&scene.start("always", &[]), &[("SET lost 1", "+OK")]);

@@ -45,6 +45,7 @@ impl Shard {
     /// shard lacks: otherwise deleting such a key would leave no trace, and it could come back.
     pub fn begin_journal(&mut self, records_misses: bool) {
         self.observers.enable_journal(records_misses);
+        self.journal_overdue();
         self.has_work = true;
     }
 
@@ -100,7 +101,8 @@ impl Shard {
     /// piece of one, or something staged or pinned; every page has one owner; counts and bytes add
     /// up.
     pub fn check_invariants(&self) {
-        self.items.check_items(|hash| self.versions.has_tombstone(hash));
+        let kept = self.observers.blocks_kept_for_undo();
+        self.items.check_items(kept, |hash| self.versions.has_tombstone(hash));
         self.versions.check_tombstones();
     }
 

@@ -113,7 +113,7 @@ use replaying::Overdue;
 use ringlane_collections::Collection;
 use ringlane_functions::Scratch;
 use ringlane_types::hash::{HashSecret, KeyHash};
-use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
+use ringlane_types::key::{KeyBuf, MEMCACHED_KEY_BYTES_MAX};
 use ringlane_types::placeholder::Encounter;
 use ringlane_types::request::{Body, ItemRef, Operation, Request, Response, Span};
 use ringlane_types::time::Instant;
@@ -182,6 +182,8 @@ pub struct Shard {
     loading_filter: Option<Box<LoadingFilter>>,
     /// Collections whose deadlines are deferred until replay ends.
     overdue: Option<Box<Overdue>>,
+    /// The overdue keys that were removed before the journal began.
+    unlogged_removals: Vec<KeyBuf>,
     /// The background check of memory inherited from a previous process.
     verifying: Option<Verifying>,
 }
@@ -230,6 +232,7 @@ impl Shard {
             default_ttl: None,
             loading_filter: None,
             overdue: None,
+            unlogged_removals: Vec::new(),
             verifying: None,
         };
         shard.allocator.size_reserve(&mut shard.items);

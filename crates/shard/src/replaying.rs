@@ -102,7 +102,17 @@ impl Shard {
                 && (deadline.is_past(now) || !self.give_deadline(&request, &head, deadline, now))
             {
                 keyspace!(self).remove_record(request.key, request.hash);
+                self.unlogged_removals.push(key);
             }
+        }
+    }
+
+    /// Logs the removals of [`Shard::end_replay`]. Each later replay would otherwise hold those items
+    /// beside the data that has taken their memory.
+    pub(crate) fn journal_overdue(&mut self) {
+        for key in std::mem::take(&mut self.unlogged_removals) {
+            let hash = self.items.hash_key(key.get());
+            self.observers.journal_drop(&key.bytes, hash, &mut self.items, &self.versions);
         }
     }
 
@@ -181,11 +191,7 @@ impl Shard {
         match delta.before.map(|before| (before, self.amended_item(&request, delta, now))) {
             None => keyspace!(self).remove_record(request.key, request.hash),
             Some((before, Some(head))) if head.version == before => {}
-            // A client can give a string a lower version, which a later record then has.
-            Some((_, Some(head))) if self.items.type_of(&head) == ValueType::String => {
-                return LoadOutcome::Done;
-            }
-            // The collection has missed a change.
+            // The item has missed a change.
             Some((before, Some(head))) if head.version < before => return self.leave_out(&request),
             Some(_) => return LoadOutcome::Done,
         }
@@ -231,8 +237,12 @@ impl Shard {
         let is_string = self.items.type_of(&head) == ValueType::String;
         let applies = match delta.call {
             Some(call) => is_string == (call.function.value_type() == ValueType::String),
-            // For a string of a replica or a backed key, this records a commit to the database.
-            None if is_string => !self.versions.has_tombstones() && !is_dirty(head.marks),
+            None if is_string => {
+                let is_commit = self.observers.dirty.is_some()
+                    && is_dirty(head.marks)
+                    && delta.before == Some(delta.after);
+                !is_commit && !self.versions.has_tombstones()
+            }
             None => true,
         };
         applies.then_some(head)

@@ -205,8 +205,8 @@ impl Observers {
         self.await_outcome(key, pending);
     }
 
-    /// Records that a replica drops a record.
-    pub(super) fn journal_drop(
+    /// Records that a record is dropped.
+    pub(crate) fn journal_drop(
         &mut self,
         bytes: &[u8],
         hash: KeyHash,
