@@ -97,6 +97,11 @@ impl Comparison {
             report.count("unknown outcome");
             return keys.iter().for_each(|key| self.remove(key));
         };
+        // The pool's debt can also take a key between the first probe and the command.
+        if has_repaid && expected.iter().zip(&exists).any(|(before, after)| *before && !after) {
+            report.count("unknown outcome");
+            return keys.iter().for_each(|key| self.remove(key));
+        }
         let errors = Vec::from_iter(replies.iter().filter_map(error_of));
         if errors.iter().any(|error| error.starts_with("OOM")) {
             report.count(if form == Form::Plain {
@@ -109,10 +114,21 @@ impl Comparison {
             report.count("full undo log");
         }
         let outcomes = commands.iter().zip(&replies).filter(|it| error_of(it.1).is_none());
-        for (command, reply) in outcomes {
+        // Two commands must have one time on the model too, or their relative TTLs compare differently.
+        let is_random =
+            |it: &Command| matches!(it.row, RespCommand::SPop | RespCommand::XReadGroup);
+        let are_together = commands.len() > 1
+            && replies.len() == commands.len()
+            && errors.is_empty()
+            && commands.iter().all(|it| !is_random(it) && !it.keys.is_empty());
+        let together = are_together.then(|| self.model_replies(form, commands));
+        for (number, (command, reply)) in outcomes.enumerate() {
             report.count("success");
             report.subject = command.name().into();
-            self.compare_reply(form, command, reply, report);
+            match &together {
+                Some(expected) => self.judge(form, command, [reply, &expected[number]], report),
+                None => self.compare_reply(form, command, reply, report),
+            }
         }
         let failures = report.failures.len();
         for (key, exists) in keys.iter().zip(exists) {
@@ -154,19 +170,27 @@ impl Comparison {
         } else if self.is_short_delivery(command, reply) {
             report.count("short delivery");
         } else if !command.keys.is_empty() {
-            let expected = execute(&mut self.model, form, std::slice::from_ref(command), &[]);
-            let expected = &expected.expect("the model replies").replies[0];
-            let hash = |it: &RedisReply| match it {
-                RedisReply::List(items) => unordered_hash(items.chunks(1)),
-                other => unordered_hash([std::slice::from_ref(other)].into_iter()),
-            };
-            if hash(reply) != hash(expected)
-                && !UNPREDICTABLE.iter().any(|it| command.name().contains(it))
-            {
-                let [reply, expected] = [reply, expected].map(|it| format!("{it:?}"));
-                let detail = format!("{form:?} {command:?} got {reply:.200}, not {expected:.200}");
-                report.fail(&self.under_policy("a reply differs from the model"), detail);
-            }
+            let expected = self.model_replies(form, std::slice::from_ref(command));
+            self.judge(form, command, [reply, &expected[0]], report);
+        }
+    }
+
+    fn model_replies(&mut self, form: Form, commands: &[Command]) -> Vec<RedisReply> {
+        execute(&mut self.model, form, commands, &[]).expect("the model replies").replies
+    }
+
+    /// Compares the subject's reply with the model's.
+    fn judge(&self, form: Form, command: &Command, replies: [&RedisReply; 2], report: &mut Report) {
+        let hash = |it: &RedisReply| match it {
+            RedisReply::List(items) => unordered_hash(items.chunks(1)),
+            other => unordered_hash([std::slice::from_ref(other)].into_iter()),
+        };
+        if hash(replies[0]) != hash(replies[1])
+            && !UNPREDICTABLE.iter().any(|it| command.name().contains(it))
+        {
+            let [reply, expected] = replies.map(|it| format!("{it:?}"));
+            let detail = format!("{form:?} {command:?} got {reply:.200}, not {expected:.200}");
+            report.fail(&self.under_policy("a reply differs from the model"), detail);
         }
     }
 
