@@ -694,7 +694,7 @@ impl Participant<'_> {
         }
         let has_more = self.advance_queue(Queue::Ready, now, budget, &mut pass_on);
         // Slow scripts can use up every turn, and would starve the transactions that arrive.
-        if has_more {
+        if has_more && budget.is_spent() {
             let budget = &mut Budget::new(ARRIVED_REQUESTS);
             self.advance_queue(Queue::Arrived, now, budget, &mut pass_on);
         }

@@ -9,7 +9,6 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::thread::ThreadId;
 use std::time::Duration;
 
 use crate::library_persistence::LibraryKeeping;
@@ -34,8 +33,8 @@ pub struct ScriptSettings {
 #[derive(Debug)]
 pub(crate) struct LongScript {
     pub(crate) began: Duration,
-    /// The thread on which it runs.
-    pub(crate) thread: ThreadId,
+    /// Identifies the thread on which it runs.
+    pub(crate) thread: Option<usize>,
     /// The first words of its command, if it is a function.
     pub(crate) function: Option<Vec<Vec<u8>>>,
     /// The cores whose keys the script has locked: see [`Scripts::busy_cores`].

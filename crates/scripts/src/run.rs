@@ -305,7 +305,7 @@ impl ScriptRun {
             let words = Arguments(&self.heading).map(<[u8]>::to_vec);
             let long = Arc::new(LongScript {
                 began: now,
-                thread: std::thread::current().id(),
+                thread: self.fiber.as_ref().map(Fiber::thread),
                 function: is_function.then(|| [name].into_iter().chain(words).collect()),
                 cores: self.cores,
                 fate: if self.has_written { Fate::HasWritten.into() } else { OnceLock::new() },

@@ -96,6 +96,11 @@ impl Fiber {
         &self.meter().exchange
     }
 
+    /// A number that only the fibers of one thread share.
+    pub(crate) fn thread(&self) -> usize {
+        Arc::as_ptr(&self.home).addr()
+    }
+
     fn is_at_home(&self) -> bool {
         HOME.try_with(|here| Arc::ptr_eq(here, &self.home)).unwrap_or(false)
     }
