@@ -13,7 +13,11 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::request::ItemRef;
 
 impl Items {
-    pub(crate) fn check_items(&self, has_tombstone: impl Fn(KeyHash) -> bool) {
+    pub(crate) fn check_items(
+        &self,
+        kept: impl Iterator<Item = ItemRef>,
+        has_tombstone: impl Fn(KeyHash) -> bool,
+    ) {
         self.slab.check_invariants();
         assert!(
             self.slab.pages_in_use() <= self.slab.page_count(),
@@ -36,7 +40,7 @@ impl Items {
         let mut by_epoch = [[0; 16]; 16];
         let mut by_class: HashMap<u8, (u64, u64)> = HashMap::new();
         let mut by_type = UsageByType::default();
-        let mut pieces = HashSet::new();
+        let mut pieces: HashSet<_> = kept.collect();
         for &item in &indexed {
             let head = Head::read(memory, item);
             let shape = head.shape(memory);

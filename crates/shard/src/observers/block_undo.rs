@@ -104,6 +104,11 @@ impl Observers {
         items.slab_mut().free(ItemRef(block.0));
     }
 
+    /// The chunks that no collection uses, but that a rollback would need.
+    pub(crate) fn blocks_kept_for_undo(&self) -> impl Iterator<Item = ItemRef> {
+        self.block_undo.by_item.values().flat_map(|it| &it.freed).map(|block| ItemRef(block.0))
+    }
+
     /// Keeps the changes. Each saved block costs one of `budget`; false if some are left.
     pub(crate) fn release_blocks(
         &mut self,
