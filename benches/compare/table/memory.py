@@ -3,7 +3,7 @@
 
     benches/compare/table/memory.py --ringlane target/release/ringlane [--only hash,set]
 
-Each cell starts both servers with their defaults, stores equal keys with about 16 MB of elements,
+Each cell starts both servers with their defaults, stores equal keys of about 32 MB,
 waits for idle memory to be returned, and divides the growth of each process by the keys. Elements
 are random letters, and arrive 100 at a time. A hash has fields of 8 bytes, a sorted set has the
 scores 0, 1, 2 and so on, and a stream entry has one field of 5 bytes and an id from the clock.
@@ -29,7 +29,7 @@ VALKEY = Server("valkey", Kind.VALKEY, f"valkey-server --bind {HOST} --port {{po
 COUNTS = (1, 10, 100, 1_000, 100_000)
 SIZES = (8, 16, 100)
 BATCH = 100
-KEYS_MAX = 200_000
+KEYS_MAX = 500_000
 SETTLE_SECONDS = 4
 
 # The words of the element with this index and text.
@@ -43,6 +43,8 @@ class Type:
     batch: int = BATCH
     counts: tuple[int, ...] = COUNTS
     sizes: tuple[int, ...] = SIZES
+    # About what a key takes without its elements, in the server that needs more.
+    empty_bytes: int = 40
 
 
 def five_fields(index: int, text: str) -> list[str]:
@@ -58,8 +60,8 @@ TYPES = {
     "set of integers": Type("SADD", lambda index, _: [str(index)], sizes=(8,)),
     "hash": Type("HSET", lambda index, text: [f"f{index:07}", text]),
     "sorted set": Type("ZADD", lambda index, text: [str(index), text]),
-    "stream": Type("XADD", lambda _, text: ["*", "field", text], batch=1),
-    "stream of five fields": Type("XADD", five_fields, batch=1, sizes=(8,)),
+    "stream": Type("XADD", lambda _, text: ["*", "field", text], batch=1, empty_bytes=4000),
+    "stream of five fields": Type("XADD", five_fields, batch=1, sizes=(8,), empty_bytes=4000),
 }
 
 
@@ -94,7 +96,7 @@ def resident_bytes(pid: int) -> int:
 
 def store(port: int, requests: Iterator[bytes]) -> None:
     with socket.create_connection((HOST, port), timeout=60) as client:
-        while part := list(islice(requests, 50)):
+        while part := list(islice(requests, 200)):
             client.sendall(b"".join(part) + b"*1\r\n$4\r\nPING\r\n")
             replies = b"\n"
             while not replies.endswith(b"+PONG\r\n"):
@@ -105,10 +107,11 @@ def store(port: int, requests: Iterator[bytes]) -> None:
 
 
 def bytes_per_key(server: Server, cell: Cell, megabytes: int) -> float:
-    keys = min(KEYS_MAX, max(2, (megabytes << 20) // (cell.count * (cell.size + 16))))
+    key_bytes = cell.count * (cell.size + 8) + TYPES[cell.type_name].empty_bytes
+    keys = min(KEYS_MAX, max(2, (megabytes << 20) // key_bytes))
     with started(server, Layout.SHARED, len(CPUS)) as running:
         # The first requests make the server touch its buffers and its code.
-        store(running.port, commands(cell, 1))
+        store(running.port, islice(commands(cell, 1), 100))
         store(running.port, iter([b"*1\r\n" + bulk(["FLUSHALL"])]))
         time.sleep(SETTLE_SECONDS)
         before = resident_bytes(running.pids[0])
@@ -123,7 +126,7 @@ def main() -> None:
     )
     parser.add_argument("--ringlane", required=True, help="the command, with any flags")
     parser.add_argument("--only", default=",".join(TYPES), help="the types, separated by commas")
-    parser.add_argument("--megabytes", type=int, default=16, help="the elements of a cell")
+    parser.add_argument("--megabytes", type=int, default=32, help="the data of a cell")
     options = parser.parse_args()
     ours = Server("ringlane", Kind.RINGLANE, options.ringlane)
     cells = [
