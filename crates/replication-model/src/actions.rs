@@ -2,8 +2,8 @@
 
 use std::cmp::Ordering;
 
-use crate::log::{CORES, Log, Position, reaches};
 use crate::state::{NODES, Nodes, Progress, Read, Replica, Role, State, Term, TermLog};
+use crate::streams::{CORES, Log, Position, reaches};
 use crate::{ReplicatedLog, Rule};
 
 /// One atomic step. Terms and nodes are numbered from 0.

@@ -13,9 +13,9 @@
 #![deny(missing_docs, unreachable_pub)]
 
 mod actions;
-mod log;
 mod observer;
 mod state;
+mod streams;
 #[cfg(test)]
 mod tests;
 

@@ -1,6 +1,6 @@
 //! What clients have learnt. The protocol never reads this; the invariants do.
 
-use crate::log::{Log, Stream, WRITES_MAX, WriteId};
+use crate::streams::{Log, Stream, WRITES_MAX, WriteId};
 
 /// The knowledge of all clients together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -1,7 +1,7 @@
 //! The state of the roster, the replicas and the leaders, and the invariants over it.
 
-use crate::log::{Log, Position};
 use crate::observer::Observer;
+use crate::streams::{Log, Position};
 use crate::{Bounds, ReplicatedLog};
 
 /// Three replicas, and the node that replaces one.

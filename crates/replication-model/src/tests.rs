@@ -20,7 +20,6 @@ const FAILOVER_AMID_REPLACEMENT: Bounds = Bounds { terms: 2, replacements: 1, ..
 /// The invariants that fail, each with the steps that lead there.
 fn violations(model: ReplicatedLog) -> Vec<(&'static str, Vec<Action>)> {
     let checker = model.checker().finish_when(HasDiscoveries::AnyFailures).spawn_dfs().join();
-    println!("{model:?}: {} states", checker.unique_state_count());
     checker.discoveries().into_iter().map(|(name, path)| (name, path.into_actions())).collect()
 }
 

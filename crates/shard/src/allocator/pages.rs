@@ -289,7 +289,7 @@ impl Allocator {
         }
         let Some(victim) = self.victim(class, now, keys.items) else { return false };
         if is_live_collection(&victim, now, keys.items) {
-            // The attempt can move items, so the victim is chosen anew.
+            // The attempt can move items, so the victim is chosen again.
             if self.grow_class(class, AtStake::Collection, budget, now, keys) {
                 return true;
             }
