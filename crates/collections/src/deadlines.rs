@@ -215,7 +215,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// Stores fields in [dump form](Collection::visit_block): a repeated name carries a deadline.
+    /// Stores fields in [dump form](Collection::visit_packed): a repeated name carries a deadline.
     pub(crate) fn load_fields(&mut self) -> Outcome {
         let added = self.for_arguments(|run| {
             let (field, value) = (run.argument()?, run.argument()?);

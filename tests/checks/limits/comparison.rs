@@ -142,6 +142,11 @@ impl Comparison {
             failure.detail +=
                 &format!("\n{form:?} {commands:?} got {:.300}", format!("{replies:?}"));
         }
+        self.clean_up_after(commands);
+    }
+
+    /// Forgets the keys that `commands` have flushed, and those of other databases.
+    fn clean_up_after(&mut self, commands: &[Command]) {
         if is_flush(commands[0].row) {
             for key in Vec::from_iter(self.expected.keys().cloned()) {
                 self.remove(&key);
