@@ -135,8 +135,10 @@ fn a_transaction_does_not_wait_for_scripts_on_other_keys() {
     let script = "while not redis.call('get', KEYS[1]) do for i = 1, 1e5 do end end";
     let mut stuck = Vec::from_iter((0..12).map(|_| server.connect()));
     for (number, client) in stuck.iter_mut().enumerate() {
-        let keys = [format!("a{number}"), format!("b{number}")];
-        client.send(&resp::command(&["EVAL", script, "2", &keys[0], &keys[1]]));
+        // So many keys lie on both threads. A script that begins inline locks its whole shard.
+        let keys = Vec::from_iter((0..40).map(|key| format!("script{number}:{key}")));
+        let words = ["EVAL", script, "40"].into_iter().chain(keys.iter().map(String::as_str));
+        client.send(&resp::command(&Vec::from_iter(words)));
     }
     let client = &mut server.connect();
     for number in 0..200 {
