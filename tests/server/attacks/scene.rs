@@ -136,6 +136,13 @@ struct Level {
     log: u64,
 }
 
+impl Level {
+    /// The numbers of descriptors and of connections.
+    fn open(&self) -> (usize, u64) {
+        (self.descriptors.len(), self.connections)
+    }
+}
+
 impl Scene {
     pub fn start(setup: Setup) -> Self {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
@@ -289,6 +296,18 @@ impl Scene {
         }
     }
 
+    /// The level once the server has noticed the connections that the test has closed.
+    fn settled_level(&self) -> Level {
+        let (begun, mut level) = (Instant::now(), self.level());
+        loop {
+            sleep(Duration::from_millis(50));
+            let earlier = std::mem::replace(&mut level, self.level());
+            if earlier.open() == level.open() || begun.elapsed() > SETTLE {
+                return level;
+            }
+        }
+    }
+
     /// The longest turn of a core since its counters were reset.
     fn longest_turn(&self) -> Duration {
         let cores = self.server.connect().stats_of("cores");
@@ -301,7 +320,7 @@ impl Scene {
     pub fn suffer(&mut self, attack: &Attack, noise: &mut Noise) -> Stats {
         let forgotten = &self.is_forgotten;
         let mut bystander = Bystander::new(self);
-        let before = self.level();
+        let before = self.settled_level();
         if judges() {
             self.server.forget_peak();
         }
@@ -341,10 +360,7 @@ impl Scene {
     }
 
     fn check(&mut self, before: &Level, stats: &Stats) {
-        let left = |after: &Level| {
-            let stats = |level: &Level| (level.descriptors.len(), level.connections);
-            stats(after) != stats(before)
-        };
+        let left = |after: &Level| after.open() != before.open();
         // Against the empty server: one attack after the other may not leave a bit more each.
         let grown = |after: &Level| {
             judges() && after.rss > self.fixed_bytes + after.touched + UNSTATED_BYTES_MAX
