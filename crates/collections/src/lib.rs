@@ -87,6 +87,8 @@ pub struct Collection {
     even: Vec<u8>,
     /// The time of the last sweep. Fields that had expired by then may be gone from the blocks.
     swept: Instant,
+    /// The number of a stream's consumer groups, if they have been counted.
+    group_count: Option<u32>,
 }
 
 /// What a command may use besides the collection.
@@ -128,7 +130,7 @@ impl Collection {
         let mut scores = Sequence::new(index_layout_of(value_type));
         scores.is_index = true;
         let (element, even, swept) = Default::default();
-        Self { value_type, elements, scores, element, even, swept }
+        Self { value_type, elements, scores, element, even, swept, group_count: None }
     }
 
     /// Replaces the contents with `packed`; an empty string means an empty collection.
@@ -139,7 +141,7 @@ impl Collection {
         if std::mem::replace(&mut self.value_type, value_type) != value_type {
             self.scores.load(index_layout_of(value_type), &[0, 0]);
         }
-        self.swept = Instant::default();
+        (self.swept, self.group_count) = (Instant::default(), None);
         let packed = if packed.is_empty() { &[0, 0] } else { packed };
         self.elements.load(layout_of(value_type), packed);
     }

@@ -161,6 +161,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     /// Appends plain elements, as a snapshot or dump has them.
     pub(crate) fn load_entries(&mut self) -> Outcome {
         self.check_arguments()?;
+        self.collection.group_count = None;
         self.for_arguments(|run| {
             let (content, loaded) = (run.argument()?, run.progress.tally);
             let outcome = match split_plain(content) {

@@ -18,6 +18,9 @@ const WRONG_SET_ID: Refusal =
 const NO_KEY: Refusal = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to \
     use the MKSTREAM option to create an empty stream automatically.";
 
+/// XGROUP CREATE counts the groups among at most this many rows. A packed stream has fewer.
+const COUNTED_ROWS_MAX: usize = 256;
+
 /// How far a group has read.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Position {
@@ -164,8 +167,23 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         self.put_rows(&[group_row(group, Position { last, read })]).inspect_err(|_| {
             self.collection.elements.remove_range(0, is_new.into(), self.memory);
         })?;
+        self.collection.group_count = match self.collection.group_count {
+            Some(count) => Some(count + 1),
+            None => self.count_few_groups(),
+        };
         self.reply.word("OK");
         Ok(())
+    }
+
+    /// Counts the groups, if that takes no time.
+    fn count_few_groups(&self) -> Option<u32> {
+        let end = Some(self.entries().start).filter(|end| *end <= COUNTED_ROWS_MAX)?;
+        let (mut row, mut count) = (1, 0);
+        while row < end {
+            row = self.rows_of_group(self.row_at(row).0.group).end.max(row + 1);
+            count += 1;
+        }
+        Some(count)
     }
 
     fn rewind_group(&mut self) -> Outcome {
@@ -187,6 +205,7 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         let group = self.name()?;
         let rows = self.rows_of_group(group);
         self.expect_removal(rows.len())?;
+        self.collection.group_count = None;
         self.reply.integer((!rows.is_empty()).into());
         self.remove(Removal::Span(rows))
     }

@@ -157,12 +157,16 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     /// XINFO STREAM.
     pub(super) fn describe_stream(&mut self) -> Outcome {
         let Some(option) = self.option() else {
-            let count = self.walk_rows(1..self.entries().start, |run, row| {
-                run.progress.tally += 1;
-                run.rows_of_group(run.row_at(row).0.group).end
-            })?;
+            let count = match self.collection.group_count {
+                Some(count) => count,
+                None => self.walk_rows(1..self.entries().start, |run, row| {
+                    run.progress.tally += 1;
+                    run.rows_of_group(run.row_at(row).0.group).end
+                })? as u32,
+            };
+            self.collection.group_count = Some(count);
             self.begin_description(3);
-            self.write_number("groups", count as i64);
+            self.write_number("groups", count.into());
             for (field, index) in
                 [("first-entry", self.entries().next()), ("last-entry", self.entries().next_back())]
             {

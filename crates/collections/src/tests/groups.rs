@@ -105,3 +105,19 @@ fn ids_are_not_checked_without_a_stream_or_a_group() {
         (XDel, "bad", &invalid),
     ]);
 }
+
+#[test]
+fn the_number_of_groups_follows_creation_and_destruction() {
+    let mut bench = stream();
+    let mut assert_groups = |function, arguments: &str, count: usize| {
+        bench.ask(function, arguments);
+        let reply = bench.ask(XInfoStream, "1");
+        assert!(reply.contains(&format!(" groups :{count} ")), "{arguments}: {reply}");
+    };
+    (2..400).for_each(|count| assert_groups(XGroupCreate, &format!("1 group{count} 0"), count));
+    assert_groups(XGroupCreate, "1 group 0", 399);
+    assert_groups(XReadGroup, "2 group consumer 200 >", 399);
+    assert_groups(XGroupDestroy, "3 missing", 399);
+    assert_groups(XGroupDestroy, "3 group", 398);
+    assert_groups(XGroupCreate, "4 group 0", 399);
+}
