@@ -289,13 +289,19 @@ impl Allocator {
         }
         let Some(victim) = self.victim(class, now, keys.items) else { return false };
         if is_live_collection(&victim, now, keys.items) {
-            // The attempt can move items, so the victim is chosen again.
+            let hash = keys.items.hash_of(&victim);
             if self.grow_class(class, AtStake::Collection, budget, now, keys) {
                 return true;
             }
-            if !self.evict_to_move(class, now, keys) {
-                return false;
-            }
+            // The attempt may have moved or evicted the victim.
+            let stays =
+                keys.items.index().entry_of(keys.items.memory(), hash, victim.item).is_some();
+            let victim = match stays {
+                true => Some(Head::read(keys.items.memory(), victim.item)),
+                false => self.victim(class, now, keys.items),
+            };
+            let Some(victim) = victim else { return false };
+            self.evict_sparing_new(victim, class, now, keys);
         } else {
             self.evict(&victim, now, keys);
         }
@@ -561,9 +567,20 @@ impl Allocator {
         self.drain = None;
     }
 
-    /// Evicts the victim of `class`, but takes an older item in place of a new long value.
+    /// Evicts an item of `class`. False if none is evictable.
     fn evict_to_move(&mut self, class: u8, now: Instant, keys: &mut Keyspace<'_>) -> bool {
-        let Some(mut victim) = self.victim(class, now, keys.items) else { return false };
+        let victim = self.victim(class, now, keys.items);
+        victim.map(|victim| self.evict_sparing_new(victim, class, now, keys)).is_some()
+    }
+
+    /// Evicts the `victim` of `class`, but takes an older item in place of a new long value.
+    fn evict_sparing_new(
+        &mut self,
+        mut victim: Head,
+        class: u8,
+        now: Instant,
+        keys: &mut Keyspace<'_>,
+    ) {
         if is_new(&victim, now, keys.items) {
             let view = keys.items.view(now);
             for chunk in sample_chunks(class, keys.items) {
@@ -575,7 +592,6 @@ impl Allocator {
             }
         }
         self.evict(&victim, now, keys);
-        true
     }
 
     /// Empties one chunk of the draining page.

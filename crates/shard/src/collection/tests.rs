@@ -381,3 +381,19 @@ fn a_string_replaces_a_list_that_has_all_the_memory() {
     assert!(bench.execute("key", Operation::Store(store)).starts_with("Stored"));
     bench.shard.check_invariants();
 }
+
+#[test]
+fn large_collections_are_evicted_in_the_order_of_the_policy() {
+    let mut bench = Bench::new(Eviction::Lru, 8 << 20);
+    let (element, count) = ("e".repeat(100), 1500);
+    for key in 0..count {
+        bench.ask(&key.to_string(), KeyCommand::RPush, &[element.as_str(); 100]);
+        bench.now = bench.now.after(Duration::from_secs(1));
+    }
+    let inspect = Operation::Get(Get::INSPECT);
+    let kept =
+        Vec::from_iter((0..count).filter(|it| bench.execute(&it.to_string(), inspect) != "Miss"));
+    // The sweep takes one of the oldest items of a class, not always the oldest.
+    let overdue = kept.iter().filter(|key| **key < count - kept.len()).count();
+    assert!(overdue * 10 < kept.len(), "{overdue} of {} should have gone first", kept.len());
+}
