@@ -116,6 +116,13 @@ pub(super) const fn stamp(now: Instant) -> u32 {
     (now.as_millis() >> 3) as u32
 }
 
+/// The access time of an item that has been idle for this long at `now`.
+pub(super) fn stamp_idle(now: Instant, seconds: u64) -> u32 {
+    /// Half of what an access time can hold.
+    const IDLE_SECONDS_MAX: u64 = 180 * 86_400;
+    stamp(now).wrapping_sub(seconds.min(IDLE_SECONDS_MAX) as u32 * 125)
+}
+
 /// Whole seconds between two access times.
 #[inline]
 pub(super) const fn seconds_between(earlier: u32, later: u32) -> u32 {

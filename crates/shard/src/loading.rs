@@ -23,9 +23,6 @@ use ringlane_types::key::Databases;
 use ringlane_types::request::{Operation, Request, Response, Store, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
 
-/// Longest idle time that an item is given: half of what its access time can hold.
-const IDLE_SECONDS_MAX: u32 = 180 * 86_400;
-
 /// Records whose index buckets are prefetched together.
 const PREFETCHED: usize = 16;
 
@@ -255,7 +252,7 @@ impl Shard {
         };
         let typed = if saved.value_type == ValueType::String { 0 } else { BINARY_KEY };
         let marks = head.marks & EXTENSIONS | saved.marks & !EXTENSIONS | typed;
-        let used = item::stamp(now).wrapping_sub(saved.idle_seconds.min(IDLE_SECONDS_MAX) * 125);
+        let used = item::stamp_idle(now, saved.idle_seconds.into());
         let accessed =
             used & !self.items.frequency_mask() | head.accessed & self.items.frequency_mask();
         item::set_used(self.items.memory_mut(), head.item, accessed, marks);

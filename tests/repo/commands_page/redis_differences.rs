@@ -41,7 +41,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         Copy | MSetNx => "A cluster needs one tag.",
         Dump => "Ringlane's own format.",
         Restore | RestoreAsking => {
-            "Also Redis' format. `IDLETIME` counts up to a year and `FREQ` up to 31; a cluster ignores both."
+            "Also Redis' format. `IDLETIME` counts up to 180 days and `FREQ` up to 31; a cluster ignores both."
         }
         ObjectFreq => "0 to 31 with `--eviction lfu`, 0 to 3 with `s3fifo`, otherwise an error.",
         MemoryStats | ConfigGet | Info => "A subset of Redis' fields.",

@@ -197,17 +197,14 @@ impl Policy {
     /// The access time of a restored item. As in Redis, LFU takes only a frequency, and other
     /// policies only an idle time.
     pub(super) fn restored(&self, accessed: u32, usage: Usage, now: Instant) -> u32 {
-        /// Access times wrap after 397 days.
-        const IDLE_SECONDS_MAX: u64 = 365 * 24 * 3600;
         match (self, usage) {
             (Policy::Lfu(_), Usage::Frequency(level)) => {
                 frequency::with(now, u32::from(level).min(frequency::FREQUENCY_MASK))
             }
             (Policy::Lfu(_), Usage::IdleSeconds(_)) | (_, Usage::Frequency(_)) => accessed,
             (_, Usage::IdleSeconds(seconds)) => {
-                let idle_millis = 1000 * seconds.min(IDLE_SECONDS_MAX);
-                let used = Instant::from_millis(now.as_millis().saturating_sub(idle_millis));
-                item::stamp(used) & !self.frequency_mask() | accessed & self.frequency_mask()
+                item::stamp_idle(now, seconds) & !self.frequency_mask()
+                    | accessed & self.frequency_mask()
             }
         }
     }
