@@ -53,6 +53,20 @@ fn raised_thresholds_keep_the_order_of_longer_strings() {
 }
 
 #[test]
+fn no_threshold_keeps_more_than_the_limit_in_one_block() {
+    let mut hash = Bench::new(ValueType::Hash);
+    hash.thresholds = Thresholds { hash_entries: 9999, hash_value: 9999, ..Thresholds::default() };
+    let value = "v".repeat(8000);
+    let fitting = crate::thresholds::ORDERED_BYTES_MAX / value.len();
+    for (count, name) in names(fitting + 1, 8).iter().enumerate() {
+        assert!(count > fitting - 5 || hash.collection.block_count() <= 1);
+        assert_eq!(hash.ask(HSet, &format!("{name} {value}")), ":1");
+    }
+    assert!(hash.collection.block_count() > fitting / 2);
+    assert_eq!(hash.ask(HGet, "n0000007"), value);
+}
+
+#[test]
 fn a_hash_that_is_no_longer_small_gets_blocks_of_the_normal_size() {
     let (fields, value) = (names(513, 20), "v".repeat(40));
     let mut hash = hash_of(&fields[..512], &value);

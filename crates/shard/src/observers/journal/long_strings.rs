@@ -113,3 +113,43 @@ fn range_arguments(value: Value<'_>, range: Range<usize>) -> Vec<u8> {
     Arguments::push(&mut arguments, &bytes);
     arguments
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringlane_types::ValueType;
+    use ringlane_types::key::Database;
+
+    /// Logs a string with this deadline, which a change may have postponed. Returns the bytes.
+    fn logged(strings: &mut LongStrings, key: usize, former: Option<u64>, millis: u64) -> usize {
+        let (deadline, mut out) = (Deadline::from_millis(millis), Vec::new());
+        let (value_type, marks, flags, token) = (ValueType::String, 0, 0, None);
+        let string = LongString {
+            key: Key { database: Database::FIRST, bytes: b"key" },
+            hash: KeyHash::from_bits(key as u64),
+            item: JournalItem {
+                is_first: true,
+                value_type,
+                marks,
+                flags,
+                version: 1,
+                deadline,
+                token,
+            },
+            value: Value::Whole(&[0; LONG_BYTES]),
+        };
+        let change =
+            |it| PartialChange { version: 1, deadline: Deadline::from_millis(it), written: 0..0 };
+        strings.put(string, former.map(change), false, &mut out);
+        out.len()
+    }
+
+    #[test]
+    fn beyond_the_limit_a_postponed_deadline_logs_the_whole_string() {
+        let strings = &mut LongStrings::default();
+        (0..=POSTPONABLE_MAX).for_each(|key| _ = logged(strings, key, None, 1000));
+        assert!(logged(strings, POSTPONABLE_MAX - 1, Some(1000), 2000) < 100);
+        assert!(logged(strings, POSTPONABLE_MAX, Some(1000), 2000) > LONG_BYTES);
+        assert_eq!(strings.postponable.len(), POSTPONABLE_MAX);
+    }
+}
