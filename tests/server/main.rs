@@ -39,6 +39,7 @@ mod panics;
 mod pinned_databases;
 mod redis_command_list;
 mod redis_protocol;
+mod renaming;
 mod rollback;
 mod scripting;
 mod seccomp;

@@ -81,7 +81,7 @@ fn two_growing_queues_displace_idle_keys_and_not_each_other() {
 }
 
 #[test]
-fn neither_a_lower_limit_nor_a_hopeless_rename_evicts_what_is_in_use() {
+fn neither_a_lower_limit_nor_a_hopeless_copy_evicts_what_is_in_use() {
     let server = start(&["--eviction", "lru"]);
     let (client, value) = (&mut server.connect(), "v".repeat(5000));
     (0..10_000).for_each(|it| _ = ask(client, &["SET", &format!("{{idle}}{it}"), &value]));
@@ -93,7 +93,7 @@ fn neither_a_lower_limit_nor_a_hopeless_rename_evicts_what_is_in_use() {
         assert_eq!(run(client, "LINDEX list 0").len(), 1000);
         info(client, "used_memory") <= 88 << 20
     });
-    assert!(run(client, "RENAME list other").starts_with("-OOM"));
+    assert!(run(client, "COPY list other").starts_with("-OOM"));
     assert!(run(client, "DBSIZE")[1..].parse::<u32>().unwrap() > 2000);
     assert_eq!(run(client, "LLEN list"), ":50000");
 }

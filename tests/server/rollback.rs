@@ -29,7 +29,7 @@ fn elements(numbers: std::ops::Range<usize>) -> String {
     Vec::from_iter(numbers.map(|number| format!("{number:05}").repeat(200))).join(" ")
 }
 
-fn push(client: &mut Client, key: &str, length: usize) {
+pub fn push(client: &mut Client, key: &str, length: usize) {
     for first in (0..length).step_by(100) {
         count(client, &format!("RPUSH {key} {}", elements(first..first + 100)));
     }
@@ -65,11 +65,15 @@ fn a_long_list_is_returned_before_it_is_deleted() {
 
 #[test]
 fn a_refused_command_neither_evicts_nor_changes_its_own_keys() {
-    let server = start(&["-m", "18"]);
+    // With a log, RENAME copies its value.
+    let directory = scratch_dir("refused-rename");
+    let server = start(&["-m", "18", "--log-dir", directory.to_str().expect("UTF-8")]);
     let client = &mut server.connect();
     push(client, "{feed}new", 10_000);
     assert!(run(client, "RENAME {feed}new {feed}live").starts_with("-OOM"));
     assert_eq!(exec(client, "LLEN {feed}new; EXISTS {feed}live"), ":10000 :0");
+    let server = start(&["-m", "18"]);
+    let client = &mut server.connect();
     for (add, size) in [("HSET", "HLEN"), ("SADD", "SCARD")] {
         for eviction in ["allkeys-lru", "noeviction"] {
             run(client, "FLUSHALL");
@@ -128,9 +132,7 @@ fn a_full_node_loses_no_job() {
     assert_eq!(left + reserved + count(client, "LLEN {q}moved"), jobs);
     run(client, "SMOVE {q}set {q}other a");
     assert_eq!(count(client, "SCARD {q}set") + count(client, "SCARD {q}other"), 2);
-    for command in
-        ["COPY {q}jobs {q}old REPLACE", "SORT {q}jobs ALPHA STORE {q}old", "RENAME {q}jobs {q}old"]
-    {
+    for command in ["COPY {q}jobs {q}old REPLACE", "SORT {q}jobs ALPHA STORE {q}old"] {
         assert!(run(client, command).starts_with("-OOM"), "{command}");
         assert_eq!(exec(client, "GET {q}old; LLEN {q}jobs"), format!("kept :{left}"), "{command}");
     }
@@ -139,6 +141,9 @@ fn a_full_node_loses_no_job() {
         assert!(reply.starts_with("-OOM"), "{reply}");
         assert_eq!(count(client, &format!("EXISTS {tag}")), 0);
     }
+    let name = format!("{{q}}{}", "n".repeat(200));
+    assert_eq!(run(client, &format!("RENAME {{q}}jobs {name}")), "+OK");
+    assert_eq!(count(client, &format!("LLEN {name}")), left);
 }
 
 fn contents(client: &mut Client) -> Vec<String> {

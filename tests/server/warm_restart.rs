@@ -331,3 +331,21 @@ fn function_libraries_survive_a_crash_with_the_items() {
         assert!(ask(&mut home.start(flags).connect(), &["FCALL", "f", "0"]).starts_with("-ERR"));
     }
 }
+
+#[test]
+fn values_that_were_renamed_in_place_survive_a_crash() {
+    let (home, long) = (Home::new("renamed"), "n".repeat(300));
+    let rename_all = |server: &Server, command: &str| {
+        for key in ["{a}list", "{a}ranks", "{a}text"] {
+            converse(server, &[(&command.replace('%', &long).replace('#', key), "+OK")]);
+        }
+    };
+    let server = home.start(&[]);
+    crate::renaming::fill(&mut server.connect());
+    let before = crate::renaming::contents(&mut server.connect());
+    rename_all(&server, "RENAME # #%");
+    home.kill(server);
+    let server = home.start(&[]);
+    rename_all(&server, "RENAME #% #");
+    assert!(crate::renaming::contents(&mut server.connect()) == before);
+}

@@ -164,6 +164,7 @@ impl Router {
             default_ttl: self.config.default_ttl,
             hash_seed: self.config.hash_seed,
             core_count: self.config.core_count,
+            pinned: Some(self.pinned),
             orders_events: self.orders_events,
         }
     }

@@ -196,6 +196,9 @@ pub fn run(
         KeyCommand::PfAdd => hyperloglog::add(arguments, item, context, value, &mut reply),
         KeyCommand::PfCount => hyperloglog::count(item, counts, read_bytes, &mut reply),
         KeyCommand::CopyOut | KeyCommand::CopyIn => unreachable!("only a shard has collections"),
+        KeyCommand::PrepareRename | KeyCommand::RenameFrom | KeyCommand::RenameTo => {
+            Err("ERR only a standalone shard renames items")
+        }
         KeyCommand::Lease | KeyCommand::Fill | KeyCommand::Report => {
             Err("ERR no prefix of --backed applies")
         }

@@ -1,7 +1,8 @@
 //! Stores a value of any type and size under a key: another key's value (RENAME, RENAMENX, COPY,
 //! MOVE), or a dump (RESTORE, unless one request can store it).
 //!
-//! A string or a small collection is read and stored in one request each. A large collection is
+//! A long value that moves within a standalone shard only gets another key, if the shard agrees. Otherwise
+//! a string or a small collection is read and stored in one request each. A large collection is
 //! stored in pieces: of its blocks on a standalone node, and of its elements in a cluster, after the
 //! target's old value has been deleted. A dump is validated first, so
 //! a dump that cannot be stored removes nothing. A dump of Redis is decoded before that, in
@@ -30,6 +31,8 @@ const PIECE_BYTES: usize = 16 << 10;
 
 /// Copies of a string that exist at a time: in the response, in the program and in the store.
 const STRING_COPIES: usize = 3;
+/// The length above which a string is not copied if it can be renamed in place.
+const COPIED_STRING_BYTES_MAX: usize = 8 << 10;
 /// The cost of decoding one slice of a dump of Redis, in requests.
 const DECODING_COST: u32 = 64;
 /// The factor by which the capacity grows when such a dump does not fit.
@@ -48,6 +51,10 @@ enum Stage {
     ReadString,
     /// The string has this length, for which the program needs more capacity.
     Grow(usize),
+    /// The steps of a renaming in place. The last one has the number that the one before returns.
+    PrepareRename,
+    RenameFrom,
+    RenameTo(i64),
     /// The source's value if it is a small collection, or its first blocks.
     CopyOut,
     /// Its further blocks.
@@ -89,6 +96,8 @@ enum Form {
     /// The results of [`KeyCommand::CopyOut`].
     Packed,
     Pieces,
+    /// The source's item itself.
+    InPlace,
 }
 
 /// Stores a value under a key.
@@ -99,6 +108,8 @@ pub(crate) struct Copying {
     source: Option<KeyBuf>,
     target: (Vec<u8>, Option<Database>),
     moves: bool,
+    /// Whether the value may be renamed in place; `None` until the program runs.
+    may_stay: Option<bool>,
     /// Whether there is a [`Stage::Announce`].
     announces: bool,
     replaces: bool,
@@ -178,6 +189,7 @@ impl Copying {
             source: None,
             target,
             moves: false,
+            may_stay: None,
             announces: false,
             replaces: false,
             event,
@@ -219,12 +231,33 @@ impl Copying {
             false => Stage::Target,
             // A key that is renamed to itself does not change: it may be watched.
             true if self.source.as_ref().is_some_and(is_target) => self.end(OK),
+            // A target that cannot be used must be found out before the source is removed.
+            true if matches!(self.form, Form::InPlace) => Stage::Target,
             true => self.first_write(),
         }
     }
 
     fn first_write(&self) -> Stage {
-        if matches!(self.form, Form::Pieces) { Stage::Clear } else { Stage::StoreWhole }
+        match self.form {
+            Form::Pieces => Stage::Clear,
+            Form::InPlace if self.announces => Stage::Clear,
+            Form::InPlace => Stage::RenameFrom,
+            Form::String(_) | Form::Packed => Stage::StoreWhole,
+        }
+    }
+
+    /// Whether the source and the target are in one standalone shard.
+    fn is_within_shard(&self, context: &ProgramContext) -> bool {
+        let (Some(source), (bytes, Some(database))) = (&self.source, &self.target) else {
+            return false;
+        };
+        context.share_shard(source.get(), Key { database: *database, bytes })
+    }
+
+    /// Starts again with a copy, because the shard does not rename the value in place.
+    fn copy_instead(&mut self) -> Stage {
+        (self.may_stay, self.form) = (Some(false), Form::Pieces);
+        Stage::ReadString
     }
 
     /// The request that stores a string or a small collection.
@@ -241,6 +274,7 @@ impl Copying {
         let says_ok = self.source.is_none() || self.moves && self.replaces;
         let done = self.end(if says_ok { OK } else { b":1\r\n" });
         match self.moves {
+            true if matches!(self.form, Form::InPlace) => done,
             true => Stage::RemoveSource,
             false if self.usage.is_empty() => done,
             false => Stage::Usage,
@@ -352,6 +386,12 @@ impl Copying {
     fn after_data(&mut self, mut data: EncodedResp<'_>) -> Stage {
         let evicted = |this: &mut Self| this.respond(&Response::OutOfMemory, Stage::Abandon);
         match (self.stage, { data }.next()) {
+            (Stage::PrepareRename, Some(DataItem::Integer(_))) => {
+                self.form = Form::InPlace;
+                self.after_source()
+            }
+            (Stage::RenameFrom, Some(DataItem::Integer(number))) => Stage::RenameTo(number),
+            (Stage::PrepareRename | Stage::RenameFrom, _) => self.copy_instead(),
             (Stage::CopyOut, Some(DataItem::Bytes(copy))) => {
                 self.take_blocks(copy, data);
                 self.form = Form::Packed;
@@ -402,12 +442,18 @@ impl Program for Copying {
         self.has_default_ttl = context.default_ttl.is_some();
         if stage == Stage::ReadString {
             self.announces = self.moves && context.orders_events;
+            self.may_stay =
+                self.may_stay.or_else(|| Some(self.moves && self.is_within_shard(context)));
         }
         self.arguments.clear();
         let number = match stage {
-            Stage::Read | Stage::CopyOut | Stage::ReadBlocks => self.next.map(|index| index as u64),
+            Stage::Read | Stage::CopyOut | Stage::ReadBlocks => self.next.map(|index| index as i64),
             Stage::Count => Some(u32::MAX.into()),
-            Stage::Deadline | Stage::Announce => Some(deadline.as_millis().min(i64::MAX as u64)),
+            Stage::Deadline | Stage::Announce => {
+                Some(deadline.as_millis().min(i64::MAX as u64) as i64)
+            }
+            Stage::PrepareRename | Stage::RenameFrom => Some(self.target.0.len() as i64),
+            Stage::RenameTo(number) => Some(number),
             _ => None,
         };
         if let Some(number) = number {
@@ -423,6 +469,9 @@ impl Program for Copying {
             Stage::Usage => call(KeyCommand::Object, &self.usage),
             Stage::ReadString => {
                 let reply_limit = match context.capacity < context.capacity_max {
+                    _ if self.may_stay == Some(true) => ReplyLimit::of(
+                        COPIED_STRING_BYTES_MAX.min(context.capacity / STRING_COPIES),
+                    ),
                     true => ReplyLimit::of(context.capacity / STRING_COPIES),
                     false => ReplyLimit::FULL,
                 };
@@ -432,6 +481,9 @@ impl Program for Copying {
                 self.stage = Stage::ReadString;
                 return ProgramStep::NeedsCapacity(context.capacity_max.min(STRING_COPIES * bytes));
             }
+            Stage::PrepareRename => call(KeyCommand::PrepareRename, &self.arguments),
+            Stage::RenameFrom => call(KeyCommand::RenameFrom, &self.arguments),
+            Stage::RenameTo(_) => call(KeyCommand::RenameTo, &self.arguments),
             Stage::CopyOut | Stage::ReadBlocks => call(KeyCommand::CopyOut, &self.arguments),
             Stage::StoreWhole | Stage::AddBlocks => self.store_whole(),
             Stage::Clear | Stage::RemoveSource | Stage::Abandon => {
@@ -453,12 +505,17 @@ impl Program for Copying {
             Stage::Add if self.count > 0 => EventOverride::Not,
             Stage::Add | Stage::StoreWhole if self.announces => EventOverride::Only(KeyEvent::New),
             Stage::Add | Stage::StoreWhole | Stage::RemoveSource => EventOverride::As(self.event),
-            Stage::Announce => EventOverride::Only(self.event),
+            Stage::Clear if matches!(self.form, Form::InPlace) => {
+                EventOverride::Only(KeyEvent::New)
+            }
+            Stage::RenameFrom => EventOverride::As(self.event),
+            Stage::Announce | Stage::RenameTo(_) => EventOverride::Only(self.event),
             Stage::Abandon => EventOverride::AsUsual,
             _ => EventOverride::Not,
         };
         let is_source = matches!(stage, Stage::ReadString | Stage::CopyOut | Stage::Source)
-            || matches!(stage, Stage::Type | Stage::Read | Stage::ReadBlocks | Stage::RemoveSource);
+            || matches!(stage, Stage::Type | Stage::Read | Stage::ReadBlocks | Stage::RemoveSource)
+            || matches!(stage, Stage::PrepareRename | Stage::RenameFrom);
         let (key, database) = match self.source.as_ref().filter(|_| is_source).map(KeyBuf::get) {
             Some(Key { database, bytes }) => (bytes, Some(database)),
             None => (&self.target.0[..], self.target.1),
@@ -478,16 +535,22 @@ impl Program for Copying {
                 None => b"-BUSYKEY Target key name already exists.\r\n",
             }),
             (Stage::Target, Response::Hit(_) | Response::Miss) => match self.form {
-                Form::Pieces if self.source.is_some() => Stage::Clear,
+                _ if self.source.is_some() => self.first_write(),
                 Form::Pieces if self.value_type == ValueType::String => Stage::Decode,
                 Form::Pieces => Stage::Check(0),
-                Form::String(_) | Form::Packed => Stage::StoreWhole,
+                _ => Stage::StoreWhole,
             },
             (Stage::ReadString, Response::Hit(hit)) => {
                 (self.strings, self.deadline) = (hit.value.to_vec(), hit.deadline);
                 self.form = Form::String(hit.flags);
                 self.after_source()
             }
+            (Stage::ReadString, Response::WrongType | Response::ReplyTooLarge { .. })
+                if self.may_stay == Some(true) =>
+            {
+                Stage::PrepareRename
+            }
+            (Stage::RenameTo(_), Response::Stored { .. }) => self.stored(),
             (Stage::ReadString, Response::WrongType) => Stage::CopyOut,
             (Stage::ReadString, Response::ReplyTooLarge { value_bytes, .. }) => {
                 Stage::Grow(value_bytes as usize)
@@ -504,18 +567,18 @@ impl Program for Copying {
                     && self.source.is_some();
                 if is_persistent && self.has_default_ttl { Stage::Deadline } else { self.stored() }
             }
-            (Stage::Clear, Response::Deleted | Response::NotFound) => {
-                if self.source.is_some() {
-                    Stage::Read
-                } else {
-                    Stage::Add
-                }
-            }
+            (Stage::Clear, Response::Deleted | Response::NotFound) => match self.form {
+                Form::InPlace => Stage::RenameFrom,
+                _ if self.source.is_some() => Stage::Read,
+                _ => Stage::Add,
+            },
             (Stage::RemoveSource, Response::Deleted) if self.announces => Stage::Announce,
             (Stage::RemoveSource, Response::Deleted | Response::NotFound)
             | (Stage::Announce | Stage::Usage | Stage::Abandon, _) => Stage::Done,
             (
-                Stage::CopyOut
+                Stage::PrepareRename
+                | Stage::RenameFrom
+                | Stage::CopyOut
                 | Stage::Type
                 | Stage::Measure(_)
                 | Stage::Read

@@ -60,6 +60,7 @@ mod prefetch;
 mod record;
 mod region;
 mod removal;
+mod renaming;
 mod replaying;
 mod restart_metadata;
 mod slab;

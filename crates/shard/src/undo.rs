@@ -7,7 +7,7 @@
 //! The caller keeps other requests away from these keys, so several transactions can be open at
 //! once. `withheld` keeps the write-ahead log consistent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use crate::allocator::Allocator;
@@ -15,6 +15,7 @@ use crate::allocator::compaction::Overdraft;
 use crate::collection::field_expiry::FieldExpiry;
 use crate::item::{self, HAS_TTL, Head};
 use crate::items::Items;
+use crate::items::linking::RemovalReason;
 use crate::keyspace::{Keyspace, naming};
 use crate::observers::Observers;
 use ringlane_types::Budget;
@@ -59,6 +60,8 @@ impl UndoLog {
 #[derive(Default)]
 pub(crate) struct Undo {
     entries: BTreeMap<u64, Box<Entry>>,
+    /// The old items of entries that have been [renamed](crate::renaming) since.
+    renamed: BTreeSet<u32>,
     bytes: usize,
     /// Replaces the limit that follows from the memory.
     pub(super) bytes_max: Option<usize>,
@@ -69,6 +72,8 @@ struct Entry {
     previous: Option<KeyHash>,
     /// `None` if the key did not exist.
     old: Option<OldItem>,
+    /// An item on its way from this key to another, and its deadline. It has a pin of its own.
+    leaving: Option<(ItemRef, Deadline)>,
     /// A commit has paused at this key.
     is_committing: bool,
     bytes: usize,
@@ -86,6 +91,12 @@ enum OldValue {
     Packed(Vec<u8>),
     /// A large collection.
     Blocks,
+}
+
+impl Entry {
+    fn is_old(&self, item: ItemRef) -> bool {
+        self.old.as_ref().is_some_and(|old| old.head.item == item)
+    }
 }
 
 impl Undo {
@@ -125,11 +136,39 @@ impl Undo {
             key: request.key.into(),
             previous: log.last.replace(request.hash),
             old,
+            leaving: None,
             is_committing: false,
             bytes: ENTRY_BYTES + request.key.len() + copied,
         };
         self.bytes += entry.bytes;
         self.entries.insert(request.hash.to_bits(), Box::new(entry));
+    }
+
+    /// Whether an entry has pinned `item`, which is stored under the key `hash`.
+    pub(crate) fn has_pinned(&self, hash: KeyHash, item: ItemRef) -> bool {
+        self.renamed.contains(&item.0)
+            || self.entries.get(&hash.to_bits()).is_some_and(|entry| entry.is_old(item))
+    }
+
+    /// Pins the item of the key `hash` until [`Undo::take_renamed`]. `None` if the key has no entry.
+    pub(crate) fn hold_for_rename(
+        &mut self,
+        hash: KeyHash,
+        head: &Head,
+        items: &mut Items,
+    ) -> Option<()> {
+        let entry = self.entries.get_mut(&hash.to_bits()).filter(|it| it.leaving.is_none())?;
+        items.pin_exempt(head.item);
+        entry.leaving = Some((head.item, items.deadline_of(head)));
+        if entry.is_old(head.item) {
+            self.renamed.insert(head.item.0);
+        }
+        Some(())
+    }
+
+    /// The item that is leaving the key `hash`, and its deadline. The caller unpins the item.
+    pub(crate) fn take_renamed(&mut self, hash: KeyHash) -> Option<(ItemRef, Deadline)> {
+        self.entries.get_mut(&hash.to_bits())?.leaving.take()
     }
 
     /// Saves a range of a pinned string. Returns whether the range may be overwritten in place.
@@ -216,7 +255,14 @@ impl Undo {
             };
             assert!(!entry.is_committing, "a commit is final");
             let before = keys.observers.journal_position(keys.items, keys.versions);
-            keys.changing(|keys| restore_key(hash, &entry, now, allocator, expiry, keys));
+            keys.changing(|keys| {
+                if let Some(old) = &entry.old
+                    && self.renamed.contains(&old.head.item.0)
+                {
+                    restore_name(&naming((&entry.key, hash)), old.head.item, keys);
+                }
+                restore_key(hash, &entry, now, allocator, expiry, keys);
+            });
             let logged = keys.observers.journal_position(keys.items, keys.versions) - before;
             budget.spend(2 + (logged / LOGGED_BYTES_PER_KEY) as u32);
             log.last = self.close_entry(&entry, keys.items, keys.observers);
@@ -269,7 +315,11 @@ impl Undo {
         items: &mut Items,
         observers: &mut Observers,
     ) -> Option<KeyHash> {
+        if let Some((item, _)) = entry.leaving {
+            items.changing(|items| items.unpin(item, observers));
+        }
         if let Some(old) = &entry.old {
+            self.renamed.remove(&old.head.item.0);
             items.changing(|items| items.unpin(old.head.item, observers));
         }
         self.bytes -= entry.bytes;
@@ -296,6 +346,18 @@ fn save_item(request: &Request<'_>, head: Head, keys: &mut Keyspace<'_>) -> OldI
         OldValue::Packed(keys.items.value_of(&head).to_vec())
     };
     OldItem { head, deadline: keys.items.deadline_of(&head), value }
+}
+
+/// Gives a renamed item its former key, which `request` names. Its latest key is restored too, before
+/// or after this.
+fn restore_name(request: &Request<'_>, item: ItemRef, keys: &mut Keyspace<'_>) {
+    let head = Head::read(keys.items.memory(), item);
+    if head.full_key(keys.items.memory()) != request.full_key() {
+        if !keys.items.pins().is_dead(item) {
+            keys.items.remove(&head, RemovalReason::Removed, keys.observers);
+        }
+        keys.items.rewrite_key(item, request.full_key());
+    }
 }
 
 fn restore_key(

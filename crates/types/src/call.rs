@@ -476,6 +476,12 @@ functions! {
     PfAdd = 192, Write;
     /// Returns about how many different elements a HyperLogLog has seen.
     PfCount = 193, Read;
+    /// Replies 1 if an item can take a key of the given length without a copy of its value.
+    PrepareRename = 194, Read;
+    /// Removes such an item from its key, and replies with a number for `RenameTo`.
+    RenameFrom = 195, Write, FREES;
+    /// Stores the item that `RenameFrom` has removed, in the same transaction and shard.
+    RenameTo = 196, Write, FREES;
     /// Runs a [program](crate::program::ProgramCall::of_step), as a step of a transaction in a cluster.
     Program = 200, Write;
     /// Runs a script or function, as a step of a transaction in a cluster.

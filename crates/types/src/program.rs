@@ -13,7 +13,8 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use crate::channel::Publication;
-use crate::key::Database;
+use crate::hash::core_of;
+use crate::key::{Database, Databases, Key};
 use crate::key_event::KeyEvent;
 use crate::request::{Operation, Response};
 use crate::time::Instant;
@@ -81,8 +82,21 @@ pub struct ProgramContext {
     pub hash_seed: u64,
     /// The number of cores.
     pub core_count: u32,
+    /// The databases that are kept whole on one core; `None` in a cluster.
+    pub pinned: Option<Databases>,
     /// Whether subscribers get keyspace notifications in the order of the program's requests.
     pub orders_events: bool,
+}
+
+impl ProgramContext {
+    /// Whether two keys are in one shard of a standalone node.
+    pub fn share_shard(&self, one: Key<'_>, other: Key<'_>) -> bool {
+        self.pinned.is_some_and(|pinned| {
+            let core =
+                |key: Key<'_>| core_of(key.placed_as(pinned), self.hash_seed, self.core_count);
+            core(one) == core(other)
+        })
+    }
 }
 
 /// What must be known of a program before it runs.

@@ -78,6 +78,7 @@ impl Bench {
             default_ttl: None,
             hash_seed,
             core_count,
+            pinned: None,
             orders_events: false,
         };
         let (staging, mut has_changed) = (call.staging(), false);

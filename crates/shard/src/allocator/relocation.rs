@@ -1,5 +1,5 @@
 //! Chooses a new slab chunk for a live item that must move: during compaction, or because the
-//! item's first TTL needs more space.
+//! item's first TTL or its new key needs more space.
 //!
 //! Callers must not move an item that is being sent (pinned), received (staged) or operated on
 //! (guarded). `EvictionView::chunk_state` excludes those items.
@@ -92,6 +92,21 @@ impl Allocator {
             }
         }
         Some(new)
+    }
+
+    /// Moves an item that is not pinned to a chunk of at least `bytes`. False without memory.
+    pub(crate) fn widen(
+        &mut self,
+        head: &Head,
+        bytes: usize,
+        now: Instant,
+        keys: &mut Keyspace<'_>,
+    ) -> bool {
+        keys.items.guard(head);
+        let chunk = self.allocate_chunk(keys.items.slab().class_for(bytes), now, keys);
+        keys.items.unguard(head);
+        let head = Head::read(keys.items.memory(), head.item);
+        chunk.map(|to| self.move_chunk(head.item, to, &head, keys.items, keys.observers)).is_some()
     }
 
     /// Moves a chunk of the item `head` to the allocated chunk `to`, and frees it.

@@ -109,7 +109,7 @@ impl Collections {
     }
 
     /// Records that a key has received elements, if clients are blocked on it.
-    pub(super) fn record_filled(&mut self, request: &Request<'_>) {
+    pub(crate) fn record_filled(&mut self, request: &Request<'_>) {
         use KeyCommand::*;
         let only_delivers = matches!(request.operation, Operation::Call(call)
             if matches!(call.function, XReadGroup | XAck | XClaim | XAutoClaim));

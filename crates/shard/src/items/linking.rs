@@ -4,6 +4,7 @@ use super::Items;
 use crate::counters::Counters;
 use crate::index::Entry;
 use crate::item::{self, EXTENDED, HAS_TTL, Head, NO_CHAIN, Shape};
+use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::request::{ItemRef, Request, Staged};
@@ -181,6 +182,44 @@ impl Items {
             self.wheel.unlink(self.slab.memory_mut(), head.item);
         }
         self.account_out(head);
+    }
+
+    /// Gives another key to a chained item that has been removed and is still pinned. The key must fit
+    /// into its chunk.
+    pub(crate) fn rewrite_key(&mut self, item: ItemRef, key: Key<'_>) {
+        assert!(self.pins.is_dead(item), "the index finds an item by its key");
+        let memory = self.slab.memory();
+        let head = Head::read(memory, item);
+        let (value_type, old) = (head.value_type(memory), head.shape(memory));
+        let extended = match value_type {
+            ValueType::String => item::extended_mark(key.database, key.len()),
+            _ => EXTENDED,
+        };
+        let extensions = old.extensions & !EXTENDED | extended;
+        let shape = Shape { key_bytes: key.len(), extensions, ..old };
+        assert!(shape.chunk_bytes() <= self.slab.chunk_bytes_of(item), "the key fits");
+        assert!(shape.has(HAS_TTL), "a chained item has a TTL block");
+        let chain = head.chain(memory).expect("its value is elsewhere");
+        let (flags, code) = (head.flags(memory), head.deadline_code(memory));
+        let Head { version, accessed, marks, .. } = head;
+        let (memory, epoch) = (self.slab.memory_mut(), self.flush.epoch);
+        shape.write(
+            memory,
+            item,
+            version,
+            accessed,
+            shape.key_len(),
+            marks,
+            epoch,
+            flags,
+            code,
+            chain,
+        );
+        let at = item::offset(item) + shape.key_offset();
+        memory[at..at + key.len()].copy_from_slice(key.bytes);
+        if shape.has(EXTENDED) {
+            item::write_typed(memory, at, key, value_type);
+        }
     }
 
     /// Links a removed but still pinned item to its key again. The index must have capacity.

@@ -6,8 +6,9 @@ use crate::{Eviction, Shard, ShardConfig};
 use ringlane_types::Budget;
 use ringlane_types::call::KeyCommand::{self, *};
 use ringlane_types::call::{Arguments, Call};
+use ringlane_types::data::DataItem;
 use ringlane_types::hash::HashSecret;
-use ringlane_types::request::{Delete, Get, Operation, Store, StoreMode};
+use ringlane_types::request::{Delete, Get, Operation, Response, Store, StoreMode};
 
 const NOW: Instant = Instant::from_millis(1_700_000_000_000);
 const KEYS: [&str; 6] = ["list0", "hash0", "text0", "list1", "hash1", "text1"];
@@ -191,4 +192,115 @@ fn undo_data_has_a_limit_and_a_stopped_shard_rolls_it_back() {
     node.shard.roll_back_all(NOW);
     assert_eq!(state(&node.shard, "list0"), None);
     node.assert_recoverable();
+}
+
+impl Node {
+    /// A node without a log, which can rename items in place.
+    fn unlogged(random: u64) -> Self {
+        Self { shard: shard(), log: Vec::new(), snapshot: Vec::new(), random }
+    }
+
+    /// Executes a step of a renaming, and returns the number in its reply.
+    fn step(
+        &mut self,
+        undo: &mut UndoLog,
+        key: &str,
+        step: KeyCommand,
+        number: i64,
+    ) -> Option<i64> {
+        let mut list = Vec::new();
+        Arguments::push(&mut list, number.to_string().as_bytes());
+        let operation = Operation::Call(Call::new(step, Arguments(&list)));
+        let request =
+            Request { key: key.as_bytes(), hash: self.shard.hash_key(key.as_bytes()), operation };
+        if operation.may_change() {
+            self.shard.save_for_undo(undo, &request, NOW);
+        }
+        match self.shard.execute(&request, NOW) {
+            Response::Data(mut reply) => match reply.next() {
+                Some(DataItem::Integer(number)) => Some(number),
+                _ => None,
+            },
+            Response::Stored { .. } => Some(0),
+            _ => None,
+        }
+    }
+
+    /// Returns false if the shard declines.
+    fn rename(&mut self, undo: &mut UndoLog, from: &str, to: &str) -> bool {
+        self.step(undo, from, PrepareRename, to.len() as i64).is_some() && {
+            let number =
+                self.step(undo, from, RenameFrom, to.len() as i64).expect("it is prepared");
+            self.step(undo, to, RenameTo, number).is_some()
+        }
+    }
+}
+
+#[test]
+fn renamings_among_other_writes_keep_values_and_roll_back_exactly() {
+    let names = ["list", "hash", "text"]
+        .map(|kind| [0, 3, 300].map(|it| kind.to_owned() + &"+".repeat(it)));
+    let (names, mut renamed, mut again) = (names.as_flattened(), 0, 0);
+    let states = |node: &Node| Vec::from_iter(names.iter().map(|key| state(&node.shard, key)));
+    for seed in 0..30 {
+        let mut node = Node::unlogged(seed);
+        for round in 0..20 {
+            let (before, undo, mut targets) = (states(&node), &mut UndoLog::default(), Vec::new());
+            for _ in 0..node.below(20) {
+                let kind = 3 * node.below(3);
+                let [from, to] = [0; 2].map(|_| &names[kind + node.below(3)]);
+                let source = state(&node.shard, from);
+                if from == to && kind == 6 && node.below(2) == 0 {
+                    node.write(undo, from, Operation::Store(Store::set(&[b'v'; 300_000])));
+                } else if from == to || node.below(3) == 0 {
+                    node.write_randomly(undo, from);
+                } else if node.rename(undo, from, to) {
+                    let [source, target] = [source, state(&node.shard, to)].map(Option::unwrap);
+                    assert!(target.0 > source.0 && (target.1, target.2) == (source.1, source.2));
+                    assert_eq!(state(&node.shard, from), None);
+                    (renamed, again) = (renamed + 1, again + usize::from(targets.contains(&from)));
+                    targets.push(to);
+                }
+            }
+            if round % 2 == 0 {
+                node.commit(undo);
+            } else {
+                node.roll_back(undo);
+                assert!(states(&node) == before, "seed {seed}, round {round}");
+            }
+            node.shard.check_invariants();
+            assert!(node.shard.undo.renamed.is_empty() && node.shard.undo.bytes == 0);
+        }
+    }
+    assert!(renamed > 300 && again > 30, "{renamed} renamings, {again} of renamed items");
+}
+
+#[test]
+fn an_item_between_two_keys_returns_with_a_rollback_and_is_freed_by_a_commit() {
+    let (mut node, undo) = (Node::unlogged(0), &mut UndoLog::default());
+    node.call(undo, "list0", RPush, &[&*"x".repeat(500); 100]);
+    node.commit(undo);
+    let before = state(&node.shard, "list0");
+    assert!(node.step(undo, "list0", RenameFrom, 5).is_some());
+    node.roll_back(undo);
+    assert!(state(&node.shard, "list0") == before);
+    let number = node.step(undo, "list0", RenameFrom, 5).unwrap();
+    node.commit(undo);
+    assert_eq!(node.step(undo, "list1", RenameTo, number), None);
+    node.commit(undo);
+    node.shard.check_invariants();
+}
+
+#[test]
+fn a_shard_that_logs_or_saves_values_declines_to_rename_them() {
+    for mut node in [Node::new(0), Node::unlogged(0)] {
+        let undo = &mut UndoLog::default();
+        node.call(undo, "list0", RPush, &[&*"x".repeat(500); 100]);
+        node.commit(undo);
+        if !node.shard.observers.has_journal() {
+            node.begin_snapshot();
+        }
+        assert!(!node.rename(undo, "list0", "list1"));
+        assert_eq!(node.step(undo, "list0", RenameFrom, 5), None);
+    }
 }

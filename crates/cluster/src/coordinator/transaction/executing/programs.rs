@@ -187,6 +187,7 @@ impl StepRunner<'_> {
             default_ttl: turn.effects.default_ttl(),
             hash_seed: 0,
             core_count: 1,
+            pinned: None,
             orders_events: false,
         }
     }

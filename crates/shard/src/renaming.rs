@@ -1,0 +1,135 @@
+//! Gives a long string or a large collection another key of the same shard, without copying it.
+//!
+//! The value of such an item is in other chunks than its key, so only the key is rewritten. The item
+//! keeps its address, and with it its pins and its undo data. A transaction takes three steps, because
+//! a request names one key: `PrepareRename` makes space for the new key, `RenameFrom` removes the item
+//! from the old one, and `RenameTo` links it again. In between, the transaction's undo log holds it.
+//!
+//! A shard declines if it has to record the value under its new key, and the caller then copies the
+//! value in pieces. Rejected alternative: a log record that names both keys. Replay may put them on
+//! different cores, and may begin with a snapshot in which the old key is already gone.
+
+use crate::Shard;
+use crate::allocator::compaction::Overdraft;
+use crate::item::{self, BINARY_KEY, EXTENDED, EXTENSIONS, FETCHED, Head, Shape};
+use crate::items::linking::RemovalReason;
+use crate::keyspace::keyspace;
+use ringlane_types::ValueType;
+use ringlane_types::call::{Call, KeyCommand, integer};
+use ringlane_types::data::{DataWriter, EncodedResp};
+use ringlane_types::hash::KeyHash;
+use ringlane_types::key::KEY_BYTES_MAX;
+use ringlane_types::request::{Request, Response};
+use ringlane_types::time::Instant;
+
+impl Shard {
+    /// Takes one of the three steps. The first two reply with null if the shard declines.
+    #[cold]
+    pub(crate) fn call_rename(
+        &mut self,
+        request: &Request<'_>,
+        call: &Call<'_>,
+        now: Instant,
+    ) -> Response<'_> {
+        let number = { call.arguments }.next().and_then(integer).unwrap_or(-1);
+        let reply = match call.function {
+            KeyCommand::PrepareRename => self.prepare_rename(request, number as usize, now),
+            KeyCommand::RenameFrom => self.rename_from(request, number as usize, now),
+            _ => return self.rename_to(request, KeyHash::from_bits(number as u64), now),
+        };
+        self.scratch.reply.clear();
+        match reply {
+            Some(number) => DataWriter(&mut self.scratch.reply).integer(number),
+            None => DataWriter(&mut self.scratch.reply).null(),
+        }
+        Response::Data(EncodedResp(&self.scratch.reply))
+    }
+
+    /// The key's item if it may be renamed, and the size of its chunk with a key of `key_bytes`.
+    fn find_renamable(
+        &mut self,
+        request: &Request<'_>,
+        key_bytes: usize,
+        now: Instant,
+    ) -> Option<(Head, usize)> {
+        let Self { observers, items, .. } = self;
+        let records_values = observers.has_journal()
+            || observers.is_saving()
+            || observers.dirty.is_some()
+            || self.loading_filter.is_some();
+        (!records_values && key_bytes <= KEY_BYTES_MAX && items.has_chunk_for(key_bytes))
+            .then_some(())?;
+        let (_, head) = self.find_settled(request, now).ok()?;
+        let shape = head.shape(self.items.memory());
+        let is_shared = self.items.is_pinned(head.item)
+            && !(self.items.pins().is_pinned_once(head.item)
+                && self.undo.has_pinned(request.hash, head.item));
+        let widest = Shape { key_bytes, extensions: shape.extensions | EXTENDED, ..shape };
+        (shape.chained && !is_shared).then_some((head, widest.chunk_bytes()))
+    }
+
+    fn prepare_rename(
+        &mut self,
+        request: &Request<'_>,
+        key_bytes: usize,
+        now: Instant,
+    ) -> Option<i64> {
+        let (head, bytes) = self.find_renamable(request, key_bytes, now)?;
+        if bytes <= self.items.slab().chunk_bytes_of(head.item) {
+            return Some(1);
+        }
+        // Undo data refers to the item by its address.
+        (!self.items.is_pinned(head.item)).then_some(())?;
+        let overdraft = self.allocator.allow_overdraft(Overdraft::Transaction);
+        let has_moved =
+            self.changing(|shard| shard.allocator.widen(&head, bytes, now, &mut keyspace!(shard)));
+        self.allocator.allow_overdraft(overdraft);
+        has_moved.then_some(1)
+    }
+
+    fn rename_from(
+        &mut self,
+        request: &Request<'_>,
+        key_bytes: usize,
+        now: Instant,
+    ) -> Option<i64> {
+        let (head, bytes) = self.find_renamable(request, key_bytes, now)?;
+        (bytes <= self.items.slab().chunk_bytes_of(head.item)).then_some(())?;
+        self.undo.hold_for_rename(request.hash, &head, &mut self.items)?;
+        self.allocator.use_item(&head, now, &mut self.items);
+        self.items.remove(&head, RemovalReason::Removed, &mut self.observers);
+        Some(request.hash.to_bits() as i64)
+    }
+
+    /// Links the item that the key `source` had. After a failure the transaction must roll back.
+    fn rename_to(
+        &mut self,
+        request: &Request<'_>,
+        source: KeyHash,
+        now: Instant,
+    ) -> Response<'static> {
+        let Some((item, deadline)) = self.undo.take_renamed(source) else {
+            return Response::OutOfMemory;
+        };
+        self.items.rewrite_key(item, request.full_key());
+        let head = Head::read(self.items.memory(), item);
+        let value_type = self.items.type_of(&head);
+        let typed = if value_type == ValueType::String { 0 } else { BINARY_KEY };
+        let version = self.versions.take_cas();
+        item::set_marks(self.items.memory_mut(), item, head.marks & (EXTENSIONS | FETCHED) | typed);
+        item::set_version(self.items.memory_mut(), item, version);
+        self.items.write_deadline(item, deadline, now);
+        let is_linked = self.allocator.revive(request, item, now, &mut keyspace!(self));
+        self.items.unpin(item, &mut self.observers);
+        if !is_linked {
+            return Response::OutOfMemory;
+        }
+        if value_type == ValueType::Hash {
+            self.expiry.record(request.hash, now);
+        }
+        if value_type != ValueType::String {
+            self.collections.record_filled(request);
+        }
+        Response::Stored { cas: version, value_bytes: 0 }
+    }
+}
