@@ -118,9 +118,8 @@ impl Buffer {
         }
     }
 
-    /// Empties the buffer and frees capacity beyond [`SPARE_BYTES`].
-    fn clear(&mut self) {
-        self.used = 0;
+    /// Frees the capacity beyond [`SPARE_BYTES`]. Only the length of the messages stays known.
+    fn shrink(&mut self) {
         self.capacity.truncate(SPARE_BYTES);
         self.capacity.shrink_to(SPARE_BYTES);
     }
@@ -288,7 +287,7 @@ impl Sender {
         while let Ok(mut buffer) = self.returned.pop() {
             self.under_way -= buffer.len();
             if self.spare.len() < SPARE_BUFFERS {
-                buffer.clear();
+                buffer.used = 0;
                 self.spare.push(buffer);
             }
         }
@@ -340,8 +339,10 @@ impl Receiver {
         }
     }
 
-    fn give_back(&mut self, buffer: Buffer) {
+    fn give_back(&mut self, mut buffer: Buffer) {
         if !buffer.is_empty() {
+            // An idle sender would keep a long buffer for ever.
+            buffer.shrink();
             self.returns.push(buffer).expect("no more buffers exist than fit");
         }
     }
@@ -434,6 +435,16 @@ mod tests {
             }
         }
         assert!(arrived == expected);
+    }
+
+    #[test]
+    fn a_long_message_is_freed_although_no_other_follows() {
+        let (mut sender, mut receiver) = lane(4096);
+        sender.stage(to(0), 1 << 20, |place| place.fill(1));
+        assert!(sender.publish() && take(&mut receiver).len() == 1);
+        assert!(
+            sender.returned.peek().expect("it has returned").capacity.capacity() <= SPARE_BYTES
+        );
     }
 
     #[test]
