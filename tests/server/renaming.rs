@@ -1,6 +1,8 @@
 //! Tests that RENAME and MOVE leave a long value where it is, if its new key is in the same shard.
 
-use ringlane_harness::Client;
+use std::time::Duration;
+
+use ringlane_harness::{Client, resp};
 
 use crate::rollback::{TAGS, exec, push, run};
 use crate::scripting::{reply, start};
@@ -11,7 +13,7 @@ const OVERLONG: &str = "SETBIT {a}bits 99999999 1";
 pub fn fill(client: &mut Client) {
     push(client, "{a}list", 1000);
     let members = Vec::from_iter((0..3000).map(|it| format!("{it} member{it}"))).join(" ");
-    let commands = "EXPIREAT {a}ranks 4000000000; SETRANGE {a}text 499997 end";
+    let commands = "EXPIREAT {a}ranks 3000000000; SETRANGE {a}text 499997 end";
     assert_eq!(exec(client, &format!("ZADD {{a}}ranks {members}; {commands}")), ":3000 :1 :500000");
 }
 
@@ -26,8 +28,9 @@ fn a_value_of_most_of_the_memory_is_renamed_within_its_shard_or_stays() {
         let server = start(&["-m", "24", "--eviction", eviction]);
         let client = &mut server.connect();
         push(client, "{a}", 16_000);
-        assert_eq!(exec(client, "MOVE {a} 3; SELECT 3; RENAMENX {a} {a}live"), ":1 +OK :1");
-        let (mut name, mut refusals) = ("{a}live".to_owned(), 0);
+        let (mut name, mut refusals) = ("{a}a-name-that-needs-a-larger-chunk".to_owned(), 0);
+        let commands = format!("EXPIRE {{a}} 999; MOVE {{a}} 3; SELECT 3; RENAMENX {{a}} {name}");
+        assert_eq!(exec(client, &commands), ":1 :1 +OK :1");
         for target in (0..40).map(|number| format!("list{number}")) {
             match run(client, &format!("RENAME {name} {target}")) {
                 reply if reply == "+OK" => name = target,
@@ -50,6 +53,7 @@ fn renamings_are_rolled_back_with_the_writes_around_them() {
         "LPOP {a}list 500; DEL {a}text; RENAME {a}list {a}text; DEL {a}text",
         "RENAME {a}list {a}t; RENAME {a}ranks {a}list; RENAME {a}t {a}ranks; PERSIST {a}list",
         "RENAME {a}text {a}#; SETRANGE {a}# 7 x; APPEND {a}# y; RENAME {a}# {a}text",
+        "LPOP {a}list 500; LSET {a}list 0 x; RENAME {a}list {a}#; RPOP {a}# 100",
         "MOVE {a}text 1; MOVE {a}ranks 1; ZADD {a}ranks 1 other",
     ] {
         let reply = exec(client, &format!("{}; {OVERLONG}", commands.replace('#', &long)));
@@ -78,5 +82,23 @@ fn a_renamed_list_wakes_clients_and_has_the_events_of_a_short_one() {
         for event in events.replace('#', tag).split(", ") {
             assert_eq!(reply(&mut subscriber).rsplit_once('@').expect("a channel").1, event);
         }
+    }
+}
+
+#[test]
+fn a_scan_lists_the_old_names_until_the_transaction_ends() {
+    let server = start(&["--script-busy-after", "1m", "--script-instructions", "9000000000000"]);
+    let [mut client, mut stuck] = [(); 2].map(|()| server.connect());
+    fill(&mut client);
+    let script = "redis.call('RENAME', KEYS[1], KEYS[2]) redis.call('RENAME', KEYS[3], KEYS[4])
+        while true do end";
+    let long = format!("{{a}}{}", "n".repeat(300));
+    stuck.send(&resp::command(&["EVAL", script, "4", "{a}text", &long, "{a}list", "{a}l"]));
+    for _ in 0..20 {
+        std::thread::sleep(Duration::from_millis(10));
+        let listed = run(&mut client, "SCAN 0 COUNT 100000");
+        let mut names = Vec::from_iter(listed.split(' '));
+        names.sort_unstable();
+        assert_eq!(names, ["0", "{a}list", "{a}ranks", "{a}text"]);
     }
 }

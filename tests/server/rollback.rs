@@ -141,9 +141,8 @@ fn a_full_node_loses_no_job() {
         assert!(reply.starts_with("-OOM"), "{reply}");
         assert_eq!(count(client, &format!("EXISTS {tag}")), 0);
     }
-    let name = format!("{{q}}{}", "n".repeat(200));
-    assert_eq!(run(client, &format!("RENAME {{q}}jobs {name}")), "+OK");
-    assert_eq!(count(client, &format!("LLEN {name}")), left);
+    assert_eq!(run(client, "RENAME {q}jobs {q}old"), "+OK");
+    assert_eq!(count(client, "LLEN {q}old"), left);
 }
 
 fn contents(client: &mut Client) -> Vec<String> {

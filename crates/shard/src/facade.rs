@@ -649,9 +649,9 @@ impl Shard {
         next: Option<u64>,
         mut visit: impl FnMut(Key<'_>, ValueType),
     ) {
-        for (hash, head) in self.undo.old_items() {
+        for (hash, bytes, value_type) in self.undo.old_keys(&self.items) {
             if self.items.is_scanned(hash, cursor, next) {
-                visit(head.full_key(self.items.memory()), self.items.type_of(head));
+                visit(Key { database: hash.database(), bytes }, value_type);
             }
         }
     }

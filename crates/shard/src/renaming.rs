@@ -1,7 +1,7 @@
 //! Gives a long string or a large collection another key of the same shard, without copying it.
 //!
 //! The value of such an item is in other chunks than its key, so only the key is rewritten. The item
-//! keeps its address, and with it its pins and its undo data. A transaction takes three steps, because
+//! keeps its undo data. A transaction takes three steps, because
 //! a request names one key: `PrepareRename` makes space for the new key, `RenameFrom` removes the item
 //! from the old one, and `RenameTo` links it again. In between, the transaction's undo log holds it.
 //!
@@ -13,7 +13,7 @@ use crate::Shard;
 use crate::allocator::compaction::Overdraft;
 use crate::item::{self, BINARY_KEY, EXTENDED, EXTENSIONS, FETCHED, Head, Shape};
 use crate::items::linking::RemovalReason;
-use crate::keyspace::keyspace;
+use crate::keyspace::{Keyspace, keyspace};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Call, KeyCommand, integer};
 use ringlane_types::data::{DataWriter, EncodedResp};
@@ -63,7 +63,7 @@ impl Shard {
         let shape = head.shape(self.items.memory());
         let is_shared = self.items.is_pinned(head.item)
             && !(self.items.pins().is_pinned_once(head.item)
-                && self.undo.has_pinned(request.hash, head.item));
+                && self.undo.pinned_by(request.hash, head.item).is_some());
         let widest = Shape { key_bytes, extensions: shape.extensions | EXTENDED, ..shape };
         (shape.chained && !is_shared).then_some((head, widest.chunk_bytes()))
     }
@@ -78,13 +78,25 @@ impl Shard {
         if bytes <= self.items.slab().chunk_bytes_of(head.item) {
             return Some(1);
         }
-        // Undo data refers to the item by its address.
-        (!self.items.is_pinned(head.item)).then_some(())?;
         let overdraft = self.allocator.allow_overdraft(Overdraft::Transaction);
-        let has_moved =
-            self.changing(|shard| shard.allocator.widen(&head, bytes, now, &mut keyspace!(shard)));
+        let moved = self.changing(|shard| shard.widen(request.hash, &head, bytes, now));
         self.allocator.allow_overdraft(overdraft);
-        has_moved.then_some(1)
+        moved.map(|()| 1)
+    }
+
+    /// Moves an item to a chunk of at least `bytes`. `None` without memory.
+    fn widen(&mut self, hash: KeyHash, head: &Head, bytes: usize, now: Instant) -> Option<()> {
+        let keys = &mut keyspace!(self);
+        let to = self.allocator.allocate_beside(head, bytes, now, keys)?;
+        let head = Head::read(keys.items.memory(), head.item);
+        let relocate = |keys: &mut Keyspace<'_>| {
+            self.allocator.move_chunk(head.item, to, &head, keys.items, keys.observers);
+        };
+        match self.undo.pinned_by(hash, head.item) {
+            Some(owner) => self.undo.relocate(owner, to, keys, relocate),
+            None => relocate(keys),
+        }
+        Some(())
     }
 
     fn rename_from(

@@ -7,7 +7,7 @@
 //! The caller keeps other requests away from these keys, so several transactions can be open at
 //! once. `withheld` keeps the write-ahead log consistent.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::allocator::Allocator;
@@ -60,8 +60,8 @@ impl UndoLog {
 #[derive(Default)]
 pub(crate) struct Undo {
     entries: BTreeMap<u64, Box<Entry>>,
-    /// The old items of entries that have been [renamed](crate::renaming) since.
-    renamed: BTreeSet<u32>,
+    /// The old items of entries that have been [renamed](crate::renaming) since, with the keys of those entries.
+    renamed: BTreeMap<u32, KeyHash>,
     bytes: usize,
     /// Replaces the limit that follows from the memory.
     pub(super) bytes_max: Option<usize>,
@@ -109,10 +109,16 @@ impl Undo {
         self.entries.is_empty()
     }
 
-    /// The items that the keys with uncommitted changes had before, if they had any.
-    pub(crate) fn old_items(&self) -> impl Iterator<Item = (KeyHash, &Head)> {
-        let entries = self.entries.iter().map(|(bits, entry)| (KeyHash::from_bits(*bits), entry));
-        entries.filter_map(|(hash, entry)| Some((hash, &entry.old.as_ref()?.head)))
+    /// The keys with uncommitted changes that existed before, with the types that they had.
+    pub(crate) fn old_keys<'u>(
+        &'u self,
+        items: &'u Items,
+    ) -> impl Iterator<Item = (KeyHash, &'u [u8], ValueType)> {
+        self.entries.iter().filter_map(|(bits, entry)| {
+            // The saved header does not describe the layout of an item that has been renamed.
+            let head = Head::read(items.memory(), entry.old.as_ref()?.head.item);
+            Some((KeyHash::from_bits(*bits), &*entry.key, items.type_of(&head)))
+        })
     }
 
     fn any_key(&self) -> Option<KeyHash> {
@@ -144,10 +150,33 @@ impl Undo {
         self.entries.insert(request.hash.to_bits(), Box::new(entry));
     }
 
-    /// Whether an entry has pinned `item`, which is stored under the key `hash`.
-    pub(crate) fn has_pinned(&self, hash: KeyHash, item: ItemRef) -> bool {
-        self.renamed.contains(&item.0)
-            || self.entries.get(&hash.to_bits()).is_some_and(|entry| entry.is_old(item))
+    /// The key of the entry that has pinned `item`, which is now stored under the key `hash`.
+    pub(crate) fn pinned_by(&self, hash: KeyHash, item: ItemRef) -> Option<KeyHash> {
+        let is_own = self.entries.get(&hash.to_bits()).is_some_and(|entry| entry.is_old(item));
+        if is_own { Some(hash) } else { self.renamed.get(&item.0).copied() }
+    }
+
+    /// Moves an item by calling `relocate`, and with it the pin and the data of the entry of `owner`.
+    pub(crate) fn relocate(
+        &mut self,
+        owner: KeyHash,
+        to: ItemRef,
+        keys: &mut Keyspace<'_>,
+        relocate: impl FnOnce(&mut Keyspace<'_>),
+    ) {
+        let old = self.entries.get_mut(&owner.to_bits()).and_then(|entry| entry.old.as_mut());
+        let old = old.expect("the entry has pinned the item");
+        let from = std::mem::replace(&mut old.head.item, to);
+        keys.items.unpin(from, keys.observers);
+        assert!(!keys.items.is_pinned(from), "no reader has the item");
+        relocate(keys);
+        keys.items.pin_exempt(to);
+        if matches!(old.value, OldValue::Blocks) {
+            keys.observers.adopt_saved_blocks(from, to, keys.items);
+        }
+        if self.renamed.remove(&from.0).is_some() {
+            self.renamed.insert(to.0, owner);
+        }
     }
 
     /// Pins the item of the key `hash` until [`Undo::take_renamed`]. `None` if the key has no entry.
@@ -161,7 +190,7 @@ impl Undo {
         items.pin_exempt(head.item);
         entry.leaving = Some((head.item, items.deadline_of(head)));
         if entry.is_old(head.item) {
-            self.renamed.insert(head.item.0);
+            self.renamed.insert(head.item.0, hash);
         }
         Some(())
     }
@@ -257,7 +286,7 @@ impl Undo {
             let before = keys.observers.journal_position(keys.items, keys.versions);
             keys.changing(|keys| {
                 if let Some(old) = &entry.old
-                    && self.renamed.contains(&old.head.item.0)
+                    && self.renamed.contains_key(&old.head.item.0)
                 {
                     restore_name(&naming((&entry.key, hash)), old.head.item, keys);
                 }

@@ -62,11 +62,7 @@ impl Allocator {
         let new = if in_place {
             old
         } else {
-            keys.items.guard(head);
-            let class = keys.items.slab().class_for(wider.chunk_bytes());
-            let chunk = self.allocate_chunk(class, now, keys);
-            keys.items.unguard(head);
-            chunk?
+            self.allocate_beside(head, wider.chunk_bytes(), now, keys)?
         };
         // The marks may have changed since `head` was read.
         let head = Head::read(keys.items.memory(), old);
@@ -94,23 +90,22 @@ impl Allocator {
         Some(new)
     }
 
-    /// Moves an item that is not pinned to a chunk of at least `bytes`. False without memory.
-    pub(crate) fn widen(
+    /// Allocates a chunk of at least `bytes`, without evicting or moving the item `head`.
+    pub(crate) fn allocate_beside(
         &mut self,
         head: &Head,
         bytes: usize,
         now: Instant,
         keys: &mut Keyspace<'_>,
-    ) -> bool {
+    ) -> Option<ItemRef> {
         keys.items.guard(head);
         let chunk = self.allocate_chunk(keys.items.slab().class_for(bytes), now, keys);
         keys.items.unguard(head);
-        let head = Head::read(keys.items.memory(), head.item);
-        chunk.map(|to| self.move_chunk(head.item, to, &head, keys.items, keys.observers)).is_some()
+        chunk
     }
 
     /// Moves a chunk of the item `head` to the allocated chunk `to`, and frees it.
-    pub(super) fn move_chunk(
+    pub(crate) fn move_chunk(
         &self,
         from: ItemRef,
         to: ItemRef,

@@ -104,6 +104,16 @@ impl Observers {
         items.slab_mut().free(ItemRef(block.0));
     }
 
+    /// Follows an item whose blocks are tracked to its new address.
+    pub(crate) fn adopt_saved_blocks(&mut self, from: ItemRef, to: ItemRef, items: &mut Items) {
+        let by_item = &mut self.block_undo.by_item;
+        let saved = by_item.remove(&from.0).expect("its blocks were saved");
+        for block in &saved.freed {
+            item::write_piece(items.memory_mut(), ItemRef(block.0), to);
+        }
+        by_item.insert(to.0, saved);
+    }
+
     /// The chunks that no collection uses, but that a rollback would need.
     pub(crate) fn blocks_kept_for_undo(&self) -> impl Iterator<Item = ItemRef> {
         self.block_undo.by_item.values().flat_map(|it| &it.freed).map(|block| ItemRef(block.0))
@@ -140,6 +150,8 @@ impl Observers {
             };
             let start = item::offset(ItemRef(chunk));
             items.memory_mut()[start..start + copy.len()].copy_from_slice(&copy);
+            // The item may have moved since.
+            item::write_piece(items.memory_mut(), ItemRef(chunk), head.item);
         }
         let chain = head.chain(items.memory()).expect("it is large");
         items.backlogs_mut().forget(chain);

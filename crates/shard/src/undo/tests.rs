@@ -262,6 +262,11 @@ fn renamings_among_other_writes_keep_values_and_roll_back_exactly() {
                     targets.push(to);
                 }
             }
+            node.shard.scan_uncommitted(0, None, |key, value_type| {
+                let at = names.iter().position(|name| name.as_bytes() == key.bytes);
+                let kinds = [ValueType::List, ValueType::Hash, ValueType::String];
+                assert!(at.is_some_and(|at| before[at].is_some() && value_type == kinds[at / 3]));
+            });
             if round % 2 == 0 {
                 node.commit(undo);
             } else {
