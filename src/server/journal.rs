@@ -32,7 +32,7 @@ const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
 const RETRY_EVERY: Duration = Duration::from_millis(250);
 /// Polling interval while waiting for transactions to end.
 const SETTLE_EVERY: Duration = Duration::from_micros(200);
-/// How long [`JournalHandle::sync_handed`] waits for transactions to end.
+/// How long [`JournalHandle::sync_handed`] waits for a cluster's transactions to end.
 const TRANSACTION_PATIENCE: Duration = Duration::from_millis(100);
 
 /// The writing end of a node's journal.
@@ -93,7 +93,7 @@ impl JournalHandle {
         let journal = Arc::new(Self { node: node.clone(), shared, directory, turnstile, writing });
         journal.record_sizes(base_bytes);
         let handle = Arc::downgrade(&journal);
-        let sync = move || handle.upgrade().iter().for_each(|it| it.sync_handed());
+        let sync = move || handle.upgrade().is_none_or(|it| it.sync_handed());
         node.log_sync.get_or_init(|| Box::new(sync));
         if node.config.cluster.is_some() {
             journal.await_space();
@@ -173,10 +173,14 @@ impl JournalHandle {
         self.settled(Duration::MAX).map(drop)
     }
 
-    /// Like `settle`, for a caller that may itself keep a transaction from ending. A failure of the
-    /// disk reaches the cores as usual.
-    fn sync_handed(&self) {
+    /// Like `settle`. Returns whether the function libraries may be written now. A cluster's are no
+    /// part of any transaction.
+    fn sync_handed(&self) -> bool {
+        if self.node.config.cluster.is_none() {
+            return self.settle().is_ok();
+        }
         drop(self.settled(TRANSACTION_PATIENCE));
+        true
     }
 
     /// Removes the segments that `snapshots` do not need. `base_bytes` is the newest one's size.

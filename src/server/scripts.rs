@@ -1,7 +1,7 @@
 //! Provides Lua scripts with a clock and a seed, and persists the FUNCTION libraries.
 //!
 //! Each snapshot holds the libraries of its moment. A second file beside the snapshots holds the
-//! newest, for a warm restart and for the write-ahead log. That file is written with each snapshot,
+//! newest, for a warm restart and for a write-ahead log without a record of them. That file is written with each snapshot,
 //! and on a node with a log or persistent memory also after each change. Without snapshots, it is in
 //! the directory of that memory.
 
@@ -19,8 +19,8 @@ use ringlane_sys::snapshot_directory;
 /// The file that holds the payload of FUNCTION DUMP.
 pub(super) const LIBRARIES: &str = "libraries";
 
-/// Syncs what the cores have handed to the write-ahead log. Set once that is open.
-pub(super) type LogSync = Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>;
+/// Syncs what the cores have handed to the write-ahead log; false if that fails. Set once the log is open.
+pub(super) type LogSync = Arc<OnceLock<Box<dyn Fn() -> bool + Send + Sync>>>;
 
 /// The settings of a warm restart that must keep the libraries. A cluster node gets them from the
 /// other members.
@@ -76,14 +76,26 @@ pub(super) fn load_from_snapshot(scripts: &Arc<Scripts>, snapshot: &Path, home: 
     let outcome = match fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error.to_string()),
-        Ok(dump) if dump == scripts.dump() => Ok(()),
-        Ok(dump) => {
-            scripts.replace(&dump).and_then(|()| save(scripts, home).map_err(|it| it.to_string()))
-        }
+        Ok(dump) => replace(scripts, &dump, home),
     };
     if let Err(why) = outcome {
         log::warn!(kind = "snapshot"; "the functions in {} are not restored: {why}", path.display());
     }
+}
+
+/// Like [`load_from_snapshot`], for libraries that the write-ahead log has recorded.
+pub(super) fn load_from_log(scripts: &Arc<Scripts>, dump: &[u8], home: &Path) {
+    if let Err(why) = replace(scripts, dump, home) {
+        log::warn!(kind = "log"; "the functions in the write-ahead log are not restored: {why}");
+    }
+}
+
+fn replace(scripts: &Arc<Scripts>, dump: &[u8], home: &Path) -> Result<(), String> {
+    if dump == scripts.dump() {
+        return Ok(());
+    }
+    scripts.replace(dump)?;
+    save(scripts, home, None).map_err(|error| error.to_string())
 }
 
 /// Starts the thread that writes changed libraries, if a crash keeps the node's latest writes.
@@ -103,9 +115,7 @@ pub(super) fn keep(
         loop {
             thread::park();
             let Some(revision) = kept.keeping.unkept_revision() else { continue };
-            // After a crash, the libraries must not be newer than the keys.
-            log_sync.get().into_iter().for_each(|sync| sync());
-            let outcome = save(&kept, &directory).inspect_err(|error| {
+            let outcome = save(&kept, &directory, Some(&log_sync)).inspect_err(|error| {
                 log::error!(kind = "log"; "the functions cannot be written to {} ({error})", directory.display());
             });
             // Only a log promises durability, and hugetlbfs takes no ordinary file.
@@ -119,10 +129,19 @@ pub(super) fn keep(
     Ok(())
 }
 
-/// Writes the libraries to `directory`, in place of those that are there.
-pub(super) fn save(scripts: &Scripts, directory: &Path) -> io::Result<()> {
+/// Writes the libraries to `directory`, in place of those that are there. With `log_sync` they are
+/// never newer than the keys in the log.
+pub(super) fn save(
+    scripts: &Scripts,
+    directory: &Path,
+    log_sync: Option<&LogSync>,
+) -> io::Result<()> {
     // The last thread to write must be the last to have dumped.
     static WRITING: Mutex<()> = Mutex::new(());
     let _alone = WRITING.lock().expect("a panic ends the process");
-    snapshot_directory::replace(&directory.join(LIBRARIES), &scripts.dump())
+    let dump = scripts.dump();
+    if log_sync.and_then(|it| it.get()).is_some_and(|sync| !sync()) {
+        return Err(io::Error::other("the write-ahead log could not be synced"));
+    }
+    snapshot_directory::replace(&directory.join(LIBRARIES), &dump)
 }

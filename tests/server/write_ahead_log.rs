@@ -76,22 +76,88 @@ fn a_library_reaches_the_disk_after_the_earlier_writes() {
     converse(&scene.start("no", &[]), &[("FCALL f 0", ":7"), ("EXISTS before", ":1")]);
 }
 
+/// Sends a transaction that loads the library `name`, whose function does `work`, among two writes.
+fn load_among_writes(client: &mut Client, name: &str, work: &str) {
+    let library =
+        format!("#!lua name={name}\nredis.register_function('{name}', function() {work} end)");
+    let commands = [
+        &["MULTI"][..],
+        &["INCR", "before"],
+        &["FUNCTION", "LOAD", &library],
+        &["FCALL", name, "0"],
+        &["INCR", "after"],
+    ];
+    commands
+        .iter()
+        .for_each(|words| assert!(crate::scripting::ask(client, words).starts_with('+')));
+    send(client, &["EXEC"]);
+}
+
 #[test]
-fn a_transaction_changes_either_libraries_or_keys() {
+fn a_transaction_on_libraries_and_keys_is_recovered_whole_or_not_at_all() {
     let scene = Scene::new("log-library-multi");
-    let server = scene.start("always", &[]);
-    let library = "#!lua name=a\nredis.register_function('f', function() return 7 end)";
-    let mut client = server.connect();
-    let mut execute_with = |command: &[&str]| {
-        let commands = [&["MULTI"][..], &["FUNCTION", "LOAD", library], command, &["EXEC"]];
-        commands.map(|words| crate::scripting::ask(&mut client, words))[3].clone()
-    };
-    for write in [&["SET", "key", "1"][..], &["FCALL", "f", "0"], &["FLUSHALL"]] {
-        assert!(execute_with(write).contains("cannot change both"), "{write:?}");
+    let flags = ["--script-busy-after", "300ms", "--script-time-limit", "10m"];
+    let flags = [&flags[..], &["--script-instructions", "9000000000000"]].concat();
+    for (round, name) in (1..).zip(["first", "second"]) {
+        let server = scene.start("no", &flags);
+        let client = &mut server.connect();
+        load_among_writes(client, name, "return 7");
+        assert_eq!(crate::scripting::reply(client), format!(":{round} {name} :7 :{round}"));
+        load_among_writes(client, "endless", "while true do end");
+        server.wait_for("BUSY", |server| redis(&mut server.connect(), "PING").starts_with("-BUSY"));
+        scene.cut_power(server);
+        // The crash may also come before the file of the libraries is written.
+        fs::remove_file(scene.0.data().join("libraries")).expect("it was written");
+        let (server, count) = (scene.start("no", &flags), round.to_string());
+        converse(
+            &server,
+            &[("GET before", &count), ("GET after", &count), ("FCALL first 0", ":7")],
+        );
+        converse(&server, &[("FCALL endless 0", "-ERR Function not found")]);
+        scene.cut_power(server);
     }
-    converse(&server, &[("EXISTS key", ":0"), ("FCALL f 0", "-ERR Function not found")]);
-    assert!(!execute_with(&["EXISTS", "key"]).contains("ERR"));
-    converse(&server, &[("FCALL f 0", ":7")]);
+    let server = scene.start("no", &flags);
+    converse(&server, &[("FCALL second 0", ":7"), ("FUNCTION DELETE second", "+OK")]);
+    scene.cut_power(server);
+    let server = scene.start("no", &flags);
+    converse(&server, &[("FCALL first 0", ":7"), ("FCALL second 0", "-ERR Function not found")]);
+}
+
+#[test]
+fn an_unfinished_transaction_keeps_its_library_out_of_the_file() {
+    let scene = Scene::new("log-library-open");
+    let flags = ["--script-busy-after", "500ms", "--script-instructions", "9000000000000"];
+    let server = scene.start("always", &flags);
+    let client = &mut server.connect();
+    load_among_writes(client, "endless", "while true do end");
+    std::thread::sleep(Duration::from_secs(1));
+    scene.cut_power(server);
+    let server = scene.start("always", &[]);
+    converse(&server, &[("DBSIZE", ":0"), ("FUNCTION DELETE endless", "-ERR Library not found")]);
+}
+
+#[test]
+fn library_changes_within_and_outside_transactions_do_not_wait_for_each_other_for_ever() {
+    let scene = Scene::new("log-library-many");
+    let server = scene.start("everysec", &[]);
+    std::thread::scope(|scope| {
+        for number in 0..6 {
+            let mut client = server.connect();
+            scope.spawn(move || {
+                for name in (0..15).map(|round| format!("f{number}_{round}")) {
+                    load_among_writes(&mut client, &name, "return 7");
+                    assert!(crate::scripting::reply(&mut client).contains(" :7 "));
+                    if !name.ends_with("_14") {
+                        assert_eq!(redis(&mut client, &format!("FUNCTION DELETE {name}")), "+OK");
+                    }
+                }
+            });
+        }
+    });
+    scene.cut_power(server);
+    let server = scene.start("everysec", &[]);
+    converse(&server, &[("GET after", "90"), ("FCALL f0_13 0", "-ERR Function not found")]);
+    (0..6).for_each(|number| converse(&server, &[(&format!("FCALL f{number}_14 0"), ":7")]));
 }
 
 #[test]

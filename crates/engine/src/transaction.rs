@@ -68,6 +68,7 @@ mod handover;
 mod interpreters;
 mod journaling;
 mod keyspace;
+pub(crate) mod libraries;
 mod locking;
 pub(crate) mod locks;
 mod messages;
@@ -132,6 +133,8 @@ pub struct Transaction {
     is_woken: bool,
     /// Whether this is a script that locks only its keys: see `interpreters`.
     is_script_on_keys: bool,
+    /// If it logs the function [`libraries`], their edition when it was planned or last logged them.
+    library_edition: Option<u64>,
     /// The reply to the continuation may come in parts.
     takes_parts: bool,
     /// Whether the transaction is partly logged in the journal.
@@ -251,6 +254,7 @@ pub(crate) struct Transactions {
     #[allow(clippy::vec_box, reason = "they arrive and leave in their boxes")]
     handing_over: Vec<Box<Transaction>>,
     waiting_scripts: interpreters::WaitingScripts,
+    unsaved_libraries: Vec<libraries::Unsaved>,
     /// The number of transactions that no client has asked for; wraps.
     unasked: u32,
     /// When flushes of databases are due. Only the first core has any.
@@ -309,6 +313,7 @@ impl Transactions {
             ready: VecDeque::new(),
             handing_over: Vec::new(),
             waiting_scripts: Default::default(),
+            unsaved_libraries: Vec::new(),
             unasked: 0,
             recorded_flushes: BTreeMap::new(),
             snapshots: Default::default(),
@@ -372,6 +377,7 @@ impl Transaction {
             wait: None,
             is_woken: false,
             is_script_on_keys: false,
+            library_edition: None,
             takes_parts: false,
             is_open: false,
             executor: Executor::default(),
@@ -398,12 +404,6 @@ impl Transaction {
         assert_eq!(part.watched.len(), part.requests.count(), "conditions come first");
         part.watched.push(seen);
         self.push(core, request);
-    }
-
-    /// Whether any planned command may change a key.
-    fn may_write(&self) -> bool {
-        self.parts.iter().any(|part| part.writes)
-            || self.plan.as_ref().is_some_and(|plan| !plan.only_reads())
     }
 
     /// Adds a request for core `core`.
@@ -698,7 +698,11 @@ impl Participant<'_> {
             let budget = &mut Budget::new(ARRIVED_REQUESTS);
             self.advance_queue(Queue::Arrived, now, budget, &mut pass_on);
         }
-        has_more
+        let awaits_disk = !self.transactions.unsaved_libraries.is_empty();
+        if awaits_disk {
+            self.end_library_waits(&mut pass_on);
+        }
+        has_more || awaits_disk
     }
 
     /// Advances the transactions of `queue` until none can go on. Returns true if the budget is spent.
@@ -728,8 +732,9 @@ impl Participant<'_> {
             let Some(mut transaction) = self.await_interpreter(transaction) else { continue };
             let is_new = transaction.phase == Phase::Locking;
             let Ok(core) = self.advance_as_change(&mut transaction, now, budget) else {
-                // A script may never end, and the transactions behind it hold locks too.
-                match transaction.is_script_on_keys {
+                // A script may never end, and the transactions behind it hold locks too. A library
+                // change waits for those that the log has in part.
+                match transaction.is_script_on_keys || transaction.is_lone_library_change() {
                     true => self.transactions.ready.push_back(transaction),
                     false => self.transactions.ready.push_front(transaction),
                 }
@@ -739,7 +744,10 @@ impl Participant<'_> {
             if is_new && transaction.has_unlocked() && transaction.is_exclusive() {
                 self.transactions.locks.yields_turn();
             }
-            pass_on(core, transaction);
+            match transaction.library_edition {
+                None => pass_on(core, transaction),
+                Some(_) => self.pass_on_once_saved(core, transaction, pass_on),
+            }
         }
     }
 

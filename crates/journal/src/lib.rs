@@ -41,7 +41,8 @@ pub use segment::OPENING_BYTES;
 pub use writer::{JournalWriter, SegmentOrigin};
 
 /// The version of the format that a standalone node writes. All versions have one layout. Version 2
-/// adds the contents of snapshot format 3 and commands such as HSETEX, and version 3 the deltas of strings.
+/// adds the contents of snapshot format 3 and commands such as HSETEX, and version 3 the deltas of strings
+/// and the function libraries.
 pub const FORMAT_VERSION: u32 = 3;
 /// The version that a cluster node writes, whose log has no deltas of strings.
 pub const CLUSTER_FORMAT_VERSION: u32 = 2;

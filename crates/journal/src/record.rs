@@ -7,6 +7,7 @@
 //! mark       length u32 | bytes
 //! flush      databases u16 | version u64, or 0
 //! clear
+//! libraries  edition u64 | length u32 | payload of FUNCTION DUMP
 //! gone       KEY | version of a tombstone u64, or 0                      KEY: database u8 | length u16 | bytes
 //! item       KEY | type u8 | marks u8 | version u64 | [flags u32] [deadline u64] [token u64] | length u32 | content
 //! delta      KEY | [before u64] | after u64 | deadline u64 | marks u8 | command u16, or 0 | length u32 | arguments
@@ -20,7 +21,8 @@
 //! Since format 2, one combination of marks makes an item [dirty](ringlane_types::backing), and a
 //! `delta` that keeps the version and has no command records its commit to the database.
 //!
-//! Since format 3, a `delta` can also apply to a string, with SETRANGE or without a command.
+//! Since format 3, a `delta` can also apply to a string, with SETRANGE or without a command, and a
+//! standalone node logs all its `libraries` after each change to one.
 
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
@@ -37,6 +39,7 @@ const DELTA: u8 = 6;
 const LATER_DELTA: u8 = DELTA | IS_LATER_PART;
 const ITEM: u8 = 7;
 const CLEAR: u8 = 8;
+const LIBRARIES: u8 = 9;
 const KIND: u8 = 0x0f;
 const IS_LATER_PART: u8 = 0x10;
 const HAS_FLAGS: u8 = 0x20;
@@ -61,6 +64,13 @@ pub enum JournalRecord<'b> {
     Flush(Databases, Option<u64>),
     /// A cluster node drops all its data. Each core logs this before the node accepts new data.
     Clear,
+    /// The node's function libraries.
+    Libraries {
+        /// Grows with each change in one process, whose cores may log them in any order.
+        edition: u64,
+        /// The payload of FUNCTION DUMP.
+        dump: &'b [u8],
+    },
     /// A key has changed.
     Key(Key<'b>, KeyState<'b>),
 }
@@ -196,6 +206,11 @@ impl<'b> JournalRecord<'b> {
                 out.put_u64(version.unwrap_or(0));
             }
             Self::Clear => out.put_u8(CLEAR),
+            Self::Libraries { edition, dump } => {
+                out.put_u8(LIBRARIES);
+                out.put_u64(edition);
+                out.put_long(dump);
+            }
             Self::Key(key, KeyState::Gone(version)) => {
                 put_key(GONE, key, out);
                 out.put_u64(version.unwrap_or(0));
@@ -223,6 +238,7 @@ impl<'b> JournalRecord<'b> {
             MARK => Self::Mark(reader.long()?),
             FLUSH => Self::Flush(Databases::from_bits(reader.u16()?), version(reader)?),
             CLEAR => Self::Clear,
+            LIBRARIES => Self::Libraries { edition: reader.u64()?, dump: reader.long()? },
             GONE => Self::Key(key(reader)?, KeyState::Gone(version(reader)?)),
             kind @ (DELTA | LATER_DELTA) => {
                 Self::Key(key(reader)?, KeyState::Amended(delta(kind, reader)?))

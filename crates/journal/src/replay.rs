@@ -30,6 +30,8 @@ pub struct JournalReplay {
     pub layout: JournalLayout,
     /// The last mark of each former core.
     pub marks: BTreeMap<u16, Vec<u8>>,
+    /// The newest function libraries that were logged, as the payload of FUNCTION DUMP.
+    pub libraries: Option<Vec<u8>>,
     /// A version above all that the cores have issued.
     pub next_version: u64,
     /// The number of changes replayed.
@@ -45,6 +47,8 @@ struct Replaying {
     awaits_layout: bool,
     /// Whether each core has logged a mark; `Some` if the start of the process was replayed.
     marked: Option<Vec<bool>>,
+    /// The edition of the newest libraries that the current process has logged.
+    edition: u64,
     /// The core that wrote the current records.
     core: usize,
     /// Flush counts by database in this segment: for each core, and the maximum over all cores.
@@ -70,6 +74,7 @@ impl JournalRecovery {
             translation: base.shown,
             awaits_layout: false,
             marked: None,
+            edition: 0,
             core: 0,
             flushes: Vec::new(),
             flushes_most: [0; DATABASES],
@@ -77,6 +82,7 @@ impl JournalRecovery {
         for &(opening, bytes) in &self.segments {
             if opening.is_start {
                 (replaying.awaits_layout, replaying.marked) = (true, Some(Vec::new()));
+                replaying.edition = 0;
             }
             (replaying.flushes, replaying.flushes_most) = (vec![[0; DATABASES]], [0; DATABASES]);
             replaying.core = 0;
@@ -135,6 +141,11 @@ impl Replaying {
             }
             JournalRecord::Layout(layout) => self.take_layout(&layout),
             JournalRecord::Mark(bytes) => self.take_mark(bytes),
+            JournalRecord::Libraries { edition, dump } => {
+                if edition >= self.edition {
+                    (self.edition, self.outcome.libraries) = (edition, Some(dump.to_vec()));
+                }
+            }
         }
         None
     }

@@ -1,8 +1,5 @@
 //! Tracks which changes to the FUNCTION libraries are on disk. A background thread, the *library
 //! writer*, saves all libraries at once, as a dump.
-//!
-//! Rejected alternative: records in the write-ahead log, which is replayed core by core and
-//! truncated at each snapshot.
 
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
@@ -35,7 +32,7 @@ impl LibraryKeeping {
     }
 
     /// Whether a revision is on disk; `None` until the library writer has tried to write it.
-    pub(crate) fn outcome(&self, revision: u64) -> Option<bool> {
+    pub fn outcome(&self, revision: u64) -> Option<bool> {
         (self.tried.load(SeqCst) >= revision).then(|| self.written.load(SeqCst) >= revision)
     }
 

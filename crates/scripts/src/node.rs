@@ -130,7 +130,8 @@ impl Scripts {
         outcome
     }
 
-    pub(crate) fn edition(&self) -> u64 {
+    /// A number that grows after each change to the scripts or libraries.
+    pub fn edition(&self) -> u64 {
         self.edition.load(Acquire)
     }
 

@@ -127,6 +127,8 @@ pub struct ScriptRun {
     measured_at: Duration,
     /// No time limit applies.
     is_patient: bool,
+    /// Whether a library change ends only when it is on the disk. Otherwise its caller waits for that.
+    pub awaits_disk: bool,
     /// The error with which the script was interrupted.
     verdict: Option<&'static str>,
     /// The seed of `math.random`, if the command came with one.
@@ -160,6 +162,7 @@ impl ScriptRun {
             run_time: Duration::ZERO,
             measured_at: Duration::ZERO,
             is_patient: false,
+            awaits_disk: true,
             verdict: None,
             seed: None,
         }
@@ -506,7 +509,7 @@ impl ScriptRun {
 
     fn announce_libraries(&mut self) {
         let disk = self.node.keeping.record_change();
-        self.await_change(disk);
+        self.await_change(disk.filter(|_| self.awaits_disk));
     }
 
     /// Delays the reply to a client's change until the other nodes have the change, and the disk

@@ -481,6 +481,12 @@ impl Shard {
         self.observers.mark_journal(mark, &mut self.items, &self.versions);
     }
 
+    /// Appends the node's [function libraries](ringlane_journal::JournalRecord::Libraries) to the records.
+    pub fn journal_libraries(&mut self, edition: u64, dump: &[u8]) {
+        self.observers
+            .add_to_journal(&ringlane_journal::JournalRecord::Libraries { edition, dump });
+    }
+
     /// Whether there has been a mark, and no flush since.
     pub fn is_journal_marked(&self) -> bool {
         self.observers.is_journal_marked()

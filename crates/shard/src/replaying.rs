@@ -87,7 +87,10 @@ impl Shard {
             }
             JournalRecord::Clear if self.versions.has_tombstones() => self.clear_records(),
             JournalRecord::Clear => self.flush(Databases::ALL),
-            JournalRecord::Turn { .. } | JournalRecord::Layout(_) | JournalRecord::Mark(_) => {}
+            JournalRecord::Turn { .. }
+            | JournalRecord::Layout(_)
+            | JournalRecord::Mark(_)
+            | JournalRecord::Libraries { .. } => {}
         }
         LoadOutcome::Done
     }

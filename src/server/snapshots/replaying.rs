@@ -43,6 +43,11 @@ impl Replayed {
     pub(super) fn has_segments(&self) -> bool {
         self.recovery.bytes() > 0
     }
+
+    /// The newest function libraries in the log.
+    pub(super) fn libraries(&self) -> Option<&[u8]> {
+        self.replay.libraries.as_deref()
+    }
 }
 
 impl SnapshotWriter {

@@ -56,7 +56,10 @@ impl SnapshotWriter {
             let texts: Vec<_> = omissions.into_iter().map(|omission| omission.text).collect();
             node.stored.set_aside(config, number, false, &texts.join("; "))?;
         }
-        if manifest.is_some() {
+        if let Some(dump) = replayed.as_ref().and_then(|it| it.libraries()) {
+            let home = &self.config.directory;
+            node.scripts.iter().for_each(|scripts| scripts::load_from_log(scripts, dump, home));
+        } else if manifest.is_some() {
             self.restore_libraries(
                 node,
                 number,

@@ -49,7 +49,8 @@ impl SnapshotWriter {
     ) -> Result<SnapshotManifest, Unsaved> {
         let mut start = SaveStart { changes: 0, libraries: None };
         let saved = self.write(node, is_final, &mut start).and_then(|manifest| {
-            node.scripts.iter().try_for_each(|it| scripts::save(it, &self.config.directory))?;
+            let (home, log_sync) = (&self.config.directory, (!is_final).then_some(&node.log_sync));
+            node.scripts.iter().try_for_each(|it| scripts::save(it, home, log_sync))?;
             Ok((manifest, self.directory.commit()?))
         });
         let (manifest, path) = saved.inspect_err(|_| {

@@ -65,8 +65,6 @@ pub(crate) struct Execution {
     has_looked: bool,
     /// An already planned command subscribes or unsubscribes, which takes effect with its reply.
     has_subscribed: bool,
-    /// An already planned command changes the function libraries.
-    changes_libraries: bool,
     /// The header of the reply array has been written.
     is_begun: bool,
     /// Offset in `commands` up to which planning, or replying, has progressed.
@@ -129,7 +127,6 @@ impl Execution {
             has_conditions: false,
             has_looked: false,
             has_subscribed: false,
-            changes_libraries: false,
             is_begun: false,
             position: 0,
             stage,

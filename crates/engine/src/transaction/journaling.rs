@@ -109,6 +109,9 @@ impl Participant<'_> {
         let outcome = self.advance(transaction, now, budget);
         self.storage.shard.refuse_writes(refuses);
         let mut has_logged = self.storage.shard.journal_position() > before;
+        if transaction.library_edition.is_some() {
+            has_logged |= self.log_libraries(transaction);
+        }
         let is_on_all_keys = transaction.has_all_keys() || transaction.is_exclusive();
         let is_descending = !matches!(transaction.phase, Phase::Locking | Phase::Estimating);
         let layout = (is_on_all_keys && is_descending).then(|| self.layout());
@@ -159,6 +162,7 @@ impl Transaction {
     fn writes_here(&self) -> bool {
         let mut requests = self.parts[self.due].requests.iter();
         self.has_all_keys() && !self.is_unasked()
+            || self.library_edition.is_some()
             || self.plan.as_ref().is_some_and(|plan| !plan.only_reads())
             || requests.any(|it| decoded(it, &DatabaseMap::default()).operation.may_change())
     }

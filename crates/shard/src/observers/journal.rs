@@ -339,7 +339,7 @@ impl Observers {
         }
     }
 
-    fn add_to_journal(&mut self, record: &JournalRecord<'_>) {
+    pub(crate) fn add_to_journal(&mut self, record: &JournalRecord<'_>) {
         self.journal.iter_mut().for_each(|journal| record.put(&mut journal.records));
     }
 

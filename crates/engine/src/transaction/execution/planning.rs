@@ -9,9 +9,7 @@ use super::dependent::{Dependent, check_write};
 use super::{Execution, Purpose, Stage, inspection, resp, take_word};
 use crate::transaction::Planner;
 use crate::{Session, quantum};
-use ringlane_protocol::resp::{
-    ChannelCommand, RespCommand, RespDecoder, RespForm, TransactionCommand, Watched,
-};
+use ringlane_protocol::resp::{ChannelCommand, RespDecoder, RespForm, TransactionCommand, Watched};
 use ringlane_protocol::{Context, ImmediateReply, ReplyContext, ReplyForm, Step};
 use ringlane_types::DatabaseMap;
 use ringlane_types::backing::BackingError;
@@ -22,10 +20,6 @@ use ringlane_types::limit_errors::is_limit_error;
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Delete, Get, Operation, Request, Store};
 use ringlane_types::transaction::WatchedState;
-
-/// The libraries have their own file, so a crash could keep them and lose the writes.
-const LIBRARIES_AND_KEYS: &str = "ERR with --log-dir, a transaction cannot change both function \
-    libraries and keys: send FUNCTION before MULTI";
 
 impl Planner<'_> {
     /// Plans conditions and commands, and counts them in `planned`. Returns false if planning
@@ -164,7 +158,6 @@ impl Planner<'_> {
             } => {
                 *position += consumed;
                 check_write(*has_looked && command.spec().command.access == Access::Write)?;
-                execution.changes_libraries |= changes_libraries(command);
                 self.plan_script(transaction, session, (*form, command, arguments), chosen)?;
                 session.spend(quantum::of_words(consumed));
             }
@@ -190,10 +183,6 @@ impl Planner<'_> {
             }
             Step::Incomplete => {
                 assert_eq!(*position, commands.len(), "collected as whole commands");
-                self.check_libraries(
-                    std::mem::take(&mut execution.changes_libraries),
-                    transaction,
-                )?;
                 // A SELECT in the transaction takes effect only once the transaction has executed.
                 decoder.select(*database);
                 return Ok(false);
@@ -201,16 +190,6 @@ impl Planner<'_> {
             step => unreachable!("no transaction has {step:?}"),
         }
         Ok(true)
-    }
-
-    /// Refuses a planned transaction that `changes` libraries, if it could be torn by a crash.
-    fn check_libraries(
-        &self,
-        changes: bool,
-        transaction: &Transaction,
-    ) -> Result<(), &'static str> {
-        let could_tear = changes && self.shard.has_journal() && transaction.may_write();
-        if could_tear { Err(LIBRARIES_AND_KEYS) } else { Ok(()) }
     }
 
     /// Records a program's keys for client-side caching and for WAIT.
@@ -281,11 +260,6 @@ impl Planner<'_> {
         }
         transaction.push(core, &request);
     }
-}
-
-fn changes_libraries(command: RespCommand) -> bool {
-    use RespCommand::*;
-    matches!(command, FunctionLoad | FunctionRestore | FunctionDelete | FunctionFlush)
 }
 
 /// Whether a command only reads.

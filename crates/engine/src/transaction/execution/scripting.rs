@@ -12,7 +12,7 @@ use std::task::Poll;
 use crate::Engine;
 use ringlane_protocol::resp::RespCommand;
 use ringlane_protocol::{AdminCommand, Limits};
-use ringlane_scripts::Scripts;
+use ringlane_scripts::{LibraryKeeping, Scripts};
 use ringlane_types::call::Arguments;
 use ringlane_types::channel::Publication;
 use ringlane_types::hash::HashSecret;
@@ -123,6 +123,16 @@ impl ScriptHost {
     /// The payload of FUNCTION DUMP.
     pub(crate) fn dump_libraries(&self) -> Vec<u8> {
         self.scripts.dump()
+    }
+
+    /// See [`Scripts::edition`].
+    pub(crate) fn edition(&self) -> u64 {
+        self.scripts.edition()
+    }
+
+    /// Which changes to the libraries are on the disk.
+    pub(crate) fn keeping(&self) -> &LibraryKeeping {
+        &self.scripts.keeping
     }
 
     pub(crate) fn set_monitored(&self, is_monitored: bool) {
@@ -265,17 +275,24 @@ pub(crate) struct ScriptProgram {
     /// The interpreter, which is taken only when the script starts.
     lent: LentRunner,
     call: Option<ScriptCall<Vec<u8>>>,
+    /// Whether it changes the libraries within a transaction that [logs them](crate::transaction::libraries).
+    pub(crate) is_logged_change: bool,
 }
 
 impl ScriptProgram {
     pub(crate) fn new(host: Arc<ScriptHost>, core: u32, call: ScriptCall<Arguments<'_>>) -> Self {
         let arguments = call.arguments.0.to_vec();
-        Self { lent: LentRunner { host, core, runner: None }, call: Some(call.with(arguments)) }
+        let lent = LentRunner { host, core, runner: None };
+        Self { lent, call: Some(call.with(arguments)), is_logged_change: false }
     }
 
     /// Wraps a script that has already started.
     pub(crate) fn of(host: Arc<ScriptHost>, core: u32, runner: Box<Runner>) -> Self {
-        Self { lent: LentRunner { host, core, runner: Some(runner) }, call: None }
+        Self {
+            lent: LentRunner { host, core, runner: Some(runner) },
+            call: None,
+            is_logged_change: false,
+        }
     }
 }
 
@@ -301,7 +318,12 @@ impl Program for ScriptProgram {
     fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
         if let Some(call) = self.call.take() {
             let LentRunner { host, core, runner } = &mut self.lent;
-            *runner = Some(host.begin(*core, call.with(Arguments(&call.arguments))));
+            let runner = runner.insert(host.begin(*core, call.with(Arguments(&call.arguments))));
+            if self.is_logged_change {
+                runner.skip_disk_wait();
+                // The log learns of the transaction first, because other clients may log its change.
+                return ProgramStep::Worked(u32::MAX);
+            }
             return ProgramStep::Worked(Runner::beginning_requests(
                 call.command,
                 call.arguments.len(),

@@ -22,6 +22,7 @@ use super::scripting::{
 use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, program_transaction, resp};
 use crate::defer::write_reply;
 use crate::message_order::MESSAGES_KEY;
+use crate::transaction::libraries::changes_libraries;
 use crate::transaction::{Phase, Planner, Transaction};
 use crate::{BoundedOutput, Engine, Outbox, Session, quantum};
 use ringlane_protocol::command_stats::Failure;
@@ -120,7 +121,7 @@ impl Planner<'_> {
         }
         // Among other commands, the maximum size of one value is reserved for the script's reply.
         let reply_bytes = self.router.item_bytes_max().min(ESTIMATE_BYTES_MAX);
-        self.plan_script_call(transaction, host, call, reply_bytes);
+        self.plan_script_call(transaction, host, call, Some(reply_bytes));
         Ok(())
     }
 
@@ -146,13 +147,21 @@ impl Planner<'_> {
         Ok(())
     }
 
+    /// Adds a scripting command. Among other commands, it has `reply_bytes` reserved.
     fn plan_script_call(
         &self,
         transaction: &mut Transaction,
         host: Arc<ScriptHost>,
         call: ScriptCall<Arguments<'_>>,
-        capacity_min: usize,
+        reply_bytes: Option<usize>,
     ) {
+        let logs_libraries = changes_libraries(call.command)
+            && self.shard.has_journal()
+            && self.coordinator.is_none();
+        if logs_libraries {
+            transaction.library_edition = Some(host.edition());
+        }
+        let capacity_min = reply_bytes.unwrap_or(0);
         let (keys, database) = (self.script_keys(&call), call.database);
         // The script starts on the last core that it locks.
         let core = match call.scope {
@@ -165,7 +174,8 @@ impl Planner<'_> {
         let declared =
             (call.scope == LockScope::Node).then(|| call.command.script_keys(call.arguments));
         let may_publish = call.may_publish;
-        let program = Box::new(ScriptProgram::new(host, core, call));
+        let mut program = Box::new(ScriptProgram::new(host, core, call));
+        program.is_logged_change = logs_libraries && reply_bytes.is_some();
         self.plan_program(transaction, (program, needs), keys, database);
         if may_publish {
             transaction.set_publisher(self.router.message_order.add_publisher());
@@ -198,7 +208,7 @@ impl Planner<'_> {
             return Stage::Planning(transaction);
         }
         let needs_locks = call.command.runs_script() && !is_clustered;
-        self.plan_script_call(&mut transaction, Arc::clone(host), call, 0);
+        self.plan_script_call(&mut transaction, Arc::clone(host), call, None);
         transaction.leave_program_alone();
         if needs_locks {
             return Stage::Planning(transaction);

@@ -203,11 +203,17 @@ impl Runner {
         (self.is_reply_unchecked, self.limit_error, self.is_aborted) = Default::default();
         (self.micros, self.reads) = (None, call.is_tracked.then(Vec::new));
         (self.run.cores, self.scope, self.database) = (call.cores, call.scope, call.database);
+        self.run.awaits_disk = true;
         self.lacks_messages = call.scope == LockScope::Cores && !call.may_publish;
         match foreign {
             Some(text) => self.run.begin_foreign(call.command, text, call.arguments, call.version3),
             None => self.run.begin(call.command, call.arguments, call.version3),
         }
+    }
+
+    /// Lets a change to the libraries end before it is on the disk.
+    pub(super) fn skip_disk_wait(&mut self) {
+        self.run.awaits_disk = false;
     }
 
     /// Whether the script has finished, so that only its reply remains to be taken.
