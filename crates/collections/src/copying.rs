@@ -2,7 +2,7 @@
 //! collection is copied in pieces.
 //!
 //! ```text
-//! piece    type u8 | part ...
+//! piece    type u8 | groups of a stream u32, or all ones if unknown | part ...
 //! part     is of the index u8 | order u64 | count u32, or all ones for a packed form | bytes u32 | bytes
 //! ```
 //!
@@ -51,6 +51,7 @@ impl Collection {
         copy: &mut Vec<u8>,
     ) -> Option<usize> {
         copy.push(self.value_type as u8);
+        copy.put_u32(self.group_count.unwrap_or(u32::MAX));
         let elements = self.elements.blocks().iter().map(|block| (false, block));
         let all = elements.chain(self.scores.blocks().iter().map(|block| (true, block)));
         for (number, (is_index, &Block { id, count, bytes, order })) in all.enumerate().skip(first)
@@ -91,6 +92,8 @@ impl Collection {
     #[must_use]
     pub fn append_copy(&mut self, copy: &[u8], memory: &mut impl Memory) -> bool {
         let mut reader = Reader::new(&copy[1..]);
+        self.group_count =
+            Some(reader.u32().expect("a copy is whole")).filter(|it| *it != u32::MAX);
         while reader.left() > 0 {
             let Part { is_index, order, count, content } =
                 Part::read(&mut reader).expect("a copy is whole");
