@@ -31,6 +31,11 @@ impl LibraryKeeping {
         Some(revision)
     }
 
+    /// The revision of the last change.
+    pub fn latest(&self) -> u64 {
+        self.latest.load(SeqCst)
+    }
+
     /// Whether a revision is on disk; `None` until the library writer has tried to write it.
     pub fn outcome(&self, revision: u64) -> Option<bool> {
         (self.tried.load(SeqCst) >= revision).then(|| self.written.load(SeqCst) >= revision)

@@ -6,8 +6,15 @@
 //! command on its own waits for that file as its last step. Within MULTI it would wait for itself, so
 //! the transaction waits instead, after it has unlocked its keys.
 
-use super::{Participant, Transaction};
+use super::messages::encoded;
+use super::{Participant, Transaction, Verdict};
 use ringlane_protocol::resp::RespCommand;
+use ringlane_types::data::EncodedResp;
+use ringlane_types::request::Response;
+
+const NOT_SYNCED: &[u8] = b"-MISCONF the transaction was executed, but its change to the function \
+    libraries could not be written to the disk\r\n";
+const PLANNED: &str = "a scripting command has been planned";
 
 /// A transaction that has committed, and waits for the file.
 pub(super) struct Unsaved {
@@ -35,7 +42,7 @@ impl Participant<'_> {
     /// transaction before it makes anything later durable.
     #[cold]
     pub(super) fn log_libraries(&mut self, transaction: &mut Transaction) -> bool {
-        let host = self.scripts.expect("a command has been planned with it");
+        let host = self.scripts.expect(PLANNED);
         // The dump is taken second, so it has every change up to this edition.
         let edition = host.edition();
         if transaction.library_edition.replace(edition) != Some(edition) {
@@ -52,24 +59,26 @@ impl Participant<'_> {
         transaction: Box<Transaction>,
         pass_on: &mut impl FnMut(u32, Box<Transaction>),
     ) {
-        let revision = self.scripts.and_then(|host| host.keeping().unkept_revision());
-        match revision
-            .filter(|_| transaction.has_unlocked() && !transaction.is_lone_library_change())
-        {
-            Some(revision) => {
-                self.transactions.unsaved_libraries.push(Unsaved { transaction, core, revision });
-            }
-            None => pass_on(core, transaction),
+        if !transaction.has_unlocked() || transaction.is_lone_library_change() {
+            return pass_on(core, transaction);
         }
+        let revision = self.scripts.expect(PLANNED).keeping().latest();
+        self.transactions.unsaved_libraries.push(Unsaved { transaction, core, revision });
     }
 
-    /// Passes on the transactions whose wait is over. The log reports a failure of the disk.
+    /// Passes on the transactions whose wait is over.
     #[cold]
     pub(super) fn end_library_waits(&mut self, pass_on: &mut impl FnMut(u32, Box<Transaction>)) {
-        let keeping = self.scripts.expect("a command has been planned with it").keeping();
+        let keeping = self.scripts.expect(PLANNED).keeping();
         let is_over = |it: &mut Unsaved| keeping.outcome(it.revision).is_some();
-        for unsaved in self.transactions.unsaved_libraries.extract_if(.., is_over) {
-            pass_on(unsaved.core, unsaved.transaction);
+        let over = self.transactions.unsaved_libraries.extract_if(.., is_over);
+        for Unsaved { mut transaction, core, revision } in over {
+            if keeping.outcome(revision) == Some(false) && transaction.verdict == Verdict::Executed
+            {
+                transaction.verdict = Verdict::Failed;
+                transaction.failure = encoded(&Response::Data(EncodedResp(NOT_SYNCED)));
+            }
+            pass_on(core, transaction);
         }
     }
 }
