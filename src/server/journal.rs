@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use super::executor::thread_waker;
 use super::node::Node;
 use ringlane_config::Fsync;
+use ringlane_core::DRAIN_MAX;
 use ringlane_core::shared_journal::{POISON, SharedJournal};
 use ringlane_journal::{
     CLUSTER_FORMAT_VERSION, FORMAT_VERSION, FORMAT_VERSION_MIN, JournalDisk, JournalIntake,
@@ -177,7 +178,15 @@ impl JournalHandle {
     /// part of any transaction.
     fn sync_handed(&self) -> bool {
         if self.node.config.cluster.is_none() {
-            return self.settle().is_ok();
+            // The cores of a node that stops still end their transactions.
+            loop {
+                match self.settle() {
+                    Err(Unsettled::Stopping) if self.node.stopping_for() < DRAIN_MAX => {
+                        std::thread::sleep(WRITE_EVERY);
+                    }
+                    outcome => return outcome.is_ok(),
+                }
+            }
         }
         drop(self.settled(TRANSACTION_PATIENCE));
         true
@@ -191,6 +200,11 @@ impl JournalHandle {
             unneeded.and_then(|all| all.into_iter().try_for_each(|it| directory.remove(it)));
         self.record_sizes(base_bytes);
         outcome
+    }
+
+    /// Whether every reply waits for the log, which then has all acknowledged writes.
+    pub(super) fn syncs_always(&self) -> bool {
+        self.shared.config.fsync == Fsync::Always
     }
 
     /// Why the node has stopped by itself, if it has.

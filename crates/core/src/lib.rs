@@ -57,4 +57,4 @@ mod watchers;
 pub use group::{CoreGroup, IdlePlan};
 pub use links::NewLink;
 pub use node::{NodeParts, SharedNode};
-pub use turn::{Core, TurnOutcome};
+pub use turn::{Core, DRAIN_MAX, TurnOutcome};

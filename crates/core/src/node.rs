@@ -124,6 +124,8 @@ pub struct SharedNode {
     hurried: AtomicBool,
     stopping: AtomicBool,
     stopping_since_millis: AtomicU64,
+    /// The cores that have neither clients nor transactions while the node stops.
+    drained_cores: AtomicU32,
     /// The cores keep running, even without clients, until other nodes have been notified that this
     /// node stops.
     owes_goodbye: AtomicBool,
@@ -227,6 +229,7 @@ impl SharedNode {
             hurried: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             stopping_since_millis: AtomicU64::new(0),
+            drained_cores: AtomicU32::new(0),
             owes_goodbye: AtomicBool::new(false),
             ended: AtomicBool::new(false),
             superseded_by: OnceLock::new(),
@@ -528,6 +531,21 @@ impl SharedNode {
             self.stopping_since_millis.store(now, Ordering::SeqCst);
         }
         self.wake_all();
+    }
+
+    /// Records that a core of a stopping node has become drained, or has work again.
+    pub(crate) fn count_drained(&self, is_drained: bool) {
+        if is_drained {
+            self.drained_cores.fetch_add(1, Ordering::SeqCst);
+            self.wake_all();
+        } else {
+            self.drained_cores.fetch_sub(1, Ordering::SeqCst);
+        }
+    }
+
+    /// The number of cores that are drained.
+    pub(crate) fn drained_cores(&self) -> u32 {
+        self.drained_cores.load(Ordering::SeqCst)
     }
 
     /// Records whether other nodes are still to be notified that this node stops.

@@ -42,6 +42,8 @@ const HEARTBEAT_MILLIS: u32 = 250;
 const COORDINATION_MILLIS: u32 = 25;
 /// Longest wait of a stopping node for a pause between requests.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// How long the cores of a stopping node wait for clients and transactions.
+pub const DRAIN_MAX: Duration = Duration::from_secs(4);
 /// Maximum items expired, moved or reclaimed per turn.
 const MAINTENANCE_PER_TURN: u32 = 64;
 /// The same limit while the memory limit is being lowered, plus one per event of the turn. Lowering
@@ -78,6 +80,8 @@ pub struct Core {
     /// Whether this turn has run the coordinator's due work.
     has_ticked: bool,
     has_stopped: bool,
+    /// Whether the node counts this core among its drained ones.
+    is_drained: bool,
     /// The uptime of the next heartbeat, which no move may postpone; `None` until the turn ends.
     pub(crate) heartbeat_at: Option<Duration>,
 }
@@ -128,6 +132,7 @@ impl Core {
             outcome: TurnOutcome::Idle,
             has_ticked: false,
             has_stopped: false,
+            is_drained: false,
             heartbeat_at: None,
         }
     }
@@ -504,10 +509,16 @@ impl Core {
         self.core.close_clients(hurry);
         self.sending.send(&mut self.core.send_context(), &mut self.io);
         self.await_journal();
-        let is_late = self.node().stopping_for() > Duration::from_secs(4);
+        let is_late = self.node().stopping_for() > DRAIN_MAX;
         // A collection that a long command has only partly changed cannot be saved.
-        let is_busy = self.engine().is_contended() || self.engine().has_pipelined_writes();
-        (self.core.context().clients.table().count() == 0 && !is_busy || is_late)
+        let is_busy = self.engine().has_transactions() || self.engine().has_pipelined_writes();
+        let is_drained = self.core.context().clients.table().count() == 0 && !is_busy;
+        if std::mem::replace(&mut self.is_drained, is_drained) != is_drained {
+            self.node().count_drained(is_drained);
+        }
+        // A transaction of any core may still need this one, or be on its way here.
+        let are_all_drained = self.node().drained_cores() == self.engine().config().core_count;
+        (are_all_drained && !self.has_arrivals() || is_late)
             && self.core.engine().unfinished_keys().next().is_none()
             && !self.core.engine().shard().is_mid_transaction()
     }

@@ -555,6 +555,11 @@ impl Engine {
         !self.transactions.locks.are_none()
     }
 
+    /// Whether a transaction is on this core or holds locks here, or a request has a ticket for it.
+    pub fn has_transactions(&self) -> bool {
+        !self.transactions.are_none()
+    }
+
     /// Whether a transaction has all keys of this core, or is the next to get them.
     #[inline]
     pub fn is_locked_whole(&self) -> bool {

@@ -268,6 +268,14 @@ impl SnapshotWriter {
         match self.journal.as_ref().map_or(Ok(()), |journal| journal.rotate(id)) {
             // Nothing follows the final snapshot; the next start sees it is newer than the log.
             Err(Unsettled::Failed(_)) if is_final => Ok(()),
+            Err(Unsettled::Stopping)
+                if is_final && self.journal.iter().any(|it| !it.syncs_always()) =>
+            {
+                Err(Unsaved::Failed(
+                    "a transaction or script has not ended, so the writes since it began are lost"
+                        .into(),
+                ))
+            }
             outcome => Ok(outcome?),
         }
     }
@@ -306,7 +314,7 @@ impl SnapshotWriter {
 impl From<Unsettled> for Unsaved {
     fn from(unsettled: Unsettled) -> Self {
         match unsettled {
-            // The snapshot would hold half a transaction. The log has all acknowledged writes.
+            // The snapshot would hold half a transaction.
             Unsettled::Stopping => Self::Overtaken,
             Unsettled::Failed(why) => Self::Failed(why),
         }

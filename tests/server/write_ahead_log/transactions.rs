@@ -48,3 +48,56 @@ fn transactions_and_requests_of_other_cores_wait_for_a_queue_that_is_overrun() {
         drop(server);
     }
 }
+
+#[test]
+fn a_stopping_core_waits_for_the_transactions_that_have_yet_to_reach_it() {
+    use crate::scripting::ask;
+    let scene = Scene::new("log-stop-together");
+    let flags = ["--script-instructions", "9000000000000", "--script-time-limit", "1500ms"];
+    // With longer values, a transaction would first return to its client for more reply space.
+    let server = scene.start("everysec", &[&flags[..], &["-I", "1k"]].concat());
+    let mut clients = Vec::from_iter((0..17).map(|_| server.connect()));
+    clients[0].send(&resp::command(&["EVAL", "while true do end", "1", "key"]));
+    // They wait on the script's core, and then load a library on their own, where they lock nothing.
+    let library = "#!lua name=a\nredis.register_function('f', function() end)";
+    for client in &mut clients[1..] {
+        for words in [&["MULTI"][..], &["INCR", "key"], &["FUNCTION", "LOAD", "REPLACE", library]] {
+            assert!(ask(client, words).starts_with('+'));
+        }
+        send(client, &["EXEC"]);
+    }
+    std::thread::sleep(Duration::from_millis(500));
+    stop(server);
+    converse(&scene.start("everysec", &[]), &[("GET key", "16")]);
+}
+
+#[test]
+fn a_stop_that_loses_writes_to_an_endless_script_is_an_error() {
+    for (fsync, is_clean) in [("everysec", false), ("always", true)] {
+        let scene = Scene::new("log-stop-endless");
+        let flags = ["--script-instructions", "9000000000000", "--script-busy-after", "100ms"];
+        let server = scene.start(fsync, &[&flags[..], &["--script-time-limit", "10m"]].concat());
+        let script = "redis.call('SET', KEYS[1], 1) while true do end";
+        let mut client = server.connect();
+        client.send(&resp::command(&["EVAL", script, "1", "key"]));
+        std::thread::sleep(Duration::from_millis(500));
+        server.signal("TERM");
+        assert_eq!(server.ended().success(), is_clean, "{fsync}");
+        assert_eq!(scene.said().contains("has not ended"), !is_clean, "{}", scene.said());
+        converse(&scene.start(fsync, &[]), &[("DBSIZE", ":0")]);
+    }
+}
+
+#[test]
+fn a_transaction_whose_library_cannot_be_synced_gets_an_error() {
+    let scene = Scene::new("log-library-full");
+    let server = scene.start("everysec", &[]);
+    let client = &mut server.connect();
+    assert_eq!(redis(client, "FUNCTION FLUSH"), "+OK", "all earlier records are synced");
+    scene.0.steer("full", true);
+    for (name, error) in [("first", "could not be written"), ("second", "not performed")] {
+        load_among_writes(client, name, "return 7");
+        let reply = client.line();
+        assert!(reply.starts_with("-MISCONF") && reply.contains(error), "{reply}");
+    }
+}
