@@ -739,7 +739,7 @@ impl Participant<'_> {
             let Ok(core) = self.advance_as_change(&mut transaction, now, budget) else {
                 // A script may never end, and the transactions behind it hold locks too. A library
                 // change waits for those that the log has in part.
-                match transaction.is_script_on_keys || transaction.is_lone_library_change() {
+                match transaction.is_script_on_keys || transaction.is_single_library_change() {
                     true => self.transactions.ready.push_back(transaction),
                     false => self.transactions.ready.push_front(transaction),
                 }

@@ -31,7 +31,7 @@ pub(crate) fn changes_libraries(command: RespCommand) -> bool {
 
 impl Transaction {
     /// Whether this is a logged change to the libraries outside MULTI. It holds no locks.
-    pub(super) fn is_lone_library_change(&self) -> bool {
+    pub(super) fn is_single_library_change(&self) -> bool {
         self.library_edition.is_some()
             && self.plan.as_ref().is_some_and(|it| it.programs.is_alone())
     }
@@ -48,7 +48,7 @@ impl Participant<'_> {
         if transaction.library_edition.replace(edition) != Some(edition) {
             self.storage.shard.journal_libraries(edition, &host.dump_libraries());
         }
-        !transaction.is_lone_library_change()
+        !transaction.is_single_library_change()
     }
 
     /// Passes a transaction on to `core`, or keeps one that has committed until the file is written.
@@ -59,7 +59,7 @@ impl Participant<'_> {
         transaction: Box<Transaction>,
         pass_on: &mut impl FnMut(u32, Box<Transaction>),
     ) {
-        if !transaction.has_unlocked() || transaction.is_lone_library_change() {
+        if !transaction.has_unlocked() || transaction.is_single_library_change() {
             return pass_on(core, transaction);
         }
         let revision = self.scripts.expect(PLANNED).keeping().latest();
