@@ -1,9 +1,9 @@
 //! Provides Lua scripts with a clock and a seed, and persists the FUNCTION libraries.
 //!
 //! Each snapshot holds the libraries of its moment. A second file beside the snapshots holds the
-//! newest, for a warm restart and for a write-ahead log without a record of them. That file is written with each snapshot,
-//! and on a node with a log or persistent memory also after each change. Without snapshots, it is in
-//! the directory of that memory.
+//! newest, for a warm restart and for a write-ahead log without a record of them. That file is written
+//! with each snapshot, and on a node with a log or persistent memory also after each change. Without
+//! snapshots, it is in the directory of that memory.
 
 use std::fs;
 use std::io;

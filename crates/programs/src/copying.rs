@@ -260,6 +260,40 @@ impl Copying {
         Stage::ReadString
     }
 
+    /// Encodes the number that the next request takes, if it takes one.
+    fn write_argument(&mut self) {
+        self.arguments.clear();
+        let number = match self.stage {
+            Stage::Read | Stage::CopyOut | Stage::ReadBlocks => self.next.map(|index| index as i64),
+            Stage::Count => Some(u32::MAX.into()),
+            Stage::Deadline | Stage::Announce => {
+                Some(self.deadline.as_millis().min(i64::MAX as u64) as i64)
+            }
+            Stage::PrepareRename | Stage::RenameFrom => Some(self.target.0.len() as i64),
+            Stage::RenameTo(number) => Some(number),
+            _ => None,
+        };
+        if let Some(number) = number {
+            Arguments::push(&mut self.arguments, itoa::Buffer::new().format(number).as_bytes());
+        }
+    }
+
+    /// The keyspace event of the next request.
+    fn reported(&self) -> EventOverride {
+        match self.stage {
+            Stage::Add if self.count > 0 => EventOverride::Not,
+            Stage::Add | Stage::StoreWhole if self.announces => EventOverride::Only(KeyEvent::New),
+            Stage::Add | Stage::StoreWhole | Stage::RemoveSource => EventOverride::As(self.event),
+            Stage::Clear if matches!(self.form, Form::InPlace) => {
+                EventOverride::Only(KeyEvent::New)
+            }
+            Stage::RenameFrom => EventOverride::As(self.event),
+            Stage::Announce | Stage::RenameTo(_) => EventOverride::Only(self.event),
+            Stage::Abandon => EventOverride::AsUsual,
+            _ => EventOverride::Not,
+        }
+    }
+
     /// The request that stores a string or a small collection.
     fn store_whole(&self) -> Operation<'_> {
         let Form::String(flags) = self.form else {
@@ -445,20 +479,7 @@ impl Program for Copying {
             self.may_stay =
                 self.may_stay.or_else(|| Some(self.moves && self.is_within_shard(context)));
         }
-        self.arguments.clear();
-        let number = match stage {
-            Stage::Read | Stage::CopyOut | Stage::ReadBlocks => self.next.map(|index| index as i64),
-            Stage::Count => Some(u32::MAX.into()),
-            Stage::Deadline | Stage::Announce => {
-                Some(deadline.as_millis().min(i64::MAX as u64) as i64)
-            }
-            Stage::PrepareRename | Stage::RenameFrom => Some(self.target.0.len() as i64),
-            Stage::RenameTo(number) => Some(number),
-            _ => None,
-        };
-        if let Some(number) = number {
-            Arguments::push(&mut self.arguments, itoa::Buffer::new().format(number).as_bytes());
-        }
+        self.write_argument();
         let call = |function, arguments| Operation::Call(Call::new(function, Arguments(arguments)));
         let operation = match stage {
             Stage::Source | Stage::Target => Operation::Get(Get::INSPECT),
@@ -501,18 +522,7 @@ impl Program for Copying {
                 );
             }
         };
-        let reported = match stage {
-            Stage::Add if self.count > 0 => EventOverride::Not,
-            Stage::Add | Stage::StoreWhole if self.announces => EventOverride::Only(KeyEvent::New),
-            Stage::Add | Stage::StoreWhole | Stage::RemoveSource => EventOverride::As(self.event),
-            Stage::Clear if matches!(self.form, Form::InPlace) => {
-                EventOverride::Only(KeyEvent::New)
-            }
-            Stage::RenameFrom => EventOverride::As(self.event),
-            Stage::Announce | Stage::RenameTo(_) => EventOverride::Only(self.event),
-            Stage::Abandon => EventOverride::AsUsual,
-            _ => EventOverride::Not,
-        };
+        let reported = self.reported();
         let is_source = matches!(stage, Stage::ReadString | Stage::CopyOut | Stage::Source)
             || matches!(stage, Stage::Type | Stage::Read | Stage::ReadBlocks | Stage::RemoveSource)
             || matches!(stage, Stage::PrepareRename | Stage::RenameFrom);
