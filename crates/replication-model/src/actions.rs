@@ -255,7 +255,9 @@ impl ReplicatedLog {
 
     fn confirm(&self, state: &mut State, node: u8) -> Option<()> {
         let (mut read, replica) = (state.read?, *state.replica(node));
-        require(state.term(read.term).members.contains(node) && replica.promised <= read.term)?;
+        require(state.term(read.term).members.contains(node))?;
+        let checks_promise = read.is_at_leader || self.has(Rule::ReplicaReadsCheckPromise);
+        require(replica.promised <= read.term || !checks_promise)?;
         if !read.is_at_leader {
             require(self.counts(&replica) && replica.data.term == read.term)?;
             require(*read.result.get_or_insert(replica.data.log) == replica.data.log)?;

@@ -77,6 +77,8 @@ pub enum Rule {
     ConfirmReads,
     /// A read without the leader needs W equal logs, however small R is.
     ReplicaReadsNeedWriteQuorum,
+    /// A replica that has promised a higher term takes no part in such a read.
+    ReplicaReadsCheckPromise,
     /// A replica that has lost or dropped data counts for no quorum until it has caught up.
     IncompleteReplicasDoNotCount,
     /// It has caught up only at a position that the leader has named since the loss.

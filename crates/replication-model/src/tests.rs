@@ -75,6 +75,7 @@ fn an_invariant_fails_without_any_one_rule() {
         (ReadsAwaitCommit, MAJORITIES, READS),
         (ConfirmReads, MAJORITIES, READS),
         (ReplicaReadsNeedWriteQuorum, WRITE_TO_ALL, READS),
+        (ReplicaReadsCheckPromise, MAJORITIES, READ_AMID_REPLACEMENT),
         (IncompleteReplicasDoNotCount, MAJORITIES, RESTART),
         (CatchUpIsFresh, MAJORITIES, RESTART),
         (RestartLearnsTerm, MAJORITIES, RESTART),
