@@ -136,6 +136,7 @@ fn log(bytes: &[u8], listings: &mut Listings) {
                     format!("1 $2 1 1 _8 {} $4", more.join(" "))
                 }
                 8 => String::new(),
+                9 => "_8 $4".into(),
                 _ => panic!("the layout has changed: a log record has the kind {kind:#x}"),
             });
             listing.insert(format!("record {kind:02x} {fields}"));
