@@ -52,7 +52,9 @@ enum Stage {
     /// The string has this length, for which the program needs more capacity.
     Grow(usize),
     /// The steps of a renaming in place. The last one has the number that the one before returns.
-    PrepareRename,
+    PrepareRename {
+        is_string: bool,
+    },
     RenameFrom,
     RenameTo(i64),
     /// The source's value if it is a small collection, or its first blocks.
@@ -108,8 +110,8 @@ pub(crate) struct Copying {
     source: Option<KeyBuf>,
     target: (Vec<u8>, Option<Database>),
     moves: bool,
-    /// Whether the value may be renamed in place; `None` until the program runs.
-    may_stay: Option<bool>,
+    /// Whether a long value may be renamed in place, as far as is known.
+    may_stay: bool,
     /// Whether there is a [`Stage::Announce`].
     announces: bool,
     replaces: bool,
@@ -152,7 +154,7 @@ impl Copying {
         let target = (target.bytes.to_vec(), Some(target.database));
         let (source, moves) = (Some(source.into()), call.kind.takes());
         let copying = Self::to(target, Stage::ReadString, event);
-        Self { source, moves, replaces, next: Some(0), ..copying }
+        Self { source, moves, may_stay: moves, replaces, next: Some(0), ..copying }
     }
 
     /// `KEY MILLISECONDS PAYLOAD [OPTION...]`, whose options have been checked.
@@ -189,7 +191,7 @@ impl Copying {
             source: None,
             target,
             moves: false,
-            may_stay: None,
+            may_stay: false,
             announces: false,
             replaces: false,
             event,
@@ -254,10 +256,13 @@ impl Copying {
         context.share_shard(source.get(), Key { database: *database, bytes })
     }
 
-    /// Starts again with a copy, because the shard does not rename the value in place.
+    /// Gives up renaming the value in place, and returns the stage that copies it.
     fn copy_instead(&mut self) -> Stage {
-        (self.may_stay, self.form) = (Some(false), Form::Pieces);
-        Stage::ReadString
+        (self.may_stay, self.form) = (false, Form::Pieces);
+        match self.stage {
+            Stage::PrepareRename { is_string: false } => Stage::CopyOut,
+            _ => Stage::ReadString,
+        }
     }
 
     /// Encodes the number that the next request takes, if it takes one.
@@ -269,7 +274,7 @@ impl Copying {
             Stage::Deadline | Stage::Announce => {
                 Some(self.deadline.as_millis().min(i64::MAX as u64) as i64)
             }
-            Stage::PrepareRename | Stage::RenameFrom => Some(self.target.0.len() as i64),
+            Stage::PrepareRename { .. } | Stage::RenameFrom => Some(self.target.0.len() as i64),
             Stage::RenameTo(number) => Some(number),
             _ => None,
         };
@@ -420,12 +425,12 @@ impl Copying {
     fn after_data(&mut self, mut data: EncodedResp<'_>) -> Stage {
         let evicted = |this: &mut Self| this.respond(&Response::OutOfMemory, Stage::Abandon);
         match (self.stage, { data }.next()) {
-            (Stage::PrepareRename, Some(DataItem::Integer(_))) => {
+            (Stage::PrepareRename { .. }, Some(DataItem::Integer(_))) => {
                 self.form = Form::InPlace;
                 self.after_source()
             }
             (Stage::RenameFrom, Some(DataItem::Integer(number))) => Stage::RenameTo(number),
-            (Stage::PrepareRename | Stage::RenameFrom, _) => self.copy_instead(),
+            (Stage::PrepareRename { .. } | Stage::RenameFrom, _) => self.copy_instead(),
             (Stage::CopyOut, Some(DataItem::Bytes(copy))) => {
                 self.take_blocks(copy, data);
                 self.form = Form::Packed;
@@ -472,12 +477,14 @@ impl Program for Copying {
         if let Some(millis) = self.ttl.take() {
             self.deadline = Deadline::from_ttl_millis(millis, context.now);
         }
+        if matches!(self.stage, Stage::PrepareRename { .. }) && !self.is_within_shard(context) {
+            self.stage = self.copy_instead();
+        }
         let (stage, deadline) = (self.stage, self.deadline);
         self.has_default_ttl = context.default_ttl.is_some();
         if stage == Stage::ReadString {
             self.announces = self.moves && context.orders_events;
-            self.may_stay =
-                self.may_stay.or_else(|| Some(self.moves && self.is_within_shard(context)));
+            self.may_stay &= context.pinned.is_some();
         }
         self.write_argument();
         let call = |function, arguments| Operation::Call(Call::new(function, Arguments(arguments)));
@@ -490,7 +497,7 @@ impl Program for Copying {
             Stage::Usage => call(KeyCommand::Object, &self.usage),
             Stage::ReadString => {
                 let reply_limit = match context.capacity < context.capacity_max {
-                    _ if self.may_stay == Some(true) => ReplyLimit::of(
+                    _ if self.may_stay => ReplyLimit::of(
                         COPIED_STRING_BYTES_MAX.min(context.capacity / STRING_COPIES),
                     ),
                     true => ReplyLimit::of(context.capacity / STRING_COPIES),
@@ -502,7 +509,7 @@ impl Program for Copying {
                 self.stage = Stage::ReadString;
                 return ProgramStep::NeedsCapacity(context.capacity_max.min(STRING_COPIES * bytes));
             }
-            Stage::PrepareRename => call(KeyCommand::PrepareRename, &self.arguments),
+            Stage::PrepareRename { .. } => call(KeyCommand::PrepareRename, &self.arguments),
             Stage::RenameFrom => call(KeyCommand::RenameFrom, &self.arguments),
             Stage::RenameTo(_) => call(KeyCommand::RenameTo, &self.arguments),
             Stage::CopyOut | Stage::ReadBlocks => call(KeyCommand::CopyOut, &self.arguments),
@@ -525,7 +532,7 @@ impl Program for Copying {
         let reported = self.reported();
         let is_source = matches!(stage, Stage::ReadString | Stage::CopyOut | Stage::Source)
             || matches!(stage, Stage::Type | Stage::Read | Stage::ReadBlocks | Stage::RemoveSource)
-            || matches!(stage, Stage::PrepareRename | Stage::RenameFrom);
+            || matches!(stage, Stage::PrepareRename { .. } | Stage::RenameFrom);
         let (key, database) = match self.source.as_ref().filter(|_| is_source).map(KeyBuf::get) {
             Some(Key { database, bytes }) => (bytes, Some(database)),
             None => (&self.target.0[..], self.target.1),
@@ -556,9 +563,9 @@ impl Program for Copying {
                 self.after_source()
             }
             (Stage::ReadString, Response::WrongType | Response::ReplyTooLarge { .. })
-                if self.may_stay == Some(true) =>
+                if self.may_stay =>
             {
-                Stage::PrepareRename
+                Stage::PrepareRename { is_string: !matches!(response, Response::WrongType) }
             }
             (Stage::RenameTo(_), Response::Stored { .. }) => self.stored(),
             (Stage::ReadString, Response::WrongType) => Stage::CopyOut,
@@ -586,7 +593,7 @@ impl Program for Copying {
             (Stage::RemoveSource, Response::Deleted | Response::NotFound)
             | (Stage::Announce | Stage::Usage | Stage::Abandon, _) => Stage::Done,
             (
-                Stage::PrepareRename
+                Stage::PrepareRename { .. }
                 | Stage::RenameFrom
                 | Stage::CopyOut
                 | Stage::Type
