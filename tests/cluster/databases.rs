@@ -170,3 +170,35 @@ fn a_pinned_database_is_on_one_node_and_takes_transactions_on_any_keys() {
     other.start();
     wait_for("the refusal", || cluster.nodes[0].log().contains("pinned databases or backed"));
 }
+
+#[test]
+fn with_all_databases_pinned_every_protocol_and_script_uses_any_key_of_database_0() {
+    let flags = ["--pinned-databases", "all", "--cpus", "{cpu},{cpu}"];
+    let mut cluster = Cluster::form(4, &[&THREE_COPIES[..], &flags].concat());
+    let long = vec![b'v'; 300_000];
+    cluster.nodes[0].client().store("long", &long);
+    (1..KEYS).for_each(|number| cluster.nodes[number % 4].client().store(&key(number), b"1"));
+    let script = "for _, key in ipairs(redis.call('KEYS', 'key*')) do redis.call('INCR', key) end \
+                  return redis.call('GET', 'key7')";
+    for (node, expected) in cluster.up().zip(2..) {
+        assert_eq!(ask(&mut node.client(), &["EVAL", script, "0"]), expected.to_string());
+    }
+
+    let holders = Vec::from_iter(
+        cluster.up().filter(|it| it.client().info("keyspace").contains("db0")).map(|it| &*it.id),
+    );
+    assert_eq!(holders.len(), 3);
+    let shown = crate::admin::shown(&cluster.nodes[0], &["ring", "a", "b", "c", "d"]);
+    for line in shown.lines() {
+        let mut named = Vec::from_iter(line.split_whitespace().skip(2));
+        named.sort_unstable();
+        assert_eq!(named, holders, "{shown}");
+    }
+
+    let first = shown.split_whitespace().nth(2).expect("the first replica").to_owned();
+    cluster.nodes.iter_mut().find(|it| it.id == first).expect("a node").kill();
+    for node in cluster.up() {
+        wait_for("the failover", || ask(&mut node.client(), &["GET", "key1"]) == "5");
+        assert!(node.client().fetch("long").is_some_and(|it| it == long));
+    }
+}

@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use ringlane_cluster::manager::SKEW_WARNING_MILLIS;
 use ringlane_metrics::stats::json::is_number;
 use ringlane_ring::{Ring, RingHash, RingNode, RingParameters};
-use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
+use ringlane_types::key::{Databases, Key, MEMCACHED_KEY_BYTES_MAX};
 
 use super::CliError;
 use super::client::Port;
@@ -284,9 +284,11 @@ impl Cluster {
             return Err(CliError(complaint("KEY", key, &reason)));
         }
         let widest = keys.iter().map(|key| key.chars().count()).max().unwrap_or(0);
+        let is_pinned = self.stat("pinned_databases").split(',').any(|number| number == "0");
+        let pinned = if is_pinned { Databases::FIRST } else { Databases::NONE };
         let mut text = String::new();
         for (at, key) in keys.iter().enumerate() {
-            let point = ring.point_of(key.as_bytes());
+            let point = ring.point_of(Key::from(key.as_bytes()).placed_as(pinned));
             let replicas = ring.replicas(point);
             let nodes = replicas.iter().map(|node| &*ring.nodes()[node.0 as usize].id);
             if json {

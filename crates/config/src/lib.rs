@@ -572,9 +572,16 @@ impl Config {
                 Database::COUNT_MAX
             )
         })?;
-        let can_be_pinned = |database: Database| (1..self.databases).contains(&database.number());
-        require(self.pinned_databases.iter().all(can_be_pinned), || {
-            format!("--pinned-databases: use numbers above 0 and below {}", self.databases)
+        let pinned = self.pinned_databases;
+        require(
+            pinned == Databases::ALL || pinned.iter().all(|it| it.number() < self.databases),
+            || format!("--pinned-databases: use numbers below {}, or all", self.databases),
+        )?;
+        let has_slots = self.redis_cluster && self.cluster.is_some();
+        require(!(has_slots && pinned.contains(Database::FIRST)), || {
+            "--pinned-databases cannot include 0 with --redis-cluster, whose clients expect each \
+             slot on its own node"
+                .into()
         })?;
         let prefixes =
             std::collections::BTreeSet::from_iter(self.backed.iter().map(|it| &it.prefix));

@@ -18,6 +18,7 @@ use ringlane_metrics::stats::json::{self as stats_json, SCHEMA, TOPICS};
 use ringlane_metrics::stats::{self, Snapshot, Topic, distribution, memory, rates};
 use ringlane_protocol::resp::RespCommand;
 use ringlane_ring::Ring;
+use ringlane_types::key::{Databases, Key};
 use ringlane_types::users::User;
 
 /// Number of ring positions whose owner `/cluster/distribution` reports, for drawing the ring.
@@ -102,7 +103,9 @@ impl Admin {
             JsonPage::Clients => self.clients(user).await?,
             JsonPage::ClusterStatus => self.with_snapshot(StatsRequest::Totals, members).await?,
             JsonPage::ClusterDistribution => self.distribution.borrow_mut().of(&self.view()?),
-            JsonPage::ClusterRing => place(self.view()?.ring(), &wanted_key(request)?),
+            JsonPage::ClusterRing => {
+                place(self.view()?.ring(), &wanted_key(request)?, self.node.config.pinned_databases)
+            }
         }))
     }
 
@@ -256,8 +259,8 @@ fn shares(ring: &Ring) -> Value {
     })
 }
 
-fn place(ring: &Ring, key: &[u8]) -> Value {
-    let point = ring.point_of(key);
+fn place(ring: &Ring, key: &[u8], pinned: Databases) -> Value {
+    let point = ring.point_of(Key::from(key).placed_as(pinned));
     let replicas = ring.replicas(point);
     let ids: Value = replicas.iter().map(|node| &*ring.nodes()[usize::from(node.0)].id).collect();
     json!({ "epoch": ring.epoch(), "key": stats::url_encoded(key), "point": point.0, "replicas": ids })

@@ -200,7 +200,11 @@ pub static IO_BACK_END: Syntax<IoBackEnd> = text(
 pub static DATABASES: Syntax<Databases> = text(
     "LIST",
     |text, _| parsers::databases(text),
-    |&databases| if databases == Databases::NONE { NONE.into() } else { databases.to_string() },
+    |&databases| match databases {
+        Databases::NONE => NONE.into(),
+        Databases::ALL => "all".into(),
+        _ => databases.to_string(),
+    },
 );
 pub static BACKED: Syntax<BackedPrefix> =
     text("PREFIX=MODE", |text, _| text.parse(), BackedPrefix::to_string).with_form(ValueForm::List);

@@ -39,11 +39,11 @@ const UNDER_WAY_MAX: usize = 64;
 const REQUESTS_PER_TAG: u32 = 8;
 
 /// Redis' error text, which clients match on, followed by a hint.
-const SEVERAL_SLOTS: &[u8] =
-    b"-CROSSSLOT Keys in request don't hash to the same slot: give them one {tag}\r\n";
+pub(super) const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: give \
+                                        them one {tag}, or see --pinned-databases";
 /// The error for a transaction that `--split-transactions` would allow.
-const NOT_SPLIT: &[u8] = b"-CROSSSLOT Keys in request don't hash to the same slot: give them one \
-                               {tag}, or see --split-transactions\r\n";
+const NOT_SPLIT: &str = "CROSSSLOT Keys in request don't hash to the same slot: give them one {tag}, \
+                         or see --pinned-databases or --split-transactions";
 
 /// The transactions that run through this core's coordinator.
 #[derive(Default)]
@@ -226,41 +226,38 @@ impl Planner<'_> {
         may_split: bool,
     ) -> bool {
         let Some(error) = self.refusal_of_cluster(transaction, may_split) else { return false };
-        transaction.fail(error);
+        transaction.fail(&error);
         transaction.enter(Phase::Done);
         true
     }
 
-    fn refusal_of_cluster(
-        &self,
-        transaction: &Transaction,
-        may_split: bool,
-    ) -> Option<&'static [u8]> {
+    fn refusal_of_cluster(&self, transaction: &Transaction, may_split: bool) -> Option<Vec<u8>> {
+        let reply = |error: &str| format!("-{error}\r\n").into_bytes();
         let bytes_max = self.coordinator?.transaction_bytes_max();
         if transaction.fans_out() {
             return None;
         }
         if transaction.plan.as_ref().is_some_and(|plan| plan.programs.need_locks()) {
-            return Some(SEVERAL_SLOTS);
+            return Some(reply(SEVERAL_SLOTS));
         }
         let parts = &transaction.parts;
         let may_split = may_split && parts.iter().all(|part| part.watched.is_empty());
         let refusal = if may_split { NOT_SPLIT } else { SEVERAL_SLOTS };
         let may_split = may_split && self.rules.splits_by_tag;
         if parts.len() > 1 && !may_split {
-            return Some(refusal);
+            return Some(reply(refusal));
         }
         let count: usize = parts.iter().map(|part| part.requests.count()).sum();
         let bytes: usize = parts.iter().map(|part| part.requests.bytes()).sum();
         if count > SPLIT_REQUESTS_MAX || bytes > SPLIT_TIMES * bytes_max {
-            return Some(TOO_LONG);
+            return Some(TOO_LONG.to_vec());
         }
         let messages = parts.iter().flat_map(|part| part.requests.iter());
         let mut tags = messages.map(|message| {
             codec::decode_request(message).expect(OWN).full_key().tag(self.router.pinned())
         });
         let first = tags.next();
-        (!may_split && tags.any(|tag| Some(tag) != first)).then_some(refusal)
+        (!may_split && tags.any(|tag| Some(tag) != first)).then(|| reply(refusal))
     }
 }
 

@@ -16,6 +16,7 @@ use ringlane_cluster::node_usage::NodeUsage;
 use ringlane_cluster::quorum::Replication;
 use ringlane_config::values::printable;
 use ringlane_ring::Point;
+use ringlane_types::key::Databases;
 
 /// A node with points on the ring, and its client address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -134,6 +135,9 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         emit(format_args!("upgrade_finalized"), format_args!("{is_finalized}"));
     }
     emit(format_args!("ring_hash"), format_args!("{}", config.ring_hash.name()));
+    if config.pinned_databases != Databases::NONE {
+        emit(format_args!("pinned_databases"), format_args!("{}", config.pinned_databases));
+    }
     emit(format_args!("vnodes"), format_args!("{}", config.points_per_weight));
     emit(format_args!("replicas"), format_args!("{}", replication.replicas()));
     emit(format_args!("write_quorum"), format_args!("{}", replication.write_quorum()));

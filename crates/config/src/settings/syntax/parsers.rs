@@ -137,6 +137,9 @@ pub fn member(text: &str) -> Result<ListedMember, String> {
 
 /// Database numbers and ranges of them.
 pub fn databases(text: &str) -> Result<Databases, String> {
+    if text == "all" {
+        return Ok(Databases::ALL);
+    }
     let database = |number: &str| Database::new(number.trim().parse().ok()?);
     let add = |all: Databases, part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -145,7 +148,7 @@ pub fn databases(text: &str) -> Result<Databases, String> {
         (!range.is_empty()).then(|| named.fold(all, Databases::with))
     };
     let all = text.split(',').try_fold(Databases::NONE, add);
-    all.ok_or_else(|| "is not a list of databases: use one such as 1-3,7".into())
+    all.ok_or_else(|| "is not a list of databases: use one such as 1-3,7, or all".into())
 }
 
 /// Permission bits in octal.

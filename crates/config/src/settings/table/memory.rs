@@ -144,8 +144,8 @@ pub(super) static ROWS: &[Setting] = &[
         .line("databases"),
     setting("pinned-databases", Keys, field!(pinned_databases, DATABASES))
         .help(
-            "Databases, such as `1-3,7`, that each stay on one shard and replica set, so that \
-             transactions and scripts can use all their keys. Must match on all nodes",
+            "Databases, such as `0,2-4` or `all`, that each stay on one shard and replica set, so \
+             that transactions and scripts can use all their keys. Must match on all nodes",
         )
         .line("pinned databases"),
     setting("backed", Keys, BACKED_PREFIXES)

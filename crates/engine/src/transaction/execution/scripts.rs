@@ -136,9 +136,7 @@ impl Planner<'_> {
         let key =
             keys.next().ok_or("ERR in a cluster MULTI takes only scripts that declare a key")?;
         if keys.any(|other| other.tag(self.router.pinned()) != key.tag(self.router.pinned())) {
-            return Err(
-                "CROSSSLOT Keys in request don't hash to the same slot: give them one {tag}".into(),
-            );
+            return Err(crate::transaction::clustered::SEVERAL_SLOTS.into());
         }
         let step = host.step_of(call, self.router.config().default_ttl)?;
         let operation = Operation::Call(Call::new(KeyCommand::Script, Arguments(&step)));
