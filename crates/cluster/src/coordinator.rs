@@ -391,6 +391,11 @@ impl Coordinator {
         self.settings.replication.replicas() == 1
     }
 
+    /// Whether all reads accept a stale value when they find no quorum.
+    pub fn allows_stale_reads(&self) -> bool {
+        self.settings.stale_reads
+    }
+
     /// Returns a version newer than any this core has seen, for a write served directly from the
     /// store.
     #[inline]

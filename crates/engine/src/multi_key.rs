@@ -6,6 +6,8 @@
 //!
 //! A command that is long, or that one shard could refuse after another has executed it, is a
 //! transaction instead. Only a command that may have to wait for a database is not atomic.
+//!
+//! In a cluster, only the reads of one hash tag come here, and they are transactions.
 
 use std::ops::Range;
 
@@ -60,11 +62,16 @@ impl Engine {
         context: &Context<'_>,
         outbox: &mut impl Outbox,
     ) -> bool {
-        if asked.count > SPLIT_ARGUMENTS || asked.arguments.0.len() > SPLIT_BYTES {
-            return false;
-        }
         let (database, is_alone) = (session.decoder.database(), session.pipeline.is_empty());
-        if self.backing.is_some() && self.must_wait_by_key(asked, database) {
+        if let Some(coordinator) = self.coordinator() {
+            // No transaction accepts a stale value.
+            let is_backed = self.backing.is_some() && self.must_wait_by_key(asked, database);
+            if !is_backed && !coordinator.allows_stale_reads() {
+                return false;
+            }
+        } else if asked.count > SPLIT_ARGUMENTS || asked.arguments.0.len() > SPLIT_BYTES {
+            return false;
+        } else if self.backing.is_some() && self.must_wait_by_key(asked, database) {
             if !is_alone {
                 return false;
             }

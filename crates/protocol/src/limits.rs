@@ -29,8 +29,8 @@ pub struct Limits {
     pub body_bytes_streamed: u32,
     /// Maximum bytes of commands that a connection may queue for one transaction.
     pub transaction_bytes_max: usize,
-    /// `MSET`, `DEL` and `UNLINK` on one hash tag are transactions up to this length. Zero outside
-    /// a strict cluster.
+    /// `MGET`, `MSET`, `DEL` and similar commands on one hash tag are transactions up to this
+    /// length. Zero outside a strict cluster.
     pub atomic_write_bytes_max: usize,
     /// Whether `MGET`, `MSET`, `DEL` and similar commands are atomic for any keys: on a standalone
     /// node.

@@ -78,7 +78,7 @@ pub(crate) struct Execution {
 enum Purpose {
     /// EXEC.
     Execute,
-    /// MGET, MSET or a similar command on a standalone node.
+    /// MGET, MSET or a similar command on a standalone node, or such a read of one hash tag in a cluster.
     MultiKey,
     /// WATCH.
     Watch,
@@ -339,7 +339,8 @@ impl Engine {
             return refuse(NO_CONNECTION_MEMORY);
         }
         transaction.is_watch = purpose == Purpose::Watch;
-        transaction.may_split_by_key = matches!(purpose, Purpose::StoreAll | Purpose::DeleteAll);
+        transaction.may_split_by_key =
+            matches!(purpose, Purpose::StoreAll | Purpose::DeleteAll | Purpose::MultiKey);
         (transaction.capacity_max, transaction.times.planned) =
             (reply_bytes_max(context), context.now);
         let stage = Stage::Planning(Box::new(transaction));

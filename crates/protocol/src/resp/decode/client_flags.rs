@@ -99,6 +99,11 @@ impl RespDecoder {
         self.about.get_or_insert_default().client_flags = client_flags;
     }
 
+    /// Whether the client has sent READONLY.
+    pub(super) fn reads_one_replica(&self) -> bool {
+        self.client_flags().is_relaxed
+    }
+
     /// Takes the next step of a client that has set flags.
     #[cold]
     pub(super) fn next_with_flags<'b>(

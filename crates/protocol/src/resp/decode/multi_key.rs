@@ -101,11 +101,11 @@ impl RespDecoder {
             return Err(wrong_number(command));
         }
         let count = (words / step) as u32;
-        if consumed <= context.limits.atomic_write_bytes_max
+        let is_of_one_tag = consumed <= context.limits.atomic_write_bytes_max
             && (2..STEPS_MAX).contains(&(count as usize))
             && !self.facts.has(Facts::NESTED)
-            && let Some(write) = call.as_atomic_write()
-        {
+            && call.has_one_tag(step);
+        if is_of_one_tag && let Some(write) = call.as_atomic_write() {
             return Ok(call.transact(write));
         }
         if command == RespCommand::MSet
@@ -114,7 +114,7 @@ impl RespDecoder {
         {
             return Err(ringlane_types::limit_errors::LONG_VALUE.into());
         }
-        if context.limits.isolates_multi_key
+        if (context.limits.isolates_multi_key || is_of_one_tag && !self.reads_one_replica())
             && count > 1
             && !self.facts.has(Facts::NESTED | Facts::SPLIT)
             && command.subscribes_to().is_none()
@@ -174,17 +174,22 @@ impl RespDecoder {
 }
 
 impl<'b> Invocation<'b, '_> {
-    /// The transaction for a write whose keys have one hash tag, and so can replicate as a unit.
-    fn as_atomic_write(&self) -> Option<TransactionCommand<'b>> {
+    /// Whether the keys, which are `step` arguments apart, have one hash tag and so the same replicas.
+    fn has_one_tag(&self, step: usize) -> bool {
         let Self { arguments, database, context: Context { limits, .. }, .. } = *self;
-        let (write, step) = match self.command {
-            RespCommand::MSet => (TransactionCommand::StoreAll(arguments), 2),
-            RespCommand::Del | RespCommand::Unlink => (TransactionCommand::DeleteAll(arguments), 1),
-            _ => return None,
-        };
         let mut tags =
             arguments.step_by(step).map(|bytes| Key { database, bytes }.tag(limits.pinned));
-        let first = tags.next()?;
-        tags.all(|tag| tag == first).then_some(write)
+        tags.next().is_some_and(|first| tags.all(|tag| tag == first))
+    }
+
+    /// The transaction that replicates a write of several keys as a unit.
+    fn as_atomic_write(&self) -> Option<TransactionCommand<'b>> {
+        match self.command {
+            RespCommand::MSet => Some(TransactionCommand::StoreAll(self.arguments)),
+            RespCommand::Del | RespCommand::Unlink => {
+                Some(TransactionCommand::DeleteAll(self.arguments))
+            }
+            _ => None,
+        }
     }
 }
