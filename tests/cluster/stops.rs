@@ -1,7 +1,12 @@
 //! Tests graceful shutdown while key ranges move between nodes, `ringlane cluster forget`, and the
 //! replies of `/safe-to-stop`, `/health`, `/ready` and `/live` while nodes are down.
 
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::time::Duration;
 
 use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::{Client, http, ringlane, wait_for};
@@ -112,5 +117,38 @@ fn reads_work_after_forget_with_a_read_quorum_of_one() {
         let is_safe = request(&cluster.nodes[1], "GET /safe-to-stop", "").0 == 200;
         assert!((0..30).all(|number| client.fetch(&format!("key-{number}")).is_some()));
         is_safe
+    });
+}
+
+#[test]
+fn clients_that_reconnect_to_a_stopping_node_get_no_error() {
+    let mut cluster = Cluster::form(3, &THREE_COPIES);
+    cluster.nodes[0].client().store("key", b"value");
+    let (address, has_stopped) = (cluster.addresses()[2], AtomicBool::new(false));
+    let reads = AtomicU32::new(0);
+    let read = || {
+        let mut replies = BTreeSet::new();
+        while !has_stopped.load(Relaxed) {
+            let Ok(mut stream) = TcpStream::connect(address) else { continue };
+            let mut reply = [0; 11];
+            while stream.write_all(b"*2\r\n$3\r\nGET\r\n$3\r\nkey\r\n").is_ok()
+                && stream.read_exact(&mut reply).is_ok()
+            {
+                reads.fetch_add(1, Relaxed);
+                replies.insert(String::from_utf8_lossy(&reply).into_owned());
+                std::thread::sleep(Duration::from_millis(2));
+            }
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        replies
+    };
+    std::thread::scope(|scope| {
+        let readers = [(); 6].map(|()| scope.spawn(read));
+        wait_for("the readers", || reads.load(Relaxed) > 60);
+        cluster.nodes[2].leave();
+        has_stopped.store(true, Relaxed);
+        for reader in readers {
+            assert!(reader.join().unwrap().iter().all(|reply| reply == "$5\r\nvalue\r\n"));
+        }
     });
 }

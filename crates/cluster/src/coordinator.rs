@@ -136,6 +136,7 @@ mod serving;
 mod settings;
 mod shared;
 mod stale;
+mod stepping_down;
 mod tag_lock;
 #[cfg(test)]
 mod tests;
@@ -265,6 +266,7 @@ pub struct Coordinator {
     read_cache: ReadCache,
     barriers: Barriers,
     queries: queries::Queries,
+    stepping_down: stepping_down::SteppingDown,
 
     // The records of this core.
     replica: LocalReplica,
@@ -303,6 +305,7 @@ impl Coordinator {
             read_cache: ReadCache::new(&settings),
             barriers: Barriers::default(),
             queries: queries::Queries::default(),
+            stepping_down: stepping_down::SteppingDown::default(),
             replica: LocalReplica::new(settings.hash_secret.clone()),
             intents: Intents::new(me, &settings),
             handoff: HintedHandoff::new(settings.hints),

@@ -303,10 +303,8 @@ impl ClusterManager {
             ManagerEvent::Released { core, epoch } => {
                 self.departures.released.insert(core, epoch);
             }
-            ManagerEvent::Leave => {
-                self.leaving = true;
-                self.round(now, effects);
-            }
+            ManagerEvent::Leave => self.leave(now, effects),
+            ManagerEvent::Drained(core) => self.on_drained(core, now, effects),
             ManagerEvent::Shutdown => {
                 self.gossip(MembershipEvent::Leave, now, effects);
                 self.ended = true;
@@ -414,7 +412,7 @@ impl ClusterManager {
     /// Asks the voting members to add this node to the roster, or to remove it if it is leaving.
     fn request_own_membership(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let Identity { key, boot, .. } = *self.identity();
-        let change = if self.is_router() {
+        let change = if self.is_router() || self.awaits_writes(now) {
             return;
         } else if self.leaving {
             RosterChange::Remove { key, boot }

@@ -173,6 +173,9 @@ impl CoreCluster {
             });
             release_publishers(cx);
         }
+        if cx.engine.coordinator_mut().is_some_and(|it| it.take_drained()) {
+            report(CoreEvent::Drained(self.core), mesh);
+        }
         if !cx.engine.has_replies() {
             return false;
         }
@@ -201,7 +204,7 @@ impl CoreCluster {
     /// Logs the records that replication could not store.
     pub(crate) fn log_not_stored(&self, engine: &mut Engine, now: Instant) {
         let cause = |refusal| match refusal {
-            Refusal::NoMemory => "it does not fit into this core's share of --memory",
+            Refusal::NoMemory => "it does not fit into --memory",
             Refusal::TooLarge => "it exceeds this node's --max-item-size",
         };
         let waits = "rebalancing waits and retries";

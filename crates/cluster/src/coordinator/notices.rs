@@ -48,6 +48,9 @@ impl Coordinator {
                 }
             }
             ManagerNotice::Leaving { is_cluster_stopping } => {
+                if !is_cluster_stopping {
+                    self.stepping_down.begin(turn.now);
+                }
                 self.transfers.begin_leaving(&mut self.timers, turn.now);
                 self.transfers.on_cluster_stopping(is_cluster_stopping, &mut shared!(self), turn);
             }

@@ -55,6 +55,9 @@ impl Coordinator {
             return self.forward(operation, &members, turn);
         }
         let task = &operation.task;
+        if self.stepping_down.delays(task, turn.now) {
+            return Step::Wait;
+        }
         if self.tag_lock.holds(task.asked.point) || self.tag_lock.is_reserved_against(task) {
             return self.tag_lock.park(operation);
         }

@@ -1,24 +1,32 @@
 //! Cluster membership handling of nodes that stop gracefully or are removed by `cluster forget`, so
 //! that neither blocks the rebalancing of the other members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::{ClusterManager, ManagerEffect};
 use crate::identity::{Boot, NodeKey};
 use crate::manager_notice::ManagerNotice;
 use crate::message::{ForgottenNode, LeaveMessage, NodeMessage};
 use crate::roster::{Roster, RosterMember};
+use ringlane_types::time::Instant;
 
 /// The first link version with [`LeaveMessage`].
 const LEAVE_LINK_VERSION: u16 = 18;
 /// A stop waits while the transfers of this many epochs are unfinished. Cores remember more views.
 const UNSETTLED_EPOCHS_MAX: u64 = 8;
+/// How long a stopping node stays on the roster for the writes that its cores have begun.
+const DRAIN_MAX: Duration = Duration::from_millis(250);
 
 /// The manager's state of departures. Each table has at most one entry per node or core.
 #[derive(Debug, Default)]
 pub(super) struct Departures {
     /// Other nodes that are stopping, or have stopped.
     stopping: BTreeMap<NodeKey, Boot>,
+    /// The cores of this stopping node that have finished their writes, and until when the others
+    /// are awaited.
+    drained: BTreeSet<usize>,
+    drain_until: Instant,
     /// For each core of this node, the epoch in which no other node depends on it.
     pub released: BTreeMap<usize, Option<u64>>,
     /// Members that an operator has asked this node to forget.
@@ -28,6 +36,39 @@ pub(super) struct Departures {
 }
 
 impl ClusterManager {
+    /// Begins this node's departure.
+    pub(super) fn leave(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        if !std::mem::replace(&mut self.leaving, true) {
+            self.departures.drain_until = now.after(DRAIN_MAX);
+        }
+        self.round(now, effects);
+    }
+
+    /// Records that a core has finished its writes. After the last one, the node leaves the roster.
+    pub(super) fn on_drained(
+        &mut self,
+        core: usize,
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        self.departures.drained.insert(core);
+        if self.departures.drained.len() == self.settings.core_count {
+            self.round(now, effects);
+        }
+    }
+
+    /// Whether this node's removal waits for writes that it coordinates. If so, schedules a round
+    /// for the end of that wait.
+    pub(super) fn awaits_writes(&mut self, now: Instant) -> bool {
+        let Departures { ref drained, drain_until, .. } = self.departures;
+        let waits =
+            now < drain_until && drained.len() < self.settings.core_count && self.leaves_a_quorum();
+        if waits {
+            self.round_at = self.round_at.min(drain_until);
+        }
+        waits
+    }
+
     /// Whether this node is stopping, and its exit could still make keys unreadable or lose writes.
     pub fn is_needed(&self) -> bool {
         let epoch = self.roster().map(|roster| roster.epoch);

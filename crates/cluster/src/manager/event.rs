@@ -103,6 +103,8 @@ pub enum ManagerEvent<'b> {
     /// Leave the roster. [`ManagerEffect::HandedOver`] follows when others have copied this node's
     /// data.
     Leave,
+    /// This core of a stopping node has finished the writes that it had begun to coordinate.
+    Drained(usize),
     /// A core of a stopping node reports whether other nodes depend on it.
     Released {
         /// The core.

@@ -63,6 +63,10 @@ impl Core {
     }
 
     fn accepted(&mut self, socket: OwnedFd, reach: ListenerReach, kind: ListenerKind) {
+        if self.cluster.is_some() && self.node().is_stopping() {
+            // The links end with the last connection, so this one's requests could find no replica.
+            return self.node().host.close(socket, b"");
+        }
         let admitted = self.core.admit_address(&socket, kind).ok();
         let CoreContext { clients, node, .. } = self.core.context();
         let Some(share) = admitted.filter(|_| node.admit(kind)) else {
