@@ -212,6 +212,9 @@ impl Coordinator {
                         Sent::Later => State::Congested,
                         // A hint would expose a write that may yet be undone or repeated.
                         Sent::No if write.base.is_some() || task.is_blind_write => {
+                            if !write.sent_again {
+                                self.intents.drop_witness(task, replica.node);
+                            }
                             State::Replied(Ack::Unreached)
                         }
                         Sent::No => {

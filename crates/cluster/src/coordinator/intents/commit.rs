@@ -296,6 +296,15 @@ impl Intents {
         }
     }
 
+    /// Records that `node` was not sent the undecided write of `task`, so that recovery does not
+    /// wait for its report.
+    #[cold]
+    pub(crate) fn drop_witness(&mut self, task: &Task, node: NodeKey) {
+        if let Some(intent) = self.get_mut(task.asked.point, task.version) {
+            intent.witnesses.retain(|witness| witness.0 != node);
+        }
+    }
+
     /// Leaves the decision on an operation's intent to recovery.
     #[cold]
     pub(crate) fn await_recovery(

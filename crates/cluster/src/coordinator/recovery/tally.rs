@@ -130,6 +130,10 @@ impl Tally<'_> {
                 self.is_quorum(intent, |it, _| self.has_applied(it, intent) || it.report.is_none());
             return if is_open { Ruling::Wait } else { Ruling::Discard };
         }
+        // A replica that was never sent the write is no witness, and its report is not needed.
+        if !loses_base && intent.coordinator == self.me.0 && self.has_aborted(intent) {
+            return Ruling::Discard;
+        }
         // The rules below depend on timing, so a coordinator that still runs decides for all.
         if let Some((coordinator, boot)) =
             self.witnesses(intent).find(|(it, _)| it.node == intent.coordinator)
