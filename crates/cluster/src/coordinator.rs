@@ -106,6 +106,7 @@ mod commands;
 mod completion;
 mod congested;
 mod flushing;
+mod former_holders;
 mod forwarding;
 mod handoff;
 mod intents;

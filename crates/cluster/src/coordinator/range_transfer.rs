@@ -205,6 +205,31 @@ impl RangeTransfers {
         self.pulls.iter().any(|pull| pull.is_stalled)
     }
 
+    /// Whether the members have changed since all of them were last settled.
+    #[inline]
+    pub(super) fn has_former_holders(&self, topology: &Topology) -> bool {
+        topology.view().is_some_and(|view| view.epoch() > self.rebalanced)
+    }
+
+    /// The live nodes that may still hand on records at `point`, although they are no longer its
+    /// replicas.
+    pub(super) fn former_holders(&self, point: Point, topology: &Topology) -> Vec<NodeKey> {
+        let (members, mut holders) = (topology.members(point), Vec::new());
+        for view in topology.views().filter(|view| view.epoch() >= self.rebalanced) {
+            for RosterMember { key, boot, .. } in
+                view.ring().replicas(point).iter().map(|node| view.member(*node))
+            {
+                if topology.peers.is_alive(*key, *boot)
+                    && members.iter().all(|member| member.0 != *key)
+                    && !holders.contains(key)
+                {
+                    holders.push(*key);
+                }
+            }
+        }
+        holders
+    }
+
     /// Whether gossip reports this boot of a node as dead, or should have reported it alive by now.
     pub(super) fn is_dead(
         &self,

@@ -1,0 +1,33 @@
+//! Sends deletions to the former replicas of a key, while ranges are being copied.
+//!
+//! A node that has lost a range keeps its records until all members have settled, and hands them to
+//! the new replicas. If the tombstones overflow meanwhile, nothing shows that such a record was
+//! deleted. So the former holder deletes it too. It counts for no quorum.
+
+use super::operation::Task;
+use super::shared::shared;
+use super::{Coordinator, Effects, Turn};
+use crate::record::Content;
+use crate::store::ReplicaStore;
+
+impl Coordinator {
+    /// Passes on the deletions of a write that has just reached its quorum.
+    #[cold]
+    pub(super) fn delete_at_former_holders<S: ReplicaStore, O: Effects>(
+        &mut self,
+        task: &Task,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let holders = self.transfers.former_holders(task.asked.point, &self.topology);
+        for (key, &node) in
+            task.written_keys().flat_map(|key| holders.iter().map(move |it| (key, it)))
+        {
+            let is_deleted = turn.store.read(key, turn.now).is_some_and(|record| {
+                record.version == task.version && matches!(record.content, Content::Deleted)
+            });
+            if is_deleted && !shared!(self).send_record(node, key, turn) {
+                self.handoff.keep_hint(node, key, &mut shared!(self), turn);
+            }
+        }
+    }
+}
