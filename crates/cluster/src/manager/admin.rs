@@ -12,6 +12,7 @@ use crate::keys::Keyring;
 use crate::quorum::AgreedQuorums;
 use crate::roster::{Roster, RosterChange, RosterMember};
 use crate::roster_consensus::ConsensusEvent;
+use crate::view::{RangeTransfer, View};
 use ringlane_types::time::Instant;
 
 /// Why a change of the members is refused.
@@ -45,6 +46,8 @@ pub enum SteeringRefusal {
     },
     /// A leaving node waits until every other member has its items, and this member is dead.
     WaitsFor(Arc<str>),
+    /// This member would need about this many bytes more than its memory limit.
+    LacksMemory(Arc<str>, u64),
     /// This member is dead or restarting, so its release is unknown.
     Absent(Arc<str>),
     /// This node runs an older release.
@@ -59,7 +62,12 @@ impl SteeringRefusal {
         use SteeringRefusal::*;
         matches!(
             self,
-            MayHoldOnlyCopies | NoMajority { .. } | IsLast | TooFewLeft { .. } | WaitsFor(_)
+            MayHoldOnlyCopies
+                | NoMajority { .. }
+                | IsLast
+                | TooFewLeft { .. }
+                | WaitsFor(_)
+                | LacksMemory(..)
         )
     }
 }
@@ -90,6 +98,12 @@ impl fmt::Display for SteeringRefusal {
             SteeringRefusal::WaitsFor(id) => write!(
                 f,
                 "it would have to wait until {id}, which is dead, has its items: forget {id} first"
+            ),
+            SteeringRefusal::LacksMemory(id, bytes) => write!(
+                f,
+                "{id} lacks about {} MiB for its part of the items, and does not evict: raise its \
+                 --memory, or add a node",
+                bytes.div_ceil(1 << 20)
             ),
             SteeringRefusal::Absent(id) => {
                 write!(f, "{id} is not alive: wait until it has joined, or forget it")
@@ -167,6 +181,31 @@ impl ClusterManager {
         } else {
             Ok(())
         }
+    }
+
+    /// Checks that the other members have memory for this node's items, assuming that those are
+    /// spread evenly over the ring. A member that has not reported its usage passes.
+    ///
+    /// # Errors
+    /// The first member that lacks memory.
+    pub fn check_memory_for_drain(&self) -> Result<(), SteeringRefusal> {
+        let Identity { key, boot, .. } = *self.identity();
+        let (Some(before), Some(own)) = (self.view(), self.usage.get(&key)) else { return Ok(()) };
+        let rest = before.roster().with([&RosterChange::Remove { key, boot }]);
+        let after = rest.and_then(|rest| View::new(Arc::new(rest), self.settings.ring).ok());
+        let Some(after) = after.map(Arc::new) else { return Ok(()) };
+        let own_share = RangeTransfer::new(after.clone(), before.clone()).share(key, boot);
+        let transfer = RangeTransfer::new(before.clone(), after.clone());
+        for member in after.roster().members() {
+            let Some(usage) = self.usage.get(&member.key) else { continue };
+            let gained = own.bytes as f64 * transfer.share(member.key, member.boot) / own_share;
+            let lacking =
+                (usage.bytes.saturating_add(gained as u64)).saturating_sub(usage.limit_bytes);
+            if gained >= 1.0 && lacking > 0 {
+                return Err(SteeringRefusal::LacksMemory(member.id.clone(), lacking));
+            }
+        }
+        Ok(())
     }
 
     /// Whether the members can agree on quorums, and then have the `needed` replicas for a request.

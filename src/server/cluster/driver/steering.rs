@@ -16,6 +16,7 @@ use ringlane_cluster::manager::{ManagerEvent, SteeringRefusal};
 use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::view::View;
 use ringlane_ring::WEIGHT_MAX;
+use ringlane_shard::Eviction;
 use ringlane_sys::secret_file;
 use ringlane_types::log_limiter::LogKind;
 
@@ -66,7 +67,14 @@ impl ClusterDriver {
         if self.node.is_leaving() {
             return Ok(format!("{node} is already leaving the cluster"));
         }
-        match self.state.borrow().manager.check_drain() {
+        let checked = {
+            let manager = &self.state.borrow().manager;
+            let evicts = self.node.settings().eviction != Eviction::None;
+            manager
+                .check_drain()
+                .and_then(|()| if evicts { Ok(()) } else { manager.check_memory_for_drain() })
+        };
+        match checked {
             Err(refusal) if !(is_forced && refusal.yields_to_force()) => {
                 return Err(refused(node, "drained", &refusal));
             }

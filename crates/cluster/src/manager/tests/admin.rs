@@ -94,3 +94,19 @@ fn a_node_is_not_drained_when_requests_or_items_would_suffer() {
     assert_eq!(drain(3, (3, 2, 2), &[3]), Err(too_few));
     assert_eq!(drain(3, (1, 1, 1), &[3]), Err(SteeringRefusal::WaitsFor("n3".into())));
 }
+
+#[test]
+fn a_node_is_not_drained_into_members_that_lack_memory() {
+    let check = |count, used_mebibytes: u64| {
+        let mut world = world(count, (3, 2, 2), &[]);
+        let manager = &mut world.nodes[0].manager;
+        let usage =
+            NodeUsage { bytes: used_mebibytes << 20, limit_bytes: 100 << 20, ..Default::default() };
+        manager.usage.extend((1..=count).map(|it| (NodeKey::of(&format!("n{it}")), usage)));
+        manager.check_memory_for_drain()
+    };
+    assert_eq!(check(4, 50), Ok(()));
+    assert_eq!(check(3, 100), Ok(()), "the other two have every key already");
+    let refusal = check(4, 90).unwrap_err();
+    assert!(matches!(refusal, SteeringRefusal::LacksMemory(..)) && refusal.yields_to_force());
+}
