@@ -239,6 +239,9 @@ pub trait ReplicaStore {
     /// Records the progress of a sliced transaction. Only one runs at a time.
     fn record_slice(&mut self, _slice: SliceMark) {}
 
+    /// Keeps `key` from being evicted until the running transaction ends.
+    fn use_key(&mut self, _key: Key<'_>) {}
+
     /// Replays a further part of a delta on the record that the earlier parts produced.
     fn amend_further(&mut self, _key: Key<'_>, _part: &Record<'_>, _now: Instant) -> Merged {
         Merged::Behind

@@ -301,6 +301,10 @@ impl ReplicaStore for ShardStore<'_> {
         }
     }
 
+    fn use_key(&mut self, key: Key<'_>) {
+        self.shard.use_key_in_slices(self.hash(key));
+    }
+
     fn amend_further(&mut self, key: Key<'_>, part: &Record<'_>, now: Instant) -> Merged {
         self.with(Overdraft::Replica, |this| this.put(key, part, now))
     }

@@ -842,6 +842,11 @@ impl Shard {
         self.undo.roll_back_all(now, &mut self.allocator, &mut self.expiry, &mut keyspace!(self));
     }
 
+    /// Keeps a key from being evicted until the running cluster transaction has had its last slice.
+    pub fn use_key_in_slices(&mut self, hash: KeyHash) {
+        self.checkpoints.use_key(hash, &mut self.items);
+    }
+
     /// Ends a transaction slice begun by [`Shard::hold_change`]; `pauses` if records are half
     /// changed.
     pub fn end_slice(&mut self, pauses: bool) {

@@ -28,6 +28,8 @@ pub(crate) struct Checkpoints {
     bytes: usize,
     /// Journal length at the first checkpoint.
     journal_bytes: usize,
+    /// The last of the transaction's [keys in use](crate::keys_in_use).
+    last_used: Option<KeyHash>,
     /// The transaction is between slices.
     is_paused: bool,
     /// No transaction may begin.
@@ -53,6 +55,13 @@ impl Checkpoints {
     pub(crate) fn end_slice(&mut self, pauses: bool, items: &mut Items) {
         self.is_paused = pauses;
         items.hold_changes(pauses);
+        if !pauses {
+            items.keys_in_use.release(&mut self.last_used, &mut { Budget::UNLIMITED });
+        }
+    }
+
+    pub(crate) fn use_key(&mut self, hash: KeyHash, items: &mut Items) {
+        items.keys_in_use.insert(hash, &mut self.last_used);
     }
 
     #[inline]

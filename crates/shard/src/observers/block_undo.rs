@@ -65,6 +65,11 @@ impl Observers {
         true
     }
 
+    /// Whether the blocks of `item` are saved before they change.
+    pub(crate) fn saves_blocks_of(&self, item: ItemRef) -> bool {
+        self.block_undo.by_item.contains_key(&item.0)
+    }
+
     /// Saves a block of `owner` that is about to change, or `is_new`.
     #[inline]
     pub(crate) fn save_block(

@@ -258,6 +258,7 @@ impl StepRunner<'_> {
         if !transaction.has_capacity_for(key, self.settings.effect_bytes_max) {
             return Err(Refusal::TooLarge);
         }
+        turn.store.use_key(key);
         let known = turn.held_version(key);
         let at = transaction.discover(rank, key, known);
         *is_trial |= !self.topology.is_sole_replica(self.topology.point_of(key));

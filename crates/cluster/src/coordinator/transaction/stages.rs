@@ -259,6 +259,7 @@ impl StepRunner<'_> {
         work.slice.spend(LOOK_WORK);
         work.transaction.reset(at);
         let KeyState { key, known, is_used, .. } = &mut work.transaction.keys[at];
+        turn.store.use_key(key.get());
         let held = turn.held(key.get());
         let version = held.map_or(Version::NONE, |held| held.version);
         run.is_overtaken |= self.settings.is_guarded(task.asked.kind)
