@@ -56,7 +56,7 @@ impl World {
     }
 
     fn start(&mut self, id: &str, number: u8, join: &[u8]) -> usize {
-        let ring = RingParameters::default();
+        let ring = RingParameters { replicas: self.replication.replicas(), ..Default::default() };
         let terms = ClusterFingerprint::new("test", ring, self.replication);
         let mut membership = MembershipSettings::new(terms);
         membership.join = join.iter().map(|number| address(*number)).collect();
