@@ -17,6 +17,7 @@ use crate::allocator::compaction::Overdraft;
 use crate::item::{self, Head, STALE, WON};
 use crate::keyspace::{keyspace, naming};
 use crate::loading::LoadOutcome;
+use crate::observers::journal::put_state;
 use crate::versions::records::LiveRecord;
 use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
 use ringlane_snapshot::{SavedItem, SavedRecord};
@@ -57,6 +58,12 @@ impl Shard {
         self.observers.resume_feed(feed);
         self.has_work = true;
         left_out
+    }
+
+    /// Appends the records from which [`Shard::replay_changes`] rebuilds a key, with its version, or
+    /// removes it if it is missing here.
+    pub fn copy_as_changes(&self, key: Key<'_>, now: Instant, out: &mut Vec<u8>) {
+        put_state(key, self.items.hash_key(key), now, &self.items, &self.versions, out);
     }
 
     fn replay(&mut self, change: &JournalRecord<'_>, now: Instant) -> LoadOutcome {

@@ -371,6 +371,19 @@ impl Observers {
     }
 }
 
+/// Appends the records that give a key its current state, whatever state they meet.
+pub(crate) fn put_state(
+    key: Key<'_>,
+    hash: KeyHash,
+    now: Instant,
+    items: &Items,
+    versions: &Versions,
+    out: &mut Vec<u8>,
+) {
+    let pending = Pending { hash, now, before: None, keeps_elements: false, is_write: false };
+    put_outcome(key, versions.record(key.bytes, hash, now, items), &pending, out, items);
+}
+
 /// Returns a call that repeats the effect of `call`, given its `reply`, on any replica; `None` if
 /// it failed. `timed` holds the call with its time, if the effect depends on that.
 pub(crate) fn repeatable<'c>(

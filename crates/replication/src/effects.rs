@@ -1,0 +1,75 @@
+//! What a replica needs from its node: links, the store, and a way to reach the roster.
+
+use crate::{Message, NodeId, Progress};
+
+/// A change of the replica's store. Every record enters a follower as [`Change::Apply`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change<'r> {
+    /// Records that the leader's store has produced. They only need to be persisted.
+    Executed(&'r [u8]),
+    /// Records of another node, to apply as one unit. During a copy, which the progress shows, a
+    /// record may meet any state of its key, and may leave that key in any state.
+    Apply(&'r [u8]),
+    /// Removes all data of the group.
+    Clear,
+}
+
+/// A change did not fit. The store may have applied a part of it, but persists none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NotStored;
+
+/// Something that the roster or the operator must know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// The group has no leader until the roster begins another term, best with this leader. If that
+    /// is only a former member, the change of members has to be taken back first.
+    NeedsTerm {
+        /// The number of the term that has no leader.
+        term: u64,
+        /// The node that has the most advanced log.
+        leader: NodeId,
+    },
+    /// W members have the log of this term. If it is still the latest, the roster may settle it.
+    CanSettle {
+        /// The term's number.
+        term: u64,
+    },
+    /// Too many replicas have lost data. The group continues with the most advanced log that is
+    /// left, which may lack acknowledged writes.
+    DataLost,
+    /// This replica could not store a change. It acknowledges nothing until
+    /// [`Replica::catch_up`](crate::Replica::catch_up) has succeeded.
+    StoreFailed,
+}
+
+/// The side effects of a [`Replica`](crate::Replica), which its caller implements.
+pub trait Effects {
+    /// Sends a message. A link keeps the order of its messages. It may lose some, if
+    /// [`Replica::on_link`](crate::Replica::on_link) is called at both ends before the next one arrives.
+    fn send(&mut self, to: NodeId, message: &Message<'_>);
+
+    /// Whether there is a link to `node`. A node that is silent for long must lose its link.
+    fn is_linked(&self, node: NodeId) -> bool;
+
+    /// Whether the link to `to` takes more records now. If not,
+    /// [`Replica::on_capacity`](crate::Replica::on_capacity) is called when it does.
+    fn has_capacity(&mut self, to: NodeId) -> bool;
+
+    /// Changes the store, and persists `progress` with the change. Once both are as durable as the
+    /// settings demand, [`Replica::on_stored`](crate::Replica::on_stored) is called.
+    ///
+    /// # Errors
+    /// If records of another node do not fit.
+    fn store(&mut self, change: Change<'_>, progress: Progress) -> Result<(), NotStored>;
+
+    /// Appends the keys that `records` change to `keys`, in an encoding of the store's choice.
+    /// Returns false if they change more than single keys, as a flush does.
+    fn add_keys(&mut self, records: &[u8], keys: &mut Vec<u8>) -> bool;
+
+    /// Appends records with the current state of some of `keys`, or of all keys, to `part`. The
+    /// first cursor is 0. Returns the next one, or `None` after the last part.
+    fn read_part(&mut self, keys: Option<&[u8]>, cursor: u64, part: &mut Vec<u8>) -> Option<u64>;
+
+    /// Reports an event.
+    fn report(&mut self, event: Event);
+}

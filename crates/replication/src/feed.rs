@@ -1,0 +1,140 @@
+//! The source's side of a session: sends one subscriber the log, and a copy of the store if it needs one.
+//!
+//! A part of a copy is read only when all entries so far have been sent, so the subscriber gets
+//! parts and entries in the order of their time. The store keeps changing meanwhile, and no entry
+//! has to be kept for the length of the copy.
+//!
+//! Rejected alternative: a snapshot that the log follows. The backlog would have to hold all
+//! writes during the transfer.
+
+use crate::backlog::Backlog;
+use crate::{Body, CopyScope, Effects, Message, NodeId, Position};
+
+/// A request for a replica's log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Subscription<'k> {
+    pub(crate) subscriber: NodeId,
+    pub(crate) term: u64,
+    pub(crate) session: u64,
+    pub(crate) held: Option<Position>,
+    pub(crate) from: Option<Position>,
+    pub(crate) keys: &'k [u8],
+}
+
+/// A session at its source.
+#[derive(Debug)]
+pub(crate) struct Feed {
+    subscriber: NodeId,
+    term: u64,
+    session: u64,
+    held: Option<Position>,
+    from: Option<Position>,
+    keys: Vec<u8>,
+    stage: Stage,
+    copy: CopyScope,
+    /// The index of the last entry that the subscriber has, or has been sent.
+    sent: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Waiting,
+    Copying { cursor: u64, number: u64 },
+    Following,
+}
+
+/// The subscriber needs an entry that the backlog has dropped.
+#[derive(Debug)]
+pub(crate) struct FellBehind;
+
+impl Feed {
+    /// A feed that waits for [`Self::start`]. If the subscriber has entries that this log lacks,
+    /// returns the position to which it has to rewind instead.
+    pub(crate) fn new(asked: Subscription<'_>, backlog: &Backlog) -> Result<Self, Position> {
+        let Subscription { subscriber, term, session, held, from, keys } = asked;
+        if let Some(shared) = from.and_then(|from| backlog.last_within(from))
+            && Some(shared) != from
+        {
+            return Err(shared);
+        }
+        let (keys, stage, copy, sent) = (keys.to_vec(), Stage::Waiting, CopyScope::Nothing, 0);
+        Ok(Self { subscriber, term, session, held, from, keys, stage, copy, sent })
+    }
+
+    pub(crate) fn session(&self) -> u64 {
+        self.session
+    }
+
+    /// The position of the subscriber's data when it subscribed.
+    pub(crate) fn held(&self) -> Option<Position> {
+        self.held
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.stage == Stage::Waiting
+    }
+
+    /// Whether the session has begun with a copy, for which the subscriber has given up its data.
+    pub(crate) fn is_copy(&self) -> bool {
+        self.copy != CopyScope::Nothing
+    }
+
+    /// What the subscriber would have to copy if the session began now.
+    pub(crate) fn needs(&self, backlog: &Backlog) -> CopyScope {
+        match self.from.filter(|from| backlog.last_within(*from) == Some(*from)) {
+            None => CopyScope::All,
+            from if from == self.held => CopyScope::Nothing,
+            _ => CopyScope::Keys,
+        }
+    }
+
+    /// Accepts the subscription.
+    pub(crate) fn start(&mut self, backlog: &Backlog, effects: &mut impl Effects) {
+        assert!(self.is_waiting(), "a session begins once");
+        let (end, copy) = (backlog.end(), self.needs(backlog));
+        self.sent = self.from.filter(|_| copy != CopyScope::All).unwrap_or(end).index;
+        self.copy = copy;
+        self.stage =
+            if self.is_copy() { Stage::Copying { cursor: 0, number: 0 } } else { Stage::Following };
+        self.send(Body::Accept { session: self.session, end, copy }, effects);
+    }
+
+    /// Sends entries and parts while the link has capacity.
+    pub(crate) fn pump(
+        &mut self,
+        backlog: &Backlog,
+        effects: &mut impl Effects,
+    ) -> Result<(), FellBehind> {
+        let session = self.session;
+        while !self.is_waiting() {
+            let is_current = self.sent == backlog.end().index;
+            let next = (!is_current).then(|| backlog.get(self.sent + 1).ok_or(FellBehind));
+            match (next.transpose()?, self.stage) {
+                (None, Stage::Following) => break,
+                _ if !effects.has_capacity(self.subscriber) => break,
+                (Some((position, records)), _) => {
+                    self.send(Body::Entry { session, position, records }, effects);
+                    self.sent = position.index;
+                }
+                (None, Stage::Copying { cursor, number }) => {
+                    self.send_part(cursor, number, effects)
+                }
+                (None, Stage::Waiting) => unreachable!("the session has begun"),
+            }
+        }
+        Ok(())
+    }
+
+    fn send_part(&mut self, cursor: u64, number: u64, effects: &mut impl Effects) {
+        let (keys, mut part) = ((self.copy == CopyScope::Keys).then_some(&*self.keys), Vec::new());
+        let next = effects.read_part(keys, cursor, &mut part);
+        let (session, index, is_last) = (self.session, self.sent, next.is_none());
+        self.send(Body::Part { session, number, index, is_last, records: &part }, effects);
+        self.stage =
+            next.map_or(Stage::Following, |cursor| Stage::Copying { cursor, number: number + 1 });
+    }
+
+    fn send(&self, body: Body<'_>, effects: &mut impl Effects) {
+        effects.send(self.subscriber, &Message { term: self.term, body });
+    }
+}

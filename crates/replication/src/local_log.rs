@@ -1,0 +1,134 @@
+//! A replica's own log: keeps its backlog, its store and the progress that is persisted in step.
+
+use crate::backlog::Backlog;
+use crate::{Change, Effects, NotStored, Position, Progress};
+
+/// The log of one replica.
+#[derive(Debug)]
+pub(crate) struct LocalLog {
+    backlog: Backlog,
+    backlog_bytes_max: u64,
+    /// Whether the store holds exactly the log.
+    has_data: bool,
+    bound: Option<Position>,
+    /// A replica whose bound is unknown has all that it has ever acknowledged at this position.
+    target: Option<Position>,
+    /// The last position that has become durable.
+    stored: Option<Position>,
+}
+
+impl LocalLog {
+    pub(crate) fn new(progress: Progress, backlog_bytes_max: u64) -> Self {
+        Self {
+            backlog: Backlog::new(progress.data.unwrap_or_default()),
+            backlog_bytes_max,
+            has_data: progress.data.is_some(),
+            bound: progress.bound,
+            target: None,
+            stored: progress.data,
+        }
+    }
+
+    pub(crate) fn backlog(&self) -> &Backlog {
+        &self.backlog
+    }
+
+    pub(crate) fn end(&self) -> Position {
+        self.backlog.end()
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        Progress { data: self.has_data.then(|| self.end()), bound: self.bound }
+    }
+
+    /// The position that this replica may acknowledge.
+    pub(crate) fn stored(&self) -> Option<Position> {
+        self.stored.filter(|_| self.has_data)
+    }
+
+    pub(crate) fn on_stored(&mut self, progress: Progress) {
+        self.stored = progress.data;
+    }
+
+    /// Records where the leader's log ended at some time after this replica had started.
+    pub(crate) fn set_target(&mut self, end: Position) {
+        self.target = Some(end);
+        self.raise_bound();
+    }
+
+    fn raise_bound(&mut self) {
+        let end = self.end();
+        if self.has_data && (self.bound.is_some() || self.target.is_some_and(|it| it <= end)) {
+            self.bound = self.bound.max(Some(end));
+        }
+    }
+
+    fn store(&mut self, change: Change<'_>, effects: &mut impl Effects) -> Result<(), NotStored> {
+        let bound = self.bound;
+        self.raise_bound();
+        let stored = effects.store(change, self.progress());
+        stored.inspect_err(|_| (self.has_data, self.bound) = (false, bound))
+    }
+
+    /// Appends an entry of this leader. It stays in the backlog until [`Self::trim`] passes it.
+    pub(crate) fn append_own(
+        &mut self,
+        term: u64,
+        records: &[u8],
+        effects: &mut impl Effects,
+    ) -> Position {
+        assert!(self.has_data, "a leader has the whole log");
+        let position = self.backlog.push(term, records);
+        self.target.get_or_insert(position);
+        self.store(Change::Executed(records), effects).expect("the store has these records");
+        position
+    }
+
+    /// Appends and applies an entry of another node.
+    pub(crate) fn append(
+        &mut self,
+        term: u64,
+        records: &[u8],
+        effects: &mut impl Effects,
+    ) -> Result<(), NotStored> {
+        let position = self.backlog.push(term, records);
+        self.trim(position.index);
+        self.store(Change::Apply(records), effects)
+    }
+
+    /// Brings the backlog within its limit, as far as the entries up to `index` allow.
+    pub(crate) fn trim(&mut self, index: u64) {
+        self.backlog.trim(index, self.backlog_bytes_max);
+    }
+
+    /// Takes back the entries after `position`. Their keys are wrong until they have been copied.
+    pub(crate) fn rewind(&mut self, position: Position) {
+        self.backlog.truncate(position.index);
+        assert_eq!(self.end(), position, "a log is rewound to one of its positions");
+        self.has_data = false;
+    }
+
+    /// Drops all data, for a copy of a log that ends at `end`.
+    pub(crate) fn clear(&mut self, end: Position, effects: &mut impl Effects) {
+        (self.backlog, self.has_data) = (Backlog::new(end), false);
+        self.store(Change::Clear, effects).expect("nothing is added");
+    }
+
+    /// Drops all data, to begin an empty log.
+    pub(crate) fn start_again(&mut self, effects: &mut impl Effects) {
+        self.clear(Position::default(), effects);
+        self.has_data = true;
+    }
+
+    /// Applies a part of a copy. After the last one, the store holds the log again.
+    pub(crate) fn apply_part(
+        &mut self,
+        records: &[u8],
+        is_last: bool,
+        effects: &mut impl Effects,
+    ) -> Result<(), NotStored> {
+        assert!(!self.has_data, "only a copy has parts");
+        self.has_data = is_last;
+        self.store(Change::Apply(records), effects)
+    }
+}

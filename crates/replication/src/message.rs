@@ -1,0 +1,222 @@
+//! The messages between the replicas of a group, and their encoding.
+//!
+//! A message is its term, a kind byte and the fields of that kind, in the order of their
+//! declaration. An optional field follows a byte that is 1 if it is present.
+
+use ringlane_types::wire::{CodecError, Reader, Writer};
+
+use crate::{Position, Progress};
+
+/// A message. Its receiver ignores it after promising a higher term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Message<'m> {
+    /// The highest term that the sender has heard of.
+    pub term: u64,
+    /// The content.
+    pub body: Body<'m>,
+}
+
+/// What a source sends besides its entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyScope {
+    /// The receiver's log is a prefix of the source's.
+    Nothing,
+    /// The keys that the receiver has named.
+    Keys,
+    /// All keys. The receiver drops its data first.
+    All,
+}
+
+/// The content of a message. A *session* is one subscription to another replica's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the fields are described with their variants")]
+pub enum Body<'m> {
+    /// A new leader asks for a promise.
+    Fence,
+    /// The sender follows no earlier term.
+    Promise(Progress),
+    /// The sender leads the term, and asks the receiver to subscribe.
+    Lead,
+    /// Asks for the entries after `from`. The sender's data is at `held`. If that is beyond `from`,
+    /// it also needs the `keys` that its further entries have changed.
+    Subscribe { session: u64, held: Option<Position>, from: Option<Position>, keys: &'m [u8] },
+    /// The source lacks the position of a subscription. The logs can agree only up to `to`.
+    Rewind { session: u64, to: Position },
+    /// The session begins, while the source's log ends at `end`.
+    Accept { session: u64, end: Position, copy: CopyScope },
+    /// The next entry.
+    Entry { session: u64, position: Position, records: &'m [u8] },
+    /// Part `number` of a copy, which was read after the entry `index`.
+    Part { session: u64, number: u64, index: u64, is_last: bool, records: &'m [u8] },
+    /// The sender has stored the log up to here.
+    Stored(Position),
+    /// The leader asks whether the receiver still follows its term, for the reads of this round.
+    Confirm(u64),
+    /// The sender did so when it got this round's request.
+    Confirmed(u64),
+}
+
+const FENCE: u8 = 1;
+const PROMISE: u8 = 2;
+const LEAD: u8 = 3;
+const SUBSCRIBE: u8 = 4;
+const REWIND: u8 = 5;
+const ACCEPT: u8 = 6;
+const ENTRY: u8 = 7;
+const PART: u8 = 8;
+const STORED: u8 = 9;
+const CONFIRM: u8 = 10;
+const CONFIRMED: u8 = 11;
+
+impl<'m> Message<'m> {
+    /// Appends the encoded message.
+    pub fn write(&self, out: &mut Vec<u8>) {
+        out.put_u64(self.term);
+        let mut begin = |kind: u8, number: u64| {
+            out.put_u8(kind);
+            out.put_u64(number);
+        };
+        match self.body {
+            Body::Fence => out.put_u8(FENCE),
+            Body::Lead => out.put_u8(LEAD),
+            Body::Promise(Progress { data, bound }) => {
+                out.put_u8(PROMISE);
+                [data, bound].into_iter().for_each(|it| put_optional(it, out));
+            }
+            Body::Subscribe { session, held, from, keys } => {
+                begin(SUBSCRIBE, session);
+                [held, from].into_iter().for_each(|it| put_optional(it, out));
+                out.put_long(keys);
+            }
+            Body::Rewind { session, to } => {
+                begin(REWIND, session);
+                put_position(to, out);
+            }
+            Body::Accept { session, end, copy } => {
+                begin(ACCEPT, session);
+                put_position(end, out);
+                out.put_u8(copy as u8);
+            }
+            Body::Entry { session, position, records } => {
+                begin(ENTRY, session);
+                put_position(position, out);
+                out.put_long(records);
+            }
+            Body::Part { session, number, index, is_last, records } => {
+                begin(PART, session);
+                out.put_u64(number);
+                out.put_u64(index);
+                out.put_u8(is_last.into());
+                out.put_long(records);
+            }
+            Body::Stored(position) => {
+                out.put_u8(STORED);
+                put_position(position, out);
+            }
+            Body::Confirm(round) => begin(CONFIRM, round),
+            Body::Confirmed(round) => begin(CONFIRMED, round),
+        }
+    }
+
+    /// Decodes a message.
+    ///
+    /// # Errors
+    /// Unless `bytes` are exactly one message.
+    pub fn read(bytes: &'m [u8]) -> Result<Self, CodecError> {
+        let reader = &mut Reader::new(bytes);
+        let term = reader.u64()?;
+        let body = match reader.u8()? {
+            FENCE => Body::Fence,
+            LEAD => Body::Lead,
+            PROMISE => {
+                Body::Promise(Progress { data: optional(reader)?, bound: optional(reader)? })
+            }
+            SUBSCRIBE => Body::Subscribe {
+                session: reader.u64()?,
+                held: optional(reader)?,
+                from: optional(reader)?,
+                keys: reader.long()?,
+            },
+            REWIND => Body::Rewind { session: reader.u64()?, to: position(reader)? },
+            ACCEPT => Body::Accept {
+                session: reader.u64()?,
+                end: position(reader)?,
+                copy: *[CopyScope::Nothing, CopyScope::Keys, CopyScope::All]
+                    .get(usize::from(reader.u8()?))
+                    .ok_or(CodecError::Unknown)?,
+            },
+            ENTRY => Body::Entry {
+                session: reader.u64()?,
+                position: position(reader)?,
+                records: reader.long()?,
+            },
+            PART => Body::Part {
+                session: reader.u64()?,
+                number: reader.u64()?,
+                index: reader.u64()?,
+                is_last: flag(reader)?,
+                records: reader.long()?,
+            },
+            STORED => Body::Stored(position(reader)?),
+            CONFIRM => Body::Confirm(reader.u64()?),
+            CONFIRMED => Body::Confirmed(reader.u64()?),
+            _ => return Err(CodecError::Unknown),
+        };
+        if reader.left() == 0 { Ok(Self { term, body }) } else { Err(CodecError::Trailing) }
+    }
+}
+
+fn put_position(position: Position, out: &mut Vec<u8>) {
+    out.put_u64(position.term);
+    out.put_u64(position.index);
+}
+
+fn put_optional(position: Option<Position>, out: &mut Vec<u8>) {
+    out.put_u8(position.is_some().into());
+    position.into_iter().for_each(|it| put_position(it, out));
+}
+
+fn position(reader: &mut Reader<'_>) -> Result<Position, CodecError> {
+    Ok(Position { term: reader.u64()?, index: reader.u64()? })
+}
+
+fn optional(reader: &mut Reader<'_>) -> Result<Option<Position>, CodecError> {
+    flag(reader)?.then(|| position(reader)).transpose()
+}
+
+fn flag(reader: &mut Reader<'_>) -> Result<bool, CodecError> {
+    match reader.u8()? {
+        byte @ (0 | 1) => Ok(byte == 1),
+        _ => Err(CodecError::Unknown),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_is_read_as_written_and_no_prefix_or_extension_is_accepted() {
+        let (session, position, records) = (7, Position { term: 2, index: 3 }, &b"records"[..]);
+        for body in [
+            Body::Fence,
+            Body::Lead,
+            Body::Promise(Progress { data: None, bound: Some(position) }),
+            Body::Subscribe { session, held: Some(position), from: None, keys: records },
+            Body::Rewind { session, to: position },
+            Body::Accept { session, end: position, copy: CopyScope::Keys },
+            Body::Entry { session, position, records },
+            Body::Part { session, number: 4, index: 5, is_last: true, records },
+            Body::Stored(position),
+            Body::Confirm(8),
+            Body::Confirmed(9),
+        ] {
+            let (message, mut bytes) = (Message { term: 6, body }, Vec::new());
+            message.write(&mut bytes);
+            assert_eq!(Message::read(&bytes), Ok(message));
+            assert!((0..bytes.len()).all(|length| Message::read(&bytes[..length]).is_err()));
+            bytes.push(0);
+            assert_eq!(Message::read(&bytes), Err(CodecError::Trailing));
+        }
+    }
+}

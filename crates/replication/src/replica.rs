@@ -1,0 +1,406 @@
+//! One node's replica of a group: changes its role with the terms, and passes events to that role.
+
+mod source;
+
+use crate::election::{Choice, Election};
+use crate::feed::Subscription;
+use crate::intake::Intake;
+use crate::leader::Leader;
+use crate::local_log::LocalLog;
+use crate::{Body, Effects, Event, Message, NodeId, Position, Progress, Term};
+use source::Source;
+
+/// The bounds of a replica's memory.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// Bytes of entries that are kept for other replicas. One that is further behind gets a copy.
+    pub backlog_bytes_max: u64,
+    /// Bytes of uncommitted entries at which the leader stops executing. They are always kept.
+    pub uncommitted_bytes_max: u64,
+}
+
+/// What a replica starts with.
+#[derive(Clone, Copy, Debug)]
+pub struct Start {
+    /// This node.
+    pub node: NodeId,
+    /// The number of the roster's latest term, as a quorum of the roster has named it since this
+    /// process started. It replaces the promises of earlier processes, and is not led again.
+    pub term: u64,
+    /// The progress that was persisted with the data.
+    pub progress: Progress,
+    /// A number above those of all sessions of this node's earlier processes.
+    pub first_session: u64,
+}
+
+/// The condition on which the replies to some requests may leave the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Barrier {
+    reign: u64,
+    /// The entry that must be committed, and the round that must be confirmed.
+    index: u64,
+    round: u64,
+}
+
+/// The state of a [`Barrier`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum Outcome {
+    /// The replies wait.
+    Pending,
+    /// The replies are final.
+    Confirmed,
+    /// The replies must be dropped. The writes may or may not take effect.
+    Unknown,
+}
+
+#[derive(Debug)]
+enum Role {
+    /// With the leader of the promised term, once that has adopted its log.
+    Following(Option<NodeId>),
+    Electing(Election),
+    Leading(Leader),
+}
+
+/// One node's replica of a group.
+#[derive(Debug)]
+pub struct Replica {
+    node: NodeId,
+    uncommitted_bytes_max: u64,
+    /// The highest term that this replica has heard of.
+    promised: u64,
+    role: Role,
+    log: LocalLog,
+    intake: Option<Intake>,
+    source: Source,
+    next_session: u64,
+    /// Grows whenever another leader may have continued the log. A node that leads several terms
+    /// in a row keeps its barriers.
+    reign: u64,
+    /// The last round of reads.
+    round: u64,
+}
+
+impl Replica {
+    /// A replica that waits for a leader, or for a term after `start.term`.
+    pub fn new(start: Start, limits: Limits) -> Self {
+        Self {
+            node: start.node,
+            uncommitted_bytes_max: limits.uncommitted_bytes_max,
+            promised: start.term,
+            role: Role::Following(None),
+            log: LocalLog::new(start.progress, limits.backlog_bytes_max),
+            intake: None,
+            source: Source::default(),
+            next_session: start.first_session,
+            reign: 0,
+            round: 0,
+        }
+    }
+
+    /// What the store holds, including changes that are not durable yet.
+    pub fn progress(&self) -> Progress {
+        self.log.progress()
+    }
+
+    /// Whether requests may execute on the store now. Their records must be appended before any
+    /// other call.
+    pub fn may_execute(&self) -> bool {
+        matches!(&self.role, Role::Leading(leader) if leader.is_settled()
+            && self.log.backlog().bytes_after(leader.committed()) < self.uncommitted_bytes_max)
+    }
+
+    /// Whether this node leads, and all its entries are committed. Another node can then take over
+    /// without a write of unknown outcome.
+    pub fn is_drained(&self) -> bool {
+        matches!(&self.role, Role::Leading(leader) if leader.committed() == self.log.end().index)
+    }
+
+    /// Appends the records of executed requests as one entry, which all replicas apply as a unit.
+    /// The barrier also covers the reads among those requests.
+    ///
+    /// # Panics
+    /// Unless [`Self::may_execute`].
+    pub fn append(&mut self, records: &[u8], effects: &mut impl Effects) -> Barrier {
+        assert!(self.may_execute(), "only a leader executes");
+        let position = self.log.append_own(self.promised, records, effects);
+        self.feed(effects);
+        Barrier { reign: self.reign, index: position.index, round: 0 }
+    }
+
+    /// Returns the barrier for executed requests that have changed nothing.
+    ///
+    /// # Panics
+    /// Unless [`Self::may_execute`].
+    pub fn confirm_reads(&mut self, effects: &mut impl Effects) -> Barrier {
+        assert!(self.may_execute(), "only a leader executes");
+        let Role::Leading(leader) = &mut self.role else { unreachable!("it may execute") };
+        self.round += 1;
+        leader.on_confirmed(self.node, self.round);
+        if leader.confirmed() < self.round {
+            let message = Message { term: self.promised, body: Body::Confirm(self.round) };
+            leader.followers().for_each(|node| effects.send(node, &message));
+        }
+        Barrier { reign: self.reign, index: self.log.end().index, round: self.round }
+    }
+
+    /// The state of a barrier.
+    pub fn outcome(&self, barrier: Barrier) -> Outcome {
+        match &self.role {
+            _ if barrier.reign != self.reign => Outcome::Unknown,
+            Role::Leading(leader)
+                if leader.is_settled()
+                    && leader.committed() >= barrier.index
+                    && leader.confirmed() >= barrier.round =>
+            {
+                Outcome::Confirmed
+            }
+            _ => Outcome::Pending,
+        }
+    }
+
+    /// Handles a decision of the roster. Decisions may be late, repeated or left out.
+    pub fn on_term(&mut self, term: &Term, effects: &mut impl Effects) {
+        if term.number > self.promised && term.leader == self.node {
+            let election = Election::new(term.clone());
+            self.enter(term.number, Role::Electing(election));
+            self.greet_all(effects);
+            self.elect(effects);
+        } else if term.number > self.promised {
+            self.promise(term.number);
+        } else if term.number == self.promised && term.leader == self.node {
+            match &mut self.role {
+                Role::Leading(leader) if term.former.is_none() => leader.on_settled(),
+                // An earlier process may have sent entries that this one lacks.
+                Role::Following(_) => {
+                    effects.report(Event::NeedsTerm { term: term.number, leader: self.node })
+                }
+                Role::Leading(_) | Role::Electing(_) => {}
+            }
+        }
+    }
+
+    /// Handles a message of another replica.
+    pub fn on_message(&mut self, from: NodeId, message: &Message<'_>, effects: &mut impl Effects) {
+        if message.term < self.promised {
+            return;
+        } else if message.term > self.promised {
+            self.promise(message.term);
+        }
+        match (message.body, &mut self.role) {
+            (Body::Fence, _) => self.send(from, Body::Promise(self.progress()), effects),
+            (Body::Confirm(round), _) => self.send(from, Body::Confirmed(round), effects),
+            (Body::Promise(progress), Role::Electing(election)) => {
+                election.on_promise(from, progress);
+                self.intake.take_if(|intake| intake.source() == from);
+                self.elect(effects);
+            }
+            (Body::Lead, Role::Following(leader)) => {
+                (*leader, self.source) = (Some(from), Source::default());
+                self.catch_up(effects);
+            }
+            (Body::Subscribe { session, held, from: start, keys }, _) => {
+                let (subscriber, term) = (from, self.promised);
+                let asked = Subscription { subscriber, term, session, held, from: start, keys };
+                self.on_subscription(asked, effects);
+            }
+            (Body::Stored(position), _) => self.record_stored(from, position, effects),
+            (Body::Confirmed(round), Role::Leading(leader)) => leader.on_confirmed(from, round),
+            (
+                Body::Rewind { session, .. }
+                | Body::Accept { session, .. }
+                | Body::Entry { session, .. }
+                | Body::Part { session, .. },
+                _,
+            ) if self.intake.as_ref().is_some_and(|it| it.is_of(from, session)) => {
+                self.take(message.body, effects);
+            }
+            _ => {}
+        }
+    }
+
+    /// Records that a change and its `progress` have become durable. Changes do so in their order,
+    /// and earlier ones need not be reported.
+    pub fn on_stored(&mut self, progress: Progress, effects: &mut impl Effects) {
+        self.log.on_stored(progress);
+        self.acknowledge(effects);
+    }
+
+    /// Handles the loss of the link to `node`, or a new link.
+    pub fn on_link(&mut self, node: NodeId, effects: &mut impl Effects) {
+        self.source.remove(node);
+        if let Role::Electing(election) = &mut self.role {
+            election.withdraw(node);
+            self.intake.take_if(|intake| intake.source() == node);
+        }
+        self.greet(node, effects);
+        self.elect(effects);
+        self.feed(effects);
+    }
+
+    /// Continues to send after a link has capacity again.
+    pub fn on_capacity(&mut self, effects: &mut impl Effects) {
+        self.feed(effects);
+    }
+
+    /// Subscribes to the leader again, if there is one. After [`Event::StoreFailed`], call this when
+    /// the store may have memory.
+    pub fn catch_up(&mut self, effects: &mut impl Effects) {
+        if let Role::Following(Some(leader)) = self.role {
+            self.subscribe(leader, None, effects);
+        }
+    }
+
+    fn promise(&mut self, term: u64) {
+        self.reign += 1;
+        self.enter(term, Role::Following(None));
+    }
+
+    fn enter(&mut self, term: u64, role: Role) {
+        assert!(term > self.promised, "a replica enters each term once");
+        (self.promised, self.role, self.intake, self.source) =
+            (term, role, None, Source::default());
+    }
+
+    fn send(&self, to: NodeId, body: Body<'_>, effects: &mut impl Effects) {
+        effects.send(to, &Message { term: self.promised, body });
+    }
+
+    fn greet_all(&self, effects: &mut impl Effects) {
+        match &self.role {
+            Role::Electing(election) => election.voters().for_each(|it| self.greet(it, effects)),
+            Role::Leading(leader) => leader.followers().for_each(|it| self.greet(it, effects)),
+            Role::Following(_) => {}
+        }
+    }
+
+    /// Asks `node` for all that this term's leader needs from it.
+    fn greet(&self, node: NodeId, effects: &mut impl Effects) {
+        match &self.role {
+            Role::Electing(election) if election.voters().any(|it| it == node) => {
+                self.send(node, Body::Fence, effects);
+            }
+            Role::Leading(leader) if leader.followers().any(|it| it == node) => {
+                self.send(node, Body::Lead, effects);
+                if leader.confirmed() < self.round {
+                    self.send(node, Body::Confirm(self.round), effects);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Continues an election: begins to lead, or fetches the entries that this log lacks.
+    fn elect(&mut self, effects: &mut impl Effects) {
+        let own = self.progress();
+        let Role::Electing(election) = &self.role else { return };
+        let Some(Choice { source, is_lossy }) = election.choose(own) else { return };
+        if let Some(source) = source.filter(|it| *it != self.node) {
+            if own.data.is_none() {
+                self.give_up(source, effects);
+            } else if self.intake.as_ref().is_none_or(|intake| intake.source() != source) {
+                self.reign += 1;
+                self.subscribe(source, None, effects);
+            }
+            return;
+        }
+        let leader = Leader::new(election.term().clone(), self.round);
+        if is_lossy {
+            self.reign += 1;
+            effects.report(Event::DataLost);
+        }
+        if source.is_none() {
+            self.log.start_again(effects);
+        }
+        (self.role, self.intake) = (Role::Leading(leader), None);
+        // This entry gives the adopted log the new term, and commits it.
+        self.log.append_own(self.promised, &[], effects);
+        self.greet_all(effects);
+    }
+
+    /// Asks for a term that `source` leads. A new leader takes no copy: the group would be
+    /// unavailable for that long, and would have one copy less.
+    fn give_up(&mut self, source: NodeId, effects: &mut impl Effects) {
+        if let Role::Electing(election) = &mut self.role
+            && election.give_up()
+        {
+            effects.report(Event::NeedsTerm { term: self.promised, leader: source });
+        }
+    }
+
+    fn subscribe(&mut self, source: NodeId, limit: Option<Position>, effects: &mut impl Effects) {
+        let (term, session) = (self.promised, self.next_session);
+        self.next_session += 1;
+        self.intake = Some(Intake::begin(source, term, session, limit, &self.log, effects));
+    }
+
+    /// Handles a message of the current session.
+    fn take(&mut self, body: Body<'_>, effects: &mut impl Effects) {
+        let intake = self.intake.as_mut().expect("the message is of its session");
+        let source = intake.source();
+        match body {
+            Body::Rewind { .. } if !intake.is_requested() => {}
+            Body::Rewind { .. } if matches!(self.role, Role::Electing(_)) => {
+                self.give_up(source, effects);
+            }
+            Body::Rewind { to, .. } => self.subscribe(source, Some(to), effects),
+            _ => {
+                if intake.take(body, &mut self.log, effects).is_err() {
+                    self.intake = None;
+                    effects.report(Event::StoreFailed);
+                } else if matches!(body, Body::Accept { .. }) {
+                    // The last acknowledgement may have been lost with its link.
+                    self.acknowledge(effects);
+                }
+                self.elect(effects);
+            }
+        }
+    }
+
+    /// Reports this replica's durable position to the leader, which may be this node.
+    fn acknowledge(&mut self, effects: &mut impl Effects) {
+        let Some(position) = self.log.stored().filter(|it| it.term == self.promised) else {
+            return;
+        };
+        match self.role {
+            Role::Following(Some(leader)) => self.send(leader, Body::Stored(position), effects),
+            _ => self.record_stored(self.node, position, effects),
+        }
+    }
+
+    fn record_stored(&mut self, node: NodeId, position: Position, effects: &mut impl Effects) {
+        let Role::Leading(leader) = &mut self.role else { return };
+        let before = leader.committed();
+        leader.on_stored(node, position.min(self.log.end()));
+        if before == 0 && leader.committed() > 0 && !leader.is_settled() {
+            effects.report(Event::CanSettle { term: self.promised });
+        }
+        self.log.trim(leader.committed());
+        self.feed(effects);
+    }
+
+    fn on_subscription(&mut self, asked: Subscription<'_>, effects: &mut impl Effects) {
+        match &self.role {
+            Role::Leading(leader) if leader.followers().any(|it| it == asked.subscriber) => {
+                self.source.add(asked, true, self.log.backlog(), effects);
+            }
+            // The new leader has chosen this log by a report that no longer holds.
+            Role::Following(None) if self.progress().data.is_none() => {
+                self.send(asked.subscriber, Body::Promise(self.progress()), effects);
+            }
+            Role::Following(None) => self.source.add(asked, false, self.log.backlog(), effects),
+            _ => {}
+        }
+        self.feed(effects);
+    }
+
+    /// Sends the subscribers what they lack. One that has fallen behind has to subscribe again.
+    fn feed(&mut self, effects: &mut impl Effects) {
+        if let Role::Leading(leader) = &self.role {
+            self.source.start_copies(leader, self.log.backlog(), effects);
+        }
+        while let Some(behind) = self.source.pump(self.log.backlog(), effects) {
+            self.greet(behind, effects);
+        }
+    }
+}

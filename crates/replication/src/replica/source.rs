@@ -1,0 +1,93 @@
+//! The sessions that a replica serves, and the decision when a subscriber may begin a copy.
+//!
+//! A replica gives up its data for a copy, and that data may be one of only W copies of a committed
+//! entry. So no copy begins before W members have entered the term, unless they cannot without it.
+//! Those copies go one at a time, to the member with the least advanced log first: the others have
+//! every committed entry that it has.
+
+use std::collections::BTreeMap;
+
+use crate::backlog::Backlog;
+use crate::feed::{Feed, Subscription};
+use crate::leader::Leader;
+use crate::{Body, CopyScope, Effects, Message, NodeId, Position};
+
+/// The feeds of one replica, with at most one for each subscriber.
+#[derive(Debug, Default)]
+pub(super) struct Source {
+    feeds: BTreeMap<NodeId, Feed>,
+}
+
+impl Source {
+    /// Handles a subscription. Unless the source `may_copy`, one that needs a copy is sent back.
+    pub(super) fn add(
+        &mut self,
+        asked: Subscription<'_>,
+        may_copy: bool,
+        backlog: &Backlog,
+        effects: &mut impl Effects,
+    ) {
+        let Subscription { subscriber, term, session, .. } = asked;
+        if self.feeds.get(&subscriber).is_some_and(|feed| feed.session() >= session) {
+            return;
+        }
+        self.remove(subscriber);
+        let mut rewind =
+            |to| effects.send(subscriber, &Message { term, body: Body::Rewind { session, to } });
+        match Feed::new(asked, backlog) {
+            Ok(mut feed) if feed.needs(backlog) == CopyScope::Nothing => {
+                feed.start(backlog, effects);
+                self.feeds.insert(subscriber, feed);
+            }
+            Ok(feed) if may_copy => _ = self.feeds.insert(subscriber, feed),
+            Ok(_) => rewind(Position::default()),
+            Err(shared) => rewind(shared),
+        }
+    }
+
+    pub(super) fn remove(&mut self, subscriber: NodeId) {
+        self.feeds.remove(&subscriber);
+    }
+
+    /// Begins the copies that endanger no committed entry, or that the term cannot do without.
+    pub(super) fn start_copies(
+        &mut self,
+        leader: &Leader,
+        backlog: &Backlog,
+        effects: &mut impl Effects,
+    ) {
+        let is_committed = leader.committed() > 0;
+        if !is_committed && !self.is_copy_needed(leader, effects) {
+            return;
+        }
+        let waiting = self.feeds.values_mut().filter(|feed| feed.is_waiting());
+        if is_committed {
+            waiting.for_each(|feed| feed.start(backlog, effects));
+        } else if let Some(feed) = waiting.min_by_key(|feed| feed.held()) {
+            feed.start(backlog, effects);
+        }
+    }
+
+    /// Whether the next copy is due in a term that has yet to commit its first entry.
+    fn is_copy_needed(&self, leader: &Leader, effects: &impl Effects) -> bool {
+        let may_enter = |node: &NodeId| match self.feeds.get(node) {
+            Some(feed) => !feed.is_waiting(),
+            None => effects.is_linked(*node),
+        };
+        let is_copying =
+            |(node, feed): (&NodeId, &Feed)| feed.is_copy() && !leader.has_entered(*node);
+        // Until the adopted log is durable here, a crash would take this copy too.
+        leader.has_entered(leader.term().leader)
+            && 1 + leader.followers().filter(may_enter).count()
+                < leader.term().members.write_quorum()
+            && !self.feeds.iter().any(is_copying)
+    }
+
+    /// Continues the feeds. Removes and returns the first subscriber that has fallen behind.
+    pub(super) fn pump(&mut self, backlog: &Backlog, effects: &mut impl Effects) -> Option<NodeId> {
+        let mut feeds = self.feeds.iter_mut();
+        let behind =
+            feeds.find_map(|(node, feed)| feed.pump(backlog, effects).err().map(|_| *node));
+        behind.inspect(|node| self.remove(*node))
+    }
+}

@@ -1,0 +1,60 @@
+//! The roster's decisions about a group: its members, its quorums and its leader.
+
+/// A node of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NodeId(pub u64);
+
+/// The N replicas of a group, with its quorums W and R.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Members {
+    nodes: Vec<NodeId>,
+    write_quorum: usize,
+    read_quorum: usize,
+}
+
+impl Members {
+    /// `None` unless the nodes are distinct, and the quorums are strict and at most their number.
+    pub fn new(mut nodes: Vec<NodeId>, write_quorum: usize, read_quorum: usize) -> Option<Self> {
+        nodes.sort_unstable();
+        let is_valid = nodes.is_sorted_by(|one, next| one < next)
+            && write_quorum.max(read_quorum) <= nodes.len()
+            && write_quorum + read_quorum > nodes.len();
+        is_valid.then_some(Self { nodes, write_quorum, read_quorum })
+    }
+
+    /// The nodes, in ascending order.
+    pub fn nodes(&self) -> &[NodeId] {
+        &self.nodes
+    }
+
+    /// W: the members that must store an entry.
+    pub fn write_quorum(&self) -> usize {
+        self.write_quorum
+    }
+
+    /// R: the members that must confirm the term of a read.
+    pub fn read_quorum(&self) -> usize {
+        self.read_quorum
+    }
+
+    /// The smallest number of members that includes one of every `quorum`.
+    pub(crate) fn intersecting(&self, quorum: usize) -> usize {
+        self.nodes.len() - quorum + 1
+    }
+}
+
+/// A decision of the roster. No two decisions have the same number, except that a term is announced
+/// again without `former` when it has settled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Term {
+    /// Grows with each decision, from 1.
+    pub number: u64,
+    /// One of the members.
+    pub leader: NodeId,
+    /// The members and quorums.
+    pub members: Members,
+    /// The last settled members, while a change of the members or quorums has not settled.
+    pub former: Option<Members>,
+    /// Nodes that are known to have stopped for good. An election does not wait for them.
+    pub forgotten: Vec<NodeId>,
+}
