@@ -117,21 +117,92 @@ fn the_leader_can_die_while_a_follower_that_fell_behind_is_copying() {
 }
 
 #[test]
-fn two_followers_never_give_up_their_data_at_once_for_a_new_term() {
+fn copies_for_a_new_term_wait_for_the_leaders_disk_and_begin_with_the_shortest_log() {
     let mut world = group(3, 1, AMPLE);
-    // Both followers get an entry that the leader loses, and the leader needs no promise of theirs.
+    // Both followers get entries that the leader loses, and the leader needs no promise of theirs.
     assert!(world.request(0, &[Write::Flush]));
-    for to in [1, 2] {
-        let entry = world.network.receive(0, to).expect("the entry is in flight");
-        world.deliver(&entry);
-    }
+    world.drain(0, 2);
+    assert!(world.request(0, &[Write::Flush]));
+    world.drain(0, 1);
     world.crash(0);
     world.start(0);
+    world.slow_disk = Some(0);
+    world.run();
+    assert_eq!(world.history.count_of("copy of all keys"), 0);
+    world.slow_disk = None;
+    let mut copying = vec![vec![]];
     while world.step() {
-        assert!(progress(&world, 1).data.or(progress(&world, 2).data).is_some());
+        copying.push(Vec::from_iter((1..3).filter(|node| progress(&world, *node).data.is_none())));
     }
-    assert_eq!(world.history.count_of("copy of all keys"), 2);
+    copying.dedup();
+    assert_eq!(copying, [vec![], vec![2], vec![], vec![1], vec![]]);
     world.assert_whole();
+}
+
+#[test]
+fn uncommitted_entries_stay_in_a_full_backlog() {
+    let mut world = group(2, 2, Limits { backlog_bytes_max: 0, ..AMPLE });
+    world.isolate(0);
+    write_and_run(&mut world, &[Write::Add("n0", 1)]);
+    assert!(bytes_to_heal(&mut world, 1) < 300);
+}
+
+#[test]
+fn a_follower_acknowledges_only_what_it_has_synced() {
+    let mut world = group(2, 2, AMPLE);
+    world.isolate(2);
+    world.slow_disk = Some(1);
+    (0..2).for_each(|_| write_and_run(&mut world, &[Write::Add("n0", 1)]));
+    world.sync(1, 1);
+    world.run();
+    assert_eq!(world.waiting_requests(), 1);
+}
+
+#[test]
+fn a_follower_that_lost_unsynced_entries_does_not_count_until_it_has_them_again() {
+    let mut world = World::new(1, members(0..3, 2, 2), AMPLE, false);
+    world.isolate(2);
+    world.slow_disk = Some(1);
+    write_and_run(&mut world, &[Write::Add("n0", 1)]);
+    assert_eq!(world.waiting_requests(), 0);
+    world.crash(1);
+    world.start(1);
+    world.link(0, 1);
+    world.drain(0, 1);
+    world.drain(1, 0);
+    let acceptance = world.network.receive(0, 1).expect("the leader has accepted");
+    world.deliver(&acceptance);
+    world.network.cuts.clear();
+    world.isolate(0);
+    world.elect(1);
+    world.run();
+    assert!(!world.request(1, &[]), "only the leader has the write");
+    bytes_to_heal(&mut world, 1);
+}
+
+#[test]
+fn a_read_of_a_deposed_leader_is_not_confirmed_when_it_leads_again() {
+    let mut world = group(2, 2, AMPLE);
+    world.isolate(0);
+    world.elect(1);
+    world.run();
+    write_and_run(&mut world, &[Write::Add("n0", 1)]);
+    assert!(world.request(0, &[]));
+    world.elect(0);
+    world.network.cuts.clear();
+    world.announce(0, &world.term().clone());
+    world.assert_whole();
+    assert_eq!((world.leader(), world.history.count_of("unknown outcome")), (0, 1));
+}
+
+#[test]
+fn new_members_do_not_serve_while_a_former_leader_could_confirm_its_own_reads() {
+    let mut world = group(3, 1, AMPLE);
+    world.isolate(0);
+    world.decide(1, members([1, 2, 3], 3, 1));
+    world.run();
+    assert!(world.request(0, &[]) && !world.request(1, &[]));
+    bytes_to_heal(&mut world, 1);
 }
 
 #[test]

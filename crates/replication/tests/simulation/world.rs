@@ -37,6 +37,8 @@ pub struct World {
     pub events: Vec<(usize, Event)>,
     /// Whether acknowledgements wait for a sync.
     pub syncs: bool,
+    /// [`World::step`] does not sync this node.
+    pub slow_disk: Option<usize>,
     limits: Limits,
     seed: u64,
     starts: u64,
@@ -52,9 +54,19 @@ impl World {
     pub fn new(seed: u64, members: Members, limits: Limits, syncs: bool) -> Self {
         let node = |_| Node { replica: None, host: Host::new(0, Progress::NEW), requests: vec![] };
         let (nodes, history) = ((0..NODES).map(node).collect(), History::new());
-        let (network, terms, events) = Default::default();
-        let mut world =
-            Self { nodes, network, history, terms, events, syncs, limits, seed, starts: 0 };
+        let (network, terms, events, slow_disk) = Default::default();
+        let mut world = Self {
+            nodes,
+            network,
+            history,
+            terms,
+            events,
+            syncs,
+            slow_disk,
+            limits,
+            seed,
+            starts: 0,
+        };
         (0..NODES).for_each(|node| world.start(node));
         let leader = NodeId(0);
         world.terms.push(Term { number: 1, leader, members, former: None, forgotten: vec![] });
@@ -212,8 +224,19 @@ impl World {
         self.call(packet.from, |replica, effects| replica.on_capacity(effects));
     }
 
+    /// Delivers all that is in flight in one direction.
+    pub fn drain(&mut self, from: usize, to: usize) {
+        while let Some(packet) = self.network.receive(from, to) {
+            self.deliver(&packet);
+        }
+    }
+
     pub fn announce(&mut self, node: usize, term: &Term) {
-        self.call(node, |replica, effects| replica.on_term(term, effects));
+        // The roster is on the other nodes.
+        if !(0..NODES).all(|other| self.network.cuts.contains(&(node.min(other), node.max(other))))
+        {
+            self.call(node, |replica, effects| replica.on_term(term, effects));
+        }
     }
 
     /// Has the roster begin a term. New members or quorums begin a change, or redirect an unsettled one.
@@ -250,7 +273,8 @@ impl World {
         for node in 0..NODES {
             (0..node).for_each(|other| has_worked |= self.link(node, other));
             self.announce(node, &term);
-            if self.nodes[node].replica.is_some() && self.nodes[node].host.unsynced() > 0 {
+            let Node { replica, host, .. } = &self.nodes[node];
+            if replica.is_some() && host.unsynced() > 0 && self.slow_disk != Some(node) {
                 self.sync(node, usize::MAX);
                 has_worked = true;
             }
