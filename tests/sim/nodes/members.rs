@@ -85,6 +85,23 @@ fn mget_and_exists_of_one_tag_never_see_half_a_write() {
 }
 
 #[test]
+fn mget_of_one_tag_is_repeated_elsewhere_when_its_coordinator_dies() {
+    for nodes in [3, 4] {
+        let mut simulation = Simulation::form(1, Shape::new(nodes, 1), None).unwrap();
+        let mut clients = Vec::from_iter((0..24).map(|tag| {
+            let commands = pipeline([format!("MGET {{{tag}}}a {{{tag}}}b")]);
+            Repeater::new(&mut simulation, tag % 2, commands)
+        }));
+        repeat_for(&mut simulation, &mut clients, 20);
+        simulation.crash(2);
+        repeat_for(&mut simulation, &mut clients, 300);
+        for client in &clients {
+            assert_eq!(client.replies.iter().find(|reply| reply.list().len() != 2), None);
+        }
+    }
+}
+
+#[test]
 fn a_stopping_node_fails_no_write_that_it_coordinates() {
     for nodes in [3, 4] {
         let mut simulation = Simulation::form(1, Shape::new(nodes, 2), None).unwrap();

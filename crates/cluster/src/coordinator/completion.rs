@@ -75,8 +75,7 @@ impl Coordinator {
         let ending = match ending {
             // A read has no effect, so it does not matter whether it was executed.
             Ending::Uncertain
-                if !task.asked.kind.may_change()
-                    && matches!(task.asked.origin, Origin::Client(_)) =>
+                if task.is_read_only() && matches!(task.asked.origin, Origin::Client(_)) =>
             {
                 let needed = self.needed(task.asked.kind, task.asked.consistency);
                 Ending::Short { needed, reached: 0 }

@@ -174,6 +174,14 @@ impl Coordinator {
             task.begin_round();
             return Step::Route;
         }
+        // Two coordinators would refuse each other's promises, so a transaction is not hedged.
+        if task.transaction.is_some()
+            && task.is_read_only()
+            && self.gives_up_on(forwarded, task, turn.now)
+        {
+            task.begin_round();
+            return Step::Route;
+        }
         for asked in [Some(forwarded.to), forwarded.hedge].into_iter().flatten() {
             if self.topology.peers.is_present(asked.node) {
                 continue;
@@ -228,8 +236,8 @@ impl Coordinator {
         (Some(turn.held_version(task.key.get())) >= task.versioning.fixed()).then_some(ending)
     }
 
-    /// Whether a write with a fixed version is to be repeated elsewhere: its node is gone, or silent while
-    /// another one is not.
+    /// Whether a write with a fixed version, or a transaction of reads, is to be repeated elsewhere:
+    /// its node is gone, or silent while another one is not.
     fn gives_up_on(&mut self, forwarded: &Forwarded, task: &Task, now: Instant) -> bool {
         let Forwarded { to, sent_at, .. } = *forwarded;
         if !self.topology.peers.is_present(to.node) {
@@ -246,7 +254,9 @@ impl Coordinator {
                 && !is_stalled(node)
         };
         let hedges = !forwarded.is_hedged
-            && (task.asked.kind == Kind::Overwrite || now.since(sent_at) >= DELETE_PATIENCE)
+            && (task.asked.kind == Kind::Overwrite
+                || task.is_read_only()
+                || now.since(sent_at) >= DELETE_PATIENCE)
             && is_stalled(to.node)
             && self.topology.members(task.asked.point).iter().any(is_ready)
             && self.scheduler.may_hedge(&self.counters, now);
@@ -282,7 +292,7 @@ impl Coordinator {
                 // A read concurrent with the write may have left a copy of the former value.
                 task.keys().for_each(|key| this.read_cache.record_written(key, turn.now));
             }
-            if outcome == ForwardOutcome::NotBegun && task.asked.kind.may_change() && !is_observed {
+            if outcome == ForwardOutcome::NotBegun && !task.is_read_only() && !is_observed {
                 return Step::End(Ending::Uncertain);
             }
             if outcome != ForwardOutcome::Replied {
@@ -385,7 +395,7 @@ impl Coordinator {
                 task.begin_round();
                 Step::Route
             }
-            ForwardOutcome::Unknown | ForwardOutcome::Outdated if task.asked.kind.may_change() => {
+            ForwardOutcome::Unknown | ForwardOutcome::Outdated if !task.is_read_only() => {
                 Step::End(Ending::Uncertain)
             }
             ForwardOutcome::Unknown | ForwardOutcome::Outdated | ForwardOutcome::NotBegun => {

@@ -273,7 +273,13 @@ impl Task {
     /// Whether it is certain that no replica has applied a change for the task.
     pub(super) fn is_unapplied(&self) -> bool {
         let is_untried = self.attempts == 0 && !matches!(self.versioning, Versioning::Repeated(_));
-        is_untried || !self.asked.kind.may_change()
+        is_untried || self.is_read_only()
+    }
+
+    /// Whether the request has no effect, and so can be repeated on any node. A transaction of
+    /// reads is, although it is coordinated like a write.
+    pub(super) fn is_read_only(&self) -> bool {
+        !self.asked.kind.may_change() || self.transaction.as_ref().is_some_and(|it| it.is_read_only)
     }
 
     /// Whether a round of requests to replicas has begun.

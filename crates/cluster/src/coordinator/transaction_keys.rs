@@ -55,6 +55,8 @@ pub(super) struct Transaction {
     /// The view under which the transaction's version was promised.
     promised_in: u64,
     pub decision: Decision,
+    /// Whether no step can change a key, so that several coordinators may execute it.
+    pub is_read_only: bool,
     /// Whether the transaction wraps a single-key command that has built on an intent.
     pub is_single_write: bool,
     /// How often replicas were sent records that they lacked.
@@ -140,8 +142,10 @@ impl Transaction {
         pinned: Databases,
     ) -> Result<Box<Self>, &'static [u8]> {
         let (mut keys, mut mentions) = (vec![KeyBuf::from(request.full_key())], 0);
+        let mut is_read_only = true;
         for step in TransactionStep::read_all(steps) {
             let step = step.map_err(|_| MALFORMED)?.request;
+            is_read_only &= !step.operation.may_change();
             let call = ProgramCall::of_step(&step.operation);
             let named = call.into_iter().flat_map(|it| it.keys_in(step.database()));
             for key in named.filter(|key| *key != step.full_key()).chain([step.full_key()]) {
@@ -168,6 +172,7 @@ impl Transaction {
             order: (0..keys.len() as u32).collect(),
             key_bytes: keys.iter().map(|state| state.key.bytes.len()).sum(),
             keys,
+            is_read_only,
             ..Self::default()
         }))
     }
