@@ -154,8 +154,8 @@ fn the_replacement_of_a_dead_node_blocks_no_queue() {
 }
 
 #[test]
-fn keys_that_are_deleted_while_ranges_move_stay_deleted_when_the_tombstones_overflow() {
-    for is_join in [true, false] {
+fn keys_that_are_deleted_or_expire_while_ranges_move_stay_absent_when_the_tombstones_overflow() {
+    for (is_join, removal) in [(true, "DEL #"), (false, "DEL #"), (true, "PEXPIRE # 20")] {
         let mut shape = Shape::new(4, 1);
         let cluster = shape.config.cluster.as_mut().expect("it has several nodes");
         cluster.tombstone_bytes_max = Some(256 << 10);
@@ -168,8 +168,10 @@ fn keys_that_are_deleted_while_ranges_move_stay_deleted_when_the_tombstones_over
         let epoch = simulation.epoch();
         assert!(if is_join { simulation.grow() > 0 } else { simulation.leave(1) });
         simulation.wait_for("the members change", |it| it.epoch() > epoch).unwrap();
-        let deleted = call(&mut simulation, 0, &for_keys("DEL #"));
+        let deleted = call(&mut simulation, 0, &for_keys(removal));
         assert!(deleted.iter().all(|reply| reply.number() == Some(1)));
+        simulation.pass(Duration::from_millis(30));
+        call(&mut simulation, 0, &for_keys("EXISTS #"));
         let churn = (0..12_000).flat_map(|it| [format!("SET x{it} v"), format!("DEL x{it}")]);
         call(&mut simulation, 0, &pipeline(churn));
         let shard = simulation.node(0).core_mut(0).engine().shard();

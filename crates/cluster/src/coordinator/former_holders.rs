@@ -1,8 +1,9 @@
-//! Sends deletions to the former replicas of a key, while ranges are being copied.
+//! Sends deletions and expiring records to the former replicas of a key, while ranges are being copied.
 //!
 //! A node that has lost a range keeps its records until all members have settled, and hands them to
 //! the new replicas. If the tombstones overflow meanwhile, nothing shows that such a record was
-//! deleted. So the former holder deletes it too. It counts for no quorum.
+//! deleted, or replaced by one that has expired. So the former holder applies such writes too. It
+//! counts for no quorum.
 
 use super::operation::Task;
 use super::shared::shared;
@@ -11,9 +12,9 @@ use crate::record::Content;
 use crate::store::ReplicaStore;
 
 impl Coordinator {
-    /// Passes on the deletions of a write that has just reached its quorum.
+    /// Passes on the deletions and expiring records of a write that has just reached its quorum.
     #[cold]
-    pub(super) fn delete_at_former_holders<S: ReplicaStore, O: Effects>(
+    pub(super) fn update_former_holders<S: ReplicaStore, O: Effects>(
         &mut self,
         task: &Task,
         turn: &mut Turn<'_, S, O>,
@@ -22,10 +23,11 @@ impl Coordinator {
         for (key, &node) in
             task.written_keys().flat_map(|key| holders.iter().map(move |it| (key, it)))
         {
-            let is_deleted = turn.store.read(key, turn.now).is_some_and(|record| {
-                record.version == task.version && matches!(record.content, Content::Deleted)
+            let ends_key = turn.store.read(key, turn.now).is_some_and(|record| {
+                record.version == task.version
+                    && !matches!(record.content, Content::Live(live) if live.deadline.is_never())
             });
-            if is_deleted && !shared!(self).send_record(node, key, turn) {
+            if ends_key && !shared!(self).send_record(node, key, turn) {
                 self.handoff.keep_hint(node, key, &mut shared!(self), turn);
             }
         }

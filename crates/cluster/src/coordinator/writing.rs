@@ -346,7 +346,7 @@ impl Coordinator {
             assert!(write.applied() >= promised as usize, "acknowledged by a write quorum");
             self.replica.end_attempt(task, write);
             if self.transfers.has_former_holders(&self.topology) {
-                self.delete_at_former_holders(task, turn);
+                self.update_former_holders(task, turn);
             }
             self.reply(task, turn);
             task.release();
