@@ -565,6 +565,26 @@ impl Config {
         require(self.gather <= GATHER_MAX, || {
             format!("--gather delays requests too long: use at most {}", GATHER_MAX.as_micros())
         })?;
+        self.check_databases()?;
+        let prefixes =
+            std::collections::BTreeSet::from_iter(self.backed.iter().map(|it| &it.prefix));
+        require(prefixes.len() == self.backed.len() && prefixes.len() <= PREFIXES_MAX, || {
+            format!("--backed takes up to {PREFIXES_MAX} prefixes, each of them once")
+        })?;
+        require(self.default_ttl != Some(Duration::ZERO), || {
+            "a default TTL of 0 would expire every item at once: omit it for no TTL".into()
+        })?;
+        require(self.idle_timeout != Some(Duration::ZERO), || {
+            "an idle timeout of 0 would close every connection at once: omit it for none".into()
+        })?;
+        self.slow_log.check()?;
+        if let Some(cluster) = &self.cluster {
+            self.check_cluster(cluster)?;
+        }
+        self.queues.check()
+    }
+
+    fn check_databases(&self) -> Result<(), ConfigError> {
         require((1..=Database::COUNT_MAX as u8).contains(&self.databases), || {
             format!(
                 "{} databases are out of range: use 1 to {}",
@@ -582,23 +602,7 @@ impl Config {
             "--pinned-databases cannot include 0 with --redis-cluster, whose clients expect each \
              slot on its own node"
                 .into()
-        })?;
-        let prefixes =
-            std::collections::BTreeSet::from_iter(self.backed.iter().map(|it| &it.prefix));
-        require(prefixes.len() == self.backed.len() && prefixes.len() <= PREFIXES_MAX, || {
-            format!("--backed takes up to {PREFIXES_MAX} prefixes, each of them once")
-        })?;
-        require(self.default_ttl != Some(Duration::ZERO), || {
-            "a default TTL of 0 would expire every item at once: omit it for no TTL".into()
-        })?;
-        require(self.idle_timeout != Some(Duration::ZERO), || {
-            "an idle timeout of 0 would close every connection at once: omit it for none".into()
-        })?;
-        self.slow_log.check()?;
-        if let Some(cluster) = &self.cluster {
-            self.check_cluster(cluster)?;
-        }
-        self.queues.check()
+        })
     }
 
     fn check_cluster(&self, cluster: &ClusterConfig) -> Result<(), ConfigError> {
