@@ -13,7 +13,12 @@ use crate::quorum::AgreedQuorums;
 use crate::roster::{Roster, RosterChange, RosterMember};
 use crate::roster_consensus::ConsensusEvent;
 use crate::view::{RangeTransfer, View};
+use ringlane_types::key::{Databases, Key};
 use ringlane_types::time::Instant;
+
+/// How much of a node's memory limit a drain may fill with items. The index and partly used pages
+/// take the rest.
+const USABLE_MEMORY_PERCENT: u64 = 85;
 
 /// Why a change of the members is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -184,11 +189,12 @@ impl ClusterManager {
     }
 
     /// Checks that the other members have memory for this node's items, assuming that those are
-    /// spread evenly over the ring. A member that has not reported its usage passes.
+    /// spread evenly over the ring. A member that gains one of the `pinned` databases needs memory
+    /// for all of them. A member that has not reported its usage passes.
     ///
     /// # Errors
     /// The first member that lacks memory.
-    pub fn check_memory_for_drain(&self) -> Result<(), SteeringRefusal> {
+    pub fn check_memory_for_drain(&self, pinned: Databases) -> Result<(), SteeringRefusal> {
         let Identity { key, boot, .. } = *self.identity();
         let (Some(before), Some(own)) = (self.view(), self.usage.get(&key)) else { return Ok(()) };
         let rest = before.roster().with([&RosterChange::Remove { key, boot }]);
@@ -198,9 +204,16 @@ impl ClusterManager {
         let transfer = RangeTransfer::new(before.clone(), after.clone());
         for member in after.roster().members() {
             let Some(usage) = self.usage.get(&member.key) else { continue };
-            let gained = own.bytes as f64 * transfer.share(member.key, member.boot) / own_share;
-            let lacking =
-                (usage.bytes.saturating_add(gained as u64)).saturating_sub(usage.limit_bytes);
+            let gains_database = pinned.iter().any(|database| {
+                let point = after.ring().point_of(Key { database, bytes: b"" }.placed_as(pinned));
+                transfer.concerns(member.key, member.boot, point)
+            });
+            let gained = match gains_database {
+                true => own.bytes as f64,
+                false => own.bytes as f64 * transfer.share(member.key, member.boot) / own_share,
+            };
+            let usable = usage.limit_bytes / 100 * USABLE_MEMORY_PERCENT;
+            let lacking = usage.bytes.saturating_add(gained as u64).saturating_sub(usable);
             if gained >= 1.0 && lacking > 0 {
                 return Err(SteeringRefusal::LacksMemory(member.id.clone(), lacking));
             }

@@ -70,9 +70,10 @@ impl ClusterDriver {
         let checked = {
             let manager = &self.state.borrow().manager;
             let evicts = self.node.settings().eviction != Eviction::None;
-            manager
-                .check_drain()
-                .and_then(|()| if evicts { Ok(()) } else { manager.check_memory_for_drain() })
+            manager.check_drain().and_then(|()| match evicts {
+                true => Ok(()),
+                false => manager.check_memory_for_drain(self.node.config.pinned_databases),
+            })
         };
         match checked {
             Err(refusal) if !(is_forced && refusal.yields_to_force()) => {

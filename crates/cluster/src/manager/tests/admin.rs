@@ -1,6 +1,7 @@
 //! Tests of which cluster administration requests are accepted and which are refused.
 
 use super::*;
+use ringlane_types::key::Databases;
 
 /// Nodes n1 to `n{count}`, of which those with a number in `dead` have just died.
 fn world(count: u8, replication: (u8, u8, u8), dead: &[u8]) -> World {
@@ -97,14 +98,17 @@ fn a_node_is_not_drained_when_requests_or_items_would_suffer() {
 
 #[test]
 fn a_node_is_not_drained_into_members_that_lack_memory() {
-    let check = |count, used_mebibytes: u64| {
+    let check_pinned = |count, used_mebibytes: u64, pinned| {
         let mut world = world(count, (3, 2, 2), &[]);
         let manager = &mut world.nodes[0].manager;
         let usage =
             NodeUsage { bytes: used_mebibytes << 20, limit_bytes: 100 << 20, ..Default::default() };
         manager.usage.extend((1..=count).map(|it| (NodeKey::of(&format!("n{it}")), usage)));
-        manager.check_memory_for_drain()
+        manager.check_memory_for_drain(pinned)
     };
+    let check = |count, used_mebibytes| check_pinned(count, used_mebibytes, Databases::NONE);
+    assert!(check_pinned(4, 50, Databases::ALL).is_err(), "a database moves as a whole");
+    assert!(check(4, 70).is_err(), "items cannot fill all of the memory");
     assert_eq!(check(4, 50), Ok(()));
     assert_eq!(check(3, 100), Ok(()), "the other two have every key already");
     let refusal = check(4, 90).unwrap_err();
