@@ -8,17 +8,20 @@ pub enum Change<'r> {
     /// Records that the leader's store has produced. They only need to be persisted.
     Executed(&'r [u8]),
     /// Records of another node, to apply as one unit. During a copy, which the progress shows, a
-    /// record may meet any state of its key, and may leave that key in any state.
+    /// delta may meet a key that lacks its base, and must then leave no key that the source lacks.
+    /// All other records apply exactly.
     Apply(&'r [u8]),
     /// Removes all data of the group.
     Clear,
 }
 
-/// A change did not fit. The store may have applied a part of it, but persists none.
+/// A change did not fit. The store may have applied a part of it, but persists none, and takes no
+/// snapshot until it holds a position again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotStored;
 
-/// Something that the roster or the operator must know.
+/// Something that the roster or the operator must know. Each is reported once, so the caller repeats
+/// its request to the roster until the term has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The group has no leader until the roster begins another term, best with this leader. If that
@@ -35,7 +38,7 @@ pub enum Event {
         term: u64,
     },
     /// Too many replicas have lost data. The group continues with the most advanced log that is
-    /// left, which may lack acknowledged writes.
+    /// left, which may lack acknowledged writes. The caller records this before its next change.
     DataLost,
     /// This replica could not store a change. It acknowledges nothing until
     /// [`Replica::catch_up`](crate::Replica::catch_up) has succeeded.
@@ -59,7 +62,7 @@ pub trait Effects {
     /// settings demand, [`Replica::on_stored`](crate::Replica::on_stored) is called.
     ///
     /// # Errors
-    /// If records of another node do not fit.
+    /// Only if the records of [`Change::Apply`] do not fit. A node whose disk fails stops.
     fn store(&mut self, change: Change<'_>, progress: Progress) -> Result<(), NotStored>;
 
     /// Appends the keys that `records` change to `keys`, in an encoding of the store's choice.
@@ -68,6 +71,9 @@ pub trait Effects {
 
     /// Appends records with the current state of some of `keys`, or of all keys, to `part`. The
     /// first cursor is 0. Returns the next one, or `None` after the last part.
+    ///
+    /// A part shows its keys as of the last entry. The parts together include every key that exists
+    /// throughout, and each of `keys` even if it is missing.
     fn read_part(&mut self, keys: Option<&[u8]>, cursor: u64, part: &mut Vec<u8>) -> Option<u64>;
 
     /// Reports an event.

@@ -13,6 +13,8 @@ use crate::{Members, NodeId, Position, Progress, Term};
 #[derive(Debug)]
 pub(crate) struct Election {
     term: Term,
+    /// The number of the last request to each node. An earlier process may have replied to the others.
+    requests: BTreeMap<NodeId, u64>,
     reports: BTreeMap<NodeId, Progress>,
     has_given_up: bool,
 }
@@ -29,7 +31,7 @@ pub(crate) struct Choice {
 impl Election {
     pub(crate) fn new(term: Term) -> Self {
         assert!(term.members.nodes().contains(&term.leader), "a leader is a member");
-        Self { term, reports: BTreeMap::new(), has_given_up: false }
+        Self { term, requests: BTreeMap::new(), reports: BTreeMap::new(), has_given_up: false }
     }
 
     pub(crate) fn term(&self) -> &Term {
@@ -48,15 +50,18 @@ impl Election {
         fenced.iter().chain(new).copied().filter(|node| *node != self.term.leader)
     }
 
-    pub(crate) fn on_promise(&mut self, from: NodeId, progress: Progress) {
-        if self.voters().any(|node| node == from) {
-            self.reports.insert(from, progress);
-        }
+    /// Drops the report of a voter, whose log may be out of reach, and numbers the next request to it.
+    pub(crate) fn next_request(&mut self, node: NodeId) -> Option<u64> {
+        self.voters().find(|voter| *voter == node)?;
+        self.reports.remove(&node);
+        Some(*self.requests.entry(node).and_modify(|number| *number += 1).or_default())
     }
 
-    /// Drops the report of a node whose log may be out of reach.
-    pub(crate) fn withdraw(&mut self, node: NodeId) {
-        self.reports.remove(&node);
+    /// Records a promise. False if it is not the reply to the last request.
+    pub(crate) fn on_promise(&mut self, from: NodeId, request: u64, progress: Progress) -> bool {
+        let is_current = self.requests.get(&from) == Some(&request);
+        self.reports.extend(is_current.then_some((from, progress)));
+        is_current
     }
 
     /// Records that the leader cannot get the chosen log. True the first time.
@@ -85,7 +90,8 @@ impl Election {
         let reports = self.reports.iter().chain([(&leader, &own)]);
         let best = reports.filter_map(|(node, it)| Some((it.data?, *node))).max_by_key(|it| it.0);
         let is_lossy = needed.zip(best).is_none_or(|(needed, (end, _))| end < *needed);
-        (!is_lossy || promises.len() == fenced.nodes().len())
+        // A new member may have the log too.
+        (!is_lossy || self.voters().all(|node| report_of(&node).is_some()))
             .then_some(Choice { source: best.map(|it| it.1), is_lossy })
     }
 }
@@ -109,7 +115,10 @@ mod tests {
         let forgotten = forgotten.iter().copied().map(NodeId).collect();
         let term = Term { number: 2, leader: NodeId(0), members, former: None, forgotten };
         let mut election = Election::new(term);
-        (1..).zip(others).for_each(|(node, report)| election.on_promise(NodeId(node), *report));
+        for (node, report) in (1..).map(NodeId).zip(others) {
+            let request = election.next_request(node).unwrap();
+            assert!(election.on_promise(node, request, *report));
+        }
         election.choose(own).map(|it| (it.source.map(|node| node.0), it.is_lossy))
     }
 
@@ -125,6 +134,22 @@ mod tests {
         let (own, crashed) = (progress(Some(5), Some(5)), progress(Some(7), None));
         assert_eq!(choice(own, &[crashed], &[]), None);
         assert_eq!(choice(own, &[crashed, own], &[]), Some((Some(1), false)));
+    }
+
+    #[test]
+    fn a_loss_is_not_declared_before_a_new_member_has_reported() {
+        let members = |last| Members::new([0, 1, last].map(NodeId).into(), 2, 2);
+        let (leader, former, members) = (NodeId(0), members(2), members(3).unwrap());
+        let mut election =
+            Election::new(Term { number: 2, leader, members, former, forgotten: Vec::new() });
+        let reports = [(None, Some(5)), (Some(2), Some(2)), (Some(5), Some(5))];
+        for (node, (data, bound)) in (1..).map(NodeId).zip(reports) {
+            assert_eq!(election.choose(Progress::LOST), None);
+            let request = election.next_request(node).unwrap();
+            election.on_promise(node, request, progress(data, bound));
+        }
+        let choice = Choice { source: Some(NodeId(3)), is_lossy: false };
+        assert_eq!(election.choose(Progress::LOST), Some(choice));
     }
 
     #[test]

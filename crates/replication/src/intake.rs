@@ -51,6 +51,10 @@ impl Intake {
         self.source
     }
 
+    pub(crate) fn session(&self) -> u64 {
+        self.session
+    }
+
     /// Whether a message of `from` belongs to this session.
     pub(crate) fn is_of(&self, from: NodeId, session: u64) -> bool {
         (from, session) == (self.source, self.session)

@@ -31,10 +31,10 @@ pub enum CopyScope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the fields are described with their variants")]
 pub enum Body<'m> {
-    /// A new leader asks for a promise.
-    Fence,
-    /// The sender follows no earlier term.
-    Promise(Progress),
+    /// A new leader asks for a promise. Each request to a node has a higher number.
+    Fence(u64),
+    /// The sender follows no earlier term, and had this progress after that `request`.
+    Promise { request: u64, progress: Progress },
     /// The sender leads the term, and asks the receiver to subscribe.
     Lead,
     /// Asks for the entries after `from`. The sender's data is at `held`. If that is beyond `from`,
@@ -48,6 +48,8 @@ pub enum Body<'m> {
     Entry { session: u64, position: Position, records: &'m [u8] },
     /// Part `number` of a copy, which was read after the entry `index`.
     Part { session: u64, number: u64, index: u64, is_last: bool, records: &'m [u8] },
+    /// The subscriber could not store a change, and has ended the session.
+    Failed { session: u64 },
     /// The sender has stored the log up to here.
     Stored(Position),
     /// The leader asks whether the receiver still follows its term, for the reads of this round.
@@ -67,6 +69,10 @@ const PART: u8 = 8;
 const STORED: u8 = 9;
 const CONFIRM: u8 = 10;
 const CONFIRMED: u8 = 11;
+const FAILED: u8 = 12;
+
+/// No log gets this long, and no arithmetic on a lower index overflows.
+const INDEX_MAX: u64 = 1 << 62;
 
 impl<'m> Message<'m> {
     /// Appends the encoded message.
@@ -77,10 +83,10 @@ impl<'m> Message<'m> {
             out.put_u64(number);
         };
         match self.body {
-            Body::Fence => out.put_u8(FENCE),
+            Body::Fence(request) => begin(FENCE, request),
             Body::Lead => out.put_u8(LEAD),
-            Body::Promise(Progress { data, bound }) => {
-                out.put_u8(PROMISE);
+            Body::Promise { request, progress: Progress { data, bound } } => {
+                begin(PROMISE, request);
                 [data, bound].into_iter().for_each(|it| put_optional(it, out));
             }
             Body::Subscribe { session, held, from, keys } => {
@@ -113,6 +119,7 @@ impl<'m> Message<'m> {
                 out.put_u8(STORED);
                 put_position(position, out);
             }
+            Body::Failed { session } => begin(FAILED, session),
             Body::Confirm(round) => begin(CONFIRM, round),
             Body::Confirmed(round) => begin(CONFIRMED, round),
         }
@@ -121,16 +128,25 @@ impl<'m> Message<'m> {
     /// Decodes a message.
     ///
     /// # Errors
-    /// Unless `bytes` are exactly one message.
+    /// Unless `bytes` are exactly one message, whose positions can exist in its term.
     pub fn read(bytes: &'m [u8]) -> Result<Self, CodecError> {
         let reader = &mut Reader::new(bytes);
         let term = reader.u64()?;
+        let position = |reader: &mut Reader<'_>| {
+            let position = Position { term: reader.u64()?, index: reader.u64()? };
+            let is_valid = position.term <= term && position.index <= INDEX_MAX;
+            is_valid.then_some(position).ok_or(CodecError::Unknown)
+        };
+        let optional =
+            |reader: &mut Reader<'_>| flag(reader)?.then(|| position(reader)).transpose();
         let body = match reader.u8()? {
-            FENCE => Body::Fence,
+            FENCE => Body::Fence(reader.u64()?),
             LEAD => Body::Lead,
-            PROMISE => {
-                Body::Promise(Progress { data: optional(reader)?, bound: optional(reader)? })
-            }
+            PROMISE => Body::Promise {
+                request: reader.u64()?,
+                progress: Progress { data: optional(reader)?, bound: optional(reader)? },
+            },
+            FAILED => Body::Failed { session: reader.u64()? },
             SUBSCRIBE => Body::Subscribe {
                 session: reader.u64()?,
                 held: optional(reader)?,
@@ -176,14 +192,6 @@ fn put_optional(position: Option<Position>, out: &mut Vec<u8>) {
     position.into_iter().for_each(|it| put_position(it, out));
 }
 
-fn position(reader: &mut Reader<'_>) -> Result<Position, CodecError> {
-    Ok(Position { term: reader.u64()?, index: reader.u64()? })
-}
-
-fn optional(reader: &mut Reader<'_>) -> Result<Option<Position>, CodecError> {
-    flag(reader)?.then(|| position(reader)).transpose()
-}
-
 fn flag(reader: &mut Reader<'_>) -> Result<bool, CodecError> {
     match reader.u8()? {
         byte @ (0 | 1) => Ok(byte == 1),
@@ -199,9 +207,10 @@ mod tests {
     fn every_kind_is_read_as_written_and_no_prefix_or_extension_is_accepted() {
         let (session, position, records) = (7, Position { term: 2, index: 3 }, &b"records"[..]);
         for body in [
-            Body::Fence,
+            Body::Fence(1),
+            Body::Failed { session },
             Body::Lead,
-            Body::Promise(Progress { data: None, bound: Some(position) }),
+            Body::Promise { request: 1, progress: Progress { data: None, bound: Some(position) } },
             Body::Subscribe { session, held: Some(position), from: None, keys: records },
             Body::Rewind { session, to: position },
             Body::Accept { session, end: position, copy: CopyScope::Keys },
@@ -217,6 +226,15 @@ mod tests {
             assert!((0..bytes.len()).all(|length| Message::read(&bytes[..length]).is_err()));
             bytes.push(0);
             assert_eq!(Message::read(&bytes), Err(CodecError::Trailing));
+        }
+    }
+
+    #[test]
+    fn a_position_of_a_later_term_or_of_no_possible_log_is_refused() {
+        for position in [Position { term: 7, index: 1 }, Position { term: 1, index: u64::MAX }] {
+            let mut bytes = Vec::new();
+            Message { term: 6, body: Body::Stored(position) }.write(&mut bytes);
+            assert_eq!(Message::read(&bytes), Err(CodecError::Unknown));
         }
     }
 }

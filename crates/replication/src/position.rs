@@ -30,6 +30,7 @@ impl Progress {
     const ORIGIN: Position = Position { term: 0, index: 0 };
 
     /// The state that was read from disk after a crash, if acknowledgements did not wait for a sync.
+    /// It must replace the state on the disk before the node can stop gracefully.
     #[must_use]
     pub fn without_unsynced(self) -> Self {
         Self { bound: None, ..self }

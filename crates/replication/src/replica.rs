@@ -13,7 +13,8 @@ use source::Source;
 /// The bounds of a replica's memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Bytes of entries that are kept for other replicas. One that is further behind gets a copy.
+    /// Bytes of entries that are kept for other replicas. One that is further behind gets a copy,
+    /// which starts again unless this exceeds what is appended while its link has no capacity.
     pub backlog_bytes_max: u64,
     /// Bytes of uncommitted entries at which the leader stops executing. They are always kept.
     pub uncommitted_bytes_max: u64,
@@ -56,8 +57,15 @@ pub enum Outcome {
 
 #[derive(Debug)]
 enum Role {
-    /// With the leader of the promised term, once that has adopted its log.
-    Following(Option<NodeId>),
+    /// This process has heard nothing from the leader of the promised term.
+    Idle,
+    /// It has promised the term to its leader, last in reply to this request.
+    Fenced {
+        leader: NodeId,
+        request: u64,
+    },
+    /// That leader has adopted its log.
+    Following(NodeId),
     Electing(Election),
     Leading(Leader),
 }
@@ -88,7 +96,7 @@ impl Replica {
             node: start.node,
             uncommitted_bytes_max: limits.uncommitted_bytes_max,
             promised: start.term,
-            role: Role::Following(None),
+            role: Role::Idle,
             log: LocalLog::new(start.progress, limits.backlog_bytes_max),
             intake: None,
             source: Source::default(),
@@ -103,11 +111,19 @@ impl Replica {
         self.log.progress()
     }
 
-    /// Whether requests may execute on the store now. Their records must be appended before any
-    /// other call.
+    /// Whether requests may begin to execute on the store. Those that have begun must have their
+    /// barriers before the next event is passed to this replica.
     pub fn may_execute(&self) -> bool {
-        matches!(&self.role, Role::Leading(leader) if leader.is_settled()
-            && self.log.backlog().bytes_after(leader.committed()) < self.uncommitted_bytes_max)
+        self.serving().is_some_and(|leader| {
+            self.log.backlog().bytes_after(leader.committed()) < self.uncommitted_bytes_max
+        })
+    }
+
+    fn serving(&self) -> Option<&Leader> {
+        match &self.role {
+            Role::Leading(leader) if leader.is_settled() => Some(leader),
+            _ => None,
+        }
     }
 
     /// Whether this node leads, and all its entries are committed. Another node can then take over
@@ -120,20 +136,21 @@ impl Replica {
     /// The barrier also covers the reads among those requests.
     ///
     /// # Panics
-    /// Unless [`Self::may_execute`].
+    /// Unless [`Self::may_execute`] was true after the last event.
     pub fn append(&mut self, records: &[u8], effects: &mut impl Effects) -> Barrier {
-        assert!(self.may_execute(), "only a leader executes");
+        assert!(self.serving().is_some(), "only a leader executes");
         let position = self.log.append_own(self.promised, records, effects);
         self.feed(effects);
         Barrier { reign: self.reign, index: position.index, round: 0 }
     }
 
-    /// Returns the barrier for executed requests that have changed nothing.
+    /// Returns the barrier for executed requests that have changed nothing. The caller bounds the
+    /// replies that wait, and so the messages of this call.
     ///
     /// # Panics
-    /// Unless [`Self::may_execute`].
+    /// Unless [`Self::may_execute`] was true after the last event.
     pub fn confirm_reads(&mut self, effects: &mut impl Effects) -> Barrier {
-        assert!(self.may_execute(), "only a leader executes");
+        assert!(self.serving().is_some(), "only a leader executes");
         let Role::Leading(leader) = &mut self.role else { unreachable!("it may execute") };
         self.round += 1;
         leader.on_confirmed(self.node, self.round);
@@ -146,12 +163,10 @@ impl Replica {
 
     /// The state of a barrier.
     pub fn outcome(&self, barrier: Barrier) -> Outcome {
-        match &self.role {
+        match self.serving() {
             _ if barrier.reign != self.reign => Outcome::Unknown,
-            Role::Leading(leader)
-                if leader.is_settled()
-                    && leader.committed() >= barrier.index
-                    && leader.confirmed() >= barrier.round =>
+            Some(leader)
+                if leader.committed() >= barrier.index && leader.confirmed() >= barrier.round =>
             {
                 Outcome::Confirmed
             }
@@ -172,10 +187,10 @@ impl Replica {
             match &mut self.role {
                 Role::Leading(leader) if term.former.is_none() => leader.on_settled(),
                 // An earlier process may have sent entries that this one lacks.
-                Role::Following(_) => {
+                Role::Idle => {
                     effects.report(Event::NeedsTerm { term: term.number, leader: self.node })
                 }
-                Role::Leading(_) | Role::Electing(_) => {}
+                _ => {}
             }
         }
     }
@@ -188,16 +203,22 @@ impl Replica {
             self.promise(message.term);
         }
         match (message.body, &mut self.role) {
-            (Body::Fence, _) => self.send(from, Body::Promise(self.progress()), effects),
+            (Body::Fence(request), _) => self.on_fence(from, request, effects),
             (Body::Confirm(round), _) => self.send(from, Body::Confirmed(round), effects),
-            (Body::Promise(progress), Role::Electing(election)) => {
-                election.on_promise(from, progress);
-                self.intake.take_if(|intake| intake.source() == from);
-                self.elect(effects);
+            (Body::Promise { request, progress }, Role::Electing(election)) => {
+                let is_current = election.on_promise(from, request, progress);
+                if is_current {
+                    self.intake.take_if(|intake| intake.source() == from);
+                    self.elect(effects);
+                }
             }
-            (Body::Lead, Role::Following(leader)) => {
-                (*leader, self.source) = (Some(from), Source::default());
+            (Body::Lead, Role::Idle | Role::Fenced { .. } | Role::Following(_)) => {
+                (self.role, self.source) = (Role::Following(from), Source::default());
                 self.catch_up(effects);
+            }
+            (Body::Failed { session }, _) => {
+                self.source.on_failed(from, session);
+                self.feed(effects);
             }
             (Body::Subscribe { session, held, from: start, keys }, _) => {
                 let (subscriber, term) = (from, self.promised);
@@ -205,7 +226,9 @@ impl Replica {
                 self.on_subscription(asked, effects);
             }
             (Body::Stored(position), _) => self.record_stored(from, position, effects),
-            (Body::Confirmed(round), Role::Leading(leader)) => leader.on_confirmed(from, round),
+            (Body::Confirmed(round), Role::Leading(leader)) if round <= self.round => {
+                leader.on_confirmed(from, round);
+            }
             (
                 Body::Rewind { session, .. }
                 | Body::Accept { session, .. }
@@ -229,8 +252,7 @@ impl Replica {
     /// Handles the loss of the link to `node`, or a new link.
     pub fn on_link(&mut self, node: NodeId, effects: &mut impl Effects) {
         self.source.remove(node);
-        if let Role::Electing(election) = &mut self.role {
-            election.withdraw(node);
+        if matches!(self.role, Role::Electing(_)) {
             self.intake.take_if(|intake| intake.source() == node);
         }
         self.greet(node, effects);
@@ -246,14 +268,14 @@ impl Replica {
     /// Subscribes to the leader again, if there is one. After [`Event::StoreFailed`], call this when
     /// the store may have memory.
     pub fn catch_up(&mut self, effects: &mut impl Effects) {
-        if let Role::Following(Some(leader)) = self.role {
+        if let Role::Following(leader) = self.role {
             self.subscribe(leader, None, effects);
         }
     }
 
     fn promise(&mut self, term: u64) {
         self.reign += 1;
-        self.enter(term, Role::Following(None));
+        self.enter(term, Role::Idle);
     }
 
     fn enter(&mut self, term: u64, role: Role) {
@@ -266,23 +288,37 @@ impl Replica {
         effects.send(to, &Message { term: self.promised, body });
     }
 
-    fn greet_all(&self, effects: &mut impl Effects) {
-        match &self.role {
-            Role::Electing(election) => election.voters().for_each(|it| self.greet(it, effects)),
-            Role::Leading(leader) => leader.followers().for_each(|it| self.greet(it, effects)),
-            Role::Following(_) => {}
+    fn on_fence(&mut self, leader: NodeId, request: u64, effects: &mut impl Effects) {
+        match self.role {
+            Role::Fenced { request: last, .. } if last > request => return,
+            Role::Idle | Role::Fenced { .. } => self.role = Role::Fenced { leader, request },
+            // The election is over.
+            Role::Following(_) | Role::Electing(_) | Role::Leading(_) => return,
         }
+        self.send(leader, Body::Promise { request, progress: self.progress() }, effects);
+    }
+
+    fn greet_all(&mut self, effects: &mut impl Effects) {
+        let nodes = match &self.role {
+            Role::Electing(election) => Vec::from_iter(election.voters()),
+            Role::Leading(leader) => leader.followers().collect(),
+            _ => unreachable!("only a term's leader greets"),
+        };
+        nodes.into_iter().for_each(|node| self.greet(node, effects));
     }
 
     /// Asks `node` for all that this term's leader needs from it.
-    fn greet(&self, node: NodeId, effects: &mut impl Effects) {
-        match &self.role {
-            Role::Electing(election) if election.voters().any(|it| it == node) => {
-                self.send(node, Body::Fence, effects);
+    fn greet(&mut self, node: NodeId, effects: &mut impl Effects) {
+        match &mut self.role {
+            Role::Electing(election) => {
+                if let Some(request) = election.next_request(node) {
+                    self.send(node, Body::Fence(request), effects);
+                }
             }
             Role::Leading(leader) if leader.followers().any(|it| it == node) => {
+                let has_reads = leader.confirmed() < self.round;
                 self.send(node, Body::Lead, effects);
-                if leader.confirmed() < self.round {
+                if has_reads {
                     self.send(node, Body::Confirm(self.round), effects);
                 }
             }
@@ -337,7 +373,7 @@ impl Replica {
     /// Handles a message of the current session.
     fn take(&mut self, body: Body<'_>, effects: &mut impl Effects) {
         let intake = self.intake.as_mut().expect("the message is of its session");
-        let source = intake.source();
+        let (source, session) = (intake.source(), intake.session());
         match body {
             Body::Rewind { .. } if !intake.is_requested() => {}
             Body::Rewind { .. } if matches!(self.role, Role::Electing(_)) => {
@@ -347,6 +383,7 @@ impl Replica {
             _ => {
                 if intake.take(body, &mut self.log, effects).is_err() {
                     self.intake = None;
+                    self.send(source, Body::Failed { session }, effects);
                     effects.report(Event::StoreFailed);
                 } else if matches!(body, Body::Accept { .. }) {
                     // The last acknowledgement may have been lost with its link.
@@ -363,7 +400,7 @@ impl Replica {
             return;
         };
         match self.role {
-            Role::Following(Some(leader)) => self.send(leader, Body::Stored(position), effects),
+            Role::Following(leader) => self.send(leader, Body::Stored(position), effects),
             _ => self.record_stored(self.node, position, effects),
         }
     }
@@ -384,11 +421,12 @@ impl Replica {
             Role::Leading(leader) if leader.followers().any(|it| it == asked.subscriber) => {
                 self.source.add(asked, true, self.log.backlog(), effects);
             }
-            // The new leader has chosen this log by a report that no longer holds.
-            Role::Following(None) if self.progress().data.is_none() => {
-                self.send(asked.subscriber, Body::Promise(self.progress()), effects);
+            // A restarted leader serves nobody: its log may lack what its followers have acknowledged.
+            Role::Fenced { leader, .. }
+                if *leader == asked.subscriber && self.progress().data.is_some() =>
+            {
+                self.source.add(asked, false, self.log.backlog(), effects);
             }
-            Role::Following(None) => self.source.add(asked, false, self.log.backlog(), effects),
             _ => {}
         }
         self.feed(effects);

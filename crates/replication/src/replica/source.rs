@@ -1,11 +1,11 @@
 //! The sessions that a replica serves, and the decision when a subscriber may begin a copy.
 //!
 //! A replica gives up its data for a copy, and that data may be one of only W copies of a committed
-//! entry. So no copy begins before W members have entered the term, unless they cannot without it.
+//! entry. So no copy begins before W members have entered the term, unless they can only with it.
 //! Those copies go one at a time, to the member with the least advanced log first: the others have
 //! every committed entry that it has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::backlog::Backlog;
 use crate::feed::{Feed, Subscription};
@@ -16,6 +16,8 @@ use crate::{Body, CopyScope, Effects, Message, NodeId, Position};
 #[derive(Debug, Default)]
 pub(super) struct Source {
     feeds: BTreeMap<NodeId, Feed>,
+    /// The subscribers whose store has been full in this term. No copy waits for theirs.
+    failed: BTreeSet<NodeId>,
 }
 
 impl Source {
@@ -49,6 +51,14 @@ impl Source {
         self.feeds.remove(&subscriber);
     }
 
+    /// Ends the session of a subscriber whose store is full.
+    pub(super) fn on_failed(&mut self, subscriber: NodeId, session: u64) {
+        if self.feeds.get(&subscriber).is_some_and(|feed| feed.session() == session) {
+            self.remove(subscriber);
+            self.failed.insert(subscriber);
+        }
+    }
+
     /// Begins the copies that endanger no committed entry, or that the term cannot do without.
     pub(super) fn start_copies(
         &mut self,
@@ -60,27 +70,35 @@ impl Source {
         if !is_committed && !self.is_copy_needed(leader, effects) {
             return;
         }
-        let waiting = self.feeds.values_mut().filter(|feed| feed.is_waiting());
+        let waiting = self.feeds.iter_mut().filter(|(_, feed)| feed.is_waiting());
         if is_committed {
-            waiting.for_each(|feed| feed.start(backlog, effects));
-        } else if let Some(feed) = waiting.min_by_key(|feed| feed.held()) {
+            waiting.for_each(|(_, feed)| feed.start(backlog, effects));
+        } else if let Some((_, feed)) =
+            waiting.min_by_key(|(node, feed)| (self.failed.contains(node), feed.held()))
+        {
             feed.start(backlog, effects);
         }
     }
 
     /// Whether the next copy is due in a term that has yet to commit its first entry.
     fn is_copy_needed(&self, leader: &Leader, effects: &impl Effects) -> bool {
-        let may_enter = |node: &NodeId| match self.feeds.get(node) {
-            Some(feed) => !feed.is_waiting(),
-            None => effects.is_linked(*node),
-        };
-        let is_copying =
-            |(node, feed): (&NodeId, &Feed)| feed.is_copy() && !leader.has_entered(*node);
+        let (mut entering, mut waiting) = (1, 0);
+        for node in leader.followers() {
+            match self.feeds.get(&node) {
+                Some(feed) if feed.is_waiting() => waiting += 1,
+                _ if leader.has_entered(node) => entering += 1,
+                Some(feed) if feed.is_copy() => return false,
+                Some(_) => entering += 1,
+                // Its subscription is on its way.
+                None if effects.is_linked(node) && !self.failed.contains(&node) => return false,
+                None => {}
+            }
+        }
+        let quorum = leader.term().members.write_quorum();
         // Until the adopted log is durable here, a crash would take this copy too.
         leader.has_entered(leader.term().leader)
-            && 1 + leader.followers().filter(may_enter).count()
-                < leader.term().members.write_quorum()
-            && !self.feeds.iter().any(is_copying)
+            && entering < quorum
+            && entering + waiting >= quorum
     }
 
     /// Continues the feeds. Removes and returns the first subscriber that has fallen behind.

@@ -219,3 +219,86 @@ fn after_two_losses_the_group_waits_for_the_dead_member_until_it_is_forgotten() 
     world.assert_whole();
     assert_eq!(world.history.count_of("loss"), 1);
 }
+
+#[test]
+fn a_restarted_leader_does_not_convince_a_follower_that_it_has_lost_nothing() {
+    let mut world = World::new(1, members(0..4, 3, 2), AMPLE, false);
+    world.isolate(3);
+    assert!(world.request(0, &[Write::Add("n0", 1)]));
+    for node in [1, 2] {
+        world.drain(0, node);
+        world.drain(node, 0);
+    }
+    assert_eq!(world.waiting_requests(), 0);
+    world.crash(1);
+    world.start(1);
+    world.link(0, 1);
+    world.drain(0, 1);
+    world.crash(0);
+    world.start(0);
+    world.link(0, 1);
+    world.retry(1);
+    world.drain(1, 0);
+    world.drain(0, 1);
+    assert_eq!(progress(&world, 1).bound, None);
+    bytes_to_heal(&mut world, 1);
+    assert_eq!(world.history.count_of("loss"), 0);
+}
+
+#[test]
+fn a_broken_link_does_not_let_a_second_follower_give_up_its_data() {
+    let mut world = group(3, 1, AMPLE);
+    assert!(world.request(0, &[Write::Flush]));
+    (1..3).for_each(|node| world.drain(0, node));
+    world.crash(0);
+    world.start(0);
+    while progress(&world, 1).data.is_some() {
+        assert!(world.step());
+    }
+    world.isolate(1);
+    world.run();
+    world.network.cuts.clear();
+    while world.step() {
+        assert!(progress(&world, 1).data.or(progress(&world, 2).data).is_some());
+    }
+    world.assert_whole();
+}
+
+#[test]
+fn a_full_follower_does_not_keep_the_others_from_forming_a_quorum() {
+    let mut world = group(2, 2, AMPLE);
+    world.isolate(0);
+    write_and_run(&mut world, &[Write::Add("n0", 1)]);
+    world.nodes[2].host.is_full = true;
+    world.elect(1);
+    world.run();
+    world.network.cuts.clear();
+    while world.history.count_of("copy of some keys") == 0 {
+        world.retry(2);
+        assert!((0..5).filter(|_| world.step()).count() > 0);
+        assert!(world.history.count_of("full store") < 10);
+    }
+    world.run();
+    write_and_run(&mut world, &[Write::Add("n0", 1)]);
+    assert_eq!(world.waiting_requests(), 0);
+}
+
+#[test]
+fn the_late_promise_of_an_earlier_process_does_not_stall_an_election() {
+    let mut world = group(2, 2, AMPLE);
+    assert!(world.request(0, &[Write::Add("n0", 1)]));
+    world.drain(0, 2);
+    world.crash(0);
+    world.elect(1);
+    world.announce(1, &world.term().clone());
+    world.drain(1, 2);
+    let late = world.network.receive(2, 1).expect("it has promised, with an unsynced entry");
+    world.crash(2);
+    world.start(2);
+    world.link(1, 2);
+    world.drain(1, 2);
+    world.drain(2, 1);
+    world.deliver(&late);
+    world.run();
+    assert!(world.request(1, &[]));
+}

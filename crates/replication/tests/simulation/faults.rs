@@ -115,12 +115,21 @@ impl Run {
             16 | 17 if self.world.syncs || self.may_lose(node) => self.world.crash(node),
             18 if self.may_lose(node) => self.world.wipe(node),
             19 if self.may_lose(node) => self.world.nodes[node].host.is_full = true,
-            20.. => {
+            20 => self.free_memory(),
+            21.. => {
                 let strays = &self.world.network.strays;
                 let recent = strays[strays.len().saturating_sub(8)..].to_vec();
                 self.pick(&recent).iter().for_each(|packet| self.world.deliver(packet));
             }
             _ => {}
+        }
+    }
+
+    fn free_memory(&mut self) {
+        for node in 0..NODES {
+            if std::mem::take(&mut self.world.nodes[node].host.is_full) {
+                self.world.retry(node);
+            }
         }
     }
 
@@ -159,8 +168,8 @@ impl Run {
     /// Ends all faults. The group must then recover without any further decision of the test.
     fn finish(mut self) -> BTreeMap<&'static str, u64> {
         self.world.network.cuts.clear();
+        self.free_memory();
         for node in 0..NODES {
-            self.world.nodes[node].host.is_full = false;
             if self.world.nodes[node].replica.is_none() {
                 self.world.start(node);
             }

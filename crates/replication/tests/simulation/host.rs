@@ -20,7 +20,7 @@ pub struct Host {
     initial: Progress,
     disk: Vec<Written>,
     synced: usize,
-    /// The next change of another node does not fit.
+    /// No change of another node fits.
     pub is_full: bool,
 }
 
@@ -123,7 +123,7 @@ impl Effects for Surroundings<'_> {
                 self.record_entry(records, progress.data.expect("a leader has data"));
                 Some(records.to_vec())
             }
-            Change::Apply(records) if std::mem::take(&mut self.host.is_full) => {
+            Change::Apply(records) if self.host.is_full => {
                 self.host.store.apply(decoded(records).take(1));
                 return Err(NotStored);
             }

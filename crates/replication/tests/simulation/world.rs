@@ -39,6 +39,7 @@ pub struct World {
     pub syncs: bool,
     /// [`World::step`] does not sync this node.
     pub slow_disk: Option<usize>,
+    steps: usize,
     limits: Limits,
     seed: u64,
     starts: u64,
@@ -54,7 +55,7 @@ impl World {
     pub fn new(seed: u64, members: Members, limits: Limits, syncs: bool) -> Self {
         let node = |_| Node { replica: None, host: Host::new(0, Progress::NEW), requests: vec![] };
         let (nodes, history) = ((0..NODES).map(node).collect(), History::new());
-        let (network, terms, events, slow_disk) = Default::default();
+        let (network, terms, events, slow_disk, steps) = Default::default();
         let mut world = Self {
             nodes,
             network,
@@ -63,6 +64,7 @@ impl World {
             events,
             syncs,
             slow_disk,
+            steps,
             limits,
             seed,
             starts: 0,
@@ -256,19 +258,27 @@ impl World {
         match self.events.remove(at) {
             (_, Event::NeedsTerm { term, leader }) if term == last.number => {
                 let is_member = last.members.nodes().contains(&leader);
-                let members = last.former.filter(|_| !is_member).unwrap_or(last.members);
-                self.decide(leader.0 as usize, members);
+                // A term that has settled meanwhile has found its leader after all.
+                if let Some(members) = if is_member { Some(last.members) } else { last.former } {
+                    self.decide(leader.0 as usize, members);
+                }
             }
             (_, Event::CanSettle { term }) if term == last.number => {
                 self.terms.push(Term { former: None, ..last });
             }
-            (node, Event::StoreFailed) => _ = self.call(node, |replica, it| replica.catch_up(it)),
+            (node, Event::StoreFailed) if !self.nodes[node].host.is_full => self.retry(node),
             _ => {}
         }
     }
 
+    pub fn retry(&mut self, node: usize) {
+        self.call(node, |replica, effects| replica.catch_up(effects));
+    }
+
     /// Takes each step that is possible without a client or a fault once. False if there was none.
     pub fn step(&mut self) -> bool {
+        self.steps += 1;
+        assert!(self.steps < 1_000_000, "the case does not end");
         let (term, mut has_worked) = (self.term().clone(), false);
         for node in 0..NODES {
             (0..node).for_each(|other| has_worked |= self.link(node, other));
