@@ -38,6 +38,8 @@ pub struct Comparison {
     expected: BTreeMap<String, Contents>,
     /// Keys on which the subject and the model may differ until they are filled again.
     unknown: BTreeSet<String>,
+    /// What each key held when it was last found to be evicted.
+    evicted: BTreeMap<String, Contents>,
 }
 
 pub fn is_flush(row: RespCommand) -> bool {
@@ -51,7 +53,8 @@ impl Comparison {
         for server in [&mut subject, &mut model] {
             server.call(&Vocabulary::definitions()).expect("an idle node replies");
         }
-        Self { subject, model, expected: BTreeMap::new(), unknown: BTreeSet::new() }
+        let (expected, unknown, evicted) = Default::default();
+        Self { subject, model, expected, unknown, evicted }
     }
 
     /// Replaces a key by what `commands` build, or removes it if the subject refuses any of them.
@@ -255,6 +258,9 @@ impl Comparison {
             Err(_) => return self.remove(key),
             // This is an eviction like any other.
             Ok(None) if effect.may_have_outlived => return self.audit(&[key.into()], report),
+            Ok(Some(found)) if expected.is_none() && self.evicted.get(key) == Some(&found) => {
+                "an evicted key returns"
+            }
             _ if effect.is_refused => "a refused command changes a key",
             Ok(None) => "a command evicts a key that it uses",
             Ok(Some(_)) => "a result differs from the model",
@@ -282,6 +288,7 @@ impl Comparison {
                 (Err(_), _) => None,
                 (Ok(None), Some(it)) if self.subject.may_evict(it.ttl.is_some()) => {
                     report.count("eviction");
+                    self.evicted.insert(key.clone(), it.clone());
                     None
                 }
                 (Ok(None), _) => Some("a key is lost although the policy keeps it"),
