@@ -64,7 +64,8 @@ fn every_kind_of_wait_is_ended_through_any_node() {
         }
         assert!(ask(&mut producer, "BLPOP a b c 0.05").is_empty());
         let refusal = ask(&mut producer, "BLMOVE a b LEFT LEFT 0").remove(0);
-        assert!(refusal.starts_with("-CROSSSLOT") && refusal.ends_with("one {tag}"), "{refusal}");
+        assert!(refusal.starts_with("-CROSSSLOT"), "{refusal}");
+        assert!(refusal.ends_with("one {tag}, or see --pinned-databases"), "{refusal}");
     }
 }
 

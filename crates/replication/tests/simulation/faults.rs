@@ -193,9 +193,8 @@ fn explore(is_reckless: bool, exercised: &[&str]) {
         let counts = counts.unwrap_or_else(|_| panic!("RINGLANE_SEED={seed} RINGLANE_SIM_SEEDS=1"));
         counts.into_iter().for_each(|(what, count)| *total.entry(what).or_default() += count);
     }
-    println!("{count} seeds: {total:?}");
     let missing = Vec::from_iter(exercised.iter().filter(|what| !total.contains_key(*what)));
-    assert!(missing.is_empty() || count < 100, "never exercised: {missing:?}");
+    assert!(missing.is_empty() || count < 100, "never exercised: {missing:?}, only {total:?}");
 }
 
 #[test]
