@@ -283,6 +283,7 @@ impl Comparison {
                 self.subject.read(key)
             };
             let expected = self.expected.get(key);
+            let changes = self.under_policy("a key changes without a command");
             let kind = match (&found, expected) {
                 (Ok(found), _) if found.as_ref() == expected => continue,
                 (Err(_), _) => None,
@@ -293,7 +294,7 @@ impl Comparison {
                 }
                 (Ok(None), _) => Some("a key is lost although the policy keeps it"),
                 (Ok(Some(_)), None) => Some("a deleted key returns"),
-                (Ok(Some(_)), Some(_)) => Some("a key changes without a command"),
+                (Ok(Some(_)), Some(_)) => Some(&*changes),
             };
             if let Some(kind) = kind {
                 report.fail(kind, format!("{key} is {found:?}, not {expected:?}"));
