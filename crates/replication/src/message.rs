@@ -130,7 +130,7 @@ impl<'m> Message<'m> {
     /// # Errors
     /// Unless `bytes` are exactly one message, whose positions can exist in its term.
     pub fn read(bytes: &'m [u8]) -> Result<Self, CodecError> {
-        let reader = &mut Reader::new(bytes);
+        let mut reader = Reader::new(bytes);
         let term = reader.u64()?;
         let position = |reader: &mut Reader<'_>| {
             let position = Position { term: reader.u64()?, index: reader.u64()? };
@@ -144,41 +144,42 @@ impl<'m> Message<'m> {
             LEAD => Body::Lead,
             PROMISE => Body::Promise {
                 request: reader.u64()?,
-                progress: Progress { data: optional(reader)?, bound: optional(reader)? },
+                progress: Progress { data: optional(&mut reader)?, bound: optional(&mut reader)? },
             },
             FAILED => Body::Failed { session: reader.u64()? },
             SUBSCRIBE => Body::Subscribe {
                 session: reader.u64()?,
-                held: optional(reader)?,
-                from: optional(reader)?,
+                held: optional(&mut reader)?,
+                from: optional(&mut reader)?,
                 keys: reader.long()?,
             },
-            REWIND => Body::Rewind { session: reader.u64()?, to: position(reader)? },
+            REWIND => Body::Rewind { session: reader.u64()?, to: position(&mut reader)? },
             ACCEPT => Body::Accept {
                 session: reader.u64()?,
-                end: position(reader)?,
+                end: position(&mut reader)?,
                 copy: *[CopyScope::Nothing, CopyScope::Keys, CopyScope::All]
                     .get(usize::from(reader.u8()?))
                     .ok_or(CodecError::Unknown)?,
             },
             ENTRY => Body::Entry {
                 session: reader.u64()?,
-                position: position(reader)?,
+                position: position(&mut reader)?,
                 records: reader.long()?,
             },
             PART => Body::Part {
                 session: reader.u64()?,
                 number: reader.u64()?,
                 index: reader.u64()?,
-                is_last: flag(reader)?,
+                is_last: flag(&mut reader)?,
                 records: reader.long()?,
             },
-            STORED => Body::Stored(position(reader)?),
+            STORED => Body::Stored(position(&mut reader)?),
             CONFIRM => Body::Confirm(reader.u64()?),
             CONFIRMED => Body::Confirmed(reader.u64()?),
             _ => return Err(CodecError::Unknown),
         };
-        if reader.left() == 0 { Ok(Self { term, body }) } else { Err(CodecError::Trailing) }
+        reader.end()?;
+        Ok(Self { term, body })
     }
 }
 
