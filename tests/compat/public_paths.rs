@@ -84,3 +84,17 @@ include!("../data/compat/180dc55/ringlane.rs.in");
 include!("../data/compat/180dc55/ringlane_client.rs.in");
 include!("../data/compat/28ad6141/ringlane.rs.in");
 include!("../data/compat/28ad6141/ringlane_client.rs.in");
+
+/// A program may match these without a wildcard, so a new variant must not compile.
+#[cfg(feature = "server")]
+const _: fn(ringlane::server::core_message::CoreEvent) = |event| {
+    use ringlane::server::core_message::CoreEvent::*;
+    let (Lost { .. }
+    | Settled { .. }
+    | Released { .. }
+    | Hot(_)
+    | Asked(..)
+    | TombstonesLost(_)
+    | Replicated(..)
+    | Flush(_)) = event;
+};

@@ -6,6 +6,7 @@
 //! coordinator (its replication logic) receives the updates and the frames, and collects outgoing
 //! messages in [`LinkTable::buffer_for`].
 
+use crate::manager_reports::ManagerReport;
 use crate::script_sharing::ScriptSharing;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -174,7 +175,7 @@ impl CoreCluster {
             release_publishers(cx);
         }
         if cx.engine.coordinator_mut().is_some_and(|it| it.take_drained()) {
-            report(CoreEvent::Drained(self.core), mesh);
+            self.node.report_to_manager(ManagerReport::Drained(self.core.into()));
         }
         if !cx.engine.has_replies() {
             return false;

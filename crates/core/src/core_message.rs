@@ -412,8 +412,6 @@ pub enum CoreEvent {
         /// The epoch.
         epoch: u64,
     },
-    /// This core of a stopping node has finished the writes that it had begun to coordinate.
-    Drained(u16),
     /// A core of a stopping node reports whether other nodes depend on it.
     Released {
         /// The core.
@@ -439,7 +437,6 @@ impl CoreEvent {
         Some(match *self {
             Self::Lost { .. } => return None,
             Self::Settled { core, epoch } => ManagerEvent::Settled { core: core.into(), epoch },
-            Self::Drained(core) => ManagerEvent::Drained(core.into()),
             Self::Released { core, epoch } => ManagerEvent::Released { core: core.into(), epoch },
             Self::Asked(core, ref rates) => ManagerEvent::Asked { core: core.into(), rates },
             Self::Hot(point) => ManagerEvent::Hot(point),

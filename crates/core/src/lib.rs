@@ -29,6 +29,7 @@ mod held_sends;
 mod limits;
 mod links;
 mod maintenance_notifications;
+pub mod manager_reports;
 pub mod members;
 pub mod mesh;
 mod monitors;

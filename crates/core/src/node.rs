@@ -3,6 +3,7 @@
 //! Nothing here is on the request path. Each counter has one writer, the core it belongs to, except
 //! those touched once per connection.
 
+use crate::manager_reports::{ManagerReport, ManagerReports};
 use ringlane_types::users::Users;
 use std::fmt;
 use std::hash::Hash;
@@ -66,6 +67,8 @@ pub struct SharedNode {
     pub snapshots: Option<SharedSnapshots>,
     /// The node's write-ahead log, if it has one.
     pub journal: Option<Arc<SharedJournal>>,
+    /// What the cores have reported to the cluster manager.
+    pub manager_reports: ManagerReports,
     /// The node's scripts and functions, if enabled.
     pub scripts: Option<Arc<Scripts>>,
     /// The statistics that scripts can read.
@@ -192,6 +195,7 @@ impl SharedNode {
                 .journal
                 .as_ref()
                 .map(|it| Arc::new(SharedJournal::new(it, config.core_count()))),
+            manager_reports: ManagerReports::default(),
             user_news: AtomicU64::new(0),
             audit: Mutex::default(),
             stalls: Mutex::default(),
@@ -239,6 +243,12 @@ impl SharedNode {
     /// Wakes the control executor.
     pub fn wake_control(&self) {
         self.host.wake(self.cores.len());
+    }
+
+    /// Passes a report to the control executor.
+    pub(crate) fn report_to_manager(&self, report: ManagerReport) {
+        self.manager_reports.push(report);
+        self.wake_control();
     }
 
     /// Wakes all cores and the control executor.

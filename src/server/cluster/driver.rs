@@ -161,6 +161,7 @@ impl ClusterDriver {
                 event => event.for_manager().into_iter().for_each(|event| self.event(event)),
             }
         }
+        self.node.manager_reports.take().iter().for_each(|report| self.event(report.event()));
         if self.node.is_leaving() {
             self.leave();
         }

@@ -71,6 +71,9 @@ impl Simulation {
             }
             event.for_manager().into_iter().for_each(|event| self.manage(at, event));
         }
+        for report in self.node(at).state.manager_reports.take() {
+            self.manage(at, report.event());
+        }
         if self.node(at).control().manager.next_deadline().is_some_and(|due| due <= now) {
             self.manage(at, ManagerEvent::Tick);
             let SimNode { state, control, .. } = self.node(at);

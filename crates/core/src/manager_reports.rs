@@ -1,0 +1,40 @@
+//! Reports of the cores to the cluster manager that [`CoreEvent`](crate::core_message::CoreEvent)
+//! cannot carry, because that type is released and takes no new variant.
+
+use std::sync::Mutex;
+
+use crate::shared_journal::POISON;
+use ringlane_cluster::manager::ManagerEvent;
+
+/// A report to the cluster manager.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ManagerReport {
+    /// This core of a stopping node has finished the writes that it had begun.
+    Drained(usize),
+}
+
+/// The reports that wait for the control executor. None is there twice.
+#[derive(Debug, Default)]
+pub struct ManagerReports(Mutex<Vec<ManagerReport>>);
+
+impl ManagerReport {
+    /// The event for the cluster manager.
+    pub fn event(&self) -> ManagerEvent<'_> {
+        match self {
+            Self::Drained(core) => ManagerEvent::Drained(*core),
+        }
+    }
+}
+
+impl ManagerReports {
+    pub(crate) fn push(&self, report: ManagerReport) {
+        let mut reports = self.0.lock().expect(POISON);
+        reports.retain(|earlier| *earlier != report);
+        reports.push(report);
+    }
+
+    /// Takes the reports, the oldest first.
+    pub fn take(&self) -> Vec<ManagerReport> {
+        std::mem::take(&mut self.0.lock().expect(POISON))
+    }
+}
