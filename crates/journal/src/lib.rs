@@ -25,6 +25,7 @@
 use std::io::{self, Read, Seek};
 
 mod fault;
+mod flushes;
 mod queue;
 mod record;
 mod recovery;
@@ -33,6 +34,7 @@ mod segment;
 mod writer;
 
 pub use fault::JournalFault;
+pub use flushes::FlushCounts;
 pub use queue::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
 pub use record::{Delta, JournalItem, JournalLayout, JournalRecord, JournalRecords, KeyState};
 pub use recovery::{JournalBase, JournalRecovery};

@@ -139,6 +139,17 @@ impl Default for JournalLayout {
     }
 }
 
+impl KeyState<'_> {
+    /// Whether this changes the key's item, instead of replacing it.
+    pub fn needs_base(&self) -> bool {
+        match self {
+            Self::Gone(_) => false,
+            Self::Item(item, _) => !item.is_first,
+            Self::Amended(delta) => delta.before.is_some(),
+        }
+    }
+}
+
 impl JournalItem {
     /// Appends the item's record, with the content that `write` appends.
     #[inline]
@@ -304,6 +315,16 @@ impl<'b> JournalRecords<'b> {
     /// Iterates over the records in `bytes`.
     pub fn new(bytes: &'b [u8]) -> Self {
         Self(Reader::new(bytes))
+    }
+
+    /// Iterates over the records, each with the bytes that encode it.
+    pub fn with_encoding(
+        mut self,
+    ) -> impl Iterator<Item = (Result<JournalRecord<'b>, CodecError>, &'b [u8])> {
+        std::iter::from_fn(move || {
+            let rest = { self.0 }.rest();
+            Some((self.next()?, &rest[..rest.len() - self.0.left()]))
+        })
     }
 }
 

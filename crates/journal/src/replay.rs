@@ -3,15 +3,14 @@
 //!
 //! Two things are specific to the process that wrote the records:
 //!
-//! - Its cores flushed one after another, each core its own keys, and the mapping of keys to cores
-//!   is lost. The earliest record of a flush is therefore applied to all keys, and the changes that
-//!   another core logged before its own flush are skipped.
+//! - Its cores flushed one after another, and the mapping of keys to cores is lost ([`FlushCounts`]).
 //! - Its records carry that process's database numbers from before any SWAPDB. Replay translates
 //!   them to the numbers under which the snapshot was loaded.
 
 use std::collections::BTreeMap;
 use std::io;
 
+use crate::FlushCounts;
 use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -51,9 +50,8 @@ struct Replaying {
     edition: u64,
     /// The core that wrote the current records.
     core: usize,
-    /// Flush counts by database in this segment: for each core, and the maximum over all cores.
-    flushes: Vec<[u64; DATABASES]>,
-    flushes_most: [u64; DATABASES],
+    /// The flushes in this segment.
+    flushes: FlushCounts,
 }
 
 impl JournalRecovery {
@@ -76,15 +74,14 @@ impl JournalRecovery {
             marked: None,
             edition: 0,
             core: 0,
-            flushes: Vec::new(),
-            flushes_most: [0; DATABASES],
+            flushes: FlushCounts::default(),
         };
         for &(opening, bytes) in &self.segments {
             if opening.is_start {
                 (replaying.awaits_layout, replaying.marked) = (true, Some(Vec::new()));
                 replaying.edition = 0;
             }
-            (replaying.flushes, replaying.flushes_most) = (vec![[0; DATABASES]], [0; DATABASES]);
+            replaying.flushes = FlushCounts::default();
             replaying.core = 0;
             let mut batches = Batches::new(disk.open(opening.number)?, opening)?;
             while batches.offset < bytes {
@@ -112,16 +109,16 @@ impl Replaying {
     fn take<'b>(&mut self, record: JournalRecord<'b>) -> Option<JournalRecord<'b>> {
         match record {
             JournalRecord::Key(key, state) => {
-                let at = key.database.index();
-                let key = Key { database: self.translation[at], ..key };
-                let is_flushed = self.flushes[self.core][at] < self.flushes_most[at];
+                let is_flushed = self.flushes.is_pending(self.core, key.database);
+                let key = Key { database: self.translation[key.database.index()], ..key };
                 return (!is_flushed).then_some(JournalRecord::Key(key, state));
             }
             JournalRecord::Flush(databases, version) => {
                 // A flush up to a version is idempotent, so it may be repeated.
-                let first =
-                    databases.iter().filter(|it| version.is_some() || self.count_flush(*it));
-                let first = first.fold(Databases::NONE, Databases::with);
+                let first = match version {
+                    Some(_) => databases,
+                    None => self.flushes.count(self.core, databases),
+                };
                 let databases = first.iter().map(|it| self.translation[it.index()]);
                 let databases = databases.fold(Databases::NONE, Databases::with);
                 return (first != Databases::NONE)
@@ -134,7 +131,6 @@ impl Replaying {
             }
             JournalRecord::Turn { core, next_version } => {
                 self.core = core.into();
-                self.flushes.resize(self.flushes.len().max(self.core + 1), [0; DATABASES]);
                 self.outcome.next_version =
                     self.outcome.next_version.max(next_version.min(VERSION_MAX));
                 self.marked.iter_mut().for_each(|it| it.resize(it.len().max(self.core + 1), false));
@@ -158,18 +154,6 @@ impl Replaying {
             // An earlier process may have had more cores.
             self.outcome.marks.retain(|core, _| usize::from(*core) < marked.len());
         }
-    }
-
-    /// Counts a flush by the current core. Returns true if no other core logged it earlier.
-    fn count_flush(&mut self, database: Database) -> bool {
-        let (own, most) = (
-            &mut self.flushes[self.core][database.index()],
-            &mut self.flushes_most[database.index()],
-        );
-        *own += 1;
-        let is_first = *own > *most;
-        *most = (*most).max(*own);
-        is_first
     }
 
     fn take_layout(&mut self, layout: &JournalLayout) {
