@@ -10,12 +10,16 @@ use super::recovered::Recovered;
 use super::scripts;
 use super::stored_data::StoredData;
 use ringlane_config::Config;
+use ringlane_core::shared_replication::LogLimits;
 use ringlane_core::{NodeParts, SharedNode};
 use ringlane_engine::Engine;
 use ringlane_io::layer::LayerAcceptor;
 use ringlane_metrics::stats::ProcessStats;
 use ringlane_sys::doorbell::Doorbell;
 use ringlane_tls::Tls;
+
+/// Makes a node run the replicated log, for tests and benchmarks. All nodes of a cluster need it.
+const LOG_VARIABLE: &str = "RINGLANE_TEST_REPLICATED_LOG";
 
 /// A node's shared state.
 pub struct Node {
@@ -49,8 +53,9 @@ impl Node {
         #[cfg(test)]
         let layers = layers.or_else(|| Some(Arc::new(super::layer_tests::Scramblers)));
         let scripts = scripts::of(&config, host.system_time().as_micros() as u64);
-        let state =
-            SharedNode::new(config, NodeParts { host, layers, scripts, other_files, pools_memory });
+        let replicated_log = replicated_log(&config);
+        let parts = NodeParts { host, layers, scripts, other_files, pools_memory, replicated_log };
+        let state = SharedNode::new(config, parts);
         let (recovered, stored, log_sync) = Default::default();
         let consolidation = Consolidation::of(&state.config);
         Self { state: Arc::new(state), doorbells, tls, recovered, stored, log_sync, consolidation }
@@ -93,4 +98,23 @@ impl Deref for Node {
     fn deref(&self) -> &SharedNode {
         &self.state
     }
+}
+
+/// The limits of the replicated log, if the environment asks for it.
+///
+/// # Panics
+/// If the settings need something that the log does not support.
+fn replicated_log(config: &Config) -> Option<LogLimits> {
+    std::env::var_os(LOG_VARIABLE)?;
+    let is_strict =
+        config.cluster.as_ref().is_some_and(|it| it.replication.is_strict() && !it.is_router());
+    assert!(
+        is_strict
+            && config.snapshots.is_none()
+            && config.warm.is_none()
+            && config.backed.is_empty(),
+        "{LOG_VARIABLE} needs a data node of a strict cluster, without persistence or backed keys"
+    );
+    log::warn!(kind = "start"; "{LOG_VARIABLE} is set: this mode is unfinished, and only for tests");
+    Some(LogLimits::of(config))
 }

@@ -4,7 +4,10 @@
 //! `places.rs` fails if a command never gets past the parser. Its placeholders then need values
 //! here, or its syntax needs a rewrite in `commands/syntax.rs`.
 
+mod describe;
 mod syntax;
+
+pub use describe::describe;
 
 use std::fmt;
 

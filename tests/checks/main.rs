@@ -18,5 +18,6 @@ mod limits;
 mod places;
 #[cfg(feature = "server")]
 mod recovery;
+mod replicas;
 mod serializability;
 mod shrink;

@@ -51,6 +51,13 @@ fn strict_cluster() {
     run(&Simulated::Cluster, EXERCISED.split(' ').chain(faults));
 }
 
+#[test]
+fn replicated_log() {
+    cpu::take_slot();
+    let faults = "Stall Pause Reset Partition Cut Crash Disconnect Join Leave".split(' ');
+    run(&Simulated::Log, EXERCISED.split(' ').chain(faults).chain(["full copy", "partial copy"]));
+}
+
 #[cfg(feature = "server")]
 #[test]
 fn one_real_node() {

@@ -39,6 +39,7 @@ pub mod recovery_metadata;
 pub mod roster;
 pub mod roster_consensus;
 pub mod store;
+pub mod succession;
 mod timers;
 pub mod timescale;
 pub mod version;

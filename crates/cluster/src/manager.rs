@@ -284,6 +284,9 @@ impl ClusterManager {
                 self.round(now, effects);
             }
             ManagerEvent::SetQuorums(write, read) => self.set_quorums(write, read, now, effects),
+            ManagerEvent::Propose(change) => {
+                self.agree(ConsensusEvent::RequestChange(change.clone()), now, effects)
+            }
             ManagerEvent::Promote => self.promote(now, effects),
             ManagerEvent::Finalize => self.finalize(now, effects),
             ManagerEvent::Hot(point) => {
@@ -576,7 +579,8 @@ impl ClusterManager {
 
     fn agree(&mut self, event: ConsensusEvent, now: Instant, effects: &mut Vec<ManagerEffect>) {
         // A member may be waiting for a dead member's data, which only the next roster ends.
-        let hold = self.consensus.roster().is_some()
+        // The replicated log changes its members at its own pace.
+        let hold = self.consensus.roster().is_some_and(|roster| roster.term().is_none())
             && self.gone.is_empty()
             && !self.is_rebalanced()
             && !self.may_leave_early()

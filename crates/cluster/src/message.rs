@@ -398,7 +398,7 @@ impl<'b> Message<'b> {
 
 /// Appends what `write` appends, with its length before it.
 #[inline]
-fn behind_length(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+pub fn behind_length(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     out.put_u32(0);
     write(out);

@@ -23,19 +23,23 @@ use ringlane_ring::{
 };
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
+mod group_term;
 mod member_data;
 #[cfg(test)]
 pub(super) mod tests;
 
+pub use group_term::GroupTerm;
 pub use member_data::MemberData;
 
 /// No cluster takes this many decisions; a roster that claims to be later is not followed.
 const EPOCH_MAX: u64 = 1 << 48;
 /// Set in the encoded `next_slot` if a link version follows. Version 17 has no such field.
 const HAS_LINK_VERSION: u16 = 1 << 15;
+/// Set there if the roster ends with a term, as only that of a cluster with the replicated log does.
+const HAS_TERM: u16 = 1 << 14;
 
 const _: () = {
-    assert!(TieBreaker::SLOTS <= HAS_LINK_VERSION, "no slot has that bit");
+    assert!(TieBreaker::SLOTS <= HAS_TERM, "no slot has those bits");
     assert!(NODES_MAX <= TieBreaker::SLOTS as usize, "each member has a slot of its own");
     assert!(NODES_MAX <= u16::MAX as usize, "members are counted in 16 bits");
     assert!(NODE_ID_BYTES_MAX <= u8::MAX as usize, "an id stands behind one byte of length");
@@ -110,6 +114,13 @@ pub enum RosterChange {
         /// The new link version.
         version: u16,
     },
+    /// Begin or settle a term of the replicated log, unless the roster has changed.
+    Term {
+        /// The digest of the roster that the term was derived from.
+        parent: u64,
+        /// The term.
+        term: GroupTerm,
+    },
 }
 
 /// The members in one epoch. An immutable value.
@@ -124,6 +135,7 @@ pub struct Roster {
     /// The quorums in effect.
     pub quorums: AgreedQuorums,
     link_version: u16,
+    term: Option<Box<GroupTerm>>,
     /// The first slot to try for the next member.
     next_slot: u16,
     /// Sorted by id.
@@ -139,8 +151,18 @@ impl Roster {
         let quorums = AgreedQuorums::default();
         let (parent, lineage) = (random, random);
         let link_version = VERSION;
-        Self { epoch: 1, parent, lineage, quorums, link_version, next_slot: 1, members, digest: 0 }
-            .with_digest()
+        Self {
+            epoch: 1,
+            parent,
+            lineage,
+            quorums,
+            link_version,
+            term: None,
+            next_slot: 1,
+            members,
+            digest: 0,
+        }
+        .with_digest()
     }
 
     /// The same roster for members that speak only `link_version`.
@@ -154,6 +176,11 @@ impl Roster {
     #[inline]
     pub fn link_version(&self) -> u16 {
         self.link_version
+    }
+
+    /// The latest term of the replicated log, if the cluster runs one.
+    pub fn term(&self) -> Option<&GroupTerm> {
+        self.term.as_deref()
     }
 
     /// Creates the first roster after a full restart of the cluster of this `lineage`, which
@@ -226,6 +253,9 @@ impl Roster {
             RosterChange::Replace { key, boot } => {
                 !self.has(*key, *boot) || !self.others_hold_keys(*key) || self.is_replaced(*key)
             }
+            RosterChange::Term { parent, term } => {
+                self.digest != *parent || self.term() == Some(term)
+            }
             RosterChange::Quorums(wanted) => self.quorums.number >= wanted.number,
             RosterChange::Upgrade { epoch, version } => {
                 self.epoch != *epoch || self.link_version >= *version
@@ -268,6 +298,7 @@ impl Roster {
                     let replaced = members.find(|member| member.key == *key);
                     replaced.expect("not settled, so a member").weight = 0;
                 }
+                RosterChange::Term { term, .. } => next.term = Some(Box::new(term.clone())),
                 RosterChange::Quorums(wanted) => next.quorums = *wanted,
                 RosterChange::Upgrade { version, .. } => next.link_version = *version,
                 RosterChange::Remove { key, .. } => {
@@ -278,7 +309,10 @@ impl Roster {
         if next.members != self.members {
             // A new member may speak only the current version.
             next.link_version = self.link_version;
-        } else if next.quorums == self.quorums && next.link_version == self.link_version {
+        } else if next.quorums == self.quorums
+            && next.link_version == self.link_version
+            && next.term == self.term
+        {
             return None;
         }
         next.epoch = self.epoch + 1;
@@ -368,10 +402,11 @@ impl Roster {
     pub(crate) fn write_after(&self, former: Option<&Self>, out: &mut impl Writer) {
         out.put_u64(self.epoch);
         out.put_u64(self.parent);
+        let slot_field = self.next_slot | if self.term.is_some() { HAS_TERM } else { 0 };
         if self.link_version == VERSION_MIN {
-            out.put_u16(self.next_slot);
+            out.put_u16(slot_field);
         } else {
-            out.put_u16(self.next_slot | HAS_LINK_VERSION);
+            out.put_u16(slot_field | HAS_LINK_VERSION);
             out.put_u16(self.link_version);
         }
         out.put_u16(self.members.len() as u16);
@@ -390,6 +425,7 @@ impl Roster {
         }
         self.quorums.write_to(out);
         out.put_u64(self.lineage);
+        self.term.iter().for_each(|term| term.write(out));
     }
 
     /// Decodes a roster from a message; rejects rosters that cannot have been decided.
@@ -408,7 +444,7 @@ impl Roster {
             0 => VERSION_MIN,
             _ => read_raised_version(reader)?,
         };
-        let (next_slot, count) = (slot_field & !HAS_LINK_VERSION, reader.u16()?);
+        let (next_slot, count) = (slot_field & !(HAS_LINK_VERSION | HAS_TERM), reader.u16()?);
         if next_slot >= TieBreaker::SLOTS || !(1..=NODES_MAX).contains(&(count as usize)) {
             return Err(CodecError::Unknown);
         }
@@ -424,9 +460,22 @@ impl Roster {
         };
         let members = (0..count).map(member).collect::<Result<Vec<_>, _>>()?;
         let (quorums, lineage) = (AgreedQuorums::read_from(reader)?, reader.u64()?);
-        let roster =
-            Self { epoch, parent, lineage, quorums, link_version, next_slot, members, digest: 0 }
-                .with_digest();
+        let term = (slot_field & HAS_TERM != 0)
+            .then(|| GroupTerm::read(reader))
+            .transpose()?
+            .map(Box::new);
+        let roster = Self {
+            epoch,
+            parent,
+            lineage,
+            quorums,
+            link_version,
+            term,
+            next_slot,
+            members,
+            digest: 0,
+        }
+        .with_digest();
         if roster.is_well_formed() { Ok(roster) } else { Err(CodecError::Unknown) }
     }
 }
@@ -445,7 +494,10 @@ impl fmt::Display for Roster {
             let replaced = if member.is_replaced() { " (replaced until it returns)" } else { "" };
             write!(f, "{separator}{}{replaced}", member.id)?;
         }
-        Ok(())
+        match self.term().and_then(|it| self.member(it.term.leader.into())) {
+            Some(leader) => write!(f, "; led by {}", leader.id),
+            None => Ok(()),
+        }
     }
 }
 
@@ -502,6 +554,11 @@ impl RosterChange {
                 out.put_u64(*epoch);
                 out.put_u16(*version);
             }
+            RosterChange::Term { parent, term } => {
+                out.put_u8(6);
+                out.put_u64(*parent);
+                term.write(out);
+            }
             RosterChange::Quorums(quorums) => {
                 out.put_u8(4);
                 quorums.write_to(out);
@@ -533,6 +590,7 @@ impl RosterChange {
                 epoch: reader.u64()?,
                 version: read_raised_version(reader)?,
             }),
+            6 => Ok(RosterChange::Term { parent: reader.u64()?, term: GroupTerm::read(reader)? }),
             _ => Err(CodecError::Unknown),
         }
     }

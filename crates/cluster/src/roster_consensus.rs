@@ -180,7 +180,9 @@ impl RosterConsensus {
     /// and the roster at the time when they were made.
     pub(crate) fn withdraw_judgements(&mut self) {
         self.requests.retain(|request| match request.change {
-            RosterChange::Replace { .. } | RosterChange::Upgrade { .. } => false,
+            RosterChange::Replace { .. }
+            | RosterChange::Upgrade { .. }
+            | RosterChange::Term { .. } => false,
             RosterChange::Remove { key, .. } => key == self.me,
             RosterChange::Add(_) | RosterChange::Quorums(_) => true,
         });
@@ -213,6 +215,10 @@ impl RosterConsensus {
     fn request(&mut self, change: RosterChange, now: Instant) {
         if self.roster().is_some_and(|roster| roster.satisfies(&change)) {
             return;
+        }
+        // Clients wait for a term, and its proposers take turns by themselves.
+        if matches!(change, RosterChange::Term { .. }) && self.proposal.is_none() {
+            self.propose_at = Some(now);
         }
         let until = now.after(REQUEST_LIFETIME);
         match self.requests.iter().position(|request| request.change == change) {

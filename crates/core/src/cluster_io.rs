@@ -70,19 +70,9 @@ pub(crate) struct CoreCluster {
 }
 
 impl CoreCluster {
-    /// The cluster I/O of core `core`; `None` on a standalone node.
+    /// The cluster I/O of core `core`; `None` if it has no coordinator.
     pub(crate) fn new(core: u16, node: &Arc<SharedNode>) -> Option<Self> {
-        let cluster = node.config.cluster.as_ref()?;
-        let links = LinkTable::new(
-            LinkSettings {
-                core: core.into(),
-                queue_bytes_max: cluster.link_queue_bytes_max as usize,
-                message_bytes_max: frame_bytes_max(&node.config, cluster) as usize,
-                bytes_max: (cluster.link_bytes_max / node.config.core_count() as u64) as usize,
-            },
-            node.clock.clone(),
-            node.host.clone(),
-        );
+        let links = links_of(core, node).filter(|_| node.replication.is_none())?;
         let (commands, never) = (VecDeque::new(), Instant::default());
         Some(Self {
             core,
@@ -108,15 +98,8 @@ impl CoreCluster {
             if let Some(event) = self.links.next_event() {
                 return Some(CoreUpdate::Link(event));
             }
-            match self.commands.pop_front()? {
-                CoreCommand::Link(link) => self.links.add(link),
-                CoreCommand::Unlink(node, boot) => self.links.end_node(node, boot),
-                CoreCommand::Notice(notice) => {
-                    if let ManagerNotice::Restarted { .. } = notice {
-                        self.links.end_all();
-                    }
-                    return Some(CoreUpdate::Notice(notice));
-                }
+            if let Some(notice) = execute_command(self.commands.pop_front()?, &mut self.links) {
+                return Some(CoreUpdate::Notice(notice));
             }
         }
     }
@@ -263,24 +246,7 @@ impl CoreCluster {
     /// Ends the turn: one send per link with output. True if events are already pending, so the
     /// core must not sleep.
     pub(crate) fn flush(&mut self, io: &mut IoQueue, mesh: &mut Mesh) -> bool {
-        self.links.flush(io);
-        let (core, node) = (self.core, &self.node);
-        for Peer { node: of, core } in self.links.take_bad() {
-            let text = "received a forged, replayed or oversized frame";
-            node.log(
-                Level::Warn,
-                LogKind::BadFrame,
-                of,
-                format_args!("closing the link to core {core} of node {:016x}: {text}", of.0),
-            );
-        }
-        let mut has_lost = false;
-        for lost in self.links.take_lost() {
-            let link = LinkId { core, peer: lost.peer };
-            report(CoreEvent::Lost { link, serial: lost.serial }, mesh);
-            has_lost = true;
-        }
-        has_lost || self.links.has_events() || self.links.has_nonfull()
+        flush_links(self.core, &self.node, &mut self.links, io, mesh)
     }
 
     /// Logs that a circuit breaker has opened or closed.
@@ -293,6 +259,67 @@ impl CoreCluster {
         let line = format_args!("core {core} {what} node {:016x}", of.0);
         self.node.log(level, LogKind::Breaker, of, line);
     }
+}
+
+/// The links of core `core`; `None` on a standalone node.
+pub(crate) fn links_of(core: u16, node: &SharedNode) -> Option<LinkTable> {
+    let cluster = node.config.cluster.as_ref()?;
+    let links = LinkTable::new(
+        LinkSettings {
+            core: core.into(),
+            queue_bytes_max: cluster.link_queue_bytes_max as usize,
+            message_bytes_max: frame_bytes_max(&node.config, cluster) as usize,
+            bytes_max: (cluster.link_bytes_max / node.config.core_count() as u64) as usize,
+        },
+        node.clock.clone(),
+        node.host.clone(),
+    );
+    Some(links)
+}
+
+/// Applies a command of the control executor to the links. Returns its notice, if it is one.
+pub(crate) fn execute_command(
+    command: CoreCommand,
+    links: &mut LinkTable,
+) -> Option<ManagerNotice> {
+    match command {
+        CoreCommand::Link(link) => links.add(link),
+        CoreCommand::Unlink(node, boot) => links.end_node(node, boot),
+        CoreCommand::Notice(notice) => {
+            if let ManagerNotice::Restarted { .. } = notice {
+                links.end_all();
+            }
+            return Some(notice);
+        }
+    }
+    None
+}
+
+/// Sends the output of the links, and reports those that are lost. True if events are pending.
+pub(crate) fn flush_links(
+    core: u16,
+    node: &SharedNode,
+    links: &mut LinkTable,
+    io: &mut IoQueue,
+    mesh: &mut Mesh,
+) -> bool {
+    links.flush(io);
+    for Peer { node: of, core } in links.take_bad() {
+        let text = "received a forged, replayed or oversized frame";
+        node.log(
+            Level::Warn,
+            LogKind::BadFrame,
+            of,
+            format_args!("closing the link to core {core} of node {:016x}: {text}", of.0),
+        );
+    }
+    let mut has_lost = false;
+    for lost in links.take_lost() {
+        let link = LinkId { core, peer: lost.peer };
+        report(CoreEvent::Lost { link, serial: lost.serial }, mesh);
+        has_lost = true;
+    }
+    has_lost || links.has_events() || links.has_nonfull()
 }
 
 /// Distributes the responses from other nodes, or those for backed keys, to the cores of the

@@ -236,7 +236,7 @@ impl CoreGroup {
     pub fn end_turn(&mut self) -> TurnOutcome {
         self.log_shared_writes();
         self.exchange();
-        if self.node.journal.is_some() {
+        if self.node.logs_changes {
             // A reply waits for the log up to its latest record, which may be a neighbour's.
             self.running.clone().for_each(|number| self.core_mut(number).append_to_journal());
         }
@@ -296,7 +296,7 @@ impl CoreGroup {
     /// This must precede any core's own hand-over to the log.
     #[inline]
     fn log_shared_writes(&mut self) {
-        if self.node.journal.is_some() && mem::take(&mut self.has_shared_writes) {
+        if self.node.logs_changes && mem::take(&mut self.has_shared_writes) {
             let mut cores = self.running.clone().peekable();
             let mut opened = 1;
             while let Some(number) = cores.next() {

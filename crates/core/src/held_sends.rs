@@ -1,5 +1,5 @@
 //! Delays output to clients and other nodes until the write-ahead log is synced, under
-//! `--fsync always`.
+//! `--fsync always`, or until the replicated log has committed the turn.
 //!
 //! A delayed send counts as in flight. So a connection has at most one send here, and its limits on
 //! in-flight and buffered output apply as on a slow network.
@@ -27,6 +27,11 @@ impl HeldSends {
     /// The log position that the oldest send waits for.
     pub(super) fn awaited(&self) -> Option<u64> {
         self.sends.front().map(|(position, ..)| *position)
+    }
+
+    /// The log position that the newest send waits for.
+    pub(super) fn last_awaited(&self) -> Option<u64> {
+        self.sends.back().map(|(position, ..)| *position)
     }
 
     /// Takes the oldest send, if its position is synced.

@@ -235,6 +235,11 @@ impl LinkTable {
         }
     }
 
+    /// Closes the link to `peer`, if there is one.
+    pub(super) fn end_peer(&mut self, peer: Peer) {
+        self.find(peer).into_iter().for_each(|index| self.end(index));
+    }
+
     /// Closes every link; the dialler re-establishes those still needed.
     pub(super) fn end_all(&mut self) {
         let indices: Vec<u32> = self.by_peer.values().copied().collect();

@@ -5,12 +5,15 @@ use std::sync::Mutex;
 
 use crate::shared_journal::POISON;
 use ringlane_cluster::manager::ManagerEvent;
+use ringlane_cluster::roster::RosterChange;
 
 /// A report to the cluster manager.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ManagerReport {
     /// This core of a stopping node has finished the writes that it had begun.
     Drained(usize),
+    /// The replicated log wants this term, instead of any that it has proposed before.
+    Proposal(RosterChange),
 }
 
 /// The reports that wait for the control executor. None is there twice.
@@ -22,6 +25,7 @@ impl ManagerReport {
     pub fn event(&self) -> ManagerEvent<'_> {
         match self {
             Self::Drained(core) => ManagerEvent::Drained(*core),
+            Self::Proposal(change) => ManagerEvent::Propose(change),
         }
     }
 }
@@ -29,7 +33,10 @@ impl ManagerReport {
 impl ManagerReports {
     pub(crate) fn push(&self, report: ManagerReport) {
         let mut reports = self.0.lock().expect(POISON);
-        reports.retain(|earlier| *earlier != report);
+        reports.retain(|earlier| match (earlier, &report) {
+            (ManagerReport::Proposal(_), ManagerReport::Proposal(_)) => false,
+            _ => *earlier != report,
+        });
         reports.push(report);
     }
 

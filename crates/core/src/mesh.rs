@@ -359,6 +359,13 @@ impl Mesh {
         behind
     }
 
+    /// Gives `core`, which may be this one, an exchange for something outside the mesh.
+    pub(crate) fn notify(&mut self, core: u32) {
+        if self.senders[core as usize].insert(self.core as usize) {
+            self.sleepers.extend(self.host.notify(core as usize));
+        }
+    }
+
     /// Gives the collected requests their place in the node's order.
     fn take_tickets(&mut self) {
         let Self { sequencer, unticketed, are_ordered, peers, .. } = self;

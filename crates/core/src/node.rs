@@ -4,6 +4,9 @@
 //! those touched once per connection.
 
 use crate::manager_reports::{ManagerReport, ManagerReports};
+use crate::shared_replication::{LogLimits, SharedReplication};
+use ringlane_protocol::Limits;
+use ringlane_types::key::Databases;
 use ringlane_types::users::Users;
 use std::fmt;
 use std::hash::Hash;
@@ -67,6 +70,10 @@ pub struct SharedNode {
     pub snapshots: Option<SharedSnapshots>,
     /// The node's write-ahead log, if it has one.
     pub journal: Option<Arc<SharedJournal>>,
+    /// The replicated log, if the node runs that instead of coordinators.
+    pub replication: Option<Arc<SharedReplication>>,
+    /// Whether the cores record their changes, for either log.
+    pub(crate) logs_changes: bool,
     /// What the cores have reported to the cluster manager.
     pub manager_reports: ManagerReports,
     /// The node's scripts and functions, if enabled.
@@ -148,6 +155,8 @@ pub struct NodeParts {
     pub other_files: u64,
     /// Whether each shard can have addresses for the memory of the whole node.
     pub pools_memory: bool,
+    /// The limits of the replicated log, if a node of a strict cluster is to run it.
+    pub replicated_log: Option<LogLimits>,
 }
 
 /// Statistics of one core, on separate cache lines.
@@ -168,7 +177,7 @@ impl SharedNode {
 
     /// The shared state of a node that is about to start.
     pub fn new(config: Config, parts: NodeParts) -> Self {
-        let NodeParts { host, layers, scripts, other_files, pools_memory } = parts;
+        let NodeParts { host, layers, scripts, other_files, pools_memory, replicated_log } = parts;
         let shard_capacity_bytes = config.shard_capacity_bytes(pools_memory);
         let page_pool = (pools_memory && config.can_pool_memory()).then(|| {
             let (host, share_bytes) = (host.clone(), config.shard().memory_bytes);
@@ -195,6 +204,9 @@ impl SharedNode {
                 .journal
                 .as_ref()
                 .map(|it| Arc::new(SharedJournal::new(it, config.core_count()))),
+            replication: replicated_log
+                .map(|it| Arc::new(SharedReplication::new(it, config.core_count()))),
+            logs_changes: replicated_log.is_some() || config.journal.is_some(),
             manager_reports: ManagerReports::default(),
             user_news: AtomicU64::new(0),
             audit: Mutex::default(),
@@ -237,6 +249,20 @@ impl SharedNode {
             owes_goodbye: AtomicBool::new(false),
             ended: AtomicBool::new(false),
             superseded_by: OnceLock::new(),
+        }
+    }
+
+    /// The limits of the decoders under `settings`. The leader of the replicated log has all keys, and
+    /// spreads them over its cores as a standalone node does.
+    pub fn limits(&self, settings: &Config) -> Limits {
+        match self.replication {
+            None => settings.limits(),
+            Some(_) => Limits {
+                atomic_write_bytes_max: 0,
+                isolates_multi_key: true,
+                pinned: Databases::NONE,
+                ..settings.limits()
+            },
         }
     }
 

@@ -27,7 +27,8 @@ pub(crate) struct NodeView {
 impl NodeView {
     /// Reads the node's clock, and applies its settings to `engine`.
     pub(crate) fn new(node: Arc<SharedNode>, engine: &mut Engine) -> Self {
-        let (settings, limits, now) = (node.settings(), node.config.limits(), node.clock.now());
+        let (settings, limits, now) =
+            (node.settings(), node.limits(&node.config), node.clock.now());
         let mut view = Self {
             node,
             settings,
@@ -114,7 +115,7 @@ impl NodeView {
             scripts.set_oom(new.starved_bytes.is_some());
         }
         let (Some(old), Some(cluster)) = (&old.cluster, &new.cluster) else { return };
-        self.limits = Rc::new(new.limits());
+        self.limits = Rc::new(self.node.limits(new));
         let secret = Rc::new(HashSecret::clone(&engine.config().hash_secret));
         if cluster.hot_keys.window != old.hot_keys.window {
             *engine.asked_keys_mut() = HotKeySampler::new(cluster.hot_keys.window, &secret);

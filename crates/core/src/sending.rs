@@ -269,6 +269,11 @@ impl Sending {
         self.held.awaited()
     }
 
+    /// The position of the log that the last send waits for.
+    pub(super) fn last_awaited(&self) -> Option<u64> {
+        self.held.last_awaited()
+    }
+
     /// Closes the connections whose held sends wait for a log position beyond `synced`.
     #[cold]
     pub(super) fn give_up(&mut self, synced: u64, core: &mut CoreContext<'_>) {

@@ -52,7 +52,7 @@ pub fn engine(
     engine.shard_mut().put_off_long_calls();
     // Stored data is loaded before the core takes its settings.
     engine.shard_mut().set_thresholds(config.thresholds);
-    engine.pin_databases(config.pinned_databases);
+    engine.pin_databases(node.limits(config).pinned);
     if !config.backed.is_empty() {
         engine.back_keys(config.backed.clone());
     }
@@ -74,7 +74,7 @@ pub fn engine(
         prefixes.switch(true);
         prefixes
     });
-    if let Some(cluster) = &config.cluster {
+    if let Some(cluster) = config.cluster.as_ref().filter(|_| node.replication.is_none()) {
         *engine.asked_keys_mut() = HotKeySampler::new(cluster.hot_keys.window, &hash_secret);
         engine.split_transactions(cluster.split_transactions);
         let settings = CoordinatorSettings {
@@ -143,10 +143,10 @@ pub fn script_host(
     hash_secret: HashSecret,
 ) -> Option<Arc<ScriptHost>> {
     let (scripts, config) = (node.scripts.clone()?, &node.config);
-    if config.cluster.is_some() {
+    if config.cluster.is_some() && node.replication.is_none() {
         scripts.begin_sharing();
     }
     let facts = ScriptFacts { node: node.clone(), interests: mesh.interests.clone() };
-    let host = ScriptHost::new(scripts, config.limits(), hash_secret, config.core_count());
+    let host = ScriptHost::new(scripts, node.limits(config), hash_secret, config.core_count());
     Some(Arc::new(host.with_node(Box::new(facts), node.micro_clock.clone())))
 }

@@ -33,6 +33,7 @@ mod events;
 mod heartbeat;
 mod journaling;
 mod moving;
+mod replicating;
 
 /// Interval in milliseconds at which an idle core wakes up to expire items and check its
 /// connections. Half a level of the TTL wheel's first ring, so that items expire within a second of
@@ -62,6 +63,8 @@ pub struct Core {
     mesh: Mesh,
     /// The core's links, on a cluster node.
     cluster: Option<Box<CoreCluster>>,
+    /// The core's parts of the replicated log, which replace `cluster` and `journal`.
+    replicating: Option<Box<replicating::Replicating>>,
     /// Whether requests may wait for other nodes or for a database.
     has_remote_work: bool,
     /// The core's end of the write-ahead log, if there is one.
@@ -111,15 +114,18 @@ impl Core {
         if cluster.is_none() {
             engine.share_sequencer(mesh.sequencer.clone());
         }
-        let journal = node.journal.clone().map(journaling::CoreJournal::new);
-        if journal.is_some() {
+        let replicating = replicating::Replicating::new(&mut engine, &node).map(Box::new);
+        let journal = node.journal.clone().filter(|_| replicating.is_none());
+        let journal = journal.map(journaling::CoreJournal::new);
+        if node.logs_changes {
             mesh.hold_replies();
         }
         Self {
-            has_remote_work: cluster.is_some() || engine.has_backed_keys(),
+            has_remote_work: cluster.is_some() || replicating.is_some() || engine.has_backed_keys(),
             core: CoreState::new(engine, node, listening),
             mesh,
             cluster,
+            replicating,
             journal,
             publications: Publications::default(),
             key_changes: KeyChanges::default(),
@@ -195,6 +201,11 @@ impl Core {
         if let Some(end) = self.journal.as_mut().and_then(|it| it.instruct(&mut core.context())) {
             core.pause_until(end);
         }
+        if let Some(it) = &mut self.replicating
+            && let Some(end) = it.log.begin_turn(&mut core.context(), &it.shared)
+        {
+            core.pause_until(end);
+        }
         let node = core.view().node();
         if node.snapshots.as_ref().is_some_and(|it| it.pauses_clients())
             || node.page_pool.as_ref().is_some_and(|it| it.pauses_clients(now))
@@ -243,7 +254,7 @@ impl Core {
     /// Continues the requests that wait for other nodes or for a database. True if work is left.
     #[inline(never)]
     fn advance_remote_work(&mut self, is_log_overrun: bool) -> bool {
-        let (mut worked, mut more) = (false, false);
+        let (mut worked, mut more) = (false, self.replicate());
         if let Some(cluster) = &mut self.cluster {
             if !is_log_overrun
                 && !mem::replace(&mut self.has_ticked, true)
@@ -323,7 +334,10 @@ impl Core {
     /// The time until the core has work without any event, apart from its heartbeat.
     #[inline]
     pub(crate) fn due_in(&self) -> Option<Duration> {
-        self.core.due_in()
+        match &self.replicating {
+            None => self.core.due_in(),
+            Some(it) => it.due_in(self.now()).into_iter().chain(self.core.due_in()).min(),
+        }
     }
 
     /// Whether replies wait for the rest of their batch.
@@ -471,6 +485,9 @@ impl Core {
                 self.core.on_ack_count(message, &mut cluster.links);
             }
             CoreMessage::Command(command) => {
+                if let Some(replicating) = &mut self.replicating {
+                    return replicating.execute(command, &mut self.mesh);
+                }
                 let cluster = self.cluster.as_mut().expect("only clusters have commands");
                 cluster.accept(command);
             }

@@ -1,6 +1,7 @@
 //! Admission: decides whether a command may execute now, on its connection's own core.
 //!
-//! A command is refused while the node loads its data (LOADING), while a script has held its keys
+//! A command is refused on a follower of the replicated log (READONLY), while the node loads its
+//! data (LOADING), while a script has held its keys
 //! for too long (BUSY), while `maxmemory` is below the minimum that a node needs and the command
 //! may add data (OOM), and when its user lacks a permission (NOPERM). With a realistic memory limit
 //! the shard refuses a write instead, when an allocation fails. A node without users and in none of
@@ -9,7 +10,8 @@
 use crate::{Batch, BoundedOutput, Engine, Outbox, ParsedRequest, Session, WORK_WEIGHT, quantum};
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::{
-    DISCARDED_BECAUSE, OUT_OF_MEMORY, RespCommand, RespDecoder, RespQuery, TransactionCommand,
+    ChannelCommand, DISCARDED_BECAUSE, OUT_OF_MEMORY, RespCommand, RespDecoder, RespQuery,
+    TransactionCommand,
 };
 use ringlane_protocol::{
     AdminCommand, AdminReply, Decoder, ImmediateReply, ReplyContext, ReplyForm, Step, encode_admin,
@@ -26,6 +28,7 @@ pub(crate) use acl::check_admin;
 pub use acl::{Denials, Denied};
 
 const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in memory\r\n";
+const NOT_LEADER: &[u8] = b"-READONLY this node is not the leader: ask SENTINEL for the master\r\n";
 pub(crate) const BUSY: &[u8] =
     b"-BUSY a script is running: wait, or use SCRIPT KILL or FUNCTION KILL\r\n";
 
@@ -47,15 +50,25 @@ pub enum LoadingState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Refusal {
     Loading,
+    NotLeader,
     Busy,
     OutOfMemory,
     Forbidden(Denial),
 }
 
 impl Refusal {
+    /// Other protocols, and the parts of a command, have no error with a text of its own.
+    fn on_follower(reply_context: &ReplyContext<'_>) -> Self {
+        match reply_context.form {
+            form @ ReplyForm::Resp(_) if !form.is_among_keys() => Self::NotLeader,
+            _ => Self::Loading,
+        }
+    }
+
     fn response(self) -> Response<'static> {
         match self {
             Self::Loading => Response::Loading,
+            Self::NotLeader => Response::Data(EncodedResp(NOT_LEADER)),
             Self::Busy => Response::Data(EncodedResp(BUSY)),
             Self::OutOfMemory => Response::OutOfMemory,
             Self::Forbidden(_) => Response::Forbidden,
@@ -67,6 +80,7 @@ impl Refusal {
 #[derive(Default)]
 pub(crate) struct Admission {
     loading: LoadingState,
+    is_follower: bool,
     is_oom: bool,
     checks_rights: bool,
     /// One bit for each core that a busy script holds.
@@ -82,9 +96,15 @@ impl Admission {
         self.loading
     }
 
+    #[inline]
+    pub(crate) fn is_follower(&self) -> bool {
+        self.is_follower
+    }
+
     /// Whether any command can be refused.
     pub(crate) fn is_active(&self) -> bool {
         self.checks_rights
+            || self.is_follower
             || self.writes_paused_until.is_some()
             || self.is_oom
             || self.busy_cores != 0
@@ -114,6 +134,9 @@ impl Admission {
         if self.loading == LoadingState::Refusals {
             return Some(Refusal::Loading);
         }
+        if self.is_follower {
+            return Some(Refusal::on_follower(reply_context));
+        }
         // Other protocols have no BUSY error, and a multi-key command is never half refused.
         if is_redis && self.is_busy(*owner) && !reply_context.form.command().keys.are_many() {
             return Some(Refusal::Busy);
@@ -136,6 +159,11 @@ impl Admission {
         let redis = session.redis_decoder();
         if self.is_loading_for(step, redis) {
             return Some(Refusal::Loading);
+        }
+        if self.is_follower
+            && let Some(reply_context) = needs_leader(step)
+        {
+            return Some(Refusal::on_follower(reply_context));
         }
         if self.busy_cores != 0 {
             // A transaction's keys are not known yet, so it is refused only if all cores are busy.
@@ -210,6 +238,12 @@ impl Engine {
     /// Sets the [loading state](Engine::service).
     pub fn set_service(&mut self, service: LoadingState) {
         self.admission.loading = service;
+        self.record_adjustments();
+    }
+
+    /// Starts or stops refusing all commands on keys and channels, because another node leads.
+    pub fn set_follower(&mut self, is_follower: bool) {
+        self.admission.is_follower = is_follower;
         self.record_adjustments();
     }
 
@@ -405,6 +439,7 @@ impl Engine {
             }
             (
                 &Step::Admin { consumed, reply_context, .. }
+                | &Step::Channel { consumed, reply_context, .. }
                 | &Step::Transaction { consumed, reply_context, .. },
                 _,
             ) => {
@@ -521,6 +556,24 @@ fn may_grow(step: &Step<'_>, redis: Option<&RespDecoder>) -> bool {
             redis.and_then(|decoder| decoder.collected_by(reply)).is_some_and(RespCommand::may_grow)
         }
         _ => false,
+    }
+}
+
+/// The reply context of a step that a follower cannot execute. Sentinel's channels begin with `+`.
+fn needs_leader<'s, 'b>(step: &'s Step<'b>) -> Option<&'s ReplyContext<'b>> {
+    match step {
+        Step::StoreHeader { reply_context, .. } | Step::Transaction { reply_context, .. } => {
+            Some(reply_context)
+        }
+        Step::Admin { command, reply_context, .. } => {
+            (lists_keys(command) || changes_items(command)).then_some(reply_context)
+        }
+        Step::Channel { command, reply_context, .. } => match command {
+            ChannelCommand::Subscribe(_, [b'+', ..]) => None,
+            ChannelCommand::Subscribe(..) | ChannelCommand::Publish { .. } => Some(reply_context),
+            _ => None,
+        },
+        _ => None,
     }
 }
 

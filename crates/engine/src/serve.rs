@@ -251,6 +251,7 @@ impl Engine {
         let shard = &mut self.storage.shard;
         // A collection that is loaded in parts must stay as it is until the last part.
         self.admission.loading() == LoadingState::Full
+            && !self.admission.is_follower()
             && !shard.is_mid_transaction()
             && shard.sweep_fields(now, |hash| self.transactions.locks.hold(hash))
     }

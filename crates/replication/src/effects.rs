@@ -11,6 +11,8 @@ pub enum Change<'r> {
     /// delta may meet a key that lacks its base, and must then leave no key that the source lacks.
     /// All other records apply exactly.
     Apply(&'r [u8]),
+    /// Removes these keys, from [`Effects::add_keys`], before they are copied.
+    Remove(&'r [u8]),
     /// Removes all data of the group.
     Clear,
 }
@@ -19,6 +21,30 @@ pub enum Change<'r> {
 /// snapshot until it holds a position again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotStored;
+
+/// Names a part of a copy.
+#[derive(Clone, Copy, Debug)]
+pub struct PartQuery<'k> {
+    /// The node that gets the copy.
+    pub subscriber: NodeId,
+    /// Its session.
+    pub session: u64,
+    /// The keys to copy; `None` for all.
+    pub keys: Option<&'k [u8]>,
+    /// Where the part begins. The first cursor is 0.
+    pub cursor: u64,
+}
+
+/// The result of reading a part of a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PartOutcome {
+    /// The part is not ready. [`Replica::on_capacity`](crate::Replica::on_capacity) asks again.
+    Pending,
+    /// The next part begins at this cursor.
+    More(u64),
+    /// No part follows.
+    Last,
+}
 
 /// Something that the roster or the operator must know. Each is reported once, so the caller repeats
 /// its request to the roster until the term has changed.
@@ -69,12 +95,11 @@ pub trait Effects {
     /// Returns false if they change more than single keys, as a flush does.
     fn add_keys(&mut self, records: &[u8], keys: &mut Vec<u8>) -> bool;
 
-    /// Appends records with the current state of some of `keys`, or of all keys, to `part`. The
-    /// first cursor is 0. Returns the next one, or `None` after the last part.
+    /// Appends records with the current state of some of the query's keys to `part`.
     ///
     /// A part shows its keys as of the last entry. The parts together include every key that exists
-    /// throughout, and each of `keys` even if it is missing.
-    fn read_part(&mut self, keys: Option<&[u8]>, cursor: u64, part: &mut Vec<u8>) -> Option<u64>;
+    /// throughout, and each named key even if it is missing.
+    fn read_part(&mut self, query: PartQuery<'_>, part: &mut Vec<u8>) -> PartOutcome;
 
     /// Reports an event.
     fn report(&mut self, event: Event);

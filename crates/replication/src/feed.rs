@@ -8,7 +8,7 @@
 //! writes during the transfer.
 
 use crate::backlog::Backlog;
-use crate::{Body, CopyScope, Effects, Message, NodeId, Position};
+use crate::{Body, CopyScope, Effects, Message, NodeId, PartOutcome, PartQuery, Position};
 
 /// A request for a replica's log.
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +70,11 @@ impl Feed {
         self.held
     }
 
+    /// Whether the subscriber has been sent all of the log up to `index`.
+    pub(crate) fn has_sent(&self, index: u64) -> bool {
+        self.stage == Stage::Following && self.sent >= index
+    }
+
     pub(crate) fn is_waiting(&self) -> bool {
         self.stage == Stage::Waiting
     }
@@ -117,7 +122,9 @@ impl Feed {
                     self.sent = position.index;
                 }
                 (None, Stage::Copying { cursor, number }) => {
-                    self.send_part(cursor, number, effects)
+                    if !self.send_part(cursor, number, effects) {
+                        break;
+                    }
                 }
                 (None, Stage::Waiting) => unreachable!("the session has begun"),
             }
@@ -125,13 +132,19 @@ impl Feed {
         Ok(())
     }
 
-    fn send_part(&mut self, cursor: u64, number: u64, effects: &mut impl Effects) {
+    /// False if the part is not ready.
+    fn send_part(&mut self, cursor: u64, number: u64, effects: &mut impl Effects) -> bool {
         let (keys, mut part) = ((self.copy == CopyScope::Keys).then_some(&*self.keys), Vec::new());
-        let next = effects.read_part(keys, cursor, &mut part);
-        let (session, index, is_last) = (self.session, self.sent, next.is_none());
-        self.send(Body::Part { session, number, index, is_last, records: &part }, effects);
+        let Self { subscriber, session, sent: index, .. } = *self;
         self.stage =
-            next.map_or(Stage::Following, |cursor| Stage::Copying { cursor, number: number + 1 });
+            match effects.read_part(PartQuery { subscriber, session, keys, cursor }, &mut part) {
+                PartOutcome::Pending => return false,
+                PartOutcome::More(cursor) => Stage::Copying { cursor, number: number + 1 },
+                PartOutcome::Last => Stage::Following,
+            };
+        let is_last = self.stage == Stage::Following;
+        self.send(Body::Part { session, number, index, is_last, records: &part }, effects);
+        true
     }
 
     fn send(&self, body: Body<'_>, effects: &mut impl Effects) {

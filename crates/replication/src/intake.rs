@@ -17,6 +17,8 @@ pub(crate) struct Intake {
     term: u64,
     session: u64,
     stage: Stage,
+    /// The keys of the entries that the source may lack.
+    keys: Vec<u8>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,10 +43,10 @@ impl Intake {
             let mut lost = (from.index + 1..).map_while(|index| backlog.get(index));
             lost.all(|(_, records)| effects.add_keys(records, &mut keys))
         });
-        let keys = if from.is_some() { &keys[..] } else { &[] };
-        effects
-            .send(source, &Message { term, body: Body::Subscribe { session, held, from, keys } });
-        Self { source, term, session, stage: Stage::Requested { from } }
+        let keys = if from.is_some() { keys } else { Vec::new() };
+        let body = Body::Subscribe { session, held, from, keys: &keys };
+        effects.send(source, &Message { term, body });
+        Self { source, term, session, stage: Stage::Requested { from }, keys }
     }
 
     pub(crate) fn source(&self) -> NodeId {
@@ -77,7 +79,9 @@ impl Intake {
             (Body::Accept { end, copy, .. }, Stage::Requested { from }) => {
                 match (copy, from) {
                     (CopyScope::All, _) => log.clear(end, effects),
-                    (CopyScope::Keys, Some(from)) => log.rewind(from),
+                    (CopyScope::Keys, Some(from)) => {
+                        log.rewind(from, &std::mem::take(&mut self.keys), effects)
+                    }
                     (CopyScope::Nothing, Some(from)) if from == own => {}
                     _ => return Ok(()),
                 }

@@ -1,7 +1,7 @@
 //! The replicated log of one replica group, as state machines without I/O, clocks or timers.
 //!
-//! `docs/internals/replicated-log.md` states the protocol and why it is safe. The server does not
-//! run it yet.
+//! `docs/internals/replicated-log.md` states the protocol and why it is safe. `ringlane-core`
+//! connects it to a node.
 //!
 //! ```text
 //! roster --Term--> Election --> Leader        commits what W members have stored
@@ -29,7 +29,7 @@ mod position;
 mod replica;
 mod term;
 
-pub use effects::{Change, Effects, Event, NotStored};
+pub use effects::{Change, Effects, Event, NotStored, PartOutcome, PartQuery};
 pub use message::{Body, CopyScope, Message};
 pub use position::{Position, Progress};
 pub use replica::{Barrier, Limits, Outcome, Replica, Start};

@@ -67,7 +67,7 @@ impl LocalLog {
         let bound = self.bound;
         self.raise_bound();
         let stored = effects.store(change, self.progress());
-        stored.inspect_err(|_| (self.has_data, self.bound) = (false, bound))
+        stored.inspect_err(|_| self.on_failed(bound))
     }
 
     /// Appends an entry of this leader. It stays in the backlog until [`Self::trim`] passes it.
@@ -101,11 +101,17 @@ impl LocalLog {
         self.backlog.trim(index, self.backlog_bytes_max);
     }
 
-    /// Takes back the entries after `position`. Their keys are wrong until they have been copied.
-    pub(crate) fn rewind(&mut self, position: Position) {
+    /// Takes back the entries after `position`. Their `keys` are missing until they have been copied.
+    pub(crate) fn rewind(&mut self, position: Position, keys: &[u8], effects: &mut impl Effects) {
         self.backlog.truncate(position.index);
         assert_eq!(self.end(), position, "a log is rewound to one of its positions");
         self.has_data = false;
+        self.store(Change::Remove(keys), effects).expect("nothing is added");
+    }
+
+    /// Records that the store holds no position, and that nothing beyond `bound` was acknowledged.
+    pub(crate) fn on_failed(&mut self, bound: Option<Position>) {
+        (self.has_data, self.bound) = (false, bound);
     }
 
     /// Drops all data, for a copy of a log that ends at `end`.

@@ -85,9 +85,9 @@ impl<'m> Message<'m> {
         match self.body {
             Body::Fence(request) => begin(FENCE, request),
             Body::Lead => out.put_u8(LEAD),
-            Body::Promise { request, progress: Progress { data, bound } } => {
+            Body::Promise { request, progress } => {
                 begin(PROMISE, request);
-                [data, bound].into_iter().for_each(|it| put_optional(it, out));
+                progress.write(out);
             }
             Body::Subscribe { session, held, from, keys } => {
                 begin(SUBSCRIBE, session);
@@ -132,13 +132,8 @@ impl<'m> Message<'m> {
     pub fn read(bytes: &'m [u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(bytes);
         let term = reader.u64()?;
-        let position = |reader: &mut Reader<'_>| {
-            let position = Position { term: reader.u64()?, index: reader.u64()? };
-            let is_valid = position.term <= term && position.index <= INDEX_MAX;
-            is_valid.then_some(position).ok_or(CodecError::Unknown)
-        };
-        let optional =
-            |reader: &mut Reader<'_>| flag(reader)?.then(|| position(reader)).transpose();
+        let position = |reader: &mut Reader<'_>| read_position(term, reader);
+        let optional = |reader: &mut Reader<'_>| read_optional(term, reader);
         let body = match reader.u8()? {
             FENCE => Body::Fence(reader.u64()?),
             LEAD => Body::Lead,
@@ -181,6 +176,31 @@ impl<'m> Message<'m> {
         reader.end()?;
         Ok(Self { term, body })
     }
+}
+
+impl Progress {
+    /// Appends the encoded progress.
+    pub fn write(self, out: &mut Vec<u8>) {
+        [self.data, self.bound].into_iter().for_each(|it| put_optional(it, out));
+    }
+
+    /// Decodes a progress.
+    pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        Ok(Self {
+            data: read_optional(INDEX_MAX, reader)?,
+            bound: read_optional(INDEX_MAX, reader)?,
+        })
+    }
+}
+
+fn read_position(term_max: u64, reader: &mut Reader<'_>) -> Result<Position, CodecError> {
+    let position = Position { term: reader.u64()?, index: reader.u64()? };
+    let is_valid = position.term <= term_max && position.index <= INDEX_MAX;
+    is_valid.then_some(position).ok_or(CodecError::Unknown)
+}
+
+fn read_optional(term_max: u64, reader: &mut Reader<'_>) -> Result<Option<Position>, CodecError> {
+    flag(reader)?.then(|| read_position(term_max, reader)).transpose()
 }
 
 fn put_position(position: Position, out: &mut Vec<u8>) {

@@ -85,6 +85,8 @@ pub struct Replica {
     /// Grows whenever another leader may have continued the log. A node that leads several terms
     /// in a row keeps its barriers.
     reign: u64,
+    /// This process leads the term, or led those before it without a gap and is being elected again.
+    is_author: bool,
     /// The last round of reads.
     round: u64,
 }
@@ -102,6 +104,7 @@ impl Replica {
             source: Source::default(),
             next_session: start.first_session,
             reign: 0,
+            is_author: false,
             round: 0,
         }
     }
@@ -111,8 +114,30 @@ impl Replica {
         self.log.progress()
     }
 
+    /// The highest term that this replica has heard of.
+    pub fn promised(&self) -> u64 {
+        self.promised
+    }
+
+    /// Whether `term` ends this node's right to append. A message of a higher term does too.
+    pub fn is_deposed_by(&self, term: &Term) -> bool {
+        term.number > self.promised && (term.leader != self.node || term.number > self.promised + 1)
+    }
+
+    /// Whether this node leads, and W members have entered its term.
+    pub fn is_established(&self) -> bool {
+        matches!(&self.role, Role::Leading(leader) if leader.committed() > 0)
+    }
+
+    /// Whether this node leads, and `node` has entered its term and been sent all committed entries.
+    pub fn is_followed_by(&self, node: NodeId) -> bool {
+        let Role::Leading(leader) = &self.role else { return false };
+        leader.has_entered(node)
+            && (node == self.node || self.source.has_sent(node, leader.committed()))
+    }
+
     /// Whether requests may begin to execute on the store. Those that have begun must have their
-    /// barriers before the next event is passed to this replica.
+    /// barriers before this replica is [deposed](Self::is_deposed_by).
     pub fn may_execute(&self) -> bool {
         self.serving().is_some_and(|leader| {
             self.log.backlog().bytes_after(leader.committed()) < self.uncommitted_bytes_max
@@ -136,10 +161,11 @@ impl Replica {
     /// The barrier also covers the reads among those requests.
     ///
     /// # Panics
-    /// Unless [`Self::may_execute`] was true after the last event.
+    /// Unless [`Self::may_execute`] has been true since this replica was last deposed.
     pub fn append(&mut self, records: &[u8], effects: &mut impl Effects) -> Barrier {
-        assert!(self.serving().is_some(), "only a leader executes");
-        let position = self.log.append_own(self.promised, records, effects);
+        assert!(self.is_author, "only a leader executes");
+        // During its next election, a leader continues the log of its last term.
+        let position = self.log.append_own(self.log.end().term, records, effects);
         self.feed(effects);
         Barrier { reign: self.reign, index: position.index, round: 0 }
     }
@@ -148,15 +174,16 @@ impl Replica {
     /// replies that wait, and so the messages of this call.
     ///
     /// # Panics
-    /// Unless [`Self::may_execute`] was true after the last event.
+    /// Unless [`Self::may_execute`] has been true since this replica was last deposed.
     pub fn confirm_reads(&mut self, effects: &mut impl Effects) -> Barrier {
-        assert!(self.serving().is_some(), "only a leader executes");
-        let Role::Leading(leader) = &mut self.role else { unreachable!("it may execute") };
+        assert!(self.is_author, "only a leader executes");
         self.round += 1;
-        leader.on_confirmed(self.node, self.round);
-        if leader.confirmed() < self.round {
-            let message = Message { term: self.promised, body: Body::Confirm(self.round) };
-            leader.followers().for_each(|node| effects.send(node, &message));
+        if let Role::Leading(leader) = &mut self.role {
+            leader.on_confirmed(self.node, self.round);
+            if leader.confirmed() < self.round {
+                let message = Message { term: self.promised, body: Body::Confirm(self.round) };
+                leader.followers().for_each(|node| effects.send(node, &message));
+            }
         }
         Barrier { reign: self.reign, index: self.log.end().index, round: self.round }
     }
@@ -176,6 +203,7 @@ impl Replica {
 
     /// Handles a decision of the roster. Decisions may be late, repeated or left out.
     pub fn on_term(&mut self, term: &Term, effects: &mut impl Effects) {
+        self.is_author &= !self.is_deposed_by(term);
         if term.number > self.promised && term.leader == self.node {
             let election = Election::new(term.clone());
             self.enter(term.number, Role::Electing(election));
@@ -249,6 +277,30 @@ impl Replica {
         self.acknowledge(effects);
     }
 
+    /// Handles a change that [`Effects::store`] has taken, and then could not apply. It and all later
+    /// ones are dropped. `bound` is that of the change before it.
+    pub fn on_store_failed(&mut self, bound: Option<Position>, effects: &mut impl Effects) {
+        self.log.on_failed(bound);
+        self.end_intake(effects);
+        match self.role {
+            Role::Electing(_) | Role::Leading(_) => {
+                (self.role, self.source, self.is_author) = (Role::Idle, Source::default(), false);
+                self.reign += 1;
+                effects.report(Event::NeedsTerm { term: self.promised, leader: self.node });
+            }
+            // The new leader may have chosen this log.
+            Role::Fenced { leader, request } => self.on_fence(leader, request, effects),
+            Role::Idle | Role::Following(_) => {}
+        }
+    }
+
+    fn end_intake(&mut self, effects: &mut impl Effects) {
+        if let Some(intake) = self.intake.take() {
+            self.send(intake.source(), Body::Failed { session: intake.session() }, effects);
+        }
+        effects.report(Event::StoreFailed);
+    }
+
     /// Handles the loss of the link to `node`, or a new link.
     pub fn on_link(&mut self, node: NodeId, effects: &mut impl Effects) {
         self.source.remove(node);
@@ -274,6 +326,7 @@ impl Replica {
     }
 
     fn promise(&mut self, term: u64) {
+        self.is_author = false;
         self.reign += 1;
         self.enter(term, Role::Idle);
     }
@@ -348,7 +401,7 @@ impl Replica {
         if source.is_none() {
             self.log.start_again(effects);
         }
-        (self.role, self.intake) = (Role::Leading(leader), None);
+        (self.role, self.intake, self.is_author) = (Role::Leading(leader), None, true);
         // This entry gives the adopted log the new term, and commits it.
         self.log.append_own(self.promised, &[], effects);
         self.greet_all(effects);
@@ -373,7 +426,7 @@ impl Replica {
     /// Handles a message of the current session.
     fn take(&mut self, body: Body<'_>, effects: &mut impl Effects) {
         let intake = self.intake.as_mut().expect("the message is of its session");
-        let (source, session) = (intake.source(), intake.session());
+        let source = intake.source();
         match body {
             Body::Rewind { .. } if !intake.is_requested() => {}
             Body::Rewind { .. } if matches!(self.role, Role::Electing(_)) => {
@@ -382,9 +435,7 @@ impl Replica {
             Body::Rewind { to, .. } => self.subscribe(source, Some(to), effects),
             _ => {
                 if intake.take(body, &mut self.log, effects).is_err() {
-                    self.intake = None;
-                    self.send(source, Body::Failed { session }, effects);
-                    effects.report(Event::StoreFailed);
+                    self.end_intake(effects);
                 } else if matches!(body, Body::Accept { .. }) {
                     // The last acknowledgement may have been lost with its link.
                     self.acknowledge(effects);

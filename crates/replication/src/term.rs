@@ -1,8 +1,23 @@
 //! The roster's decisions about a group: its members, its quorums and its leader.
 
+use ringlane_types::wire::{CodecError, Reader, Writer};
+
 /// A node of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeId(pub u64);
+
+impl NodeId {
+    /// Appends a list of nodes.
+    pub fn write_list(nodes: &[Self], out: &mut impl Writer) {
+        out.put_u16(nodes.len() as u16);
+        nodes.iter().for_each(|node| out.put_u64(node.0));
+    }
+
+    /// Decodes a list of nodes.
+    pub fn read_list(reader: &mut Reader<'_>) -> Result<Vec<Self>, CodecError> {
+        (0..reader.u16()?).map(|_| reader.u64().map(Self)).collect()
+    }
+}
 
 /// The N replicas of a group, with its quorums W and R.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,11 +29,22 @@ pub struct Members {
 
 impl Members {
     /// `None` unless the nodes are distinct, and the quorums are strict and at most their number.
-    pub fn new(mut nodes: Vec<NodeId>, write_quorum: usize, read_quorum: usize) -> Option<Self> {
+    pub fn new(nodes: Vec<NodeId>, write_quorum: usize, read_quorum: usize) -> Option<Self> {
+        Self::superset(nodes, write_quorum, read_quorum)
+            .filter(|it| write_quorum + read_quorum > it.nodes.len())
+    }
+
+    /// Former members that are known only to be among `nodes`. What meets every quorum of these nodes
+    /// also meets every quorum of those members.
+    pub fn superset(
+        mut nodes: Vec<NodeId>,
+        write_quorum: usize,
+        read_quorum: usize,
+    ) -> Option<Self> {
         nodes.sort_unstable();
         let is_valid = nodes.is_sorted_by(|one, next| one < next)
             && write_quorum.max(read_quorum) <= nodes.len()
-            && write_quorum + read_quorum > nodes.len();
+            && write_quorum.min(read_quorum) > 0;
         is_valid.then_some(Self { nodes, write_quorum, read_quorum })
     }
 
@@ -57,4 +83,15 @@ pub struct Term {
     pub former: Option<Members>,
     /// Nodes that are known to have stopped for good. An election does not wait for them.
     pub forgotten: Vec<NodeId>,
+}
+
+impl Term {
+    /// The members and the former members, in ascending order.
+    pub fn nodes(&self) -> Vec<NodeId> {
+        let mut nodes =
+            [self.members.nodes(), self.former.as_ref().map_or(&[], Members::nodes)].concat();
+        nodes.sort_unstable();
+        nodes.dedup();
+        nodes
+    }
 }

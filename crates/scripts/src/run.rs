@@ -608,6 +608,18 @@ impl Scripts {
         self.execute_now(RespCommand::FunctionRestore, &[dump, b"FLUSH"])
     }
 
+    /// Like [`Scripts::replace`], but an empty `dump` has no libraries, and equal ones are kept.
+    ///
+    /// # Errors
+    /// The error that FUNCTION RESTORE would return.
+    pub fn adopt(self: &Arc<Self>, dump: &[u8]) -> Result<(), String> {
+        match dump {
+            [] => self.execute_now(RespCommand::FunctionFlush, &[]),
+            _ if dump == self.dump() => Ok(()),
+            _ => self.replace(dump),
+        }
+    }
+
     /// Executes a command that loads libraries, without pausing.
     pub(crate) fn execute_now(
         self: &Arc<Self>,

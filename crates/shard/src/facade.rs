@@ -72,6 +72,11 @@ impl Shard {
         self.items.hold_expiry(time);
     }
 
+    /// The time up to which expired items are removed: `now`, unless expiry is held.
+    pub fn expiry_time(&self, now: Instant) -> Instant {
+        self.items.wheel().expiry_time(now)
+    }
+
     /// Sets the time of the core, by which eviction judges the age of items while requests execute
     /// at the earlier time of their transaction.
     #[inline]

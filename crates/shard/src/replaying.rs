@@ -42,6 +42,60 @@ impl Shard {
     /// Applies a batch of replayed changes, and returns the number of changes that did not fit. The
     /// change feed reports none of them.
     pub fn replay_changes(&mut self, batch: &[u8], now: Instant) -> u64 {
+        self.replay_each(batch, now, |shard, change| shard.replay(change, now))
+    }
+
+    /// Applies a leader's records at the `time` of its log, without logging them. False if a key is now
+    /// missing that the policy would not have evicted. While the shard `is_copying`, any may be missing.
+    #[must_use]
+    pub fn apply_replicated(&mut self, batch: &[u8], is_copying: bool, time: Instant) -> bool {
+        let journal = self.observers.suspend_journal(&mut self.items, &self.versions);
+        let left_out = self.replay_each(batch, time, |shard, change| {
+            let (outcome, deadline) = match *change {
+                JournalRecord::Key(key, KeyState::Amended(delta)) => {
+                    (shard.amend_exactly(key, &delta, is_copying, time), delta.deadline)
+                }
+                JournalRecord::Key(_, KeyState::Item(item, _)) => {
+                    (shard.replay(change, time), item.deadline)
+                }
+                _ => return shard.replay(change, time),
+            };
+            let may_lack = deadline.is_past(time) || shard.allocator.may_evict_with(deadline);
+            if may_lack { LoadOutcome::Done } else { outcome }
+        });
+        self.observers.resume_journal(journal);
+        left_out == 0
+    }
+
+    /// Unlike a snapshot, a follower has no later state of a key, so a delta must find its own base.
+    fn amend_exactly(
+        &mut self,
+        key: Key<'_>,
+        delta: &Delta<'_>,
+        is_copying: bool,
+        now: Instant,
+    ) -> LoadOutcome {
+        let request = self.look_up(key);
+        match delta.before.map(|before| (before, self.amended_item(&request, delta, now))) {
+            Some((_, None)) if is_copying => LoadOutcome::Done,
+            Some((before, head)) if head.is_none_or(|it| it.version != before) => {
+                self.leave_out(&request)
+            }
+            _ => self.amend(key, delta, now),
+        }
+    }
+
+    /// Issues CAS tokens from `next_version` on, and above all that any node has issued by `now`.
+    pub fn raise_versions(&mut self, next_version: u64, now: Instant) {
+        self.versions.raise_versions(next_version, now, &self.counters);
+    }
+
+    fn replay_each(
+        &mut self,
+        batch: &[u8],
+        now: Instant,
+        mut apply: impl FnMut(&mut Self, &JournalRecord<'_>) -> LoadOutcome,
+    ) -> u64 {
         self.observers.resolve_changes(&self.items, &self.versions);
         let (feed, mut left_out) = (self.observers.suspend_feed(), 0);
         let overdraft = self.allocator.allow_overdraft(Overdraft::Restore);
@@ -49,7 +103,7 @@ impl Shard {
             self.items.run_deferred_free(&mut self.observers);
             self.items.begin_change();
             let change = change.expect("the replay has written it");
-            let outcome = self.replay(&change, now);
+            let outcome = apply(self, &change);
             self.track_replayed(&change, now);
             left_out += u64::from(outcome == LoadOutcome::NoSpace);
         }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use ringlane_cluster::recovery_metadata::RecoveryMetadata;
+use ringlane_core::Checkpoint;
 use ringlane_core::SharedNode;
 use ringlane_core::shared_journal::{POISON, SharedJournal};
 use ringlane_engine::Engine;
@@ -14,6 +15,7 @@ use ringlane_journal::{
 };
 use ringlane_testing::power_cuts::FaultyDisk;
 use ringlane_types::hash::core_of;
+use ringlane_types::time::Instant;
 use ringlane_types::wire::Reader;
 
 /// The time between a write and the end of its sync. A power cut in between tears the write.
@@ -46,20 +48,14 @@ impl LogWriter {
         let origin = SegmentOrigin { salt: node.host.random(), now, format: FORMAT_VERSION };
         let writer = JournalWriter::start(disk, &recovery, origin).expect(SOUND);
         let intake = shared.intake.lock().expect(POISON).take().expect("the log starts once");
-        let marks = replay.marks.values();
-        let marks = marks.map(|bytes| RecoveryMetadata::read(&mut Reader::new(bytes)).ok());
-        let mut metadata = marks.reduce(|all, next| all?.and(&next?)).flatten();
-        for engine in engines {
-            engine.shard_mut().end_replay(now);
-            engine.take_replayed_layout(&replay);
-            engine.shard_mut().end_loading(replay.next_version, now);
-            engine.begin_journal(false, replay.layout.due_flushes(now));
-            engine.end_journal_turn(now, |turn| shared.append(&mut JournalLane::default(), turn));
-            engine.shard_mut().reveal_loaded();
-            if node.config.cluster.is_some() {
-                engine.restore(metadata.as_mut(), now);
+        let metadata = match &node.replication {
+            Some(replication) => {
+                let metadata = Checkpoint::of(&replay).and_then(|it| it.metadata);
+                *replication.recovered.lock().expect(POISON) = Some(replay);
+                metadata
             }
-        }
+            None => begin_journals(node, &shared, &replay, engines),
+        };
         node.snapshots.iter().for_each(|it| it.state().status.loading_percent = None);
         (Self { shared, writer, intake, sync_at: None, is_holding: false }, metadata)
     }
@@ -105,7 +101,7 @@ fn replay(
     recovery: &JournalRecovery,
     engines: &mut [Engine],
 ) -> JournalReplay {
-    let (now, hash_seed) = (node.clock.now(), engines[0].config().hash_seed);
+    let (pinned, hash_seed) = (node.limits(&node.config).pinned, engines[0].config().hash_seed);
     let (mut batches, count) = (vec![Vec::new(); engines.len()], engines.len() as u32);
     let replay = recovery.replay(
         disk,
@@ -113,16 +109,46 @@ fn replay(
         |_| true,
         |change| match change {
             JournalRecord::Key(key, _) => {
-                let core = core_of(key.placed_as(node.config.pinned_databases), hash_seed, count);
+                let core = core_of(key.placed_as(pinned), hash_seed, count);
                 change.put(&mut batches[core as usize]);
             }
             _ => batches.iter_mut().for_each(|batch| change.put(batch)),
         },
     );
+    let replay = replay.expect(SOUND);
+    let now = match node.replication {
+        Some(_) => Checkpoint::of(&replay).map_or(Instant::default(), |it| it.time),
+        None => node.clock.now(),
+    };
     for (engine, batch) in engines.iter_mut().zip(batches) {
         let left_out = engine.shard_mut().replay_changes(&batch, now);
         let evicted = engine.shard_mut().end_loading(0, now);
         assert_eq!(left_out + evicted, 0, "the logged data does not fit into the memory");
+        engine.shard_mut().end_replay(now);
     }
-    replay.expect(SOUND)
+    replay
+}
+
+/// Has each core log its own changes. Returns the recovery metadata of the replayed ones.
+fn begin_journals(
+    node: &SharedNode,
+    shared: &SharedJournal,
+    replay: &JournalReplay,
+    engines: &mut [Engine],
+) -> Option<RecoveryMetadata> {
+    let now = node.clock.now();
+    let marks = replay.marks.values();
+    let marks = marks.map(|bytes| RecoveryMetadata::read(&mut Reader::new(bytes)).ok());
+    let mut metadata = marks.reduce(|all, next| all?.and(&next?)).flatten();
+    for engine in engines {
+        engine.take_replayed_layout(replay);
+        engine.shard_mut().end_loading(replay.next_version, now);
+        engine.begin_journal(false, replay.layout.due_flushes(now));
+        engine.end_journal_turn(now, |turn| shared.append(&mut JournalLane::default(), turn));
+        engine.shard_mut().reveal_loaded();
+        if node.config.cluster.is_some() {
+            engine.restore(metadata.as_mut(), now);
+        }
+    }
+    metadata
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use ringlane_config::{ListenerKind, ListenerReach};
 use ringlane_core::core_message::{CoreCommand, CoreEvent, CoreMessage};
 use ringlane_core::mesh::{self, MessageLane};
+use ringlane_core::shared_replication::LogStatus;
 use ringlane_core::{Core, CoreGroup, IdlePlan, NodeParts, SharedNode, setup};
 use ringlane_io::{Inboxes, IoEvent, Token};
 use ringlane_scripts::{ScriptSettings, Scripts};
@@ -74,6 +75,7 @@ impl SimNode {
             scripts: Some(scripts),
             other_files: 0,
             pools_memory: true,
+            replicated_log: shape.replicated_log,
         };
         let state = Arc::new(SharedNode::new(config, parts));
         let script_host = setup::script_host(&state, &meshes[0], secret.clone());
@@ -114,6 +116,11 @@ impl SimNode {
     /// Its cores, in no particular order.
     pub fn cores(&self) -> impl Iterator<Item = &Core> {
         self.threads.iter().flat_map(|it| it.group.cores().filter_map(|core| it.group.core(core)))
+    }
+
+    /// Its part in the replicated log, if it runs that.
+    pub fn log_status(&self) -> Option<LogStatus> {
+        self.state.replication.as_ref().map(|it| it.status().clone())
     }
 
     /// A core, on whichever thread it runs.

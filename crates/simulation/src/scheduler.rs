@@ -167,7 +167,15 @@ impl Simulation {
     /// Whether no fault is active, and every node knows that all members are alive and have their data.
     pub fn is_healthy(&self) -> bool {
         let mut controls = self.nodes.iter().flatten().filter_map(|node| node.control.as_ref());
-        !self.has_faults() && controls.all(|control| control.sees_complete(self.member_count))
+        !self.has_faults()
+            && controls.all(|control| control.sees_complete(self.member_count))
+            && (self.shape.replicated_log.is_none() || self.leaders().len() == 1)
+    }
+
+    /// The nodes that serve as the leader of the replicated log. One that is deposed may not know it yet.
+    pub fn leaders(&self) -> Vec<usize> {
+        let status = |at: &usize| self.nodes[*at].as_ref()?.log_status();
+        (0..self.nodes.len()).filter(|at| status(at).is_some_and(|it| it.is_serving)).collect()
     }
 
     /// Whether no node sees a majority of its members alive.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ringlane_cluster::identity::Role;
 use ringlane_config::{ClusterConfig, Config, Fsync, JournalConfig, RedisLimits, SnapshotConfig};
+use ringlane_core::shared_replication::LogLimits;
 
 /// The time after which a cluster gives up on a request.
 pub const OPERATION_TIMEOUT: Duration = Duration::from_millis(800);
@@ -24,6 +25,8 @@ pub struct Shape {
     pub moves_cores: bool,
     /// The chance that a thread with work runs in a given tick. A low one reorders more.
     pub turn_chance: f64,
+    /// The limits of the replicated log, if the cluster runs that.
+    pub replicated_log: Option<LogLimits>,
     /// The settings of every node, apart from its name, role and addresses.
     pub config: Config,
 }
@@ -48,6 +51,7 @@ impl Shape {
             buffer_bytes: 16 << 10,
             moves_cores: false,
             turn_chance: 0.9,
+            replicated_log: None,
             config,
         }
         .with_memory(cores as u64 * (16 << 20))
@@ -66,6 +70,20 @@ impl Shape {
         self.config.journal =
             Some(JournalConfig { fsync: Fsync::Always, ..JournalConfig::new("data".into()) });
         self
+    }
+
+    /// Makes the cluster run the replicated log, with the limits that the server would choose.
+    pub fn with_replicated_log(self) -> Self {
+        Self { replicated_log: Some(LogLimits::of(&self.config)), ..self }
+    }
+
+    /// Like [`Self::with_replicated_log`], but a few requests fill each queue, a short absence needs a
+    /// copy, and a copy has many parts.
+    pub fn with_small_log(self) -> Self {
+        let mut limits =
+            LogLimits { queued_bytes_max: 1000, slice_bytes: 100, ..LogLimits::of(&self.config) };
+        (limits.replica.backlog_bytes_max, limits.replica.uncommitted_bytes_max) = (2000, 2000);
+        Self { replicated_log: Some(limits), ..self }
     }
 
     /// The number of cores of each node.

@@ -23,7 +23,8 @@ pub trait Target {
     fn now(&self) -> Duration;
     /// The nodes that run.
     fn nodes(&self) -> Vec<usize>;
-    fn is_cluster(&self) -> bool;
+    /// Whether a transaction is limited to one hash tag, and subscribers get no common order.
+    fn needs_hash_tags(&self) -> bool;
     fn connect(&mut self, node: usize) -> Option<Self::Socket>;
     fn write(&mut self, socket: &Self::Socket, bytes: &[u8]);
     /// The bytes that have arrived. `None` once the connection has ended.
@@ -35,6 +36,9 @@ pub trait Target {
     fn disturb(&mut self, disturbance: &Disturbance) -> bool;
     /// Waits until all faults have ended and the cluster is whole.
     fn recover(&mut self) -> Result<(), String>;
+
+    /// Reports what the nodes know about the run.
+    fn inspect(&self, _report: &mut Report) {}
 
     /// Whether no node sees a majority of its members alive.
     fn lacks_majority(&self) -> bool {
@@ -92,6 +96,7 @@ impl<'r, T: Target> Player<'r, T> {
             }
             Err(why) => player.report.fail("the cluster does not recover", why),
         }
+        player.target.inspect(player.report);
         for (group, mut history) in std::mem::take(&mut player.histories) {
             player.add_messages(group, &mut history);
             anomalies::check(&history, player.report);
@@ -106,8 +111,8 @@ impl<'r, T: Target> Player<'r, T> {
         let nodes = self.target.nodes();
         for group in BTreeSet::from_iter(publishing) {
             let request = Request::Pipeline(vec!["SUBSCRIBE @news".into()]);
-            // A cluster promises no common order.
-            for number in SUBSCRIBERS.into_iter().take(if nodes.len() == 1 { 2 } else { 1 }) {
+            let count = if self.target.needs_hash_tags() { 1 } else { 2 };
+            for number in SUBSCRIBERS.into_iter().take(count) {
                 let node = nodes[group % nodes.len()];
                 self.enqueue(ClientId { group, number }, node, request.clone());
             }
@@ -171,7 +176,7 @@ impl<'r, T: Target> Player<'r, T> {
             client.connected_at = self.clock;
         }
         if client.socket.is_some() {
-            let prefix = prefix(id.group, self.target.is_cluster());
+            let prefix = prefix(id.group, self.target.needs_hash_tags());
             let exchange = Exchange::new(id.number, client.connected_at, prefix, request);
             self.send(id, exchange);
         }
@@ -275,7 +280,7 @@ impl<'r, T: Target> Player<'r, T> {
     }
 }
 
-/// In a cluster, a group's keys share a hash tag. On one node, they span the cores.
-fn prefix(group: usize, is_cluster: bool) -> String {
-    if is_cluster { format!("{{g{group}}}") } else { format!("g{group}:") }
+/// A group's keys span the cores, unless they need a hash tag.
+fn prefix(group: usize, needs_hash_tags: bool) -> String {
+    if needs_hash_tags { format!("{{g{group}}}") } else { format!("g{group}:") }
 }

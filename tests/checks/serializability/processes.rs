@@ -130,7 +130,7 @@ impl Target for Processes {
         }
     }
 
-    fn is_cluster(&self) -> bool {
+    fn needs_hash_tags(&self) -> bool {
         matches!(self.servers, Servers::Many(_))
     }
 

@@ -16,6 +16,8 @@ use crate::explore::{Case, Check, Random, Report, tracer};
 pub enum Simulated {
     Node,
     Cluster,
+    /// A cluster that runs the replicated log.
+    Log,
 }
 
 #[derive(Debug)]
@@ -44,12 +46,16 @@ impl Check for Simulated {
     }
 
     fn generate(&self, number: u64, random: &mut Random) -> Case<Setup, Step> {
-        let is_cluster = *self == Self::Cluster;
+        let (is_cluster, has_log) = (*self != Self::Node, *self == Self::Log);
         let setup = Setup {
             seed: random.random(),
             nodes: if is_cluster { pick(&[3, 3, 4], random) } else { 1 },
-            routers: usize::from(is_cluster && random.random_bool(0.15)),
-            cores: random.random_range(if is_cluster { 1..=2 } else { 2..=4 }),
+            routers: usize::from(is_cluster && !has_log && random.random_bool(0.15)),
+            cores: random.random_range(if is_cluster {
+                1..=2 + usize::from(has_log)
+            } else {
+                2..=4
+            }),
             quorums: pick(
                 &[[3, 2, 2], [3, 2, 2], [3, 2, 2], [3, 2, 2], [3, 3, 1], [2, 2, 1]],
                 random,
@@ -73,7 +79,7 @@ impl Check for Simulated {
             waves: 4,
             wave_time: if is_cluster { OPERATION_TIMEOUT } else { Duration::from_millis(20) },
             groups_per_wave: if is_cluster { 12 } else { 8 },
-            has_long_values: !is_cluster && number.is_multiple_of(5),
+            has_long_values: *self != Self::Cluster && number.is_multiple_of(5),
             faults: if number.is_multiple_of(4) { Vec::new() } else { faults },
             changes_size: is_cluster,
         };
@@ -87,6 +93,13 @@ impl Check for Simulated {
         if let Some(cluster) = &mut shape.config.cluster {
             let [replicas, write, read] = setup.quorums;
             cluster.replication = ClusterConfig::replication(replicas, write, read).expect("valid");
+        }
+        if *self == Self::Log {
+            shape = if setup.seed.is_multiple_of(2) {
+                shape.with_small_log()
+            } else {
+                shape.with_replicated_log()
+            };
         }
         let shape = if setup.has_disk { shape.with_disk() } else { shape };
         Player::play(Simulation::form(setup.seed, shape, tracer()).unwrap(), steps, report);
@@ -106,12 +119,14 @@ impl Target for Simulation {
         (0..self.nodes.len()).filter(|at| self.nodes[*at].is_some()).collect()
     }
 
-    fn is_cluster(&self) -> bool {
-        self.shape.is_cluster()
+    fn needs_hash_tags(&self) -> bool {
+        self.shape.is_cluster() && self.shape.replicated_log.is_none()
     }
 
     fn connect(&mut self, node: usize) -> Option<OwnedFd> {
-        self.connect_client(node)
+        // Followers forward nothing. While two nodes believe that they lead, both get clients.
+        let leaders = self.leaders();
+        self.connect_client(*leaders.get(node % leaders.len().max(1)).unwrap_or(&node))
     }
 
     fn write(&mut self, socket: &OwnedFd, bytes: &[u8]) {
@@ -135,7 +150,8 @@ impl Target for Simulation {
         match *disturbance {
             Disturbance::Fault { fault, node, length } => {
                 // Without a disk, a node may lose its data only while the others have all of theirs.
-                let keeps_data = self.shape.has_disk() || self.is_cluster() && self.is_healthy();
+                let keeps_data =
+                    self.shape.has_disk() || self.shape.is_cluster() && self.is_healthy();
                 (fault != Fault::Crash || keeps_data) && self.inject(fault, node, length)
             }
             Disturbance::Join => {
@@ -149,8 +165,16 @@ impl Target for Simulation {
     fn recover(&mut self) -> Result<(), String> {
         self.wait_for("the cluster is whole", Simulation::is_healthy)?;
         // A timeout for links, circuit breakers and undecided transactions.
-        self.pass(if self.is_cluster() { 3 * OPERATION_TIMEOUT } else { Duration::from_millis(5) });
+        self.pass(if self.shape.is_cluster() {
+            3 * OPERATION_TIMEOUT
+        } else {
+            Duration::from_millis(5)
+        });
         self.wait_for("the cluster is whole", Simulation::is_healthy)
+    }
+
+    fn inspect(&self, report: &mut Report) {
+        crate::replicas::report_log(self, report);
     }
 
     fn lacks_majority(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Input events and output effects of the cluster manager, a node's membership state machine.
 
+use crate::roster::RosterChange;
 use core::net::SocketAddr;
 use std::sync::Arc;
 
@@ -75,6 +76,8 @@ pub enum ManagerEvent<'b> {
     Flush(Flushed),
     /// An operator requests these write and read quorums; see `ClusterManager::check_quorums`.
     SetQuorums(u8, u8),
+    /// The replicated log wants this term. Repeated while it does.
+    Propose(&'b RosterChange),
     /// This node's weight has changed.
     SetWeight(u32),
     /// This node is to be the first replica of all its keys, until it is restarted or another one is promoted.

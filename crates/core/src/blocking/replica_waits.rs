@@ -201,6 +201,13 @@ pub(crate) fn replica_query(
     others: u8,
     millis: u64,
 ) -> Result<ReplicaQuery, Vec<u8>> {
+    if let Some(cluster) = cx.node.config.cluster.as_ref().filter(|_| cx.node.replication.is_some())
+    {
+        // This reply is itself held until a write quorum has all earlier writes.
+        return Err(encoded(|data| {
+            data.integer(i64::from(cluster.replication.write_quorum()) - 1)
+        }));
+    }
     let copies = cx.node.config.cluster.as_ref().map_or(1, |it| it.replication.replicas());
     let keys = match &mut cx.clients.at(index).session.decoder {
         Decoder::Resp(decoder) if copies > 1 => decoder.written_keys().distinct(),

@@ -55,6 +55,7 @@ impl MemoryNode {
         let script_host = Arc::new(script_host);
         let host = net.host_with(core_count, Duration::ZERO, Arc::default());
         let parts = NodeParts {
+            replicated_log: None,
             host,
             layers: None,
             scripts: Some(scripts),

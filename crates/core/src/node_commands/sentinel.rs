@@ -2,7 +2,8 @@
 //! Sentinel finds another node when its node dies.
 //!
 //! Every node serves every key, so the *master* is only a recommendation: the healthy member that
-//! has run the longest. A node that returns is the youngest, and so causes no second switch.
+//! has run the longest. A node that returns is the youngest, and so causes no second switch. With
+//! the replicated log, the master is the leader.
 
 use ringlane_metrics::stats::RingNodeView;
 use std::net::SocketAddr;
@@ -64,12 +65,17 @@ fn healthy_members(cx: &CoreContext<'_>) -> Vec<Instance> {
     let is_serving = |node: &RingNodeView| match *node.id == *config.node_id {
         true => !cx.node.is_leaving(),
         false => {
-            cx.engine.coordinator().is_some_and(|it| it.is_linked(NodeKey::of(&node.id), node.boot))
+            cx.engine.coordinator().is_none_or(|it| it.is_linked(NodeKey::of(&node.id), node.boot))
         }
     };
     let mut nodes: Vec<_> = view.ring_nodes.iter().collect();
     nodes.retain(|node| alive >= needed && node.health != Health::Dead && is_serving(node));
     nodes.sort_by_key(|node| (node.boot, &node.id));
+    if let Some(leader) = cx.node.replication.as_ref().map(|it| it.status().leader) {
+        let place = nodes.iter().position(|node| Some(NodeKey::of(&node.id)) == leader);
+        let Some(place) = place else { return Vec::new() };
+        nodes.swap(0, place);
+    }
     let instances = nodes.into_iter().filter_map(|node| {
         let clients = view.clients_of(node).filter(|it| it.port > 0)?;
         Some(Instance {

@@ -27,9 +27,14 @@ impl Core {
     #[inline]
     pub(crate) fn handle(&mut self, event: IoEvent<'_>, neighbours: &mut dyn Neighbours) -> bool {
         self.event_count += 1;
-        if let Some(cluster) = &mut self.cluster
-            && LinkTable::own(&event)
-        {
+        if LinkTable::own(&event) {
+            let Some(cluster) = &mut self.cluster else {
+                return self
+                    .replicating
+                    .as_mut()
+                    .map(|it| it.handle(event, &mut self.io))
+                    .is_some();
+            };
             let CoreContext { engine, now, .. } = self.core.context();
             cluster.links.handle(event, &mut self.io, |links, from, body| {
                 engine.frame(from, body, now, links);
@@ -63,7 +68,7 @@ impl Core {
     }
 
     fn accepted(&mut self, socket: OwnedFd, reach: ListenerReach, kind: ListenerKind) {
-        if self.cluster.is_some() && self.node().is_stopping() {
+        if self.node().config.cluster.is_some() && self.node().is_stopping() {
             // The links end with the last connection, so this one's requests could find no replica.
             return self.node().host.close(socket, b"");
         }

@@ -41,6 +41,11 @@ impl Core {
                 cx.node.clock.track_system_clock();
             }
         }
+        if let Some(replicating) = &mut self.replicating {
+            replicating.replicator.iter_mut().for_each(|it| it.on_heartbeat());
+            self.core.statistics().record_links(&replicating.links);
+            self.core.announce_master();
+        }
         if let Some(cluster) = &mut self.cluster {
             let event_loop = self.core.event_loop();
             cluster

@@ -102,6 +102,9 @@ impl Core {
         if self.journal.is_some() {
             self.append_to_journal();
             self.hold_or_release();
+        } else if let Some(it) = &mut self.replicating {
+            it.log.hand_over(&mut self.core.context(), &it.shared);
+            it.log.release(&mut self.sending, &mut self.core.send_context(), &mut self.io);
         }
     }
 
@@ -111,13 +114,16 @@ impl Core {
         if let Some(journal) = &mut self.journal {
             journal.append(&mut self.core.context());
             self.core.end_part(StallCause::Log);
+        } else if let Some(it) = &mut self.replicating {
+            it.log.hand_over(&mut self.core.context(), &it.shared);
         }
     }
 
     /// Requests a wake-up for when held sends or transactions may go on. True if they may now.
     #[inline]
-    pub(super) fn await_journal(&self) -> bool {
+    pub(super) fn await_journal(&mut self) -> bool {
         self.journal.as_ref().is_some_and(|journal| self.can_go_on(journal))
+            || self.replicating.is_some() && self.end_replicating()
     }
 
     #[inline(never)]

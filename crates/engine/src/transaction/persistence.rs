@@ -60,6 +60,11 @@ impl Engine {
         self.transactions.journaling = Some(Box::new(journaling));
     }
 
+    /// Drops the delayed flushes, which another node will execute.
+    pub fn cancel_delayed_flushes(&mut self) {
+        self.transactions.recorded_flushes.clear();
+    }
+
     /// Sets whether writes are refused, and whether transactions wait before they take locks.
     pub fn heed_journal(&mut self, refuses: bool, is_holding: bool) {
         if let Some(journaling) = &mut self.transactions.journaling {

@@ -47,6 +47,10 @@ impl Source {
         }
     }
 
+    pub(super) fn has_sent(&self, subscriber: NodeId, index: u64) -> bool {
+        self.feeds.get(&subscriber).is_some_and(|feed| feed.has_sent(index))
+    }
+
     pub(super) fn remove(&mut self, subscriber: NodeId) {
         self.feeds.remove(&subscriber);
     }

@@ -1,7 +1,8 @@
 //! A node's store and disk, and the effects of its replica on them.
 
 use ringlane_replication::{
-    Body, Change, CopyScope, Effects, Event, Message, NodeId, NotStored, Position, Progress,
+    Body, Change, CopyScope, Effects, Event, Message, NodeId, NotStored, PartOutcome, PartQuery,
+    Position, Progress,
 };
 
 use crate::history::History;
@@ -119,6 +120,7 @@ impl Effects for Surroundings<'_> {
                 self.host.store.clear();
                 None
             }
+            Change::Remove(keys) => Some(self.host.store.remove(keys)),
             Change::Executed(records) => {
                 self.record_entry(records, progress.data.expect("a leader has data"));
                 Some(records.to_vec())
@@ -144,8 +146,9 @@ impl Effects for Surroundings<'_> {
         store::add_keys(records, keys)
     }
 
-    fn read_part(&mut self, keys: Option<&[u8]>, cursor: u64, part: &mut Vec<u8>) -> Option<u64> {
-        self.host.store.read_part(keys, cursor, part)
+    fn read_part(&mut self, query: PartQuery<'_>, part: &mut Vec<u8>) -> PartOutcome {
+        let next = self.host.store.read_part(query.keys, query.cursor, part);
+        next.map_or(PartOutcome::Last, PartOutcome::More)
     }
 
     fn report(&mut self, event: Event) {

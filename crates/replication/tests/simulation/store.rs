@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use ringlane_journal::{JournalRecord, JournalRecords};
+use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
 use ringlane_shard::{Eviction, Shard, ShardConfig};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::{HashSecret, core_of};
@@ -135,6 +135,16 @@ impl Store {
         }
         self.shards.iter_mut().for_each(|shard| shard.take_journal_records(|_, _| ()));
         left_out
+    }
+
+    /// Removes keys, and returns the records of that.
+    pub fn remove(&mut self, keys: &[u8]) -> Vec<u8> {
+        let mut records = Vec::new();
+        for name in Reader::new(keys).longs() {
+            JournalRecord::Key(name.unwrap().into(), KeyState::Gone(None)).put(&mut records);
+        }
+        self.apply(decoded(&records));
+        records
     }
 
     pub fn clear(&mut self) {

@@ -16,7 +16,7 @@ use arrayvec::ArrayVec;
 use ringlane_types::Budget;
 use ringlane_types::hash::mix;
 use ringlane_types::request::ItemRef;
-use ringlane_types::time::Instant;
+use ringlane_types::time::{Deadline, Instant};
 
 /// Keys in a sample.
 const SAMPLE_KEYS: usize = 16;
@@ -34,7 +34,12 @@ impl Allocator {
 
     /// Whether the policy allows evicting this live item.
     pub(crate) fn may_evict(&self, head: &Head, items: &Items) -> bool {
-        self.evicts_any_key || self.eviction.is_volatile() && !items.deadline_of(head).is_never()
+        self.evicts_any_key || self.may_evict_with(items.deadline_of(head))
+    }
+
+    /// Whether the policy allows evicting an item with this deadline.
+    pub(crate) fn may_evict_with(&self, deadline: Deadline) -> bool {
+        self.evicts_any_key || self.eviction.is_volatile() && !deadline.is_never()
     }
 
     /// Evicts one key with a TTL. Returns false if none can be evicted.

@@ -381,7 +381,12 @@ pub(crate) fn put_state(
     out: &mut Vec<u8>,
 ) {
     let pending = Pending { hash, now, before: None, keeps_elements: false, is_write: false };
-    put_outcome(key, versions.record(key.bytes, hash, now, items), &pending, out, items);
+    let record = versions.record(key.bytes, hash, now, items);
+    match record.as_ref().and_then(|it| long_string(key, hash, it)) {
+        // A later delta may postpone its deadline.
+        Some(string) => LongStrings::default().put(string, None, false, out),
+        None => put_outcome(key, record, &pending, out, items),
+    }
 }
 
 /// Returns a call that repeats the effect of `call`, given its `reply`, on any replica; `None` if

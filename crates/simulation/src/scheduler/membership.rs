@@ -48,6 +48,11 @@ impl Simulation {
         true
     }
 
+    /// Asks for a node to be the first replica of its keys, as `ringlane cluster promote` does.
+    pub fn promote(&mut self, at: usize) {
+        self.manage(at, ManagerEvent::Promote);
+    }
+
     /// The newest epoch of the roster that any node knows; 0 without a cluster.
     pub fn epoch(&self) -> u64 {
         let controls = self.nodes.iter().flatten().filter_map(|node| node.control.as_ref());

@@ -1,0 +1,332 @@
+//! Chooses the terms of the replicated log that a node proposes to the roster: the first one,
+//! failovers, handovers and changes of the members.
+//!
+//! A proposal names the roster that it was derived from, and is void under any other. Safety needs
+//! only that, and that `former` names the last settled members. All else here is about progress.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::identity::{Boot, NodeKey};
+use crate::manager_notice::ManagerNotice;
+use crate::quorum::Replication;
+use crate::roster::{GroupTerm, MemberData, Roster, RosterChange, RosterMember};
+use crate::view::View;
+use ringlane_replication::{Members, NodeId, Replica, Term};
+use ringlane_types::key::{Database, Databases, Key};
+use ringlane_types::time::Instant;
+
+/// How long the first candidate waits for a lost leader, and each further one for those before it.
+const FAILOVER_DELAY: Duration = Duration::from_millis(100);
+/// How long a leader that has left the roster may go on, to pass its log to the other members.
+const DEPARTURE_DELAY: Duration = Duration::from_secs(2);
+/// A restarted cluster numbers its terms from the time, so that they follow all earlier ones.
+const TERMS_PER_MILLISECOND: u64 = 1 << 10;
+
+/// One node's knowledge of the other nodes, from which it chooses terms.
+#[derive(Debug)]
+pub struct Succession {
+    me: NodeId,
+    boot: Boot,
+    replication: Replication,
+    view: Option<Arc<View>>,
+    /// The boots that gossip reports alive, and those to which the log has a link.
+    alive: BTreeMap<NodeId, Boot>,
+    linked: BTreeMap<NodeId, Boot>,
+    /// The nodes that fail their health checks.
+    excluded: BTreeSet<NodeId>,
+    /// The nodes of the term that an operator has declared lost.
+    forgotten: BTreeSet<NodeId>,
+    is_leaving: bool,
+    current: TermFacts,
+}
+
+/// What this node has observed in the roster's current term.
+#[derive(Debug, Default)]
+struct TermFacts {
+    /// A node that has never reached the leader leaves the verdict to gossip. Otherwise two nodes
+    /// without a link between them would depose each other for ever.
+    has_reached_leader: bool,
+    /// When this node proposes to lead.
+    takeover_at: Option<Instant>,
+    /// The leader that this node's replica has asked for.
+    requested_leader: Option<NodeId>,
+}
+
+/// What a node knows of its own replica.
+#[derive(Clone, Copy, Debug)]
+pub struct OwnState<'s> {
+    /// The replica.
+    pub replica: &'s Replica,
+    /// The nodes that may hold entries of earlier processes, by this node's stored data.
+    pub holders: &'s [NodeId],
+    /// Whether the cores may be executing requests.
+    pub is_executing: bool,
+}
+
+impl Succession {
+    /// The state of a node that has no roster yet.
+    pub fn new(me: NodeKey, boot: Boot, replication: Replication) -> Self {
+        let (alive, linked, excluded, forgotten, current) = Default::default();
+        let (me, view, is_leaving) = (me.into(), None, false);
+        Self {
+            me,
+            boot,
+            replication,
+            view,
+            alive,
+            linked,
+            excluded,
+            forgotten,
+            is_leaving,
+            current,
+        }
+    }
+
+    /// The roster in effect.
+    pub fn roster(&self) -> Option<&Arc<Roster>> {
+        self.view.as_ref().map(|view| view.roster())
+    }
+
+    /// The roster's term.
+    pub fn term(&self) -> Option<&Term> {
+        self.roster()?.term().map(|it| &it.term)
+    }
+
+    /// Whether the roster lists this process.
+    pub fn is_admitted(&self) -> bool {
+        self.roster().is_some_and(|roster| roster.has(self.me.into(), self.boot))
+    }
+
+    /// When [`Self::propose`] may have a new proposal without any event.
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.current.takeover_at
+    }
+
+    /// Handles a notice of the cluster manager.
+    pub fn on_notice(&mut self, notice: &ManagerNotice) {
+        match *notice {
+            ManagerNotice::ViewChanged(ref view) => {
+                let before = self.term().map(|term| term.number);
+                self.view = Some(view.clone());
+                if self.term().map(|term| term.number) != before {
+                    self.current = TermFacts::default();
+                }
+            }
+            ManagerNotice::Liveness { node, boot, alive: true } => {
+                self.alive.insert(node.into(), boot);
+                self.forgotten.remove(&node.into());
+            }
+            ManagerNotice::Liveness { node, alive: false, .. } => {
+                self.alive.remove(&node.into());
+            }
+            ManagerNotice::Excluded { node, is_excluded: true } => {
+                self.excluded.insert(node.into());
+            }
+            ManagerNotice::Excluded { node, .. } => _ = self.excluded.remove(&node.into()),
+            ManagerNotice::Forgotten(it) if !self.alive.contains_key(&it.node.into()) => {
+                self.forgotten.insert(it.node.into());
+            }
+            ManagerNotice::Leaving { .. } => self.is_leaving = true,
+            ManagerNotice::Restarted { boot, .. } => {
+                *self = Self::new(self.me.into(), boot, self.replication);
+            }
+            _ => {}
+        }
+        let nodes = self.term().map(Term::nodes).unwrap_or_default();
+        self.forgotten.retain(|node| nodes.contains(node));
+    }
+
+    /// Records a new link to this `boot` of a node, or with `None` the loss of the link.
+    pub fn on_link(&mut self, node: NodeId, boot: Option<Boot>) {
+        match boot {
+            Some(boot) => self.linked.insert(node, boot),
+            None => self.linked.remove(&node),
+        };
+    }
+
+    /// Records that the term with this `number` needs to be followed by one of `leader`.
+    pub fn request_leader(&mut self, number: u64, leader: NodeId) {
+        if self.term().is_some_and(|term| term.number == number) {
+            self.current.requested_leader = Some(leader);
+        }
+    }
+
+    /// The member to which this leader should hand over, because it is stopping, the ring has moved
+    /// the keys away from it, or that member has been promoted.
+    pub fn successor(&self, replica: &Replica) -> Option<NodeId> {
+        let (roster, wanted) = (self.roster()?, self.wanted_members());
+        let rank = |node: NodeId| roster.member(node.into()).map(|member| member.rank);
+        let must_go = self.is_leaving || !wanted.contains(&self.me);
+        wanted.into_iter().find(|&node| {
+            node != self.me
+                && self.is_current(node, replica)
+                && (must_go || rank(node) > rank(self.me))
+        })
+    }
+
+    /// Whether the log is where the ring places it, as far as this node is concerned.
+    pub fn is_settled(&self, replica: &Replica) -> bool {
+        let Some((roster, term)) = self.roster().zip(self.term()) else { return true };
+        let members = term.members.nodes();
+        let has_entered = replica.progress().data.is_some_and(|it| it.term == term.number);
+        term.former.is_none()
+            && roster.member(term.leader.into()).is_some()
+            && self.wanted_members().iter().all(|node| members.contains(node))
+            && (has_entered || !members.contains(&self.me))
+    }
+
+    /// The change that this node wants now, if any. The caller repeats this until it returns none.
+    pub fn propose(&mut self, own: OwnState<'_>, now: Instant) -> Option<RosterChange> {
+        let roster = self.roster().filter(|_| self.is_admitted())?.clone();
+        let term = match roster.term() {
+            None => self.first_term(&roster, own, now),
+            // The stored data is from a later term, because a clock has been set back.
+            Some(it) if own.replica.promised() > it.term.number => {
+                let next = self.led_by(it.term.leader, &it.term);
+                Some(Term { number: own.replica.promised() + 1, ..next })
+            }
+            Some(it) if it.term.leader == self.me => self.as_leader(&it.term, own),
+            Some(it) => self.as_follower(&roster, it, now),
+        }?;
+        let term = GroupTerm { leader_boot: self.reachable_boot(term.leader)?, term };
+        Some(RosterChange::Term { parent: roster.digest(), term })
+    }
+
+    /// The term with which a roster begins. After a full restart, nobody knows the last members for
+    /// certain, so it fences every node that may have been one.
+    fn first_term(&mut self, roster: &Roster, own: OwnState<'_>, now: Instant) -> Option<Term> {
+        let wanted = self.wanted_members();
+        let members = self.members_of(wanted.clone())?;
+        let has_data = |it: &&RosterMember| matches!(it.data, MemberData::Restored(_));
+        let restored = Vec::from_iter(roster.members().iter().filter(has_data).map(node_of));
+        let candidates = if restored.is_empty() { wanted } else { restored };
+        let place = candidates.iter().position(|node| *node == self.me)?;
+        self.has_waited(FAILOVER_DELAY * place as u32, now).then_some(())?;
+
+        let holders = roster.members().iter().map(node_of).chain(own.holders.iter().copied());
+        let holders = Vec::from_iter(BTreeSet::from_iter(holders));
+        let least = self.replication.with_quorums(0, 0);
+        let former =
+            Members::superset(holders, least.write_quorum().into(), least.read_quorum().into())?;
+        let number = own.replica.promised().max(now.as_millis() * TERMS_PER_MILLISECOND);
+        let (leader, former, forgotten) = (self.me, Some(former), Vec::new());
+        Some(self.led_by(leader, &Term { number, leader, members, former, forgotten }))
+    }
+
+    fn as_leader(&self, term: &Term, own: OwnState<'_>) -> Option<Term> {
+        let is_established = own.replica.is_established();
+        if let Some(leader) = self.current.requested_leader {
+            let leader = if self.reachable_boot(leader).is_some() { leader } else { self.me };
+            Some(self.led_by(leader, term))
+        } else if is_established && term.former.is_some() {
+            Some(Term { former: None, ..term.clone() })
+        } else if let Some(successor) = self.successor(own.replica).filter(|_| is_established) {
+            (!own.is_executing).then(|| self.led_by(successor, term))
+        } else {
+            let next = self.next_term(self.me, self.next_members(term, own.replica)?, term);
+            let has_forgotten = !is_established && next.forgotten != term.forgotten;
+            (next.members != term.members || has_forgotten).then_some(next)
+        }
+    }
+
+    /// The members one step closer to those of the ring. A member that has the log goes only while all
+    /// others have it too, and one that has left the roster only for a replacement.
+    fn next_members(&self, term: &Term, replica: &Replica) -> Option<Members> {
+        let (wanted, mut nodes) = (self.wanted_members(), term.members.nodes().to_vec());
+        let is_reachable = |node: &NodeId| self.reachable_boot(*node).is_some();
+        let is_calm = term.former.is_none() && nodes.iter().all(|it| self.is_current(*it, replica));
+        let surplus = nodes.iter().position(|node| {
+            *node != self.me && !wanted.contains(node) && (is_calm || !is_reachable(node))
+        });
+        let missing = wanted.iter().find(|node| !nodes.contains(node) && is_reachable(node));
+        match (missing, surplus) {
+            (Some(node), _) if nodes.len() < self.replication.replicas().into() => {
+                nodes.push(*node)
+            }
+            (Some(node), Some(place)) => nodes[place] = *node,
+            _ => {}
+        }
+        self.members_of(nodes)
+    }
+
+    fn as_follower(&mut self, roster: &Roster, current: &GroupTerm, now: Instant) -> Option<Term> {
+        let &GroupTerm { ref term, leader_boot } = current;
+        let is_reachable = self.reachable_boot(term.leader) == Some(leader_boot);
+        self.current.has_reached_leader |= is_reachable;
+        let is_dead = self.alive.get(&term.leader) != Some(&leader_boot);
+        let is_lost = !is_reachable && (is_dead || self.current.has_reached_leader);
+        let has_left = !roster.has(term.leader.into(), leader_boot);
+
+        // A node that is cut off would depose a healthy leader on its return.
+        let is_present = |it: &&RosterMember| self.reachable_boot(node_of(it)) == Some(it.boot);
+        let mut present = Vec::from_iter(roster.members().iter().filter(is_present).map(node_of));
+        if !(is_lost || has_left) || 2 * present.len() <= roster.members().len() {
+            self.current.takeover_at = None;
+            return None;
+        }
+        present.sort_by_key(|node| !term.members.nodes().contains(node));
+        let place = present.iter().position(|node| *node == self.me)?;
+        let first = if is_lost { FAILOVER_DELAY } else { DEPARTURE_DELAY };
+        let is_due = self.has_waited(first + FAILOVER_DELAY * place as u32, now);
+        is_due.then(|| self.led_by(self.me, term))
+    }
+
+    fn has_waited(&mut self, delay: Duration, now: Instant) -> bool {
+        let at = self.current.takeover_at.get_or_insert(now.after(delay));
+        *at = now.after(delay).min(*at);
+        *at <= now
+    }
+
+    /// The next term under `leader`. If that is no member, it replaces the least useful one.
+    fn led_by(&self, leader: NodeId, term: &Term) -> Term {
+        let (wanted, mut nodes) = (self.wanted_members(), term.members.nodes().to_vec());
+        if !nodes.contains(&leader) {
+            nodes.sort_by_key(|node| (self.reachable_boot(*node).is_some(), wanted.contains(node)));
+            nodes[0] = leader;
+        }
+        let members = Members::new(nodes, term.members.write_quorum(), term.members.read_quorum());
+        self.next_term(leader, members.expect("their number is the same"), term)
+    }
+
+    fn next_term(&self, leader: NodeId, members: Members, term: &Term) -> Term {
+        let replaced = (members != term.members).then(|| term.members.clone());
+        let (former, nodes) = (term.former.clone().or(replaced), term.nodes());
+        let is_forgotten = |node: &NodeId| {
+            (self.forgotten.contains(node) || term.forgotten.contains(node))
+                && self.roster().is_some_and(|roster| roster.member((*node).into()).is_none())
+        };
+        let forgotten = nodes.into_iter().filter(is_forgotten).collect();
+        Term { number: term.number + 1, leader, members, former, forgotten }
+    }
+
+    /// The nodes on which the ring places the group, the preferred one first.
+    fn wanted_members(&self) -> Vec<NodeId> {
+        let Some(view) = &self.view else { return Vec::new() };
+        let key = Key { database: Database::FIRST, bytes: b"" };
+        let replicas = view.ring().replicas(view.ring().point_of(key.placed_as(Databases::ALL)));
+        replicas.iter().map(|node| node_of(view.member(*node))).collect()
+    }
+
+    /// `nodes` with the agreed quorums; `None` if they are too few.
+    fn members_of(&self, nodes: Vec<NodeId>) -> Option<Members> {
+        let agreed = self.replication.as_agreed(self.roster()?.quorums);
+        Members::new(nodes, agreed.write_quorum().into(), agreed.read_quorum().into())
+    }
+
+    fn reachable_boot(&self, node: NodeId) -> Option<Boot> {
+        match self.linked.get(&node) {
+            _ if node == self.me => Some(self.boot),
+            boot => boot.copied().filter(|_| !self.excluded.contains(&node)),
+        }
+    }
+
+    fn is_current(&self, node: NodeId, replica: &Replica) -> bool {
+        self.reachable_boot(node).is_some() && replica.is_followed_by(node)
+    }
+}
+
+fn node_of(member: &RosterMember) -> NodeId {
+    member.key.into()
+}

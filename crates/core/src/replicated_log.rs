@@ -1,0 +1,28 @@
+//! Runs the replicated log on a node: the leader executes as a standalone node does, and the followers
+//! apply its write-ahead log records. All keys form one group.
+//!
+//! ```text
+//! leader     LogCore --changes--> Batch --entry--> Replica --> Stream
+//!               ^--------commit-- Service <--------'              |
+//! follower   LogCore <--records-- Store <--------- Replica <-- Stream
+//! ```
+//!
+//! Each core has a [`LogCore`]. The first core also runs the [`Replicator`], which owns the other parts.
+//! `docs/internals/replicated-log.md` states the protocol, and what is missing for a release.
+
+mod batch;
+mod checkpoint;
+mod copies;
+mod cores;
+mod group_state;
+mod log_core;
+mod replicator;
+mod service;
+mod store;
+mod stream;
+mod surroundings;
+
+pub use checkpoint::Checkpoint;
+pub(crate) use cores::Cores;
+pub(crate) use log_core::LogCore;
+pub(crate) use replicator::Replicator;

@@ -1,0 +1,153 @@
+//! Merges the changes of a leader's cores into entries, each of which ends outside all transactions.
+
+use super::group_state::put_header;
+use ringlane_journal::{FlushCounts, JournalLayout, JournalRecord, JournalRecords};
+use ringlane_types::key::Databases;
+use ringlane_types::time::Instant;
+
+/// Capacity that stays after a long entry.
+pub(super) const KEPT_BYTES: usize = 1 << 20;
+/// After this many reports without an end of all transactions, no new ones begin.
+const OVERLAPPING_REPORTS_MAX: u32 = 32;
+
+/// A core's turn whose replies wait for a commit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Turn {
+    pub(super) core: u32,
+    pub(super) number: u64,
+}
+
+/// The changes and turns that are in no entry yet.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    records: Vec<u8>,
+    turns: Vec<Turn>,
+    /// The last point at which no transaction was partly reported.
+    whole: Point,
+    open: i32,
+    reports_since_whole: u32,
+    /// The latest time of each core, and their minimum before the first of the records.
+    core_times: Vec<Instant>,
+    time: Instant,
+    next_version: u64,
+    flushes: FlushCounts,
+    layout: JournalLayout,
+    library_edition: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Point {
+    bytes: usize,
+    turns: usize,
+    time: Instant,
+}
+
+impl Batch {
+    /// The batch of a leader whose log has this `layout`.
+    pub(super) fn new(cores: u32, layout: JournalLayout) -> Self {
+        Self { core_times: vec![Instant::default(); cores as usize], layout, ..Self::default() }
+    }
+
+    /// Bytes of all records.
+    pub(super) fn len(&self) -> usize {
+        self.records.len()
+    }
+
+    /// The records of the next entry.
+    pub(super) fn whole_records(&self) -> &[u8] {
+        &self.records[..self.whole.bytes]
+    }
+
+    /// Whether replies wait for the next entry.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.whole.turns > 0
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        self.open == 0
+    }
+
+    /// Whether overlapping transactions keep the entry from ending.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.reports_since_whole > OVERLAPPING_REPORTS_MAX
+    }
+
+    /// Adds a core's records in a form that a node with any number of cores can apply.
+    pub(super) fn add_changes(&mut self, core: u32, bytes: &[u8], next_version: u64, opened: i32) {
+        for (record, encoded) in JournalRecords::new(bytes).with_encoding() {
+            match record.expect("a core has written it") {
+                JournalRecord::Key(key, _) => {
+                    if !self.flushes.is_pending(core as usize, key.database) {
+                        self.records.extend_from_slice(encoded);
+                    }
+                }
+                JournalRecord::Flush(databases, _) => {
+                    let first = self.flushes.count(core as usize, databases);
+                    if first != Databases::NONE {
+                        JournalRecord::Flush(first, None).put(&mut self.records);
+                    }
+                }
+                // The first core is the last to swap databases, and has the delayed flushes.
+                JournalRecord::Layout(layout) if core == 0 && layout != self.layout => {
+                    self.layout = layout;
+                    self.records.extend_from_slice(encoded);
+                }
+                JournalRecord::Libraries { edition, dump } if edition >= self.library_edition => {
+                    self.library_edition = edition;
+                    JournalRecord::Libraries { edition: 0, dump }.put(&mut self.records);
+                }
+                JournalRecord::Layout(_)
+                | JournalRecord::Libraries { .. }
+                | JournalRecord::Mark(_) => {}
+                JournalRecord::Turn { .. } | JournalRecord::Clear => {
+                    unreachable!("a standalone shard logs neither")
+                }
+            }
+        }
+        self.next_version = self.next_version.max(next_version);
+        self.open += opened;
+        assert!(self.open >= 0, "a transaction is reported before it goes on to another core");
+        self.end_report();
+    }
+
+    pub(super) fn add_turn(&mut self, turn: Turn) {
+        self.turns.push(turn);
+        self.end_report();
+    }
+
+    pub(super) fn set_time(&mut self, core: u32, time: Instant) {
+        self.core_times[core as usize] = time;
+        if self.is_whole() {
+            self.whole.time = *self.core_times.iter().min().expect("a node has a core");
+        }
+        if self.records.is_empty() {
+            self.time = self.whole.time;
+        }
+    }
+
+    fn end_report(&mut self) {
+        self.reports_since_whole = self.reports_since_whole.saturating_add(1);
+        if self.is_whole() {
+            (self.whole.bytes, self.whole.turns) = (self.records.len(), self.turns.len());
+            self.reports_since_whole = 0;
+        }
+    }
+
+    /// Moves the whole records to `entry`, which stays empty without any. Returns their turns.
+    pub(super) fn cut(&mut self, entry: &mut Vec<u8>) -> std::vec::Drain<'_, Turn> {
+        let Point { bytes, turns, time } = self.whole;
+        if bytes > 0 {
+            put_header(self.next_version, self.time, entry);
+            entry.extend_from_slice(self.whole_records());
+            self.records.drain(..bytes);
+            self.records.shrink_to(KEPT_BYTES);
+        }
+        (self.time, self.whole) = (time, Point { bytes: 0, turns: 0, time });
+        self.turns.drain(..turns)
+    }
+
+    /// Drops the records and turns, of which no entry will be made.
+    pub(super) fn discard(&mut self) {
+        (self.records, self.turns, self.whole) = Default::default();
+    }
+}

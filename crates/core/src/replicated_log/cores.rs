@@ -1,0 +1,45 @@
+//! Sends orders and reports between the cores and the replicator, and wakes their receivers.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use crate::mesh::Mesh;
+use crate::shared_replication::{Order, REPLICATOR_CORE, Report, SharedReplication};
+
+/// The cores of the node, as one of them reaches the others.
+pub(crate) struct Cores<'c> {
+    pub(crate) shared: &'c SharedReplication,
+    pub(crate) mesh: &'c mut Mesh,
+}
+
+impl Cores<'_> {
+    pub(super) fn count(&self) -> u32 {
+        self.shared.orders.len() as u32
+    }
+
+    pub(super) fn order(&mut self, core: u32, order: Order) {
+        self.shared.orders[core as usize].send(order);
+        self.mesh.notify(core);
+    }
+
+    pub(super) fn order_all(&mut self, order: &Order) {
+        (0..self.count()).for_each(|core| self.order(core, order.clone()));
+    }
+
+    pub(super) fn report(&mut self, from: u32, report: Report) {
+        self.shared.reports.send((from, report));
+        self.mesh.notify(REPLICATOR_CORE);
+    }
+
+    pub(super) fn wake_all(&mut self) {
+        (0..self.count()).for_each(|core| self.mesh.notify(core));
+    }
+
+    /// Acquires or releases the caller's hold on new transactions; `is_holding` tracks its state.
+    pub(super) fn hold(&mut self, is_holding: &mut bool, wants: bool) {
+        match (std::mem::replace(is_holding, wants), wants) {
+            (false, true) => _ = self.shared.holders.fetch_add(1, SeqCst),
+            (true, false) if self.shared.holders.fetch_sub(1, SeqCst) == 1 => self.wake_all(),
+            _ => {}
+        }
+    }
+}

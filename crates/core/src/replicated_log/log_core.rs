@@ -1,0 +1,256 @@
+//! A core's side of the replicated log. On the leader it reports its changes and holds its replies until
+//! they are committed. On a follower it refuses requests and applies records.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::mpsc::Receiver;
+use std::time::Duration;
+
+use super::copies::read_on_core;
+use super::cores::Cores;
+use crate::context::CoreContext;
+use crate::sending::{SendContext, Sending};
+use crate::shared_replication::{Order, PartRequest, Report, SharedReplication};
+use ringlane_engine::Engine;
+use ringlane_io::IoQueue;
+use ringlane_journal::{JournalLayout, JournalRecord, JournalReplay};
+use ringlane_types::key::Databases;
+use ringlane_types::time::Instant;
+
+/// A leader's core reports its time at most this often.
+const TIME_EVERY: Duration = Duration::from_millis(50);
+
+/// How far a core is on its way from leading to following.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    Leading,
+    /// Requests that were admitted have yet to end.
+    Closing,
+    Closed,
+    /// Transactions that have their locks have yet to end. Other writes are refused.
+    Sealing,
+    Sealed,
+    Following,
+}
+
+/// One core's end of the replicated log.
+pub(crate) struct LogCore {
+    core: u32,
+    role: Role,
+    orders: Receiver<Order>,
+    /// The number of the current turn, and of the last that is committed.
+    turn: u64,
+    committed: u64,
+    has_changes: bool,
+    /// The latest time at which this core has executed, or reported that it will.
+    time: Instant,
+    paused_until: Instant,
+    /// The parts of copies that wait until no transaction has changed a key here.
+    parts: VecDeque<PartRequest>,
+    is_holding: bool,
+}
+
+impl LogCore {
+    /// Makes an engine that of a follower.
+    pub(crate) fn new(engine: &mut Engine, shared: &SharedReplication) -> Self {
+        let core = engine.config().core;
+        engine.set_follower(true);
+        // Another replica may still have a key that this one has evicted, so misses are logged too.
+        engine.begin_journal(true, Databases::NONE);
+        let log_core = Self {
+            core,
+            role: Role::Following,
+            orders: shared.orders[core as usize].take_receiver(),
+            turn: 1,
+            committed: 0,
+            has_changes: false,
+            time: Instant::default(),
+            paused_until: Instant::default(),
+            parts: VecDeque::new(),
+            is_holding: false,
+        };
+        log_core.instruct(engine, shared);
+        log_core
+    }
+
+    /// Returns the time until which clients have to pause, if the log is full.
+    pub(crate) fn begin_turn(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        shared: &SharedReplication,
+    ) -> Option<Instant> {
+        self.instruct(cx.engine, shared);
+        (self.role == Role::Leading && shared.pauses_clients()).then(|| {
+            self.paused_until = cx.now.after(Duration::from_millis(1));
+            self.paused_until
+        })
+    }
+
+    fn instruct(&self, engine: &mut Engine, shared: &SharedReplication) {
+        engine.heed_journal(self.role >= Role::Sealing, shared.holders.load(SeqCst) > 0);
+        if self.role >= Role::Sealed {
+            let time = Instant::from_millis(shared.log_millis.load(SeqCst)).max(self.time);
+            engine.shard_mut().hold_expiry(Some(time));
+        }
+    }
+
+    /// Carries out the replicator's orders. True if some are left for the next turn.
+    pub(crate) fn obey(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        sending: &mut Sending,
+        cores: &mut Cores<'_>,
+    ) -> bool {
+        let mut applied_bytes = 0;
+        while applied_bytes < cores.shared.limits.slice_bytes {
+            let Ok(order) = self.orders.try_recv() else { return false };
+            match order {
+                Order::Prepare { layout, next_version } => {
+                    self.prepare(*layout, next_version, cx, cores);
+                }
+                Order::Open => cx.engine.set_follower(false),
+                Order::Commit(turn) => self.committed = self.committed.max(turn),
+                Order::Close => {
+                    cx.engine.set_follower(true);
+                    self.role = Role::Closing;
+                }
+                Order::Seal => {
+                    self.role = Role::Sealing;
+                    self.instruct(cx.engine, cores.shared);
+                }
+                Order::Abort => self.abort(cx, sending),
+                Order::Follow { are_confirmed } => self.follow(are_confirmed, cx, sending),
+                Order::Apply { records, is_copying } => {
+                    assert_eq!(self.role, Role::Following, "a leader applies no records");
+                    applied_bytes += records.len();
+                    self.instruct(cx.engine, cores.shared);
+                    let shard = cx.engine.shard_mut();
+                    let time = shard.expiry_time(cx.now);
+                    let is_stored = shard.apply_replicated(&records, is_copying, time);
+                    cores.report(self.core, Report::Applied { is_stored });
+                }
+                Order::ReadPart(request) => self.parts.push_back(request),
+            }
+        }
+        true
+    }
+
+    fn prepare(
+        &mut self,
+        layout: JournalLayout,
+        next_version: u64,
+        cx: &mut CoreContext<'_>,
+        cores: &mut Cores<'_>,
+    ) {
+        assert_eq!(mem::replace(&mut self.role, Role::Leading), Role::Following);
+        cx.engine.take_replayed_layout(&JournalReplay { layout, ..JournalReplay::default() });
+        cx.engine.begin_journal(true, Databases::NONE);
+        cx.engine.shard_mut().raise_versions(next_version, cx.now);
+        cx.engine.shard_mut().hold_expiry(None);
+        self.instruct(cx.engine, cores.shared);
+        cores.report(self.core, Report::Done);
+        cores.report(self.core, Report::Time(cx.now));
+    }
+
+    fn abort(&self, cx: &mut CoreContext<'_>, sending: &mut Sending) {
+        sending.give_up(self.committed, cx);
+        cx.clients.abort_where(|_| true);
+    }
+
+    /// Closes all connections: subscribers, blocked clients and tracking clients would wait in vain.
+    fn follow(&mut self, are_confirmed: bool, cx: &mut CoreContext<'_>, sending: &mut Sending) {
+        assert_eq!(mem::replace(&mut self.role, Role::Following), Role::Sealed);
+        if are_confirmed {
+            cx.clients
+                .abort_where(|it| !it.session.pipeline.is_empty() || it.session.has_transaction());
+            cx.clients.close_all(false, |_| false);
+        } else {
+            self.abort(cx, sending);
+        }
+        (self.committed, self.turn) = (self.turn, self.turn + 1);
+    }
+
+    /// Reports the changes so far. This must precede any output to clients or other cores.
+    pub(crate) fn hand_over(&mut self, cx: &mut CoreContext<'_>, shared: &SharedReplication) {
+        cx.engine.end_journal_turn(cx.now, |turn| {
+            if self.role == Role::Following {
+                return;
+            }
+            let mut records = turn.records.to_vec();
+            turn.layout.into_iter().for_each(|it| JournalRecord::Layout(*it).put(&mut records));
+            shared.queued_bytes.fetch_add(records.len() as u64, SeqCst);
+            let (next_version, opened) = (turn.next_version, turn.opened);
+            shared.reports.send((self.core, Report::Changes { records, next_version, opened }));
+            self.has_changes = true;
+        });
+    }
+
+    /// Sends the committed replies, and makes those of this turn wait.
+    pub(crate) fn release(
+        &self,
+        sending: &mut Sending,
+        cx: &mut SendContext<'_>,
+        io: &mut IoQueue,
+    ) {
+        sending.release(
+            self.committed,
+            (self.role != Role::Following).then_some(self.turn),
+            cx,
+            io,
+        );
+    }
+
+    /// Asks for the commit of this turn, after its sends. True if the core needs another turn at once.
+    pub(crate) fn end_turn(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        sending: &Sending,
+        cores: &mut Cores<'_>,
+    ) -> bool {
+        self.hand_over(cx, cores.shared);
+        let time = cx.engine.shard().expiry_time(cx.now);
+        if self.role == Role::Leading && time >= self.time.after(TIME_EVERY) {
+            self.time = time;
+            cores.shared.reports.send((self.core, Report::Time(time)));
+        }
+        self.read_parts(cx.engine, time, cores);
+        if mem::take(&mut self.has_changes) || sending.last_awaited() == Some(self.turn) {
+            cores.report(self.core, Report::EndOfTurn(self.turn));
+            self.turn += 1;
+        }
+        if matches!(self.role, Role::Closing | Role::Sealing) {
+            self.end_step_if_quiet(cx, cores);
+        }
+        sending.awaited().is_some_and(|turn| turn <= self.committed)
+            || cx.now < self.paused_until && !cores.shared.pauses_clients()
+            || !cx.engine.shard().admits_transactions() && cores.shared.holders.load(SeqCst) == 0
+    }
+
+    fn end_step_if_quiet(&mut self, cx: &mut CoreContext<'_>, cores: &mut Cores<'_>) {
+        if cx.engine.has_transactions() || cx.engine.has_pipelined_writes() {
+            return;
+        } else if self.role == Role::Closing {
+            self.role = Role::Closed;
+        } else {
+            (self.role, self.time) = (Role::Sealed, cx.now);
+            cx.engine.cancel_delayed_flushes();
+            self.instruct(cx.engine, cores.shared);
+        }
+        cores.report(self.core, Report::Done);
+    }
+
+    fn read_parts(&mut self, engine: &Engine, time: Instant, cores: &mut Cores<'_>) {
+        while !self.parts.is_empty()
+            && !engine.has_locks()
+            && !engine.shard().has_uncommitted()
+            && engine.unfinished_keys().next().is_none()
+        {
+            let (request, mut records) = (self.parts.pop_front().expect("one waits"), Vec::new());
+            let bytes = cores.shared.limits.slice_bytes;
+            let next = read_on_core(engine, &request, bytes, time, &mut records);
+            cores.report(self.core, Report::Part { number: request.number, records, next });
+        }
+        cores.hold(&mut self.is_holding, !self.parts.is_empty());
+    }
+}

@@ -1,0 +1,360 @@
+//! Runs a node's replica of the log: passes it the roster's terms, the messages of other nodes and the
+//! reports of the cores, and reports to the cluster manager.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::mpsc::Receiver;
+use std::time::Duration;
+
+use super::cores::Cores;
+use super::service::{Goal, Service, ServiceContext};
+use super::store::Store;
+use super::stream::{Inbox, Outbox};
+use super::surroundings::Surroundings;
+use crate::core_message::{CoreEvent, CoreMessage};
+use crate::links::LinkTable;
+use crate::manager_reports::ManagerReport;
+use crate::node::SharedNode;
+use crate::node_view::NodeView;
+use crate::shared_replication::{LogLimits, REPLICATOR_CORE, Report, SharedReplication};
+use ringlane_cluster::identity::NodeKey;
+use ringlane_cluster::link::{LinkEvent, Peer};
+use ringlane_cluster::manager_notice::ManagerNotice;
+use ringlane_cluster::succession::{OwnState, Succession};
+use ringlane_replication::{Event, Message, NodeId, Progress, Replica, Start};
+use ringlane_types::time::Instant;
+
+/// The pause before a replica whose store has failed tries again. It doubles up to the maximum.
+const RETRY_MIN: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(16);
+/// Sessions are numbered from the time of the start, so that they follow those of earlier processes.
+const SESSIONS_PER_MILLISECOND: u64 = 1 << 16;
+
+/// The part of a node that runs its replica.
+pub(crate) struct Replicator {
+    me: NodeId,
+    limits: LogLimits,
+    /// `None` until the roster has admitted this process.
+    replica: Option<Replica>,
+    /// The replica belongs to a roster that this node has given up.
+    is_outdated: bool,
+    succession: Succession,
+    /// The replica has yet to learn of the latest roster.
+    has_new_roster: bool,
+    service: Service,
+    goal: Goal,
+    around: Surroundings,
+    inboxes: BTreeMap<NodeId, Inbox>,
+    /// The nodes whose link has to be closed.
+    broken: Vec<NodeId>,
+    reports: Receiver<(u32, Report)>,
+    needs_review: bool,
+    review_at: Option<Instant>,
+    retry_at: Option<Instant>,
+    retry_pause: Duration,
+    /// The last epoch that was reported as settled.
+    settled_epoch: u64,
+}
+
+impl Replicator {
+    pub(crate) fn new(node: &SharedNode, shared: &SharedReplication, hash_seed: u64) -> Self {
+        let cluster = node.config.cluster.as_ref().expect("only a cluster replicates");
+        let me = NodeKey::of(&cluster.node_id);
+        Self {
+            me: me.into(),
+            limits: shared.limits,
+            replica: None,
+            is_outdated: false,
+            succession: Succession::new(me, node.boot, cluster.replication),
+            has_new_roster: false,
+            service: Service::default(),
+            goal: Goal::Serve,
+            around: Surroundings::new(Store::new(node, shared, hash_seed)),
+            inboxes: BTreeMap::new(),
+            broken: Vec::new(),
+            reports: shared.reports.take_receiver(),
+            needs_review: false,
+            review_at: None,
+            retry_at: None,
+            retry_pause: RETRY_MIN,
+            settled_epoch: 0,
+        }
+    }
+
+    /// When [`Self::advance`] has work without any event, apart from heartbeats.
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.review_at
+    }
+
+    pub(crate) fn on_heartbeat(&mut self) {
+        self.needs_review = true;
+    }
+
+    pub(crate) fn on_notice(&mut self, notice: &ManagerNotice) {
+        self.succession.on_notice(notice);
+        self.needs_review = true;
+        match notice {
+            ManagerNotice::ViewChanged(_) => self.has_new_roster = true,
+            ManagerNotice::Restarted { .. } => (self.is_outdated, self.settled_epoch) = (true, 0),
+            ManagerNotice::FreshnessWatermark(metadata) => {
+                self.around.store.change_checkpoint(|it| it.metadata = Some((**metadata).clone()));
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn on_link(&mut self, event: LinkEvent, cores: &mut Cores<'_>) {
+        let (LinkEvent::Up { peer, .. } | LinkEvent::Down { peer, .. }) = event;
+        let node = peer.node.into();
+        match event {
+            _ if peer != replicator_of(node) => return,
+            LinkEvent::Up { facts, .. } => {
+                self.inboxes.insert(node, Inbox::default());
+                self.around.outboxes.insert(node, Outbox::default());
+                self.succession.on_link(node, Some(facts.boot));
+            }
+            LinkEvent::Down { .. } => {
+                self.inboxes.remove(&node);
+                self.around.outboxes.remove(&node);
+                self.succession.on_link(node, None);
+            }
+        }
+        self.needs_review = true;
+        if let Some(replica) = self.replica.as_mut().filter(|_| !self.is_outdated) {
+            replica.on_link(node, &mut self.around.with(cores));
+        }
+    }
+
+    pub(crate) fn on_frame(&mut self, from: Peer, frame: &[u8]) {
+        let node = from.node.into();
+        if from == replicator_of(node)
+            && let Some((inbox, outbox)) =
+                self.inboxes.get_mut(&node).zip(self.around.outboxes.get_mut(&node))
+            && inbox.receive(frame, outbox, self.limits.entry_bytes_max).is_err()
+        {
+            self.inboxes.remove(&node);
+            self.broken.push(node);
+        }
+    }
+
+    /// Passes the streams' output to the links. True if a stream has gained capacity.
+    pub(crate) fn flush(&mut self, links: &mut LinkTable) -> bool {
+        let mut has_gained = false;
+        for (node, inbox) in &mut self.inboxes {
+            let outbox = self.around.outboxes.get_mut(node).expect("a link has both halves");
+            self.broken.extend(outbox.check().is_err().then_some(*node));
+            if (outbox.has_output() || inbox.owes_credit())
+                && let Some(out) = links.buffer_for(replicator_of(*node))
+            {
+                let was_full = !outbox.has_capacity();
+                outbox.flush(out);
+                inbox.flush(out);
+                has_gained |= was_full && outbox.has_capacity();
+            }
+        }
+        for node in self.broken.drain(..) {
+            log::warn!(kind = "members";
+                "closing the link to node {:016x}: it does not read the log, or garbles it", node.0);
+            links.end_peer(replicator_of(node));
+        }
+        has_gained
+    }
+
+    /// Does all work that is possible now.
+    pub(crate) fn advance(&mut self, view: &NodeView, cores: &mut Cores<'_>) {
+        self.take_reports(cores);
+        self.needs_review |= self.review_at.take_if(|at| *at <= view.now()).is_some();
+        loop {
+            self.take_roster(view, cores);
+            let is_deposed = self.take_messages(cores) || self.is_outdated || self.has_new_roster;
+            let was_full = self.around.store.is_full(self.limits.queued_bytes_max);
+            let goal = if is_deposed { Goal::StepDown } else { self.goal };
+            self.needs_review |= self.serve(goal, view, cores);
+            self.take_events(view.now(), cores);
+            if std::mem::take(&mut self.needs_review) {
+                self.review(view, cores);
+            } else if !was_full || self.around.store.is_full(self.limits.queued_bytes_max) {
+                break;
+            }
+        }
+        let is_full = self.service.is_open()
+            && (self.replica.as_ref().is_some_and(|replica| !replica.may_execute())
+                || self.around.store.is_full(self.limits.queued_bytes_max));
+        if cores.shared.is_full.load(SeqCst) != is_full {
+            cores.shared.is_full.store(is_full, SeqCst);
+            cores.wake_all();
+        }
+    }
+
+    fn take_reports(&mut self, cores: &mut Cores<'_>) {
+        let mut bytes = 0;
+        for (core, report) in self.reports.try_iter() {
+            if let Report::Changes { records, .. } = &report {
+                bytes += records.len() as u64;
+            }
+            match report {
+                Report::Applied { is_stored } => self.around.store.on_applied(is_stored),
+                Report::Part { number, records, next } => {
+                    if let Some(offset) = self.service.unlogged_bytes() {
+                        self.around.copies.on_part(number, records, next, offset);
+                    }
+                }
+                report => self.service.on_report(core, &report),
+            }
+        }
+        let queued = &cores.shared.queued_bytes;
+        if bytes > 0 && queued.fetch_sub(bytes, SeqCst) > self.limits.queued_bytes_max {
+            cores.wake_all();
+        }
+    }
+
+    /// Passes the roster's term to the replica, unless the cores have to stop first.
+    fn take_roster(&mut self, view: &NodeView, cores: &mut Cores<'_>) {
+        if self.is_outdated && !self.service.is_executing() && self.around.store.is_idle() {
+            (self.replica, self.service, self.is_outdated) = Default::default();
+        }
+        if !self.has_new_roster || self.is_outdated {
+            return;
+        }
+        if self.replica.is_none() && self.succession.is_admitted() {
+            self.replica = Some(self.start_replica(view.now()));
+        }
+        if let Some((replica, term)) = self.replica.as_mut().zip(self.succession.term()) {
+            if self.service.is_executing() && replica.is_deposed_by(term) {
+                return;
+            }
+            if self.around.store.checkpoint().holders != term.nodes() {
+                self.around.store.change_checkpoint(|it| it.holders = term.nodes());
+            }
+            replica.on_term(term, &mut self.around.with(cores));
+        }
+        (self.has_new_roster, self.needs_review) = (false, true);
+    }
+
+    fn start_replica(&mut self, now: Instant) -> Replica {
+        let lineage = self.succession.roster().expect("it has admitted this node").lineage;
+        self.around.store.change_checkpoint(|it| {
+            if std::mem::replace(&mut it.lineage, lineage) != lineage {
+                (it.progress, it.holders) = (Progress::LOST, Vec::new());
+            }
+        });
+        let progress = self.around.store.checkpoint().progress;
+        let stored_term = progress.data.max(progress.bound).unwrap_or_default().term;
+        let term = self.succession.term().map_or(0, |term| term.number).max(stored_term);
+        let first_session = now.as_millis() * SESSIONS_PER_MILLISECOND;
+        Replica::new(Start { node: self.me, term, progress, first_session }, self.limits.replica)
+    }
+
+    /// Passes messages to the replica. True if one of a later term waits for the cores to stop.
+    fn take_messages(&mut self, cores: &mut Cores<'_>) -> bool {
+        let Some(replica) = self.replica.as_mut().filter(|_| !self.is_outdated) else {
+            return false;
+        };
+        let lineage = self.around.store.checkpoint().lineage.to_le_bytes();
+        for (node, inbox) in &mut self.inboxes {
+            while let Some(bytes) = inbox.front()
+                && !self.around.store.is_full(self.limits.queued_bytes_max)
+            {
+                match bytes.strip_prefix(&lineage).map(Message::read) {
+                    Some(Ok(it)) if it.term > replica.promised() && self.service.is_executing() => {
+                        return true;
+                    }
+                    Some(Ok(it)) => replica.on_message(*node, &it, &mut self.around.with(cores)),
+                    Some(Err(_)) if !self.broken.contains(node) => self.broken.push(*node),
+                    Some(Err(_)) | None => {}
+                }
+                inbox.pop();
+            }
+        }
+        false
+    }
+
+    /// Appends, stores and commits. True if the service has entered another phase.
+    fn serve(&mut self, goal: Goal, view: &NodeView, cores: &mut Cores<'_>) -> bool {
+        let Some(replica) = &mut self.replica else { return false };
+        let timeout = view.settings().cluster.as_ref().expect("it replicates").operation_timeout;
+        let (around, node, now) = (&mut self.around, view.node(), view.now());
+        let cx = &mut ServiceContext { replica, around, cores, node, now, timeout };
+        self.service.append(cx);
+        let mut has_failed = cx.around.store.advance(cx.cores).is_err();
+        if !has_failed {
+            if let Some(progress) = cx.around.store.take_durable() {
+                cx.replica.on_stored(progress, &mut cx.around.with(cx.cores));
+            }
+            cx.replica.on_capacity(&mut cx.around.with(cx.cores));
+            cx.around.copies.drop_unclaimed();
+        }
+        let has_moved = !has_failed && self.service.advance(goal, cx);
+        if self.service.take_divergence() {
+            cx.around.store.give_up();
+            has_failed = true;
+        }
+        if has_failed {
+            let bound = cx.around.store.checkpoint().progress.bound;
+            cx.replica.on_store_failed(bound, &mut cx.around.with(cx.cores));
+        }
+        has_moved
+    }
+
+    fn take_events(&mut self, now: Instant, cores: &Cores<'_>) {
+        for event in self.around.events.drain(..) {
+            self.needs_review = true;
+            match event {
+                Event::NeedsTerm { term, leader } => self.succession.request_leader(term, leader),
+                Event::CanSettle { .. } => {}
+                Event::DataLost => log::warn!(kind = "members";
+                    "too few replicas have their data: unless the cluster is new, acknowledged \
+                     writes may be lost"),
+                Event::StoreFailed => {
+                    log::warn!(kind = "not-stored";
+                        "this replica cannot store the log, and counts for no quorum until it has \
+                         copied all keys: check that --memory is that of the leader");
+                    cores.shared.status().store_failures += 1;
+                    self.retry_at = Some(now.after(self.retry_pause));
+                    self.retry_pause = (2 * self.retry_pause).min(RETRY_MAX);
+                }
+            }
+        }
+    }
+
+    /// Decides what the node should do next, and reports that to the cluster manager.
+    fn review(&mut self, view: &NodeView, cores: &mut Cores<'_>) {
+        let (node, now) = (view.node(), view.now());
+        let leader = self.succession.term().map(|term| term.leader);
+        let mut status = cores.shared.status();
+        (status.leader, status.is_serving) = (leader.map(NodeKey::from), self.service.is_open());
+        status.position = self.around.store.checkpoint().progress.data;
+        drop(status);
+
+        let is_current = !self.is_outdated && !self.has_new_roster;
+        let Some(replica) = self.replica.as_mut().filter(|_| is_current) else { return };
+        if self.around.store.checkpoint().progress.data.is_some()
+            && replica.progress().data.is_some()
+        {
+            (self.retry_at, self.retry_pause) = (None, RETRY_MIN);
+        } else if self.retry_at.take_if(|at| *at <= now).is_some() {
+            replica.catch_up(&mut self.around.with(cores));
+        }
+        self.goal = self.succession.successor(replica).map_or(Goal::Serve, |_| Goal::HandOver);
+        let holders = &self.around.store.checkpoint().holders;
+        let own = OwnState { replica, holders, is_executing: self.service.is_executing() };
+        if let Some(change) = self.succession.propose(own, now) {
+            node.report_to_manager(ManagerReport::Proposal(change));
+        }
+        self.review_at = self.succession.next_deadline().filter(|at| *at > now);
+
+        let epoch = self.succession.roster().map_or(0, |roster| roster.epoch);
+        if self.settled_epoch < epoch && self.succession.is_settled(replica) {
+            self.settled_epoch = epoch;
+            for core in 0..cores.count() as u16 {
+                let event = CoreMessage::Event(CoreEvent::Settled { core, epoch });
+                cores.mesh.send(cores.mesh.control(), event);
+            }
+        }
+    }
+}
+
+/// The core of `node` that runs its replicator.
+fn replicator_of(node: NodeId) -> Peer {
+    Peer { node: node.into(), core: REPLICATOR_CORE as u16 }
+}

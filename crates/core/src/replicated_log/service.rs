@@ -1,0 +1,220 @@
+//! Starts and stops the execution of requests on a leader's cores, and commits their replies.
+//!
+//! ```text
+//! Following -> Probing -> Preparing -> Open -> Closing -> Sealing -> Confirming -> Following
+//! ```
+//!
+//! The replica learns of another leader only in `Following`. By then every change to the shards is in
+//! an entry, so the log knows which keys to take back.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::batch::{Batch, KEPT_BYTES, Turn};
+use super::cores::Cores;
+use super::surroundings::Surroundings;
+use crate::node::SharedNode;
+use crate::shared_replication::{Order, Report};
+use ringlane_replication::{Barrier, Outcome, Replica};
+use ringlane_types::time::Instant;
+
+/// What the node should do if its replica leads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Goal {
+    Serve,
+    /// Stop once the requests in progress have their replies.
+    HandOver,
+    /// Stop at once: there is another leader.
+    StepDown,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Following,
+    /// Waits for a quorum. Without one, clients get errors instead of waiting.
+    Probing(Barrier),
+    Preparing,
+    Open,
+    Closing,
+    Sealing,
+    Confirming,
+}
+
+/// A turn that is in the log.
+#[derive(Debug)]
+struct Waiting {
+    turn: Turn,
+    barrier: Barrier,
+    since: Instant,
+}
+
+/// The leader's side of the replicator.
+#[derive(Debug, Default)]
+pub(super) struct Service {
+    phase: Phase,
+    /// For each core, whether it has completed the order of this phase.
+    done: Vec<bool>,
+    batch: Batch,
+    entry: Vec<u8>,
+    waiting: VecDeque<Waiting>,
+    is_holding: bool,
+    closed_at: Instant,
+    /// The clients have lost their connections, and with them the outcome of their requests.
+    is_aborted: bool,
+    /// The shards have changes that no entry can hold.
+    has_diverged: bool,
+}
+
+/// The parts of the replicator on which the service acts.
+pub(super) struct ServiceContext<'s, 'c> {
+    pub(super) replica: &'s mut Replica,
+    pub(super) around: &'s mut Surroundings,
+    pub(super) cores: &'s mut Cores<'c>,
+    pub(super) node: &'s SharedNode,
+    pub(super) now: Instant,
+    /// How long a reply may wait for its commit.
+    pub(super) timeout: Duration,
+}
+
+impl Service {
+    /// Whether the cores may change their shards.
+    pub(super) fn is_executing(&self) -> bool {
+        !matches!(self.phase, Phase::Following | Phase::Probing(_))
+    }
+
+    /// Whether the cores admit requests.
+    pub(super) fn is_open(&self) -> bool {
+        self.phase == Phase::Open
+    }
+
+    /// Bytes of the changes that are in no entry yet; `None` if the shards have left the log.
+    pub(super) fn unlogged_bytes(&self) -> Option<usize> {
+        (!self.has_diverged).then(|| self.batch.len())
+    }
+
+    /// Whether the cores have stopped with changes that are not in the log. True once.
+    pub(super) fn take_divergence(&mut self) -> bool {
+        !self.is_executing() && std::mem::take(&mut self.has_diverged)
+    }
+
+    /// Handles a report about execution. Those from before a core was prepared, or from after the last
+    /// entry, hold only evictions, which each replica decides for itself.
+    pub(super) fn on_report(&mut self, core: u32, report: &Report) {
+        let is_logged = match self.phase {
+            Phase::Following | Phase::Probing(_) | Phase::Confirming => false,
+            Phase::Preparing => self.done[core as usize],
+            Phase::Open | Phase::Closing | Phase::Sealing => true,
+        };
+        match *report {
+            Report::Done => self.done[core as usize] = true,
+            _ if !is_logged => {}
+            Report::Changes { ref records, next_version, opened } => {
+                self.batch.add_changes(core, records, next_version, opened);
+            }
+            Report::EndOfTurn(number) => self.batch.add_turn(Turn { core, number }),
+            Report::Time(time) => self.batch.set_time(core, time),
+            Report::Applied { .. } | Report::Part { .. } => {
+                unreachable!("they are about the store")
+            }
+        }
+    }
+
+    /// Appends an entry if replies wait for one. Turns without changes only need the term confirmed.
+    pub(super) fn append(&mut self, cx: &mut ServiceContext<'_, '_>) {
+        let bytes_max = cx.cores.shared.limits.entry_bytes_max;
+        if self.batch.len() > bytes_max && !std::mem::replace(&mut self.has_diverged, true) {
+            log::error!(kind = "members";
+                "a transaction has logged more than {bytes_max} bytes, and cannot be replicated");
+            cx.around.copies.clear();
+        }
+        if self.has_diverged {
+            self.batch.discard();
+        }
+        cx.cores.hold(&mut self.is_holding, self.batch.is_stuck());
+        if !self.batch.is_awaited() {
+            return;
+        }
+        cx.around.copies.on_entry(self.batch.whole_records());
+        let (turns, effects) = (self.batch.cut(&mut self.entry), &mut cx.around.with(cx.cores));
+        let barrier = match self.entry.is_empty() {
+            true => cx.replica.confirm_reads(effects),
+            false => cx.replica.append(&self.entry, effects),
+        };
+        self.waiting.extend(turns.map(|turn| Waiting { turn, barrier, since: cx.now }));
+        self.entry.clear();
+        self.entry.shrink_to(KEPT_BYTES);
+    }
+
+    /// Releases the committed replies, and goes on to the next phase if that is due. True if it was.
+    pub(super) fn advance(&mut self, goal: Goal, cx: &mut ServiceContext<'_, '_>) -> bool {
+        let has_failed = !self.commit(cx) || self.has_diverged;
+        if matches!(self.phase, Phase::Closing | Phase::Sealing | Phase::Confirming)
+            && (has_failed || goal == Goal::StepDown || cx.now.since(self.closed_at) > cx.timeout)
+            && !std::mem::replace(&mut self.is_aborted, true)
+        {
+            log::warn!(kind = "members";
+                "this node cannot commit its requests, and closes its clients' connections");
+            cx.cores.order_all(&Order::Abort);
+        }
+        let is_done = !self.done.contains(&false);
+        self.phase = match self.phase {
+            Phase::Following if goal == Goal::Serve && cx.replica.may_execute() => {
+                Phase::Probing(cx.replica.confirm_reads(&mut cx.around.with(cx.cores)))
+            }
+            Phase::Probing(barrier) => match cx.replica.outcome(barrier) {
+                _ if goal != Goal::Serve => Phase::Following,
+                Outcome::Unknown => Phase::Following,
+                Outcome::Confirmed if cx.around.store.is_applied() => self.prepare(cx),
+                Outcome::Confirmed | Outcome::Pending => return false,
+            },
+            Phase::Preparing if is_done => self.begin(Phase::Open, &Order::Open, cx),
+            Phase::Open if has_failed || goal != Goal::Serve => {
+                (self.closed_at, self.is_aborted) = (cx.now, false);
+                self.begin(Phase::Closing, &Order::Close, cx)
+            }
+            Phase::Closing if is_done => self.begin(Phase::Sealing, &Order::Seal, cx),
+            Phase::Sealing if is_done && self.batch.is_whole() => {
+                // No core has this turn. Its barrier covers all that they have executed.
+                self.batch.add_turn(Turn { core: 0, number: 0 });
+                self.append(cx);
+                Phase::Confirming
+            }
+            Phase::Confirming if self.is_aborted || self.waiting.is_empty() => {
+                self.waiting.clear();
+                self.begin(Phase::Following, &Order::Follow { are_confirmed: !self.is_aborted }, cx)
+            }
+            _ => return false,
+        };
+        true
+    }
+
+    /// Releases the committed turns. False if the next one will not be committed, or not in time.
+    fn commit(&mut self, cx: &mut ServiceContext<'_, '_>) -> bool {
+        while let Some(&Waiting { turn, barrier, since }) = self.waiting.front() {
+            match cx.replica.outcome(barrier) {
+                Outcome::Confirmed => cx.cores.order(turn.core, Order::Commit(turn.number)),
+                Outcome::Pending => return cx.now.since(since) <= cx.timeout,
+                Outcome::Unknown => return false,
+            }
+            self.waiting.pop_front();
+        }
+        true
+    }
+
+    fn prepare(&mut self, cx: &mut ServiceContext<'_, '_>) -> Phase {
+        let state = cx.around.store.state();
+        if let Some(Err(why)) = cx.node.scripts.as_ref().map(|it| it.adopt(&state.libraries)) {
+            log::error!(kind = "members"; "the replicated functions are not loaded: {why}");
+        }
+        self.batch = Batch::new(cx.cores.count(), state.layout);
+        let (layout, next_version) = (Box::new(state.layout), state.next_version);
+        self.begin(Phase::Preparing, &Order::Prepare { layout, next_version }, cx)
+    }
+
+    fn begin(&mut self, phase: Phase, order: &Order, cx: &mut ServiceContext<'_, '_>) -> Phase {
+        self.done = vec![false; cx.cores.count() as usize];
+        cx.cores.order_all(order);
+        phase
+    }
+}

@@ -1,0 +1,254 @@
+//! Stores a replica's changes: has the cores apply those of other nodes, and then writes all to the
+//! write-ahead log, with the progress.
+//!
+//! The cores apply one *round* of changes while the next is collected. Nothing reads a follower's keys,
+//! so a transaction needs no locks there.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+
+use super::checkpoint::Checkpoint;
+use super::copies::keys_of;
+use super::cores::Cores;
+use super::group_state::GroupState;
+use crate::node::SharedNode;
+use crate::shared_journal::{POISON, SharedJournal};
+use crate::shared_replication::{Order, REPLICATOR_CORE, SharedReplication};
+use ringlane_config::Fsync;
+use ringlane_journal::{JournalLane, JournalRecord, JournalRecords, JournalTurn, KeyState};
+use ringlane_replication::{Change, NotStored, Progress};
+use ringlane_types::hash::core_of;
+use ringlane_types::key::{Databases, Key, KeyBuf};
+use ringlane_types::time::Instant;
+
+/// The changes on their way to the shards and the disk.
+pub(super) struct Store {
+    /// As of the last change, whether or not that has been applied.
+    state: GroupState,
+    /// As of the last change that has been applied.
+    checkpoint: Checkpoint,
+    next: Option<Round>,
+    /// The records of the next round, by core and in slices.
+    slices: Vec<Vec<Vec<u8>>>,
+    running: Option<Round>,
+    /// All keys are being copied.
+    is_copying: bool,
+    /// The keys that were removed, and have yet to be copied.
+    awaited_keys: BTreeSet<KeyBuf>,
+    disk: Option<Disk>,
+    /// The progress that is durable once the write-ahead log is synced up to a position.
+    unsynced: VecDeque<(u64, Progress)>,
+    hash_seed: u64,
+    slice_bytes: usize,
+}
+
+struct Round {
+    progress: Progress,
+    /// The time of the log at the first change.
+    time: Instant,
+    is_copying: bool,
+    bytes: usize,
+    /// For the write-ahead log, if there is one.
+    records: Vec<u8>,
+    slices_left: usize,
+    has_failed: bool,
+}
+
+struct Disk {
+    journal: Arc<SharedJournal>,
+    lane: JournalLane,
+}
+
+impl Store {
+    /// The store of a node whose shards hold what the write-ahead log has restored, if anything.
+    pub(super) fn new(node: &SharedNode, shared: &SharedReplication, hash_seed: u64) -> Self {
+        let replay = shared.recovered.lock().expect(POISON).take().unwrap_or_default();
+        let mut checkpoint = Checkpoint::of(&replay).unwrap_or_default();
+        if node.journal.as_ref().is_none_or(|journal| journal.config.fsync != Fsync::Always) {
+            checkpoint.progress = checkpoint.progress.without_unsynced();
+        }
+        let state = GroupState {
+            next_version: replay.next_version,
+            time: checkpoint.time,
+            layout: replay.layout,
+            libraries: replay.libraries.unwrap_or_default(),
+        };
+        shared.log_millis.store(state.time.as_millis(), SeqCst);
+        let mut opening = Vec::new();
+        JournalRecord::Layout(state.layout).put(&mut opening);
+        let mut store = Self {
+            state,
+            checkpoint,
+            next: None,
+            slices: vec![Vec::new(); node.config.core_count()],
+            running: None,
+            is_copying: false,
+            awaited_keys: BTreeSet::new(),
+            disk: node.journal.clone().map(|journal| Disk { journal, lane: Default::default() }),
+            unsynced: VecDeque::new(),
+            hash_seed,
+            slice_bytes: shared.limits.slice_bytes,
+        };
+        store.persist(opening);
+        store
+    }
+
+    pub(super) fn state(&self) -> &GroupState {
+        &self.state
+    }
+
+    pub(super) fn checkpoint(&self) -> &Checkpoint {
+        &self.checkpoint
+    }
+
+    /// Changes what is stored beside the data.
+    pub(super) fn change_checkpoint(&mut self, change: impl FnOnce(&mut Checkpoint)) {
+        change(&mut self.checkpoint);
+        self.persist(Vec::new());
+    }
+
+    /// Whether the shards hold all changes.
+    pub(super) fn is_applied(&self) -> bool {
+        self.running.is_none() && self.slices.iter().all(Vec::is_empty)
+    }
+
+    /// Whether all changes are durable, and have been reported so.
+    pub(super) fn is_idle(&self) -> bool {
+        self.running.is_none() && self.next.is_none() && self.unsynced.is_empty()
+    }
+
+    /// Whether more than `bytes_max` wait for the cores, or the disk does not keep up.
+    pub(super) fn is_full(&self, bytes_max: u64) -> bool {
+        self.next.as_ref().is_some_and(|round| round.bytes as u64 > bytes_max)
+            || self.disk.as_ref().is_some_and(|disk| disk.journal.is_full())
+    }
+
+    /// Adds a change to the next round. Every record of another node enters here.
+    pub(super) fn add(&mut self, change: Change<'_>, progress: Progress) -> Result<(), NotStored> {
+        let mut clearing = Vec::new();
+        let records = match change {
+            Change::Executed(records) | Change::Apply(records) | Change::Remove(records) => records,
+            Change::Clear => {
+                self.is_copying = true;
+                self.awaited_keys.clear();
+                JournalRecord::Flush(Databases::ALL, None).put(&mut clearing);
+                GroupState::default().put_definitions(&mut clearing);
+                &clearing
+            }
+        };
+        for (record, encoded) in JournalRecords::new(records).with_encoding() {
+            match record.map_err(|_| NotStored)? {
+                JournalRecord::Key(..) | JournalRecord::Flush(..)
+                    if matches!(change, Change::Executed(_)) => {}
+                JournalRecord::Key(key, state) if self.lacks_base(key, &state) => {}
+                JournalRecord::Key(key, _) => {
+                    let core = core_of(key.bytes, self.hash_seed, self.slices.len() as u32);
+                    self.stage(core as usize, encoded);
+                }
+                JournalRecord::Flush(..) => {
+                    (0..self.slices.len()).for_each(|core| self.stage(core, encoded));
+                }
+                other => self.state.apply(&other),
+            }
+        }
+        let round = self.next.get_or_insert_with(|| Round::new(progress, self.state.time));
+        (round.progress, round.bytes) = (progress, round.bytes + records.len());
+        round.is_copying |= self.is_copying;
+        if self.disk.is_some() {
+            round.records.extend_from_slice(records);
+        }
+        if let Change::Remove(keys) = change {
+            self.awaited_keys = keys_of(keys).map(KeyBuf::from).collect();
+        }
+        self.is_copying &= progress.data.is_none();
+        Ok(())
+    }
+
+    /// Whether a record continues a key that has yet to be copied. Any other record ends that wait.
+    fn lacks_base(&mut self, key: Key<'_>, state: &KeyState<'_>) -> bool {
+        if self.awaited_keys.is_empty() {
+            return false;
+        }
+        if !state.needs_base() {
+            self.awaited_keys.remove(&key.into());
+        }
+        self.awaited_keys.contains(&key.into())
+    }
+
+    fn stage(&mut self, core: usize, record: &[u8]) {
+        match self.slices[core].last_mut().filter(|slice| slice.len() < self.slice_bytes) {
+            Some(slice) => slice.extend_from_slice(record),
+            None => self.slices[core].push(record.to_vec()),
+        }
+    }
+
+    /// Records that a core has applied a slice.
+    pub(super) fn on_applied(&mut self, is_stored: bool) {
+        let round = self.running.as_mut().expect("only a round has slices");
+        round.slices_left -= 1;
+        round.has_failed |= !is_stored;
+    }
+
+    /// Ends the round that the cores have applied, and begins the next.
+    ///
+    /// # Errors
+    /// If a record could not be applied. The store has then [given up](Self::give_up).
+    pub(super) fn advance(&mut self, cores: &mut Cores<'_>) -> Result<(), NotStored> {
+        loop {
+            if let Some(round) = self.running.take_if(|round| round.slices_left == 0) {
+                if round.has_failed {
+                    self.give_up();
+                    return Err(NotStored);
+                }
+                (self.checkpoint.progress, self.checkpoint.time) = (round.progress, round.time);
+                let position = self.persist(round.records);
+                self.unsynced.push_back((position, round.progress));
+            }
+            let Some(mut round) = self.next.take_if(|_| self.running.is_none()) else {
+                return Ok(());
+            };
+            cores.shared.log_millis.store(round.time.as_millis(), SeqCst);
+            for (core, slices) in (0..).zip(&mut self.slices) {
+                round.slices_left += slices.len();
+                for records in slices.drain(..) {
+                    cores.order(core, Order::Apply { records, is_copying: round.is_copying });
+                }
+            }
+            self.running = Some(round);
+        }
+    }
+
+    /// Drops the changes that wait, because the shards hold no position of the log.
+    pub(super) fn give_up(&mut self) {
+        self.next = None;
+        self.slices.iter_mut().for_each(Vec::clear);
+        self.change_checkpoint(|checkpoint| checkpoint.progress.data = None);
+    }
+
+    /// Hands records and the checkpoint to the write-ahead log. Returns the position to wait for.
+    fn persist(&mut self, mut records: Vec<u8>) -> u64 {
+        let Some(Disk { journal, lane }) = &mut self.disk else { return 0 };
+        let mut mark = Vec::new();
+        self.checkpoint.write(&mut mark);
+        JournalRecord::Mark(&mark).put(&mut records);
+        journal.append(lane, &JournalTurn { records: &records, ..JournalTurn::default() });
+        if journal.config.fsync == Fsync::Always { journal.queue.handed() } else { 0 }
+    }
+
+    /// The latest progress that has become durable since the last call. The core is woken for the next.
+    pub(super) fn take_durable(&mut self) -> Option<Progress> {
+        let waiting =
+            self.disk.as_ref().filter(|_| self.unsynced.back().is_some_and(|it| it.0 > 0));
+        let synced = waiting.map_or(0, |disk| disk.journal.await_sync(REPLICATOR_CORE as usize));
+        let count = self.unsynced.partition_point(|(position, _)| *position <= synced);
+        self.unsynced.drain(..count).next_back().map(|(_, progress)| progress)
+    }
+}
+
+impl Round {
+    fn new(progress: Progress, time: Instant) -> Self {
+        let (is_copying, bytes, records, slices_left, has_failed) = Default::default();
+        Self { progress, time, is_copying, bytes, records, slices_left, has_failed }
+    }
+}

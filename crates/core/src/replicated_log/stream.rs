@@ -1,0 +1,194 @@
+//! Carries the log's messages to another node in order, whatever their length.
+//!
+//! A link lets short messages overtake long ones, so the log's messages travel as one stream of bytes,
+//! in short pieces. The sender stays within a window of what the receiver has handled.
+//!
+//! ```text
+//! stream   length u32 | message | length u32 | message | ...
+//! piece    PIECE u8 | bytes of the stream
+//! credit   CREDIT u8 | bytes handled since the last credit u32
+//! ```
+
+use std::collections::VecDeque;
+
+use super::batch::KEPT_BYTES;
+use ringlane_cluster::flow::LONG_BYTES;
+use ringlane_cluster::message::{Messages, behind_length};
+use ringlane_types::wire::{Reader, Writer};
+
+const PIECE: u8 = 40;
+const CREDIT: u8 = 41;
+const PIECE_BYTES: usize = LONG_BYTES - 8;
+/// Bytes that may be in flight, and as many again may wait at the sender.
+const WINDOW_BYTES: usize = 1 << 20;
+/// Messages that are queued beyond that, such as acknowledgements, before the link counts as failed.
+const EXCESS_MESSAGES_MAX: u32 = 1 << 16;
+
+/// The peer has broken the rules of the stream, or does not read it.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct BrokenStream;
+
+/// The sending half of a stream.
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    waiting: VecDeque<u8>,
+    encoded: Vec<u8>,
+    in_flight: usize,
+    excess_messages: u32,
+}
+
+/// The receiving half of a stream.
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    bytes: Vec<u8>,
+    /// The start of the next message.
+    start: usize,
+    /// Received bytes for which the sender has no credit yet.
+    uncredited: usize,
+}
+
+impl Outbox {
+    pub(super) fn has_capacity(&self) -> bool {
+        self.waiting.len() < WINDOW_BYTES
+    }
+
+    /// Queues the message that `write` encodes.
+    pub(super) fn push(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        self.excess_messages = if self.has_capacity() { 0 } else { self.excess_messages + 1 };
+        behind_length(&mut self.encoded, write);
+        self.waiting.extend(&self.encoded);
+        self.encoded.clear();
+        self.encoded.shrink_to(KEPT_BYTES);
+    }
+
+    pub(super) fn check(&self) -> Result<(), BrokenStream> {
+        if self.excess_messages > EXCESS_MESSAGES_MAX { Err(BrokenStream) } else { Ok(()) }
+    }
+
+    pub(super) fn has_output(&self) -> bool {
+        !self.waiting.is_empty() && self.in_flight < WINDOW_BYTES
+    }
+
+    /// Appends the pieces that the window allows to a link's buffer.
+    pub(super) fn flush(&mut self, out: &mut Vec<u8>) {
+        while self.has_output() {
+            let (front, _) = self.waiting.as_slices();
+            let bytes = front.len().min(PIECE_BYTES).min(WINDOW_BYTES - self.in_flight);
+            behind_length(out, |out| {
+                out.put_u8(PIECE);
+                out.put(&front[..bytes]);
+            });
+            self.waiting.drain(..bytes);
+            self.in_flight += bytes;
+        }
+        if self.waiting.is_empty() {
+            self.waiting.shrink_to(KEPT_BYTES);
+        }
+    }
+}
+
+impl Inbox {
+    /// Takes the pieces and credits of a frame. A message may have `bytes_max`.
+    pub(super) fn receive(
+        &mut self,
+        frame: &[u8],
+        outbox: &mut Outbox,
+        bytes_max: usize,
+    ) -> Result<(), BrokenStream> {
+        for message in Messages::new(frame) {
+            match message {
+                Ok([PIECE, piece @ ..]) => {
+                    self.bytes.extend_from_slice(piece);
+                    self.uncredited += piece.len();
+                }
+                Ok(&[CREDIT, a, b, c, d]) => {
+                    let handled = u32::from_le_bytes([a, b, c, d]) as usize;
+                    outbox.in_flight = outbox.in_flight.checked_sub(handled).ok_or(BrokenStream)?;
+                }
+                _ => return Err(BrokenStream),
+            }
+        }
+        let is_within = self.uncredited <= WINDOW_BYTES
+            && self.bytes.len() - self.start <= bytes_max + 2 * WINDOW_BYTES;
+        is_within.then_some(()).ok_or(BrokenStream)
+    }
+
+    /// The oldest message, if all of it has arrived.
+    pub(super) fn front(&self) -> Option<&[u8]> {
+        Reader::new(&self.bytes[self.start..]).long().ok()
+    }
+
+    /// Removes the oldest message.
+    pub(super) fn pop(&mut self) {
+        self.start += size_of::<u32>() + self.front().expect("it has been handled").len();
+        if self.front().is_none() {
+            self.bytes.drain(..std::mem::take(&mut self.start));
+            self.bytes.shrink_to(KEPT_BYTES);
+        }
+    }
+
+    pub(super) fn owes_credit(&self) -> bool {
+        self.uncredited >= WINDOW_BYTES / 4 && self.front().is_none()
+    }
+
+    /// Appends the credit that is due to a link's buffer.
+    pub(super) fn flush(&mut self, out: &mut Vec<u8>) {
+        if self.owes_credit() {
+            behind_length(out, |out| {
+                out.put_u8(CREDIT);
+                out.put_u32(std::mem::take(&mut self.uncredited) as u32);
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Carries pieces to the receiver, and credit back.
+    fn exchange(outbox: &mut Outbox, inbox: &mut Inbox, max: usize) -> Result<(), BrokenStream> {
+        let (mut pieces, mut credit) = (Vec::new(), Vec::new());
+        outbox.flush(&mut pieces);
+        assert!(Messages::new(&pieces).all(|it| it.unwrap().len() + 4 <= LONG_BYTES));
+        inbox.receive(&pieces, &mut Outbox::default(), max)?;
+        inbox.flush(&mut credit);
+        Inbox::default().receive(&credit, outbox, max)
+    }
+
+    #[test]
+    fn messages_longer_than_the_window_keep_their_place() {
+        let (mut outbox, mut inbox, mut received) = (Outbox::default(), Inbox::default(), vec![]);
+        let sent = [vec![1; 10], vec![2; 3 * WINDOW_BYTES], vec![], vec![3; LONG_BYTES]];
+        sent.iter().for_each(|message| outbox.push(|out| out.put(message)));
+        for _ in 0..8 {
+            exchange(&mut outbox, &mut inbox, 3 * WINDOW_BYTES).unwrap();
+            while let Some(message) = inbox.front() {
+                received.push(message.to_vec());
+                inbox.pop();
+            }
+        }
+        assert!(received == sent);
+    }
+
+    #[test]
+    fn a_receiver_that_handles_nothing_gets_one_window_and_then_loses_its_link() {
+        let (mut outbox, mut inbox) = (Outbox::default(), Inbox::default());
+        while outbox.has_capacity() {
+            outbox.push(|out| out.put(&[0; 1000]));
+            exchange(&mut outbox, &mut inbox, 1000).unwrap();
+        }
+        assert_eq!((inbox.bytes.len(), outbox.check()), (WINDOW_BYTES, Ok(())));
+        (0..=EXCESS_MESSAGES_MAX).for_each(|_| outbox.push(|_| ()));
+        assert_eq!(outbox.check(), Err(BrokenStream));
+    }
+
+    #[test]
+    fn an_overlong_message_and_credit_for_nothing_break_the_stream() {
+        let (mut outbox, mut inbox) = (Outbox::default(), Inbox::default());
+        outbox.push(|out| out.put(&vec![0; 4 * WINDOW_BYTES]));
+        assert!((0..4).any(|_| exchange(&mut outbox, &mut inbox, 1000).is_err()));
+        let credit = [5, 0, 0, 0, CREDIT, 1, 0, 0, 0];
+        assert!(Inbox::default().receive(&credit, &mut Outbox::default(), 1000).is_err());
+    }
+}

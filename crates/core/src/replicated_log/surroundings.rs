@@ -1,0 +1,96 @@
+//! Gives a replica its links, its store and the parts of copies.
+
+use std::collections::BTreeMap;
+
+use super::copies::Copies;
+use super::cores::Cores;
+use super::group_state::put_header;
+use super::store::Store;
+use super::stream::Outbox;
+use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
+use ringlane_replication::{
+    Change, Effects, Event, Message, NodeId, NotStored, PartOutcome, PartQuery, Progress,
+};
+use ringlane_types::wire::Writer;
+
+/// What a replica acts on.
+pub(super) struct Surroundings {
+    pub(super) store: Store,
+    pub(super) copies: Copies,
+    pub(super) outboxes: BTreeMap<NodeId, Outbox>,
+    /// What the replica has reported since the replicator last looked.
+    pub(super) events: Vec<Event>,
+}
+
+/// The surroundings of a replica during one call.
+pub(super) struct ReplicaEffects<'e, 'c> {
+    around: &'e mut Surroundings,
+    cores: &'e mut Cores<'c>,
+}
+
+impl Surroundings {
+    pub(super) fn new(store: Store) -> Self {
+        Self { store, copies: Copies::default(), outboxes: BTreeMap::new(), events: Vec::new() }
+    }
+
+    pub(super) fn with<'e, 'c>(&'e mut self, cores: &'e mut Cores<'c>) -> ReplicaEffects<'e, 'c> {
+        ReplicaEffects { around: self, cores }
+    }
+}
+
+impl Effects for ReplicaEffects<'_, '_> {
+    /// A message follows the id of its cluster: nodes of two clusters can have links until one yields.
+    fn send(&mut self, to: NodeId, message: &Message<'_>) {
+        if let Some(outbox) = self.around.outboxes.get_mut(&to) {
+            outbox.push(|out| {
+                out.put_u64(self.around.store.checkpoint().lineage);
+                message.write(out);
+            });
+        }
+    }
+
+    fn is_linked(&self, node: NodeId) -> bool {
+        self.around.outboxes.contains_key(&node)
+    }
+
+    fn has_capacity(&mut self, to: NodeId) -> bool {
+        self.around.outboxes.get(&to).is_some_and(Outbox::has_capacity)
+    }
+
+    fn store(&mut self, change: Change<'_>, progress: Progress) -> Result<(), NotStored> {
+        match change {
+            Change::Clear => self.cores.shared.status().full_copies += 1,
+            Change::Remove(_) => self.cores.shared.status().partial_copies += 1,
+            Change::Executed(_) | Change::Apply(_) => {}
+        }
+        self.around.store.add(change, progress)
+    }
+
+    /// Keys are encoded as the records that delete them.
+    fn add_keys(&mut self, records: &[u8], keys: &mut Vec<u8>) -> bool {
+        JournalRecords::new(records).all(|record| match record {
+            Ok(JournalRecord::Key(key, _)) => {
+                JournalRecord::Key(key, KeyState::Gone(None)).put(keys);
+                true
+            }
+            other => matches!(other, Ok(JournalRecord::Turn { .. } | JournalRecord::Mark(_))),
+        })
+    }
+
+    fn read_part(&mut self, query: PartQuery<'_>, part: &mut Vec<u8>) -> PartOutcome {
+        let Surroundings { store, copies, .. } = &mut *self.around;
+        if !store.is_applied() {
+            return PartOutcome::Pending;
+        }
+        put_header(store.state().next_version, store.state().time, part);
+        let outcome = copies.read(query, part, self.cores);
+        if outcome == PartOutcome::Last {
+            store.state().put_definitions(part);
+        }
+        outcome
+    }
+
+    fn report(&mut self, event: Event) {
+        self.around.events.push(event);
+    }
+}

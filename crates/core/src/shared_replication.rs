@@ -1,0 +1,182 @@
+//! What the cores of a node share to run the replicated log: the queues between each core and the
+//! replicator, and the conditions that every turn has to heed.
+//!
+//! All cores report through one queue. A core reports its changes before any output of the turn
+//! leaves it, so that queue has every change before its consequences.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{Mutex, MutexGuard};
+
+use crate::shared_journal::POISON;
+use ringlane_cluster::identity::NodeKey;
+use ringlane_config::Config;
+use ringlane_journal::{JournalLayout, JournalReplay};
+use ringlane_replication::{Limits, Position};
+use ringlane_types::time::Instant;
+
+/// The core that runs the replicator.
+pub(crate) const REPLICATOR_CORE: u32 = 0;
+
+/// The bounds of the replicated log's memory.
+#[derive(Clone, Copy, Debug)]
+pub struct LogLimits {
+    /// The entries that are kept, and those that may await their commit.
+    pub replica: Limits,
+    /// Bytes that may wait between the cores and the replicator. Beyond that, a leader pauses its
+    /// clients, and a follower stops reading the log.
+    pub queued_bytes_max: u64,
+    /// The longest entry. A leader that produces a longer one steps down and discards its data.
+    pub entry_bytes_max: usize,
+    /// About how many bytes a part of a copy has, and how many a core applies in a turn.
+    pub slice_bytes: usize,
+}
+
+impl LogLimits {
+    /// The limits for a node with these settings.
+    pub fn of(config: &Config) -> Self {
+        Self {
+            replica: Limits {
+                backlog_bytes_max: (config.memory_bytes / 8).clamp(4 << 20, 1 << 30),
+                uncommitted_bytes_max: 32 << 20,
+            },
+            queued_bytes_max: 8 << 20,
+            entry_bytes_max: (2 * config.memory_bytes).clamp(64 << 20, 1 << 30) as usize,
+            slice_bytes: 128 << 10,
+        }
+    }
+}
+
+/// A node's part in the replicated log.
+#[derive(Clone, Debug, Default)]
+pub struct LogStatus {
+    /// The leader of the latest term that the node knows.
+    pub leader: Option<NodeKey>,
+    /// Whether this node executes requests.
+    pub is_serving: bool,
+    /// The position of its data, as of the last heartbeat; `None` during a copy.
+    pub position: Option<Position>,
+    /// How often it has begun to copy all keys.
+    pub full_copies: u64,
+    /// How often it has taken back entries by copying their keys.
+    pub partial_copies: u64,
+    /// How often its data could not follow the log.
+    pub store_failures: u64,
+}
+
+/// An instruction of the replicator to a core.
+#[derive(Clone, Debug)]
+pub(crate) enum Order {
+    /// Log changes, and hold replies until they are committed. [`Report::Done`] follows.
+    Prepare { layout: Box<JournalLayout>, next_version: u64 },
+    /// Admit requests.
+    Open,
+    /// Send the replies of the turns up to this one.
+    Commit(u64),
+    /// Refuse new requests. [`Report::Done`] follows when the others have ended.
+    Close,
+    /// Change no more keys. [`Report::Done`] follows the last change.
+    Seal,
+    /// Close all connections without their replies.
+    Abort,
+    /// Follow the log. The held replies are sent only if all requests `are_confirmed`.
+    Follow { are_confirmed: bool },
+    /// Apply records. While the node `is_copying` all keys, a delta may lack its base.
+    Apply { records: Vec<u8>, is_copying: bool },
+    /// Read a part of a copy.
+    ReadPart(PartRequest),
+}
+
+/// Asks a core for the next keys of a copy.
+#[derive(Clone, Debug)]
+pub(crate) struct PartRequest {
+    pub(crate) number: u64,
+    /// The deletion records of the keys to copy; `None` for all keys.
+    pub(crate) keys: Option<Vec<u8>>,
+    pub(crate) cursor: u64,
+}
+
+/// A message of a core to the replicator.
+#[derive(Debug)]
+pub(crate) enum Report {
+    /// Records, and the [change in open transactions](ringlane_journal::JournalTurn::opened).
+    Changes { records: Vec<u8>, next_version: u64, opened: i32 },
+    /// A turn has ended with changes or replies, which wait for [`Order::Commit`].
+    EndOfTurn(u64),
+    /// No later change of this core is executed at an earlier time.
+    Time(Instant),
+    /// The core has completed an order of the leader.
+    Done,
+    /// The core has completed an [`Order::Apply`].
+    Applied { is_stored: bool },
+    /// The reply to an [`Order::ReadPart`], with the next cursor unless the core has no more keys.
+    Part { number: u64, records: Vec<u8>, next: Option<u64> },
+}
+
+/// The state of the replicated log that all cores of a node share.
+#[derive(Debug)]
+pub struct SharedReplication {
+    pub(crate) limits: LogLimits,
+    pub(crate) reports: Mailbox<(u32, Report)>,
+    pub(crate) orders: Box<[Mailbox<Order>]>,
+    /// Bytes of changes that the replicator has yet to take.
+    pub(crate) queued_bytes: AtomicU64,
+    /// The leader's replica takes no more entries for now.
+    pub(crate) is_full: AtomicBool,
+    /// The number of callers that wait for the running transactions to end.
+    pub(crate) holders: AtomicU32,
+    /// The time of the log, in milliseconds, at which a follower applies it.
+    pub(crate) log_millis: AtomicU64,
+    /// What the write-ahead log has restored, until the replicator starts.
+    pub recovered: Mutex<Option<JournalReplay>>,
+    status: Mutex<LogStatus>,
+}
+
+/// A queue whose receiving end waits for its owner.
+#[derive(Debug)]
+pub(crate) struct Mailbox<M> {
+    sender: Sender<M>,
+    receiver: Mutex<Option<Receiver<M>>>,
+}
+
+impl<M> Mailbox<M> {
+    fn new() -> Self {
+        let (sender, receiver) = mpsc::channel();
+        Self { sender, receiver: Mutex::new(Some(receiver)) }
+    }
+
+    pub(crate) fn send(&self, message: M) {
+        // Without a receiver, the process is about to end.
+        let _ = self.sender.send(message);
+    }
+
+    pub(crate) fn take_receiver(&self) -> Receiver<M> {
+        self.receiver.lock().expect(POISON).take().expect("a core starts once")
+    }
+}
+
+impl SharedReplication {
+    pub(crate) fn new(limits: LogLimits, cores: usize) -> Self {
+        Self {
+            limits,
+            reports: Mailbox::new(),
+            orders: (0..cores).map(|_| Mailbox::new()).collect(),
+            queued_bytes: AtomicU64::new(0),
+            is_full: AtomicBool::new(false),
+            holders: AtomicU32::new(0),
+            log_millis: AtomicU64::new(0),
+            recovered: Mutex::default(),
+            status: Mutex::default(),
+        }
+    }
+
+    /// The node's part in the log.
+    pub fn status(&self) -> MutexGuard<'_, LogStatus> {
+        self.status.lock().expect(POISON)
+    }
+
+    /// Whether a leader's clients have to wait.
+    pub fn pauses_clients(&self) -> bool {
+        self.is_full.load(SeqCst) || self.queued_bytes.load(SeqCst) > self.limits.queued_bytes_max
+    }
+}

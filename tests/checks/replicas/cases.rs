@@ -1,0 +1,236 @@
+//! Scripted cases of the replicated log on whole nodes: one for each limit, and for each way to fail.
+
+use std::time::Duration;
+
+use ringlane_protocol::resp::RedisReply::{self, Nothing, Number};
+use ringlane_shard::Eviction;
+use ringlane_simulation::{Connection, Fault, Shape, Simulation};
+
+use super::group::Group;
+use crate::commands::{error_of, words};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A cluster that node 0 leads.
+fn form(shape: Shape) -> Group {
+    let mut group = Group::form(1, shape);
+    group.promote(0);
+    group
+}
+
+fn three_nodes() -> Shape {
+    Group::shape(3, 2)
+}
+
+/// Stores `count` values of 1,000 bytes.
+fn fill(group: &mut Group, prefix: &str, count: usize) {
+    let sets = Vec::from_iter((0..count).map(|it| words(&format!("SET {prefix}{it} {it:01000}"))));
+    sets.chunks(500).for_each(|pipeline| _ = group.call_all(pipeline));
+}
+
+/// Sends a command on a new connection, and lets it execute.
+fn begin(group: &mut Group, node: usize, command: &str) -> Connection {
+    let connection = Connection::open(&mut group.simulation, node, 1).unwrap();
+    connection.send(&group.simulation, &[words(command)]);
+    group.simulation.pass(SECOND / 50);
+    connection
+}
+
+fn set_memory(group: &mut Group, node: usize, bytes: usize) {
+    let replies = group.call_at(node, &[words(&format!("CONFIG SET maxmemory {bytes}"))]).unwrap();
+    assert_eq!(error_of(&replies[0]), None);
+}
+
+#[test]
+fn a_follower_refuses_keys_and_channels() {
+    let mut group = form(three_nodes());
+    let commands = "GET a;SET a 1;MGET a b;DEL a b;EVAL return(1) 0;BLPOP a 0;KEYS *;DBSIZE;\
+        FLUSHALL;WATCH a;PUBLISH c m;SUBSCRIBE c";
+    for command in commands.split(';') {
+        let replies = group.call_at(1, &[words(command)]).unwrap();
+        let error = error_of(&replies[0]).unwrap_or_default();
+        assert!(error.starts_with("READONLY"), "{command}: {replies:?}");
+    }
+}
+
+#[test]
+fn a_leader_that_is_cut_off_reveals_nothing_and_takes_its_writes_back() {
+    let mut group = form(three_nodes());
+    group.call("RPUSH list a");
+    let mut subscriber = begin(&mut group, 0, "SUBSCRIBE news");
+    assert_eq!(subscriber.receive(&group.simulation).unwrap().len(), 1);
+    let before = group.status(0);
+    group.simulation.inject(Fault::Partition, 0, 5 * SECOND);
+    let commands = ["GET other", "RPUSH list lost", "SET other lost", "PUBLISH news lost"];
+    let clients = commands.map(|command| begin(&mut group, 0, command));
+    group.simulation.pass(3 * SECOND);
+    for mut client in clients.into_iter().chain([subscriber]) {
+        assert_eq!(client.receive(&group.simulation), None, "closed without any reply");
+    }
+    group.call("RPUSH list b; RPUSH list c");
+    group.promote(0);
+    let list = group.call("LRANGE list 0 -1");
+    assert_eq!(Vec::from_iter(list.list().iter().map(RedisReply::text)), ["a", "b", "c"]);
+    assert_eq!(group.call("GET other"), Nothing);
+    let after = group.status(0);
+    assert_eq!((after.full_copies, after.partial_copies), (before.full_copies, 1));
+}
+
+#[test]
+fn a_restart_with_a_disk_fetches_only_what_was_missed() {
+    let mut group = form(three_nodes().with_disk());
+    fill(&mut group, "old", 4000);
+    group.simulation.pass(SECOND);
+    group.simulation.crash(1);
+    fill(&mut group, "new", 200);
+    let before = group.simulation.link_bytes();
+    group.simulation.start(1);
+    group.promote(1);
+    let bytes = group.simulation.link_bytes() - before;
+    assert!((200_000..220_000).contains(&bytes), "{bytes} bytes");
+    assert_eq!(group.call("DBSIZE"), Number(4200));
+}
+
+#[test]
+fn a_power_cut_of_all_nodes_keeps_keys_functions_and_swapped_databases() {
+    let mut group = form(three_nodes().with_disk());
+    group.call_all(&crate::commands::Vocabulary::definitions());
+    for round in 1..=2 {
+        group.call("INCR count; SWAPDB 0 1");
+        (0..3).for_each(|node| group.simulation.crash(node));
+        (0..3).for_each(|node| group.simulation.start(node));
+        group.await_health();
+        assert_eq!(group.call("SWAPDB 0 1; GET count").text(), round.to_string());
+        assert_eq!(group.call("FCALL one 0"), Number(1));
+    }
+}
+
+#[test]
+fn a_follower_that_learns_late_of_persist_still_has_the_key() {
+    for fault in [Fault::Pause, Fault::Crash] {
+        let mut group = form(three_nodes().with_disk());
+        group.call("RPUSH list a; PEXPIRE list 300; SETRANGE long 9999 x; PEXPIRE long 300");
+        group.simulation.pass(SECOND / 10);
+        group.simulation.inject(fault, 1, 2 * SECOND);
+        assert_eq!(group.call("PERSIST list; PERSIST long"), Number(1));
+        group.promote(1);
+        assert_eq!(group.call("EXISTS list long"), Number(2));
+        assert_eq!(group.status(1).store_failures, 0);
+    }
+}
+
+#[test]
+fn a_change_to_a_long_string_sends_only_that_change() {
+    let mut group = form(three_nodes());
+    group.call("SETRANGE bits 3000000 x");
+    group.simulation.pass(SECOND);
+    let before = group.simulation.link_bytes();
+    group.call("SETBIT bits 7 1");
+    assert!(group.simulation.link_bytes() - before < 1000);
+    group.compare_replicas().unwrap();
+}
+
+#[test]
+fn a_full_follower_counts_for_no_quorum_until_it_has_memory() {
+    let mut group = form(three_nodes());
+    set_memory(&mut group, 1, 4 << 20);
+    fill(&mut group, "key", 8000);
+    assert!(group.status(1).store_failures > 0);
+    group.simulation.inject(Fault::Pause, 2, 2 * SECOND);
+    assert!(group.call_at(0, &[words("SET key0 unconfirmed")]).is_err());
+    set_memory(&mut group, 1, 32 << 20);
+    group.promote(1);
+    assert_eq!(group.call("DBSIZE"), Number(8000));
+}
+
+#[test]
+fn a_key_that_the_leader_has_evicted_is_deleted_on_all_replicas() {
+    let mut shape = three_nodes();
+    shape.config.eviction = Eviction::Lru;
+    let mut group = form(shape);
+    set_memory(&mut group, 1, 4 << 20);
+    fill(&mut group, "old", 2);
+    group.simulation.pass(2 * SECOND);
+    fill(&mut group, "key", 12_000);
+    group.promote(1);
+    assert_eq!(group.call("DEL old0"), Number(0), "only this node has evicted it");
+    group.promote(2);
+    assert_eq!([group.call("EXISTS old0"), group.call("EXISTS old1")], [Number(0), Number(1)]);
+}
+
+#[test]
+fn a_transaction_beyond_the_longest_entry_gets_no_reply_and_has_no_effect() {
+    let mut shape = three_nodes();
+    shape.replicated_log.as_mut().unwrap().entry_bytes_max = 10_000;
+    let mut group = form(shape);
+    group.call("SET a kept");
+    assert!(group.call_at(0, &[words(&format!("MSET a lost b {:020000}", 0))]).is_err());
+    group.promote(0);
+    assert_eq!(group.status(0).store_failures, 1);
+    assert_eq!((group.call("GET a").text(), group.call("GET b")), ("kept".into(), Nothing));
+}
+
+#[test]
+fn clients_pause_while_too_much_is_uncommitted() {
+    let mut group = form(three_nodes().with_small_log());
+    (1..3).for_each(|node| _ = group.simulation.inject(Fault::Pause, node, SECOND / 10));
+    let mut clients =
+        [format!("SET a {:03000}", 0), "SET b 1".into()].map(|it| begin(&mut group, 0, &it));
+    let cores = group.simulation.node(0).cores();
+    assert_eq!(cores.map(|it| it.engine().shard().record_count()).sum::<u64>(), 1);
+    group.simulation.pass(SECOND / 10);
+    for client in &mut clients {
+        assert_eq!(client.receive(&group.simulation).unwrap()[0].text(), "OK");
+    }
+}
+
+#[test]
+fn a_stopping_leader_hands_over_and_leaves_no_outcome_unknown() {
+    let mut group = form(three_nodes());
+    let (mut client, mut acknowledged) = (begin(&mut group, 0, "PING"), 0);
+    for round in 0..1000 {
+        let Some(replies) = client.receive(&group.simulation) else { break };
+        acknowledged += replies.iter().filter(|it| matches!(it, Number(_))).count();
+        client.send(&group.simulation, &[words("INCR count")]);
+        assert!(round != 100 || group.simulation.leave(0));
+        group.simulation.pass(ringlane_simulation::TICK);
+    }
+    assert!(acknowledged > 50 && group.leader() != 0);
+    assert_eq!(group.call("GET count").text(), acknowledged.to_string());
+    group.simulation.wait_for("the node stops", |it| it.nodes[0].is_none()).unwrap();
+    assert_eq!(group.call("DEL count"), Number(1));
+}
+
+#[test]
+fn all_members_are_replaced_one_after_another() {
+    let mut group = form(three_nodes());
+    fill(&mut group, "key", 1000);
+    for node in 0..3 {
+        group.simulation.grow();
+        group.await_health();
+        assert!(group.simulation.leave(node));
+        group.await_health();
+    }
+    assert_eq!(group.call("DBSIZE"), Number(1000));
+}
+
+#[test]
+fn a_killed_leader_is_replaced_within_300_milliseconds() {
+    let mut group = form(three_nodes());
+    group.call("SET key value");
+    let killed = group.simulation.net.now();
+    group.simulation.crash(0);
+    assert_eq!(group.call("GETDEL key").text(), "value");
+    assert!(group.simulation.net.now() - killed < Duration::from_millis(300));
+}
+
+#[test]
+fn two_nodes_without_a_link_do_not_keep_deposing_each_other() {
+    let mut group = form(three_nodes());
+    let epoch = group.simulation.epoch();
+    group.simulation.inject(Fault::Cut(1), 0, 60 * SECOND);
+    group.simulation.inject(Fault::Reset, 1, Duration::ZERO);
+    group.simulation.pass(30 * SECOND);
+    assert!(group.simulation.epoch() <= epoch + 2 && Simulation::has_faults(&group.simulation));
+    assert_eq!(group.call("INCR count"), Number(1));
+}
