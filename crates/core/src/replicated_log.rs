@@ -15,6 +15,7 @@ mod checkpoint;
 mod copies;
 mod cores;
 mod group_state;
+mod lease;
 mod log_core;
 mod replicator;
 mod service;

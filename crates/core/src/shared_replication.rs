@@ -7,6 +7,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
 
 use crate::shared_journal::POISON;
 use ringlane_cluster::identity::NodeKey;
@@ -18,7 +19,7 @@ use ringlane_types::time::Instant;
 /// The core that runs the replicator.
 pub(crate) const REPLICATOR_CORE: u32 = 0;
 
-/// The bounds of the replicated log's memory.
+/// The bounds of the replicated log.
 #[derive(Clone, Copy, Debug)]
 pub struct LogLimits {
     /// The entries that are kept, and those that may await their commit.
@@ -30,6 +31,8 @@ pub struct LogLimits {
     pub entry_bytes_max: usize,
     /// About how many bytes a part of a copy has, and how many a core applies in a turn.
     pub slice_bytes: usize,
+    /// How long a confirmed leader serves reads on its own. All nodes need the same.
+    pub lease: Duration,
 }
 
 impl LogLimits {
@@ -43,6 +46,7 @@ impl LogLimits {
             queued_bytes_max: 8 << 20,
             entry_bytes_max: (2 * config.memory_bytes).clamp(64 << 20, 1 << 30) as usize,
             slice_bytes: 128 << 10,
+            lease: Duration::from_millis(40),
         }
     }
 }
@@ -121,6 +125,10 @@ pub struct SharedReplication {
     pub(crate) orders: Box<[Mailbox<Order>]>,
     /// Bytes of changes that the replicator has yet to take.
     pub(crate) queued_bytes: AtomicU64,
+    /// The cores that have reported changes which are not committed yet.
+    pub(crate) uncommitted_cores: AtomicU32,
+    /// The uptime, in microseconds, until which no other node can serve.
+    pub(crate) lease_micros: AtomicU64,
     /// The leader's replica takes no more entries for now.
     pub(crate) is_full: AtomicBool,
     /// The number of callers that wait for the running transactions to end.
@@ -162,6 +170,8 @@ impl SharedReplication {
             reports: Mailbox::new(),
             orders: (0..cores).map(|_| Mailbox::new()).collect(),
             queued_bytes: AtomicU64::new(0),
+            uncommitted_cores: AtomicU32::new(0),
+            lease_micros: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
             holders: AtomicU32::new(0),
             log_millis: AtomicU64::new(0),
@@ -173,6 +183,12 @@ impl SharedReplication {
     /// The node's part in the log.
     pub fn status(&self) -> MutexGuard<'_, LogStatus> {
         self.status.lock().expect(POISON)
+    }
+
+    /// Whether all that the leader's cores have read by this `uptime` is committed and current.
+    pub(crate) fn confirms_reads(&self, uptime: impl FnOnce() -> Duration) -> bool {
+        self.uncommitted_cores.load(SeqCst) == 0
+            && uptime() < Duration::from_micros(self.lease_micros.load(SeqCst))
     }
 
     /// Whether a leader's clients have to wait.

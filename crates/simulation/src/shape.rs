@@ -78,10 +78,14 @@ impl Shape {
     }
 
     /// Like [`Self::with_replicated_log`], but a few requests fill each queue, a short absence needs a
-    /// copy, and a copy has many parts.
+    /// copy, a copy has many parts, and a lease outlasts a failover.
     pub fn with_small_log(self) -> Self {
-        let mut limits =
-            LogLimits { queued_bytes_max: 1000, slice_bytes: 100, ..LogLimits::of(&self.config) };
+        let mut limits = LogLimits {
+            queued_bytes_max: 1000,
+            slice_bytes: 100,
+            lease: Duration::from_millis(300),
+            ..LogLimits::of(&self.config)
+        };
         (limits.replica.backlog_bytes_max, limits.replica.uncommitted_bytes_max) = (2000, 2000);
         Self { replicated_log: Some(limits), ..self }
     }

@@ -61,7 +61,7 @@ fn a_leader_that_is_cut_off_reveals_nothing_and_takes_its_writes_back() {
     assert_eq!(subscriber.receive(&group.simulation).unwrap().len(), 1);
     let before = group.status(0);
     group.simulation.inject(Fault::Partition, 0, 5 * SECOND);
-    let commands = ["GET other", "RPUSH list lost", "SET other lost", "PUBLISH news lost"];
+    let commands = ["SET other lost", "GET other", "RPUSH list lost", "PUBLISH news lost"];
     let clients = commands.map(|command| begin(&mut group, 0, command));
     group.simulation.pass(3 * SECOND);
     for mut client in clients.into_iter().chain([subscriber]) {
@@ -233,4 +233,19 @@ fn two_nodes_without_a_link_do_not_keep_deposing_each_other() {
     group.simulation.pass(30 * SECOND);
     assert!(group.simulation.epoch() <= epoch + 2 && Simulation::has_faults(&group.simulation));
     assert_eq!(group.call("INCR count"), Number(1));
+}
+
+#[test]
+fn no_node_takes_over_while_the_leader_may_read_under_its_lease() {
+    let mut shape = three_nodes();
+    shape.replicated_log.as_mut().unwrap().lease = 4 * SECOND;
+    let mut group = form(shape);
+    group.call("SET key old");
+    let epoch = group.simulation.epoch();
+    group.simulation.inject(Fault::Partition, 0, 20 * SECOND);
+    group.simulation.pass(3 * SECOND);
+    assert!(group.simulation.epoch() > epoch && group.simulation.leaders() == [0]);
+    assert_eq!(group.call("GET key").text(), "old");
+    group.simulation.wait_for("another node leads", |it| it.leaders().len() == 2).unwrap();
+    assert!(group.call_at(0, &[words("GET key")]).is_err());
 }

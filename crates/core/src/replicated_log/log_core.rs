@@ -42,7 +42,8 @@ pub(crate) struct LogCore {
     /// The number of the current turn, and of the last that is committed.
     turn: u64,
     committed: u64,
-    has_changes: bool,
+    /// The last turn with changes, until it is committed.
+    changed_in: Option<u64>,
     /// The latest time at which this core has executed, or reported that it will.
     time: Instant,
     paused_until: Instant,
@@ -64,7 +65,7 @@ impl LogCore {
             orders: shared.orders[core as usize].take_receiver(),
             turn: 1,
             committed: 0,
-            has_changes: false,
+            changed_in: None,
             time: Instant::default(),
             paused_until: Instant::default(),
             parts: VecDeque::new(),
@@ -110,7 +111,7 @@ impl LogCore {
                     self.prepare(*layout, next_version, cx, cores);
                 }
                 Order::Open => cx.engine.set_follower(false),
-                Order::Commit(turn) => self.committed = self.committed.max(turn),
+                Order::Commit(turn) => self.commit(turn, cores.shared),
                 Order::Close => {
                     cx.engine.set_follower(true);
                     self.role = Role::Closing;
@@ -120,7 +121,11 @@ impl LogCore {
                     self.instruct(cx.engine, cores.shared);
                 }
                 Order::Abort => self.abort(cx, sending),
-                Order::Follow { are_confirmed } => self.follow(are_confirmed, cx, sending),
+                Order::Follow { are_confirmed } => {
+                    self.follow(are_confirmed, cx, sending);
+                    self.commit(self.turn, cores.shared);
+                    self.turn += 1;
+                }
                 Order::Apply { records, is_copying } => {
                     assert_eq!(self.role, Role::Following, "a leader applies no records");
                     applied_bytes += records.len();
@@ -168,7 +173,13 @@ impl LogCore {
         } else {
             self.abort(cx, sending);
         }
-        (self.committed, self.turn) = (self.turn, self.turn + 1);
+    }
+
+    fn commit(&mut self, turn: u64, shared: &SharedReplication) {
+        self.committed = self.committed.max(turn);
+        if self.changed_in.take_if(|changed| *changed <= turn).is_some() {
+            shared.uncommitted_cores.fetch_sub(1, SeqCst);
+        }
     }
 
     /// Reports the changes so far. This must precede any output to clients or other cores.
@@ -182,23 +193,23 @@ impl LogCore {
             shared.queued_bytes.fetch_add(records.len() as u64, SeqCst);
             let (next_version, opened) = (turn.next_version, turn.opened);
             shared.reports.send((self.core, Report::Changes { records, next_version, opened }));
-            self.has_changes = true;
+            if self.changed_in.replace(self.turn).is_none() {
+                shared.uncommitted_cores.fetch_add(1, SeqCst);
+            }
         });
     }
 
-    /// Sends the committed replies, and makes those of this turn wait.
+    /// Sends the committed replies. Those of this turn wait, unless the lease covers them.
     pub(crate) fn release(
         &self,
         sending: &mut Sending,
         cx: &mut SendContext<'_>,
+        shared: &SharedReplication,
         io: &mut IoQueue,
     ) {
-        sending.release(
-            self.committed,
-            (self.role != Role::Following).then_some(self.turn),
-            cx,
-            io,
-        );
+        let may_send = self.role == Role::Following
+            || self.role == Role::Leading && shared.confirms_reads(|| cx.core.node.clock.uptime());
+        sending.release(self.committed, (!may_send).then_some(self.turn), cx, io);
     }
 
     /// Asks for the commit of this turn, after its sends. True if the core needs another turn at once.
@@ -215,7 +226,7 @@ impl LogCore {
             cores.shared.reports.send((self.core, Report::Time(time)));
         }
         self.read_parts(cx.engine, time, cores);
-        if mem::take(&mut self.has_changes) || sending.last_awaited() == Some(self.turn) {
+        if self.changed_in.max(sending.last_awaited()) == Some(self.turn) {
             cores.report(self.core, Report::EndOfTurn(self.turn));
             self.turn += 1;
         }

@@ -7,6 +7,7 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use super::cores::Cores;
+use super::lease::GrantedLease;
 use super::service::{Goal, Service, ServiceContext};
 use super::store::Store;
 use super::stream::{Inbox, Outbox};
@@ -43,6 +44,7 @@ pub(crate) struct Replicator {
     has_new_roster: bool,
     service: Service,
     goal: Goal,
+    lease: GrantedLease,
     around: Surroundings,
     inboxes: BTreeMap<NodeId, Inbox>,
     /// The nodes whose link has to be closed.
@@ -50,6 +52,7 @@ pub(crate) struct Replicator {
     reports: Receiver<(u32, Report)>,
     needs_review: bool,
     review_at: Option<Instant>,
+    lease_ends_at: Option<Instant>,
     retry_at: Option<Instant>,
     retry_pause: Duration,
     /// The last epoch that was reported as settled.
@@ -69,12 +72,14 @@ impl Replicator {
             has_new_roster: false,
             service: Service::default(),
             goal: Goal::Serve,
+            lease: GrantedLease::new(shared.limits.lease, node.clock.uptime()),
             around: Surroundings::new(Store::new(node, shared, hash_seed)),
             inboxes: BTreeMap::new(),
             broken: Vec::new(),
             reports: shared.reports.take_receiver(),
             needs_review: false,
             review_at: None,
+            lease_ends_at: None,
             retry_at: None,
             retry_pause: RETRY_MIN,
             settled_epoch: 0,
@@ -83,7 +88,7 @@ impl Replicator {
 
     /// When [`Self::advance`] has work without any event, apart from heartbeats.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.review_at
+        self.review_at.into_iter().chain(self.lease_ends_at).min()
     }
 
     pub(crate) fn on_heartbeat(&mut self) {
@@ -164,19 +169,25 @@ impl Replicator {
     pub(crate) fn advance(&mut self, view: &NodeView, cores: &mut Cores<'_>) {
         self.take_reports(cores);
         self.needs_review |= self.review_at.take_if(|at| *at <= view.now()).is_some();
+        let uptime = view.node().clock.uptime();
         loop {
-            self.take_roster(view, cores);
-            let is_deposed = self.take_messages(cores) || self.is_outdated || self.has_new_roster;
+            self.take_roster(view, uptime, cores);
+            let is_deposed =
+                self.take_messages(uptime, cores) || self.is_outdated || self.has_new_roster;
             let was_full = self.around.store.is_full(self.limits.queued_bytes_max);
             let goal = if is_deposed { Goal::StepDown } else { self.goal };
-            self.needs_review |= self.serve(goal, view, cores);
+            self.needs_review |= self.serve(goal, view, uptime, cores);
             self.take_events(view.now(), cores);
             if std::mem::take(&mut self.needs_review) {
                 self.review(view, cores);
-            } else if !was_full || self.around.store.is_full(self.limits.queued_bytes_max) {
+            } else if !self.service.is_entry_due()
+                && (!was_full || self.around.store.is_full(self.limits.queued_bytes_max))
+            {
                 break;
             }
         }
+        let wait = self.lease.wait(uptime);
+        self.lease_ends_at = wait.map(|wait| view.now().after(wait + Duration::from_millis(1)));
         let is_full = self.service.is_open()
             && (self.replica.as_ref().is_some_and(|replica| !replica.may_execute())
                 || self.around.store.is_full(self.limits.queued_bytes_max));
@@ -208,8 +219,8 @@ impl Replicator {
         }
     }
 
-    /// Passes the roster's term to the replica, unless the cores have to stop first.
-    fn take_roster(&mut self, view: &NodeView, cores: &mut Cores<'_>) {
+    /// Passes the roster's term to the replica, unless the cores have to stop or a lease has to end first.
+    fn take_roster(&mut self, view: &NodeView, uptime: Duration, cores: &mut Cores<'_>) {
         if self.is_outdated && !self.service.is_executing() && self.around.store.is_idle() {
             (self.replica, self.service, self.is_outdated) = Default::default();
         }
@@ -218,9 +229,16 @@ impl Replicator {
         }
         if self.replica.is_none() && self.succession.is_admitted() {
             self.replica = Some(self.start_replica(view.now()));
+            self.lease = GrantedLease::new(self.limits.lease, uptime);
         }
         if let Some((replica, term)) = self.replica.as_mut().zip(self.succession.term()) {
-            if self.service.is_executing() && replica.is_deposed_by(term) {
+            let must_wait = match self.service.is_executing() {
+                true => replica.is_deposed_by(term),
+                false => {
+                    term.number > replica.promised() && !self.lease.admits(term.leader, uptime)
+                }
+            };
+            if must_wait {
                 return;
             }
             if self.around.store.checkpoint().holders != term.nodes() {
@@ -245,36 +263,48 @@ impl Replicator {
         Replica::new(Start { node: self.me, term, progress, first_session }, self.limits.replica)
     }
 
-    /// Passes messages to the replica. True if one of a later term waits for the cores to stop.
-    fn take_messages(&mut self, cores: &mut Cores<'_>) -> bool {
-        let Some(replica) = self.replica.as_mut().filter(|_| !self.is_outdated) else {
-            return false;
-        };
+    /// Passes messages to the replica. True if one of a later term has to wait.
+    fn take_messages(&mut self, uptime: Duration, cores: &mut Cores<'_>) -> bool {
+        let is_ready = !self.is_outdated && self.lease.wait(uptime).is_none();
+        let Some(replica) = self.replica.as_mut().filter(|_| is_ready) else { return false };
         let lineage = self.around.store.checkpoint().lineage.to_le_bytes();
-        for (node, inbox) in &mut self.inboxes {
-            while let Some(bytes) = inbox.front()
-                && !self.around.store.is_full(self.limits.queued_bytes_max)
-            {
-                match bytes.strip_prefix(&lineage).map(Message::read) {
-                    Some(Ok(it)) if it.term > replica.promised() && self.service.is_executing() => {
+        // The highest term comes first, so that a deposed leader cannot renew its lease.
+        let term_of =
+            |inbox: &Inbox| Some(Message::read(inbox.front()?.strip_prefix(&lineage)?).ok()?.term);
+        while !self.around.store.is_full(self.limits.queued_bytes_max)
+            && let waiting = self.inboxes.iter_mut().filter(|(_, inbox)| inbox.front().is_some())
+            && let Some((&node, inbox)) = waiting.max_by_key(|(_, inbox)| term_of(inbox))
+        {
+            match inbox.front().and_then(|it| it.strip_prefix(&lineage)).map(Message::read) {
+                Some(Ok(message)) if message.term >= replica.promised() => {
+                    let is_later = message.term > replica.promised();
+                    if is_later && (self.service.is_executing() || !self.lease.admits(node, uptime))
+                    {
                         return true;
                     }
-                    Some(Ok(it)) => replica.on_message(*node, &it, &mut self.around.with(cores)),
-                    Some(Err(_)) if !self.broken.contains(node) => self.broken.push(*node),
-                    Some(Err(_)) | None => {}
+                    self.lease.on_message(node, &message.body, uptime);
+                    replica.on_message(node, &message, &mut self.around.with(cores));
                 }
-                inbox.pop();
+                Some(Err(_)) if !self.broken.contains(&node) => self.broken.push(node),
+                _ => {}
             }
+            inbox.pop();
         }
         false
     }
 
     /// Appends, stores and commits. True if the service has entered another phase.
-    fn serve(&mut self, goal: Goal, view: &NodeView, cores: &mut Cores<'_>) -> bool {
+    fn serve(
+        &mut self,
+        goal: Goal,
+        view: &NodeView,
+        uptime: Duration,
+        cores: &mut Cores<'_>,
+    ) -> bool {
         let Some(replica) = &mut self.replica else { return false };
         let timeout = view.settings().cluster.as_ref().expect("it replicates").operation_timeout;
-        let (around, node, now) = (&mut self.around, view.node(), view.now());
-        let cx = &mut ServiceContext { replica, around, cores, node, now, timeout };
+        let (around, node) = (&mut self.around, view.node());
+        let cx = &mut ServiceContext { replica, around, cores, node, uptime, timeout };
         self.service.append(cx);
         let mut has_failed = cx.around.store.advance(cx.cores).is_err();
         if !has_failed {

@@ -8,6 +8,7 @@
 //! an entry, so the log knows which keys to take back.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::batch::{Batch, KEPT_BYTES, Turn};
@@ -16,7 +17,9 @@ use super::surroundings::Surroundings;
 use crate::node::SharedNode;
 use crate::shared_replication::{Order, Report};
 use ringlane_replication::{Barrier, Outcome, Replica};
-use ringlane_types::time::Instant;
+
+/// How long an uncommitted entry delays the next. Meanwhile turns gather, and share its system calls.
+const GATHER_MAX: Duration = Duration::from_millis(1);
 
 /// What the node should do if its replica leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +49,8 @@ enum Phase {
 struct Waiting {
     turn: Turn,
     barrier: Barrier,
-    since: Instant,
+    /// The uptime before the barrier was sent.
+    since: Duration,
 }
 
 /// The leader's side of the replicator.
@@ -59,7 +63,7 @@ pub(super) struct Service {
     entry: Vec<u8>,
     waiting: VecDeque<Waiting>,
     is_holding: bool,
-    closed_at: Instant,
+    closed_at: Duration,
     /// The clients have lost their connections, and with them the outcome of their requests.
     is_aborted: bool,
     /// The shards have changes that no entry can hold.
@@ -72,7 +76,7 @@ pub(super) struct ServiceContext<'s, 'c> {
     pub(super) around: &'s mut Surroundings,
     pub(super) cores: &'s mut Cores<'c>,
     pub(super) node: &'s SharedNode,
-    pub(super) now: Instant,
+    pub(super) uptime: Duration,
     /// How long a reply may wait for its commit.
     pub(super) timeout: Duration,
 }
@@ -91,6 +95,11 @@ impl Service {
     /// Bytes of the changes that are in no entry yet; `None` if the shards have left the log.
     pub(super) fn unlogged_bytes(&self) -> Option<usize> {
         (!self.has_diverged).then(|| self.batch.len())
+    }
+
+    /// Whether replies wait for the next entry, and for no earlier one.
+    pub(super) fn is_entry_due(&self) -> bool {
+        self.batch.is_awaited() && self.waiting.is_empty()
     }
 
     /// Whether the cores have stopped with changes that are not in the log. True once.
@@ -132,7 +141,13 @@ impl Service {
             self.batch.discard();
         }
         cx.cores.hold(&mut self.is_holding, self.batch.is_stuck());
-        if !self.batch.is_awaited() {
+        let is_recent = |it: &Waiting| {
+            cx.uptime < it.since + GATHER_MAX && cx.replica.outcome(it.barrier) == Outcome::Pending
+        };
+        let gathers = self.is_open()
+            && self.batch.len() < cx.cores.shared.limits.slice_bytes
+            && self.waiting.back().is_some_and(is_recent);
+        if gathers || !self.batch.is_awaited() {
             return;
         }
         cx.around.copies.on_entry(self.batch.whole_records());
@@ -141,7 +156,7 @@ impl Service {
             true => cx.replica.confirm_reads(effects),
             false => cx.replica.append(&self.entry, effects),
         };
-        self.waiting.extend(turns.map(|turn| Waiting { turn, barrier, since: cx.now }));
+        self.waiting.extend(turns.map(|turn| Waiting { turn, barrier, since: cx.uptime }));
         self.entry.clear();
         self.entry.shrink_to(KEPT_BYTES);
     }
@@ -150,7 +165,7 @@ impl Service {
     pub(super) fn advance(&mut self, goal: Goal, cx: &mut ServiceContext<'_, '_>) -> bool {
         let has_failed = !self.commit(cx) || self.has_diverged;
         if matches!(self.phase, Phase::Closing | Phase::Sealing | Phase::Confirming)
-            && (has_failed || goal == Goal::StepDown || cx.now.since(self.closed_at) > cx.timeout)
+            && (has_failed || goal == Goal::StepDown || cx.uptime - self.closed_at > cx.timeout)
             && !std::mem::replace(&mut self.is_aborted, true)
         {
             log::warn!(kind = "members";
@@ -170,7 +185,7 @@ impl Service {
             },
             Phase::Preparing if is_done => self.begin(Phase::Open, &Order::Open, cx),
             Phase::Open if has_failed || goal != Goal::Serve => {
-                (self.closed_at, self.is_aborted) = (cx.now, false);
+                (self.closed_at, self.is_aborted) = (cx.uptime, false);
                 self.begin(Phase::Closing, &Order::Close, cx)
             }
             Phase::Closing if is_done => self.begin(Phase::Sealing, &Order::Seal, cx),
@@ -194,10 +209,12 @@ impl Service {
         while let Some(&Waiting { turn, barrier, since }) = self.waiting.front() {
             match cx.replica.outcome(barrier) {
                 Outcome::Confirmed => cx.cores.order(turn.core, Order::Commit(turn.number)),
-                Outcome::Pending => return cx.now.since(since) <= cx.timeout,
+                Outcome::Pending => return cx.uptime - since <= cx.timeout,
                 Outcome::Unknown => return false,
             }
             self.waiting.pop_front();
+            let until = since + cx.cores.shared.limits.lease;
+            cx.cores.shared.lease_micros.store(until.as_micros() as u64, SeqCst);
         }
         true
     }
@@ -207,6 +224,7 @@ impl Service {
         if let Some(Err(why)) = cx.node.scripts.as_ref().map(|it| it.adopt(&state.libraries)) {
             log::error!(kind = "members"; "the replicated functions are not loaded: {why}");
         }
+        cx.cores.shared.lease_micros.store(0, SeqCst);
         self.batch = Batch::new(cx.cores.count(), state.layout);
         let (layout, next_version) = (Box::new(state.layout), state.next_version);
         self.begin(Phase::Preparing, &Order::Prepare { layout, next_version }, cx)

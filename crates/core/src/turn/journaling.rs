@@ -104,7 +104,12 @@ impl Core {
             self.hold_or_release();
         } else if let Some(it) = &mut self.replicating {
             it.log.hand_over(&mut self.core.context(), &it.shared);
-            it.log.release(&mut self.sending, &mut self.core.send_context(), &mut self.io);
+            it.log.release(
+                &mut self.sending,
+                &mut self.core.send_context(),
+                &it.shared,
+                &mut self.io,
+            );
         }
     }
 
