@@ -320,6 +320,9 @@ impl Engine {
         tombstone_bytes: u64,
     ) {
         enable_tombstones(&mut self.storage.shard, retention, tombstone_bytes);
+        if !coordinator.keeps_one_copy() {
+            self.storage.shard.expect_replicas();
+        }
         self.storage.cluster = Some(Box::new(ClusterPart {
             coordinator,
             replies: Replies::default(),

@@ -588,6 +588,12 @@ impl Shard {
         self.versions.hold_tombstones(since);
     }
 
+    /// Declares that other nodes hold the same keys. From its first eviction on, the shard then
+    /// [buries missing keys](Shard::bury_missing_keys).
+    pub fn expect_replicas(&mut self) {
+        self.versions.expect_replicas();
+    }
+
     /// From now on a deletion leaves a tombstone even if it finds nothing.
     pub fn bury_missing_keys(&mut self) {
         self.versions.bury_missing_keys();

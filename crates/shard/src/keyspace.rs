@@ -88,7 +88,7 @@ impl Keyspace<'_> {
     /// Leaves a tombstone for a missing key, if enabled.
     #[inline]
     pub(super) fn bury_missing(&mut self, request: &Request<'_>, now: Instant) {
-        if self.versions.buries_missing() {
+        if self.versions.buries_missing(self.counters) {
             let version = self.versions.next_version();
             self.reborrow().put_tombstone(request.key, request.hash, version, now);
         }

@@ -269,6 +269,9 @@ impl Shard {
 
     /// Sets all counters to zero. Gauges stay.
     pub fn reset_counters(&mut self) {
+        if self.versions.buries_missing(&self.counters) {
+            self.versions.bury_missing_keys();
+        }
         let changes = self.versions.change_count(&self.counters);
         self.counters = Counters::default();
         self.versions.set_change_count(changes, &self.counters);

@@ -52,3 +52,19 @@ fn a_result_does_not_evict_its_source() {
     assert!(is_out_of_memory(&refusal), "{refusal:?}");
     assert_eq!(ask(&mut simulation, 0, "SCARD {t}source").number(), Some(1000));
 }
+
+#[test]
+fn deleting_a_key_that_a_quorum_has_evicted_removes_the_last_copy() {
+    let mut shape = Shape::new(3, 1);
+    shape.config.eviction = Eviction::Fifo;
+    let mut simulation = Simulation::form(1, shape, None).unwrap();
+    (0..2).for_each(|node| _ = ask(&mut simulation, node, "CONFIG SET maxmemory 2mb"));
+    for key in 0..600 {
+        ask(&mut simulation, 0, &format!("SET key{key} {key:0>8000}"));
+    }
+    (0..2).for_each(|node| _ = ask(&mut simulation, node, "CONFIG RESETSTAT"));
+    let deletions = call(&mut simulation, 0, &pipeline((0..60).map(|key| format!("DEL key{key}"))));
+    assert!(deletions.contains(&RedisReply::Number(0)), "some quorum lacks its key");
+    let reads = call(&mut simulation, 2, &pipeline((0..60).map(|key| format!("EXISTS key{key}"))));
+    assert_eq!(reads, vec![RedisReply::Number(0); 60]);
+}

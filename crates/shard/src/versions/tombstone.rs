@@ -49,6 +49,8 @@ pub(crate) struct Tombstones {
     held_at: Option<Instant>,
     /// Whether deleting a missing key leaves a tombstone.
     buries_missing: bool,
+    /// Whether other nodes hold the same keys, and so may have one that this shard has evicted.
+    has_replicas: bool,
 }
 
 impl Tombstones {
@@ -82,8 +84,14 @@ impl Versions {
     /// Retains tombstones from now on, and leaves the choice of versions to the caller.
     pub(crate) fn retain_tombstones(&mut self, policy: TombstonePolicy) {
         let (table, released) = (Table::new(policy.bytes_max), Instant::default());
-        let tombstones =
-            Tombstones { policy, table, released, held_at: None, buries_missing: false };
+        let tombstones = Tombstones {
+            policy,
+            table,
+            released,
+            held_at: None,
+            buries_missing: false,
+            has_replicas: false,
+        };
         self.tombstones = Some(Box::new(tombstones));
         self.cas_step = 0;
     }
@@ -103,6 +111,10 @@ impl Versions {
         if let Some(tombstones) = &mut self.tombstones {
             tombstones.held_at = since.map(|since| tombstones.time(since));
         }
+    }
+
+    pub(crate) fn expect_replicas(&mut self) {
+        self.tombstones.iter_mut().for_each(|tombstones| tombstones.has_replicas = true);
     }
 
     pub(crate) fn bury_missing_keys(&mut self) {
@@ -216,8 +228,10 @@ impl Versions {
 
     /// Whether a deletion that finds nothing leaves a tombstone.
     #[inline]
-    pub(crate) fn buries_missing(&self) -> bool {
-        self.tombstones.as_ref().is_some_and(|tombstones| tombstones.buries_missing)
+    pub(crate) fn buries_missing(&self, counters: &Counters) -> bool {
+        self.tombstones
+            .as_ref()
+            .is_some_and(|it| it.buries_missing || it.has_replicas && counters.evictions > 0)
     }
 
     pub(crate) fn has_tombstone(&self, hash: KeyHash) -> bool {
