@@ -418,6 +418,7 @@ impl JournalHandle {
 fn format_of(node: &Node) -> u32 {
     match node.config.cluster {
         None => FORMAT_VERSION,
+        Some(_) if node.replication.is_some() => FORMAT_VERSION,
         Some(_) if node.writes_current_formats() => CLUSTER_FORMAT_VERSION,
         Some(_) => FORMAT_VERSION_MIN,
     }

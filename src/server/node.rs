@@ -64,7 +64,10 @@ impl Node {
     /// Records that a core has loaded all its data. After the last core the node may join its cluster.
     pub(super) fn end_loading(&self, engine: &mut Engine) {
         if self.config.cluster.is_some() {
-            self.recovered.finish(engine, self.clock.now());
+            match self.replication {
+                Some(_) => self.recovered.record_core_done(),
+                None => self.recovered.finish(engine, self.clock.now()),
+            }
             self.wake_control();
         }
         if let Some(consolidation) = &self.consolidation {
@@ -77,6 +80,7 @@ impl Node {
     /// that need the current ones.
     pub(super) fn writes_current_formats(&self) -> bool {
         self.config.cluster.is_none()
+            || self.replication.is_some()
             || self.recovered.is_finalized(self.members().and_then(|view| view.link_version))
     }
 
@@ -110,10 +114,11 @@ fn replicated_log(config: &Config) -> Option<LogLimits> {
         config.cluster.as_ref().is_some_and(|it| it.replication.is_strict() && !it.is_router());
     assert!(
         is_strict
-            && config.snapshots.is_none()
+            && config.snapshots.is_some() == config.journal.is_some()
             && config.warm.is_none()
             && config.backed.is_empty(),
-        "{LOG_VARIABLE} needs a data node of a strict cluster, without persistence or backed keys"
+        "{LOG_VARIABLE} needs a data node of a strict cluster, without backed keys or warm restarts, \
+         and with --log-dir if it has snapshots"
     );
     log::warn!(kind = "start"; "{LOG_VARIABLE} is set: this mode is unfinished, and only for tests");
     Some(LogLimits::of(config))

@@ -121,6 +121,16 @@ impl Recovered {
         *cores_done += 1;
     }
 
+    /// Replaces all that is known by the metadata in the last checkpoint of the replicated log.
+    pub(super) fn set_checkpoint(&self, recovery_metadata: Option<RecoveryMetadata>) {
+        *self.state() = State { recovery_metadata, ..State::default() };
+    }
+
+    /// Records that a core of the replicated log, which needs no metadata, has loaded its data.
+    pub(super) fn record_core_done(&self) {
+        self.state().cores_done += 1;
+    }
+
     /// Refuses data whose versions are so far ahead of the clock that no node would accept them.
     ///
     /// # Errors

@@ -30,6 +30,7 @@ use ringlane_sys::snapshot_directory::{DataLimits, SnapshotDirectory};
 mod core;
 mod loading;
 mod replaying;
+mod replicated;
 mod restoring;
 mod retention;
 mod saving;
@@ -170,7 +171,11 @@ impl SnapshotWriter {
         }
         let _ = self.serving.recv();
         self.discard_flushed(node);
-        self.attempt(node, true)?;
+        match &self.journal {
+            // The cores may have stopped with changes that are in no entry.
+            Some(journal) if node.replication.is_some() => _ = journal.settle(),
+            _ => self.attempt(node, true)?,
+        }
         self.journal.as_ref().and_then(|journal| journal.fatal_failure()).map_or(Ok(()), Err)
     }
 

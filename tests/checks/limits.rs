@@ -38,6 +38,8 @@ const LEFT_OUT: [&str; 5] = ["SHUTDOWN", "CONFIG|SET", "CLIENT|REPLY", "CLIENT|K
 enum Limits {
     Node,
     Cluster,
+    /// A cluster that runs the replicated log.
+    Log,
 }
 
 #[derive(Debug)]
@@ -80,7 +82,11 @@ enum Disturbance {
 
 impl Limits {
     fn shape(self, eviction: Eviction) -> Shape {
-        let mut shape = if self == Self::Node { Shape::new(1, 2) } else { Shape::new(4, 1) };
+        let mut shape = match self {
+            Self::Node => Shape::new(1, 2),
+            Self::Cluster => Shape::new(4, 1),
+            Self::Log => Shape::new(4, 2),
+        };
         let cores = shape.cores() as u64;
         let queues = Queues {
             mesh_ring_bytes: 32 << 10,
@@ -98,7 +104,8 @@ impl Limits {
             cluster.operation_bytes_max = 2 << 20;
             cluster.rebalance_bytes_per_second = 1 << 20;
         }
-        shape.with_memory(cores * SHARD_BYTES as u64)
+        let shape = shape.with_memory(cores * SHARD_BYTES as u64);
+        if self == Self::Log { shape.with_replicated_log() } else { shape }
     }
 }
 
@@ -117,7 +124,7 @@ impl Check for Limits {
     fn generate(&self, number: u64, random: &mut Random) -> Case<Setup, Step> {
         let element_bytes = pick(&[1000, 3000, 20_000], random);
         let vocabulary = Vocabulary {
-            prefix: if *self == Self::Node { "" } else { "{t}" }.into(),
+            prefix: if *self == Self::Cluster { "{t}" } else { "" }.into(),
             elements: SHARD_BYTES / element_bytes,
             element_bytes,
             repeats_max: SHARD_BYTES / 4 / element_bytes,
@@ -136,9 +143,9 @@ impl Check for Limits {
             Vec::from_iter(turns.flat_map(|row| steps_for(row, &rows, &vocabulary, random)));
         let store = Step::Store { numbers: 10_000..10_500, bytes: pick(&[2000, 8000], random) };
         steps.insert(random.random_range(0..=steps.len()), store);
-        if *self == Self::Cluster && number % PARTS < 4 {
+        if *self != Self::Node && number % PARTS < 4 {
             steps.splice(0..0, purge_during_disturbance(number));
-        } else if *self == Self::Cluster && number % PARTS == 4 {
+        } else if *self != Self::Node && number % PARTS == 4 {
             // More bytes than the link to the paused node can queue.
             let store = Step::Store { numbers: 0..64, bytes: 400_000 };
             steps.extend([Step::Disturb(Disturbance::Pause), store, Step::Audit]);
@@ -150,8 +157,9 @@ impl Check for Limits {
     fn run(&self, setup: &Setup, steps: &[Step], report: &mut Report) {
         let shape = self.shape(setup.eviction);
         let mut subject = Simulation::form(setup.seed, shape, tracer()).unwrap();
+        let node = subject.leaders().pop().unwrap_or(0);
         for core in 0..subject.shape.cores() {
-            subject.node(0).core_mut(core).engine_mut().shard_mut().limit_undo(UNDO_BYTES);
+            subject.node(node).core_mut(core).engine_mut().shard_mut().limit_undo(UNDO_BYTES);
         }
         let mut comparison = Comparison::new(subject);
         let (mut ballast, mut disturbed) = (Ballast::default(), "healthy".to_owned());
@@ -185,6 +193,7 @@ impl Check for Limits {
         comparison.audit(&Vec::from_iter(setup.vocabulary.keys()), report);
         ballast.audit(&mut comparison.subject, report);
         count_overflows(&comparison.subject.simulation, report);
+        crate::replicas::report_log(&comparison.subject.simulation, report);
     }
 }
 
@@ -276,4 +285,11 @@ fn cluster() {
     let changes = ["Join", "Leave", "Crash", "Partition", "recovery"];
     let overflows = ["full hint store", "full queue"];
     explore(&Limits::Cluster).assert_covers(EXERCISED.into_iter().chain(changes).chain(overflows));
+}
+
+#[test]
+fn replicated_log() {
+    cpu::take_slot();
+    let changes = ["Join", "Leave", "Crash", "Partition", "recovery"];
+    explore(&Limits::Log).assert_covers(EXERCISED.into_iter().chain(changes));
 }

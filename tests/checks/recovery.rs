@@ -213,3 +213,8 @@ fn warm_restart() {
 fn backup_and_restore() {
     check("backup and restore", modes::BACKUP);
 }
+
+#[test]
+fn replicated_log() {
+    check("replicated log", modes::REPLICATED_LOG);
+}

@@ -69,3 +69,9 @@ fn one_real_node() {
 fn real_cluster() {
     run(&processes::Real::Cluster, ["SET", "EXEC", "Crash"]);
 }
+
+#[cfg(feature = "server")]
+#[test]
+fn real_replicated_log() {
+    run(&processes::Real::Log, ["SET", "EXEC", "Crash"]);
+}

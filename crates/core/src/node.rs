@@ -254,7 +254,7 @@ impl SharedNode {
 
     /// The limits of the decoders under `settings`. The leader of the replicated log has all keys, and
     /// spreads them over its cores as a standalone node does.
-    pub fn limits(&self, settings: &Config) -> Limits {
+    pub(crate) fn limits(&self, settings: &Config) -> Limits {
         match self.replication {
             None => settings.limits(),
             Some(_) => Limits {
@@ -264,6 +264,12 @@ impl SharedNode {
                 ..settings.limits()
             },
         }
+    }
+
+    /// The databases whose keys all belong to one core.
+    #[inline]
+    pub fn databases_on_one_core(&self) -> Databases {
+        if self.replication.is_some() { Databases::NONE } else { self.config.pinned_databases }
     }
 
     /// Wakes the control executor.

@@ -12,6 +12,7 @@ use std::time::Duration;
 use crate::shared_journal::POISON;
 use ringlane_cluster::identity::NodeKey;
 use ringlane_config::Config;
+use ringlane_io::Host;
 use ringlane_journal::{JournalLayout, JournalReplay};
 use ringlane_replication::{Limits, Position};
 use ringlane_types::time::Instant;
@@ -87,6 +88,8 @@ pub(crate) enum Order {
     Follow { are_confirmed: bool },
     /// Apply records. While the node `is_copying` all keys, a delta may lack its base.
     Apply { records: Vec<u8>, is_copying: bool },
+    /// Take the database numbers of this layout, which a snapshot records.
+    Rearrange(Box<JournalLayout>),
     /// Read a part of a copy.
     ReadPart(PartRequest),
 }
@@ -109,6 +112,8 @@ pub(crate) enum Report {
     EndOfTurn(u64),
     /// No later change of this core is executed at an earlier time.
     Time(Instant),
+    /// A snapshot waits for this sender to be dropped, when the write-ahead log has all changes so far.
+    Checkpoint(Sender<()>),
     /// The core has completed an order of the leader.
     Done,
     /// The core has completed an [`Order::Apply`].
@@ -134,7 +139,7 @@ pub struct SharedReplication {
     /// The number of callers that wait for the running transactions to end.
     pub(crate) holders: AtomicU32,
     /// The time of the log, in milliseconds, at which a follower applies it.
-    pub(crate) log_millis: AtomicU64,
+    log_millis: AtomicU64,
     /// What the write-ahead log has restored, until the replicator starts.
     pub recovered: Mutex<Option<JournalReplay>>,
     status: Mutex<LogStatus>,
@@ -189,6 +194,25 @@ impl SharedReplication {
     pub(crate) fn confirms_reads(&self, uptime: impl FnOnce() -> Duration) -> bool {
         self.uncommitted_cores.load(SeqCst) == 0
             && uptime() < Duration::from_micros(self.lease_micros.load(SeqCst))
+    }
+
+    /// The time by which a follower expires keys.
+    pub fn log_time(&self) -> Instant {
+        Instant::from_millis(self.log_millis.load(SeqCst))
+    }
+
+    /// Sets that time.
+    pub fn set_log_time(&self, time: Instant) {
+        self.log_millis.store(time.as_millis(), SeqCst);
+    }
+
+    /// Asks for all changes so far and a checkpoint to be handed to the write-ahead log. The returned
+    /// channel is then closed.
+    pub fn request_checkpoint(&self, host: &Host) -> Receiver<()> {
+        let (sender, written) = mpsc::channel();
+        self.reports.send((REPLICATOR_CORE, Report::Checkpoint(sender)));
+        host.wake(REPLICATOR_CORE as usize);
+        written
     }
 
     /// Whether a leader's clients have to wait.

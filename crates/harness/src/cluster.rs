@@ -9,6 +9,7 @@
 //! in a flag expands to its number, as in `--cpus {cpu},{cpu}`.
 
 use std::collections::HashMap;
+use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus};
@@ -22,6 +23,8 @@ const CLIENT_PORT: u16 = 11311;
 const ADMIN_PORT: u16 = 9310;
 /// Where every node takes other nodes.
 pub const CLUSTER_PORT: u16 = 7100;
+/// The prefix of a node that runs the replicated log.
+pub const REPLICATED_LOG: [&str; 2] = ["env", "RINGLANE_TEST_REPLICATED_LOG=1"];
 /// The setting that shortens the waits of tests.
 const FAST_PROBES: [&str; 2] = ["--probe-period", "250ms"];
 
@@ -278,6 +281,31 @@ impl Cluster {
     /// The nodes that are running and not paused.
     pub fn up(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| node.is_up())
+    }
+
+    /// The first node that serves keys now. With the replicated log, only the leader does.
+    pub fn serving(&self) -> Option<usize> {
+        let serves = |node: &Node| {
+            let mut socket = TcpStream::connect(node.address()).ok()?;
+            let mut first = [0];
+            socket.set_read_timeout(Some(Duration::from_millis(200))).ok()?;
+            socket
+                .write_all(b"*2\r\n$6\r\nEXISTS\r\n$1\r\nk\r\n")
+                .and_then(|()| socket.read_exact(&mut first))
+                .ok()?;
+            (first == *b":").then_some(())
+        };
+        self.nodes.iter().position(|node| node.is_up() && serves(node).is_some())
+    }
+
+    /// Waits until a node serves keys, and returns it.
+    pub fn leader(&self) -> usize {
+        let mut leader = None;
+        wait_for("a leader", || {
+            leader = self.serving();
+            leader.is_some()
+        });
+        leader.expect("the wait has ended")
     }
 
     /// Where the nodes that run take clients.

@@ -176,7 +176,7 @@ impl Shard {
         if !self.items.index().has_capacity() {
             self.allocator.widen_index(hash, &mut self.items);
         }
-        let saved = &SavedItem { deadline: self.reprieve(record.key, saved, now), ..*saved };
+        let saved = &SavedItem { deadline: self.reprieve(record, saved, now), ..*saved };
         if saved.is_first {
             keyspace!(self).remove_record(key, hash);
         } else if self.find_settled(&request, now).is_err() {

@@ -17,6 +17,7 @@ use crate::allocator::compaction::Overdraft;
 use crate::item::{self, Head, STALE, WON};
 use crate::keyspace::{keyspace, naming};
 use crate::loading::LoadOutcome;
+use crate::observers::journal::long_strings::LONG_BYTES;
 use crate::observers::journal::put_state;
 use crate::versions::records::LiveRecord;
 use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
@@ -181,9 +182,17 @@ impl Shard {
     }
 
     /// The deadline with which an item is loaded.
-    pub(super) fn reprieve(&mut self, key: Key<'_>, saved: &SavedItem, now: Instant) -> Deadline {
+    pub(super) fn reprieve(
+        &mut self,
+        record: &SavedRecord<'_>,
+        saved: &SavedItem,
+        now: Instant,
+    ) -> Deadline {
+        // A leader does not log a long string again after the snapshots of its followers.
+        let is_long = !(saved.is_first && saved.is_last) || record.content.len() >= LONG_BYTES;
+        let (key, may_be_postponed) = (record.key, is_long && self.items.wheel().is_held());
         match saved.value_type {
-            ValueType::String => {
+            ValueType::String if !may_be_postponed => {
                 self.overdue.iter_mut().for_each(|overdue| forget(overdue, key));
                 saved.deadline
             }

@@ -75,6 +75,10 @@ impl TtlWheel {
         self.held_at = time.map_or(u64::MAX, Instant::as_millis);
     }
 
+    pub(super) fn is_held(&self) -> bool {
+        self.held_at != u64::MAX
+    }
+
     /// The time up to which expired items may be removed.
     #[inline]
     pub(super) fn expiry_time(&self, now: Instant) -> Instant {

@@ -81,7 +81,10 @@ impl SnapshotWriter {
             let cause = if generation.has_other_format() { Cause::Format } else { Cause::Damage };
             Omission { cause, text }
         };
-        let manifest = generation.manifest().map_err(unreadable)?;
+        let mut manifest = generation.manifest().map_err(unreadable)?;
+        if node.replication.is_some() {
+            super::replicated::keep_database_numbers(&mut manifest);
+        }
         let (now, path) = (node.clock.now(), generation.path.display());
         let age = now.since(manifest.begun);
         if self.config.age_max.is_some_and(|most| age > most) {
@@ -224,7 +227,7 @@ impl Reading<'_> {
                     record = SavedRecord::deletion(Key { database, ..record.key });
                 }
             }
-            let placed = record.key.placed_as(self.node.config.pinned_databases);
+            let placed = record.key.placed_as(self.node.databases_on_one_core());
             let core = core_of(placed, self.hash_seed, cores.len() as u32) as usize;
             record.put(&mut batches[core]);
             if batches[core].len() >= BATCH_BYTES {

@@ -14,6 +14,8 @@ use super::verdict::{Cause, Omission};
 use super::{SnapshotWriter, directory, pending_flush, shared};
 use crate::server::journal::{JournalHandle, Unsettled};
 use crate::server::node::Node;
+use ringlane_core::Checkpoint;
+use ringlane_core::shared_journal::POISON;
 use ringlane_journal::{
     JournalBase, JournalFault, JournalLayout, JournalRecord, JournalRecovery, JournalReplay,
 };
@@ -42,6 +44,25 @@ impl Replayed {
     /// Whether any part of the log followed the snapshot.
     pub(super) fn has_segments(&self) -> bool {
         self.recovery.bytes() > 0
+    }
+
+    /// Gives the replicator and the cluster manager the last checkpoint.
+    ///
+    /// # Errors
+    /// If the loaded data is not that of a checkpoint. The node would claim a position that it lacks.
+    pub(super) fn pass_to_replicator(&self, node: &Node, is_complete: bool) -> Result<(), String> {
+        let checkpoint = Checkpoint::of(&self.replay);
+        if !is_complete || checkpoint.is_none() && self.tally.items > 0 {
+            return Err(
+                "the stored data is incomplete, or was not written by the replicated log: move \
+                        it away, and the node copies its keys from the leader"
+                    .into(),
+            );
+        }
+        node.recovered.set_checkpoint(checkpoint.and_then(|it| it.metadata));
+        let shared = node.replication.as_ref().expect("the node runs the replicated log");
+        *shared.recovered.lock().expect(POISON) = Some(self.replay.clone());
+        Ok(())
     }
 
     /// The newest function libraries in the log.
@@ -192,6 +213,7 @@ impl SnapshotWriter {
         let are_due = surplus.iter().fold(are_due, Databases::with);
         let (journal, replay) =
             (node.journal.clone().expect("it was started"), replay.map(Arc::new));
+        let journal = node.replication.is_none().then_some(journal);
         let start = JournalStart { journal, replay, has_left_out, are_due, _waiting };
         self.order_all(node, || Order::Journal(start.clone()));
         drop(start);
@@ -231,7 +253,7 @@ impl SnapshotWriter {
             let concerned = match change {
                 JournalRecord::Key(key, _) => {
                     changes[key.database.index()] += 1;
-                    let placed = key.placed_as(node.config.pinned_databases);
+                    let placed = key.placed_as(node.databases_on_one_core());
                     &mut cores[core_of(placed, self.hash_seed, count) as usize..][..1]
                 }
                 _ => &mut cores[..],
@@ -323,7 +345,7 @@ impl From<Unsettled> for Unsaved {
 
 /// Rejects a pinned database that was swapped: the log names keys by their physical database.
 fn check_pinned(node: &Node, layout: &JournalLayout) -> Result<(), String> {
-    let swapped = node.config.pinned_databases.iter().find(|it| layout.shown[it.index()] != *it);
+    let swapped = node.databases_on_one_core().iter().find(|it| layout.shown[it.index()] != *it);
     swapped.map_or(Ok(()), |database| {
         let number = database.number();
         Err(format!(

@@ -29,6 +29,7 @@ impl SnapshotWriter {
     /// # Errors
     /// A sentence that says why the node does not start.
     pub(super) fn restore(&mut self, node: &Arc<Node>) -> Result<(), String> {
+        self.find_log_time(node)?;
         let mut restored = self.load(node)?;
         let replayed = if node.is_stopping() { None } else { self.replay(node, &mut restored)? };
         if node.is_stopping() {
@@ -44,7 +45,10 @@ impl SnapshotWriter {
         let is_whole = manifest.is_some() && misfit.is_none();
         self.retention.trust_through(number.saturating_sub((!is_whole).into()));
         omissions.extend(misfit);
-        if config.cluster.is_some()
+        if let Some(replayed) = replayed.as_ref().filter(|_| node.replication.is_some()) {
+            replayed
+                .pass_to_replicator(node, omissions.iter().all(|it| it.cause == Cause::Skipped))?;
+        } else if config.cluster.is_some()
             && log.unwrap_or(tally).items > 0
             && let Some(why) = node.recovered.rejection()
         {

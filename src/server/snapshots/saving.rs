@@ -9,6 +9,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use super::core::{Handover, Order, emptied};
+use super::replicated;
 use super::{LOOK_EVERY, SnapshotWriter, pending_flush, shared};
 use crate::server::node::Node;
 use crate::server::scripts;
@@ -89,11 +90,17 @@ impl SnapshotWriter {
             BatchWriter::with_format(format(), file, id, core as u32, self.config.compression)
         };
         let mut writers = (0..self.orders.len()).map(open).collect::<io::Result<Vec<_>>>()?;
+        let discontinuities = replicated::discontinuities(node);
         self.mark_snapshot(id, is_final)?;
         let files = self.collect(node, &mut writers, is_final, start)?;
         if let Some(scripts) = &node.scripts {
             let libraries = start.libraries.take().unwrap_or_else(|| scripts.dump());
             directory::replace(&path.join(scripts::LIBRARIES), &libraries)?;
+        }
+        if !replicated::await_checkpoint(node) {
+            return Err(Unsaved::Overtaken);
+        } else if replicated::discontinuities(node) != discontinuities {
+            return Err(Unsaved::Failed("the replica has begun to copy its keys meanwhile".into()));
         }
         self.cover_snapshot(is_final)?;
         let manifest = SnapshotManifest {

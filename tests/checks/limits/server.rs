@@ -48,6 +48,10 @@ impl Server {
     /// Sends a pipeline on a new connection. `None` if that is closed or gets no reply.
     pub fn call(&mut self, pipeline: &[Words]) -> Option<Vec<RedisReply>> {
         self.calls += 1;
+        if self.simulation.shape.replicated_log.is_some() {
+            self.simulation.wait_for("one node leads", |it| it.leaders().len() == 1).ok()?;
+            self.node = self.simulation.leaders()[0];
+        }
         let core = self.calls / 7 % self.simulation.shape.cores();
         let mut connection = Connection::open(&mut self.simulation, self.node, core)?;
         let replies = connection.call(&mut self.simulation, pipeline);

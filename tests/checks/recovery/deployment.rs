@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
+use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node, REPLICATED_LOG};
 use ringlane_harness::{Client, Server, binary, loopback, repository, scratch_dir, wait_for};
 
 use super::modes::Mode;
@@ -95,7 +95,9 @@ impl Deployment {
         self.processes = if self.mode.nodes == 1 {
             Processes::One(Server::start(&flags(0)))
         } else {
-            let node = |at| Node::new_at(self.hosts[at], &[], &format!("n{at}"), None, &flags(at));
+            let prefix = if self.mode.has_leader { &REPLICATED_LOG[..] } else { &[] };
+            let node =
+                |at| Node::new_at(self.hosts[at], prefix, &format!("n{at}"), None, &flags(at));
             Processes::Many(Cluster::of((0..self.mode.nodes).map(node).collect()))
         };
     }
@@ -108,10 +110,14 @@ impl Deployment {
         }
     }
 
-    /// A connection to the first node.
+    /// A connection to the leader, or else to the first node.
     pub fn connect(&self) -> Session {
+        let node = match &self.processes {
+            Processes::Many(cluster) if self.mode.has_leader => cluster.leader(),
+            _ => 0,
+        };
         Session::new(Client::new(
-            TcpStream::connect(self.addresses()[0]).expect("the node accepts"),
+            TcpStream::connect(self.addresses()[node]).expect("the node accepts"),
         ))
     }
 

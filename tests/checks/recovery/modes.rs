@@ -31,6 +31,8 @@ pub struct Mode {
     /// `DATA`, `LOG` and `MEMORY` stand for a node's directories.
     pub flags: &'static str,
     pub nodes: usize,
+    /// Whether the nodes run the replicated log.
+    pub has_leader: bool,
     pub snapshots: Snapshots,
     pub ending: Ending,
     /// Whether every acknowledged write must survive a crash.
@@ -39,7 +41,15 @@ pub struct Mode {
 
 impl Mode {
     const fn new(name: &'static str, flags: &'static str, snapshots: Snapshots) -> Self {
-        Self { name, flags, nodes: 1, snapshots, ending: Ending::Crash, keeps_every_write: false }
+        Self {
+            name,
+            flags,
+            nodes: 1,
+            has_leader: false,
+            snapshots,
+            ending: Ending::Crash,
+            keeps_every_write: false,
+        }
     }
 
     const fn ended_by(self, ending: Ending) -> Self {
@@ -52,6 +62,15 @@ impl Mode {
 
     const fn on_three_nodes(self) -> Self {
         Self { nodes: 3, ..self }
+    }
+
+    const fn with_leader(self) -> Self {
+        Self { has_leader: true, ..self.on_three_nodes() }
+    }
+
+    /// Whether one node executes all commands, as a standalone node does.
+    pub fn has_one_executor(&self) -> bool {
+        self.nodes == 1 || self.has_leader
     }
 
     pub fn has_log(&self) -> bool {
@@ -69,7 +88,7 @@ impl Mode {
 
     /// Whether `WAITAOF` waits for the log.
     pub fn can_await_sync(&self) -> bool {
-        self.flags.contains("--fsync everysec")
+        self.flags.contains("--fsync everysec") && self.nodes == 1
     }
 
     /// Whether recovery uses memory that a killed process has left.
@@ -112,4 +131,10 @@ pub const BACKUP: &[Mode] = &[
     Mode::new("backup-with-log-and-memory",
         "--snapshot-dir DATA --log-dir LOG --memory-dir MEMORY", Never).ended_by(Restore),
     Mode::new("backup-of-cluster", "--snapshot-dir DATA", Never).ended_by(Restore).on_three_nodes(),
+];
+
+#[rustfmt::skip]
+pub const REPLICATED_LOG: &[Mode] = &[
+    Mode::new("replicated-with-rewrites", "--log-dir LOG --fsync always --log-rewrite-size 1MiB --snapshot-rate 8MiB", UnderWrites).keeping_every_write().with_leader(),
+    Mode::new("replicated-at-stop", "--log-dir LOG --fsync everysec", WhileIdle).ended_by(Stop).with_leader(),
 ];

@@ -148,7 +148,7 @@ impl Planner<'_> {
                 self.writes(10);
             }
             // In a cluster, a write without a reply may take effect long after the restart.
-            Ending::Crash if self.mode.nodes > 1 => {}
+            Ending::Crash if !self.mode.has_one_executor() => {}
             Ending::Crash if saves_each_write => {
                 for prefix in 0..PREFIXES {
                     let write = self.predictable_write(prefix);
@@ -188,7 +188,7 @@ impl Planner<'_> {
 
     fn vocabulary(&self, prefix: usize) -> Vocabulary {
         // In a cluster, a transaction needs a hash tag. On one node, its keys span the cores.
-        let is_cluster = self.mode.nodes > 1;
+        let is_cluster = !self.mode.has_one_executor();
         Vocabulary::small(&if is_cluster { format!("{{{prefix}}}") } else { format!("{prefix}:") })
     }
 
@@ -236,7 +236,7 @@ impl Planner<'_> {
     /// A cluster refuses some of these commands. Without a log, a flush would leave a slow snapshot
     /// little to get wrong.
     fn may_change_databases(&self) -> bool {
-        self.mode.nodes == 1 && !self.mode.relies_on_slow_snapshot()
+        self.mode.has_one_executor() && !self.mode.relies_on_slow_snapshot()
     }
 
     /// Flushes or swaps databases, and gives later commands something to work on again.

@@ -4,8 +4,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use ringlane_harness::cluster::{Cluster, Node};
-use ringlane_harness::{Server, scratch_dir};
+use ringlane_harness::cluster::{Cluster, Node, REPLICATED_LOG};
+use ringlane_harness::{Server, loopback, scratch_dir};
 use ringlane_simulation::Fault;
 
 use super::plan::{Disturbance, Planner, Step};
@@ -16,6 +16,7 @@ use crate::explore::{Case, Check, Random, Report};
 pub enum Real {
     Node,
     Cluster,
+    Log,
 }
 
 impl Check for Real {
@@ -36,7 +37,7 @@ impl Check for Real {
     }
 
     fn generate(&self, _: u64, random: &mut Random) -> Case<(), Step> {
-        let is_cluster = *self == Self::Cluster;
+        let is_cluster = *self != Self::Node;
         let planner = Planner {
             nodes: if is_cluster { 3 } else { 1 },
             waves: 12,
@@ -61,6 +62,9 @@ enum Servers {
 }
 
 struct Processes {
+    kind: Real,
+    /// The last known leader of the replicated log, and when it was looked up.
+    leader: (Option<usize>, Instant),
     servers: Servers,
     directory: String,
     begun: Instant,
@@ -72,7 +76,14 @@ impl Processes {
     fn start(kind: Real) -> Self {
         let directory = scratch_dir(&format!("serializability-{kind:?}")).display().to_string();
         let servers = Servers::One(None);
-        let mut processes = Self { servers, directory, begun: Instant::now(), faults: Vec::new() };
+        let mut processes = Self {
+            kind,
+            leader: (None, Instant::now()),
+            servers,
+            directory,
+            begun: Instant::now(),
+            faults: Vec::new(),
+        };
         if kind == Real::Node {
             processes.restart(0);
         } else {
@@ -86,7 +97,8 @@ impl Processes {
     fn next_node(&self, nodes: &[Node]) -> Node {
         let (id, mut flags) = (format!("n{}", nodes.len()), self.flags(nodes.len()));
         flags += " --replicas 3 --write-quorum 2 --read-quorum 2 --cpus {cpu},{cpu}";
-        Node::new(&id, nodes.first(), &Vec::from_iter(flags.split(' ')))
+        let prefix = if self.kind == Real::Log { &REPLICATED_LOG[..] } else { &[] };
+        Node::new_at(loopback(), prefix, &id, nodes.first(), &Vec::from_iter(flags.split(' ')))
     }
 
     fn flags(&self, node: usize) -> String {
@@ -131,12 +143,18 @@ impl Target for Processes {
     }
 
     fn needs_hash_tags(&self) -> bool {
-        matches!(self.servers, Servers::Many(_))
+        self.kind == Real::Cluster
     }
 
     fn connect(&mut self, node: usize) -> Option<TcpStream> {
         let address = match &self.servers {
             Servers::One(server) => server.as_ref()?.address(),
+            Servers::Many(cluster) if self.kind == Real::Log => {
+                if self.leader.1.elapsed() > Duration::from_millis(100) {
+                    self.leader = (cluster.serving(), Instant::now());
+                }
+                cluster.nodes[self.leader.0.unwrap_or(node)].address()
+            }
             Servers::Many(cluster) => cluster.nodes[node].address(),
         };
         let socket = TcpStream::connect_timeout(&address, Duration::from_secs(1)).ok()?;
@@ -195,6 +213,7 @@ impl Target for Processes {
         self.end_faults(Duration::MAX);
         if let Servers::Many(cluster) = &self.servers {
             cluster.wait_ready();
+            self.leader = (Some(cluster.leader()), Instant::now());
             // The test runner shows them if the check fails.
             cluster.nodes.iter().for_each(|node| println!("--- {}\n{}", node.id, node.log()));
         }

@@ -6,6 +6,9 @@ use ringlane_replication::{NodeId, Progress};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
+/// Distinguishes a checkpoint from the marks of other nodes.
+const SIGNATURE: &[u8] = b"rl-log-0";
+
 /// Where a replica's stored data stands.
 #[derive(Clone, Debug)]
 pub struct Checkpoint {
@@ -31,10 +34,11 @@ impl Default for Checkpoint {
 impl Checkpoint {
     /// The last checkpoint of a replayed log.
     pub fn of(replay: &JournalReplay) -> Option<Self> {
-        Self::read(&mut Reader::new(replay.marks.get(&0)?)).ok()
+        Self::read(&mut Reader::new(replay.marks.get(&0)?.strip_prefix(SIGNATURE)?)).ok()
     }
 
     pub(super) fn write(&self, out: &mut Vec<u8>) {
+        out.put(SIGNATURE);
         out.put_u64(self.lineage);
         self.progress.write(out);
         NodeId::write_list(&self.holders, out);

@@ -57,6 +57,7 @@ impl LogCore {
     pub(crate) fn new(engine: &mut Engine, shared: &SharedReplication) -> Self {
         let core = engine.config().core;
         engine.set_follower(true);
+        engine.cancel_delayed_flushes();
         // Another replica may still have a key that this one has evicted, so misses are logged too.
         engine.begin_journal(true, Databases::NONE);
         let log_core = Self {
@@ -91,8 +92,7 @@ impl LogCore {
     fn instruct(&self, engine: &mut Engine, shared: &SharedReplication) {
         engine.heed_journal(self.role >= Role::Sealing, shared.holders.load(SeqCst) > 0);
         if self.role >= Role::Sealed {
-            let time = Instant::from_millis(shared.log_millis.load(SeqCst)).max(self.time);
-            engine.shard_mut().hold_expiry(Some(time));
+            engine.set_log_time(Some(shared.log_time().max(self.time)));
         }
     }
 
@@ -135,6 +135,13 @@ impl LogCore {
                     let is_stored = shard.apply_replicated(&records, is_copying, time);
                     cores.report(self.core, Report::Applied { is_stored });
                 }
+                Order::Rearrange(layout) => {
+                    cx.engine.take_replayed_layout(&JournalReplay {
+                        layout: *layout,
+                        ..JournalReplay::default()
+                    });
+                    cx.engine.cancel_delayed_flushes();
+                }
                 Order::ReadPart(request) => self.parts.push_back(request),
             }
         }
@@ -152,7 +159,7 @@ impl LogCore {
         cx.engine.take_replayed_layout(&JournalReplay { layout, ..JournalReplay::default() });
         cx.engine.begin_journal(true, Databases::NONE);
         cx.engine.shard_mut().raise_versions(next_version, cx.now);
-        cx.engine.shard_mut().hold_expiry(None);
+        cx.engine.set_log_time(None);
         self.instruct(cx.engine, cores.shared);
         cores.report(self.core, Report::Done);
         cores.report(self.core, Report::Time(cx.now));

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, Sender};
 use std::time::Duration;
 
 use super::cores::Cores;
@@ -50,6 +50,8 @@ pub(crate) struct Replicator {
     /// The nodes whose link has to be closed.
     broken: Vec<NodeId>,
     reports: Receiver<(u32, Report)>,
+    /// A snapshot that waits until the service has logged this many bytes.
+    snapshot: Option<(u64, Sender<()>)>,
     needs_review: bool,
     review_at: Option<Instant>,
     lease_ends_at: Option<Instant>,
@@ -77,6 +79,7 @@ impl Replicator {
             inboxes: BTreeMap::new(),
             broken: Vec::new(),
             reports: shared.reports.take_receiver(),
+            snapshot: None,
             needs_review: false,
             review_at: None,
             lease_ends_at: None,
@@ -177,7 +180,7 @@ impl Replicator {
             let was_full = self.around.store.is_full(self.limits.queued_bytes_max);
             let goal = if is_deposed { Goal::StepDown } else { self.goal };
             self.needs_review |= self.serve(goal, view, uptime, cores);
-            self.take_events(view.now(), cores);
+            self.take_events(view.now());
             if std::mem::take(&mut self.needs_review) {
                 self.review(view, cores);
             } else if !self.service.is_entry_due()
@@ -209,6 +212,10 @@ impl Replicator {
                     if let Some(offset) = self.service.unlogged_bytes() {
                         self.around.copies.on_part(number, records, next, offset);
                     }
+                }
+                Report::Checkpoint(sender) => {
+                    let unlogged = self.service.unlogged_bytes().unwrap_or(0) as u64;
+                    self.snapshot = Some((self.service.logged_bytes() + unlogged, sender));
                 }
                 report => self.service.on_report(core, &report),
             }
@@ -306,6 +313,14 @@ impl Replicator {
         let (around, node) = (&mut self.around, view.node());
         let cx = &mut ServiceContext { replica, around, cores, node, uptime, timeout };
         self.service.append(cx);
+        let is_logged = |bytes| {
+            self.service
+                .unlogged_bytes()
+                .is_some_and(|unlogged| unlogged == 0 || self.service.logged_bytes() >= bytes)
+        };
+        if let Some((_, snapshot)) = self.snapshot.take_if(|(bytes, _)| is_logged(*bytes)) {
+            cx.around.store.add_snapshot(snapshot);
+        }
         let mut has_failed = cx.around.store.advance(cx.cores).is_err();
         if !has_failed {
             if let Some(progress) = cx.around.store.take_durable() {
@@ -316,7 +331,7 @@ impl Replicator {
         }
         let has_moved = !has_failed && self.service.advance(goal, cx);
         if self.service.take_divergence() {
-            cx.around.store.give_up();
+            cx.around.store.give_up(cx.cores.shared);
             has_failed = true;
         }
         if has_failed {
@@ -326,7 +341,7 @@ impl Replicator {
         has_moved
     }
 
-    fn take_events(&mut self, now: Instant, cores: &Cores<'_>) {
+    fn take_events(&mut self, now: Instant) {
         for event in self.around.events.drain(..) {
             self.needs_review = true;
             match event {
@@ -339,7 +354,7 @@ impl Replicator {
                     log::warn!(kind = "not-stored";
                         "this replica cannot store the log, and counts for no quorum until it has \
                          copied all keys: check that --memory is that of the leader");
-                    cores.shared.status().store_failures += 1;
+
                     self.retry_at = Some(now.after(self.retry_pause));
                     self.retry_pause = (2 * self.retry_pause).min(RETRY_MAX);
                 }

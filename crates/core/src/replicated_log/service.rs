@@ -61,6 +61,7 @@ pub(super) struct Service {
     done: Vec<bool>,
     batch: Batch,
     entry: Vec<u8>,
+    logged_bytes: u64,
     waiting: VecDeque<Waiting>,
     is_holding: bool,
     closed_at: Duration,
@@ -97,6 +98,11 @@ impl Service {
         (!self.has_diverged).then(|| self.batch.len())
     }
 
+    /// Bytes of all changes that have become entries.
+    pub(super) fn logged_bytes(&self) -> u64 {
+        self.logged_bytes
+    }
+
     /// Whether replies wait for the next entry, and for no earlier one.
     pub(super) fn is_entry_due(&self) -> bool {
         self.batch.is_awaited() && self.waiting.is_empty()
@@ -123,7 +129,7 @@ impl Service {
             }
             Report::EndOfTurn(number) => self.batch.add_turn(Turn { core, number }),
             Report::Time(time) => self.batch.set_time(core, time),
-            Report::Applied { .. } | Report::Part { .. } => {
+            Report::Applied { .. } | Report::Part { .. } | Report::Checkpoint(_) => {
                 unreachable!("they are about the store")
             }
         }
@@ -150,6 +156,7 @@ impl Service {
         if gathers || !self.batch.is_awaited() {
             return;
         }
+        self.logged_bytes += self.batch.whole_records().len() as u64;
         cx.around.copies.on_entry(self.batch.whole_records());
         let (turns, effects) = (self.batch.cut(&mut self.entry), &mut cx.around.with(cx.cores));
         let barrier = match self.entry.is_empty() {

@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::mpsc::Sender;
 
 use super::checkpoint::Checkpoint;
 use super::copies::keys_of;
 use super::cores::Cores;
-use super::group_state::GroupState;
+use super::group_state::{GroupState, put_header};
 use crate::node::SharedNode;
 use crate::shared_journal::{POISON, SharedJournal};
 use crate::shared_replication::{Order, REPLICATOR_CORE, SharedReplication};
@@ -51,6 +51,10 @@ struct Round {
     bytes: usize,
     /// For the write-ahead log, if there is one.
     records: Vec<u8>,
+    /// Another node has changed the layout.
+    has_layout: bool,
+    /// The snapshots that wait for the round to be written.
+    snapshots: Vec<Sender<()>>,
     slices_left: usize,
     has_failed: bool,
 }
@@ -74,7 +78,7 @@ impl Store {
             layout: replay.layout,
             libraries: replay.libraries.unwrap_or_default(),
         };
-        shared.log_millis.store(state.time.as_millis(), SeqCst);
+        shared.set_log_time(state.time);
         let mut opening = Vec::new();
         JournalRecord::Layout(state.layout).put(&mut opening);
         let mut store = Self {
@@ -110,7 +114,9 @@ impl Store {
 
     /// Whether the shards hold all changes.
     pub(super) fn is_applied(&self) -> bool {
-        self.running.is_none() && self.slices.iter().all(Vec::is_empty)
+        self.running.is_none()
+            && self.slices.iter().all(Vec::is_empty)
+            && self.next.as_ref().is_none_or(|round| !round.has_layout)
     }
 
     /// Whether all changes are durable, and have been reported so.
@@ -126,7 +132,7 @@ impl Store {
 
     /// Adds a change to the next round. Every record of another node enters here.
     pub(super) fn add(&mut self, change: Change<'_>, progress: Progress) -> Result<(), NotStored> {
-        let mut clearing = Vec::new();
+        let (mut clearing, layout) = (Vec::new(), self.state.layout.shown);
         let records = match change {
             Change::Executed(records) | Change::Apply(records) | Change::Remove(records) => records,
             Change::Clear => {
@@ -155,6 +161,8 @@ impl Store {
         let round = self.next.get_or_insert_with(|| Round::new(progress, self.state.time));
         (round.progress, round.bytes) = (progress, round.bytes + records.len());
         round.is_copying |= self.is_copying;
+        round.has_layout |=
+            self.state.layout.shown != layout && !matches!(change, Change::Executed(_));
         if self.disk.is_some() {
             round.records.extend_from_slice(records);
         }
@@ -163,6 +171,15 @@ impl Store {
         }
         self.is_copying &= progress.data.is_none();
         Ok(())
+    }
+
+    /// Has the next round repeat all that is not in a snapshot, since earlier segments may be removed.
+    pub(super) fn add_snapshot(&mut self, snapshot: Sender<()>) {
+        let progress = self.running.as_ref().map_or(self.checkpoint.progress, |it| it.progress);
+        let round = self.next.get_or_insert_with(|| Round::new(progress, self.state.time));
+        put_header(self.state.next_version, self.state.time, &mut round.records);
+        self.state.put_definitions(&mut round.records);
+        round.snapshots.push(snapshot);
     }
 
     /// Whether a record continues a key that has yet to be copied. Any other record ends that wait.
@@ -198,7 +215,7 @@ impl Store {
         loop {
             if let Some(round) = self.running.take_if(|round| round.slices_left == 0) {
                 if round.has_failed {
-                    self.give_up();
+                    self.give_up(cores.shared);
                     return Err(NotStored);
                 }
                 (self.checkpoint.progress, self.checkpoint.time) = (round.progress, round.time);
@@ -208,7 +225,10 @@ impl Store {
             let Some(mut round) = self.next.take_if(|_| self.running.is_none()) else {
                 return Ok(());
             };
-            cores.shared.log_millis.store(round.time.as_millis(), SeqCst);
+            cores.shared.set_log_time(round.time);
+            if round.has_layout {
+                cores.order_all(&Order::Rearrange(Box::new(self.state.layout)));
+            }
             for (core, slices) in (0..).zip(&mut self.slices) {
                 round.slices_left += slices.len();
                 for records in slices.drain(..) {
@@ -220,7 +240,8 @@ impl Store {
     }
 
     /// Drops the changes that wait, because the shards hold no position of the log.
-    pub(super) fn give_up(&mut self) {
+    pub(super) fn give_up(&mut self, shared: &SharedReplication) {
+        shared.status().store_failures += 1;
         self.next = None;
         self.slices.iter_mut().for_each(Vec::clear);
         self.change_checkpoint(|checkpoint| checkpoint.progress.data = None);
@@ -248,7 +269,18 @@ impl Store {
 
 impl Round {
     fn new(progress: Progress, time: Instant) -> Self {
-        let (is_copying, bytes, records, slices_left, has_failed) = Default::default();
-        Self { progress, time, is_copying, bytes, records, slices_left, has_failed }
+        let (is_copying, bytes, records, has_layout, snapshots, slices_left, has_failed) =
+            Default::default();
+        Self {
+            progress,
+            time,
+            is_copying,
+            bytes,
+            records,
+            has_layout,
+            snapshots,
+            slices_left,
+            has_failed,
+        }
     }
 }

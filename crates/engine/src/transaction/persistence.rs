@@ -60,6 +60,12 @@ impl Engine {
         self.transactions.journaling = Some(Box::new(journaling));
     }
 
+    /// Makes keys expire by this time of the replicated log, or with `None` by the clock again.
+    pub fn set_log_time(&mut self, time: Option<Instant>) {
+        self.transactions.lock_times.log_time = time;
+        self.storage.shard.hold_expiry(self.transactions.lock_times.earliest());
+    }
+
     /// Drops the delayed flushes, which another node will execute.
     pub fn cancel_delayed_flushes(&mut self) {
         self.transactions.recorded_flushes.clear();

@@ -40,7 +40,7 @@ impl Participant<'_> {
         if number <= self.transactions.snapshots.ended {
             return;
         }
-        self.storage.shard.begin_save(now);
+        self.storage.shard.begin_save(self.transactions.lock_times.log_time.unwrap_or(now));
         let is_standalone = self.storage.cluster.is_none();
         // The last core comes first, while all others are still locked.
         let is_last = self.router.core() + 1 == self.router.config().core_count;
@@ -96,7 +96,7 @@ impl Engine {
         if self.transactions.snapshots.saved_until.is_none() {
             self.transactions.snapshots.saved_until = Some(self.storage.current_until(now));
         }
-        self.storage.shard.save_slice(out, now)
+        self.storage.shard.save_slice(out, self.transactions.lock_times.log_time.unwrap_or(now))
     }
 
     /// Ends or abandons the requested snapshot. Returns this core's summary for the manifest, if the

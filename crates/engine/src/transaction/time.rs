@@ -31,7 +31,18 @@ pub(super) struct Times {
 
 /// How many transactions have begun to lock keys of a core at each time, and still hold them.
 #[derive(Default)]
-pub(super) struct LockTimes(BTreeMap<Instant, u32>);
+pub(super) struct LockTimes {
+    counts: BTreeMap<Instant, u32>,
+    /// On a follower, the time of the replicated log, which holds back expiry too.
+    pub(super) log_time: Option<Instant>,
+}
+
+impl LockTimes {
+    /// The time beyond which no key may expire.
+    pub(super) fn earliest(&self) -> Option<Instant> {
+        self.counts.keys().next().copied().into_iter().chain(self.log_time).min()
+    }
+}
 
 impl Times {
     /// The transaction's time, on a core whose own time is `now`.
@@ -80,20 +91,20 @@ impl Participant<'_> {
     /// Keeps the keys that are alive at `now` until [`Participant::release_expiry`] gets `since`.
     pub(super) fn hold_expiry(&mut self, since: &mut Option<Instant>, now: Instant) {
         if since.is_none() {
-            let times = &mut self.transactions.lock_times.0;
+            let times = &mut self.transactions.lock_times.counts;
             *times.entry(*since.insert(now)).or_default() += 1;
-            self.storage.shard.hold_expiry(times.keys().next().copied());
+            self.storage.shard.hold_expiry(self.transactions.lock_times.earliest());
         }
     }
 
     pub(super) fn release_expiry(&mut self, since: &mut Option<Instant>) {
         let Some(since) = since.take() else { return };
-        let times = &mut self.transactions.lock_times.0;
+        let times = &mut self.transactions.lock_times.counts;
         let count = times.get_mut(&since).expect("the hold has been counted");
         *count -= 1;
         if *count == 0 {
             times.remove(&since);
-            self.storage.shard.hold_expiry(times.keys().next().copied());
+            self.storage.shard.hold_expiry(self.transactions.lock_times.earliest());
         }
     }
 }

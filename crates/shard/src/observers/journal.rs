@@ -32,7 +32,7 @@ use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{Operation, Request, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
 
-mod long_strings;
+pub(crate) mod long_strings;
 
 /// Record bytes that cost as much as moving an item, so that a turn ends before it writes too many.
 const BYTES_PER_WORK: usize = 512;

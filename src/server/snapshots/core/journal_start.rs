@@ -11,7 +11,8 @@ use ringlane_types::time::Instant;
 /// What a core needs to begin its journal.
 #[derive(Clone)]
 pub(in crate::server::snapshots) struct JournalStart {
-    pub journal: Arc<SharedJournal>,
+    /// `None` if the replicator writes the log.
+    pub journal: Option<Arc<SharedJournal>>,
     /// `None` if the items survived in memory (warm restart).
     pub replay: Option<Arc<JournalReplay>>,
     /// The files hold items that the cores did not load.
@@ -25,14 +26,16 @@ pub(in crate::server::snapshots) struct JournalStart {
 impl JournalStart {
     /// Ends the replay and starts logging changes.
     pub(super) fn obey(self, engine: &mut Engine, now: Instant) {
-        engine.shard_mut().end_replay(now);
+        let time = engine.shard().expiry_time(now);
+        engine.shard_mut().end_replay(time);
         if let Some(replay) = &self.replay {
             engine.take_replayed_layout(replay);
             engine.shard_mut().end_loading(replay.next_version, now);
         }
+        let Some(journal) = &self.journal else { return };
         engine.begin_journal(self.has_left_out, self.are_due);
         // On a full disk, reads must not wait for this turn to be synced.
-        engine.heed_journal(self.journal.is_failing(), false);
-        engine.end_journal_turn(now, |turn| self.journal.append(&mut JournalLane::default(), turn));
+        engine.heed_journal(journal.is_failing(), false);
+        engine.end_journal_turn(now, |turn| journal.append(&mut JournalLane::default(), turn));
     }
 }

@@ -50,8 +50,11 @@ impl CoreSnapshots {
             engine.set_service(LoadingState::Refusals);
         }
         let begun = std::time::Instant::now();
-        while engine.service() != LoadingState::Full && begun.elapsed() < PATIENCE {
-            let now = node.clock.now();
+        // A replicator starts with its core, and needs the checkpoint.
+        let patience = if node.replication.is_some() { Duration::MAX } else { PATIENCE };
+        while engine.service() != LoadingState::Full && begun.elapsed() < patience {
+            engine.set_log_time(node.replication.as_ref().map(|it| it.log_time()));
+            let now = engine.shard().expiry_time(node.clock.now());
             if self.load_batch(engine, now) {
                 prefaulter.record_used(engine.shard().touched_bytes(), now);
                 continue;

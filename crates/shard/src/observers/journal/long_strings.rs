@@ -15,7 +15,7 @@ use ringlane_types::request::Value;
 use ringlane_types::time::Deadline;
 
 /// The length from which a string is long.
-pub(super) const LONG_BYTES: usize = 4 << 10;
+pub(crate) const LONG_BYTES: usize = 4 << 10;
 /// Maximum keys whose deadline can be postponed by a delta. Others are logged whole.
 const POSTPONABLE_MAX: usize = 64 << 10;
 
