@@ -179,10 +179,7 @@ impl SharedNode {
     pub fn new(config: Config, parts: NodeParts) -> Self {
         let NodeParts { host, layers, scripts, other_files, pools_memory, replicated_log } = parts;
         let shard_capacity_bytes = config.shard_capacity_bytes(pools_memory);
-        let page_pool = (pools_memory && config.can_pool_memory()).then(|| {
-            let (host, share_bytes) = (host.clone(), config.shard().memory_bytes);
-            Arc::new(PagePool::new(config.core_count(), share_bytes, move |core| host.wake(core)))
-        });
+        let page_pool = page_pool(&config, &host, pools_memory);
         let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();
         let verbosity = AtomicU32::new(config.verbosity.into());
         let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());
@@ -638,6 +635,14 @@ impl SharedNode {
         let since = Duration::from_millis(self.stopping_since_millis.load(Ordering::Relaxed));
         self.clock.uptime().saturating_sub(since)
     }
+}
+
+/// The pages that all shards share, if they can.
+fn page_pool(config: &Config, host: &Host, pools_memory: bool) -> Option<Arc<PagePool>> {
+    (pools_memory && config.can_pool_memory()).then(|| {
+        let (host, share_bytes) = (host.clone(), config.shard().memory_bytes);
+        Arc::new(PagePool::new(config.core_count(), share_bytes, move |core| host.wake(core)))
+    })
 }
 
 /// Adds one to `count`; false if it would be more than `max`.

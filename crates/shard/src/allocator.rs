@@ -481,7 +481,7 @@ impl Allocator {
     ) -> bool {
         keys.drop_record(request.key, request.hash);
         // The item was counted before, so the limit on items does not apply.
-        let items_max = std::mem::replace(&mut self.items_max, u64::MAX);
+        let items_max = self.replace_items_max(u64::MAX);
         let overdraft = self.allow_overdraft(Overdraft::Restore);
         let has_capacity = self.make_index_space(request.hash, now, keys);
         self.allow_overdraft(overdraft);
@@ -495,5 +495,14 @@ impl Allocator {
     #[inline(always)]
     pub(crate) fn evicts_any_key(&self) -> bool {
         self.evicts_any_key
+    }
+
+    pub(crate) fn evicts_only_volatile(&self) -> bool {
+        self.eviction.is_volatile()
+    }
+
+    /// Sets the item limit without evicting for it, and returns the former one.
+    pub(crate) fn replace_items_max(&mut self, items_max: u64) -> u64 {
+        std::mem::replace(&mut self.items_max, items_max)
     }
 }

@@ -51,6 +51,8 @@ impl Shard {
     #[must_use]
     pub fn apply_replicated(&mut self, batch: &[u8], is_copying: bool, time: Instant) -> bool {
         let journal = self.observers.suspend_journal(&mut self.items, &self.versions);
+        // The leader enforces the item limit, and spreads the keys over its cores differently.
+        let items_max = self.allocator.replace_items_max(u64::MAX);
         let left_out = self.replay_each(batch, time, |shard, change| {
             let (outcome, deadline) = match *change {
                 JournalRecord::Key(key, KeyState::Amended(delta)) => {
@@ -64,6 +66,7 @@ impl Shard {
             let may_lack = deadline.is_past(time) || shard.allocator.may_evict_with(deadline);
             if may_lack { LoadOutcome::Done } else { outcome }
         });
+        self.allocator.replace_items_max(items_max);
         self.observers.resume_journal(journal);
         left_out == 0
     }
@@ -84,6 +87,12 @@ impl Shard {
             }
             _ => self.amend(key, delta, now),
         }
+    }
+
+    /// Under a policy that evicts only keys with a TTL, logs a key whole when it loses its TTL. A follower
+    /// may have evicted the key, and must have it from then on.
+    pub fn log_for_evicting_replicas(&mut self) {
+        self.observers.repeat_persisted(self.allocator.evicts_only_volatile());
     }
 
     /// Issues CAS tokens from `next_version` on, and above all that any node has issued by `now`.

@@ -67,7 +67,8 @@ impl Replayed {
 
     /// The newest function libraries in the log.
     pub(super) fn libraries(&self) -> Option<&[u8]> {
-        self.replay.libraries.as_deref()
+        // The replicated log records an empty payload until it has a library.
+        self.replay.libraries.as_deref().filter(|dump| !dump.is_empty())
     }
 }
 

@@ -249,3 +249,55 @@ fn no_node_takes_over_while_the_leader_may_read_under_its_lease() {
     group.simulation.wait_for("another node leads", |it| it.leaders().len() == 2).unwrap();
     assert!(group.call_at(0, &[words("GET key")]).is_err());
 }
+
+#[test]
+fn a_deposed_leader_applies_entries_at_the_time_of_their_execution() {
+    let mut group = form(three_nodes());
+    group.call("SET other value EX 1000");
+    group.simulation.inject(Fault::Pause, 0, 6 * SECOND);
+    group.simulation.wait_for("another node leads", |it| it.leaders().len() == 2).unwrap();
+    let successor = group.simulation.leaders()[1];
+    let replies = group.call_at(successor, &["HSET h f v", "EXPIRE h 1", "PERSIST h"].map(words));
+    assert_eq!(replies.unwrap(), [Number(1), Number(1), Number(1)]);
+    group.promote(0);
+    assert_eq!((group.call("EXISTS h other"), group.status(0).store_failures), (Number(2), 0));
+}
+
+#[test]
+fn a_key_that_loses_its_ttl_reaches_a_follower_that_has_evicted_it() {
+    let mut shape = three_nodes();
+    shape.config.eviction = Eviction::Ttl;
+    let mut group = form(shape);
+    set_memory(&mut group, 1, 4 << 20);
+    group.call(
+        "HSET h f v; EXPIRE h 100; SETRANGE long 9999 x; EXPIRE long 100; SET witness v EX 200",
+    );
+    for first in (0..8000).step_by(100) {
+        let set = |key| words(&format!("SET key{key} {key:01000} EX 100000"));
+        group.call_all(&Vec::from_iter((first..first + 100).map(set)));
+    }
+    group.call("PERSIST h; PERSIST long");
+    group.promote(1);
+    assert_eq!(group.call("GET witness"), Nothing, "this node has evicted the earliest keys");
+    assert_eq!((group.call("EXISTS h long"), group.status(1).store_failures), (Number(2), 0));
+}
+
+#[test]
+fn followers_hold_all_keys_of_a_leader_at_its_item_limit() {
+    let mut shape = three_nodes();
+    shape.config.items_max = Some(1000);
+    let mut group = form(shape);
+    let sets = Vec::from_iter((0..1500).map(|key| words(&format!("SET key{key} value"))));
+    assert_eq!(group.call_at(0, &sets).unwrap().iter().filter_map(error_of).count(), 500);
+    for node in 1..3 {
+        group.promote(node);
+        assert_eq!((group.call("DBSIZE"), group.status(node).store_failures), (Number(1000), 0));
+    }
+}
+
+#[test]
+fn wait_reports_the_write_quorum_and_refuses_more() {
+    let mut group = form(three_nodes());
+    assert_eq!(group.call("SET key value; WAIT 1 0"), Number(1));
+    assert!(error_of(&group.call_at(0, &[words("WAIT 2 0")]).unwrap()[0]).is_some());
+}

@@ -66,5 +66,5 @@ fn deleting_a_key_that_a_quorum_has_evicted_removes_the_last_copy() {
     let deletions = call(&mut simulation, 0, &pipeline((0..60).map(|key| format!("DEL key{key}"))));
     assert!(deletions.contains(&RedisReply::Number(0)), "some quorum lacks its key");
     let reads = call(&mut simulation, 2, &pipeline((0..60).map(|key| format!("EXISTS key{key}"))));
-    assert_eq!(reads, vec![RedisReply::Number(0); 60]);
+    assert!(reads.iter().all(|it| *it == RedisReply::Number(0)), "{reads:?}");
 }

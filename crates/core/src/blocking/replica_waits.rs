@@ -204,8 +204,10 @@ pub(crate) fn replica_query(
     if let Some(cluster) = cx.node.config.cluster.as_ref().filter(|_| cx.node.replication.is_some())
     {
         // This reply is itself held until a write quorum has all earlier writes.
-        return Err(encoded(|data| {
-            data.integer(i64::from(cluster.replication.write_quorum()) - 1)
+        let known = cluster.replication.write_quorum() - 1;
+        return Err(encoded(|data| match others <= known {
+            true => data.integer(known.into()),
+            false => data.error("ERR WAIT cannot wait for more replicas than the write quorum"),
         }));
     }
     let copies = cx.node.config.cluster.as_ref().map_or(1, |it| it.replication.replicas());

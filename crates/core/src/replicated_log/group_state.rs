@@ -29,7 +29,7 @@ impl GroupState {
             }
             JournalRecord::Mark(time) => {
                 let millis = time.try_into().map_or(0, u64::from_le_bytes);
-                self.time = self.time.max(Instant::from_millis(millis));
+                self.time = Instant::from_millis(millis);
             }
             JournalRecord::Layout(layout) => self.layout = layout,
             JournalRecord::Libraries { dump, .. } => dump.clone_into(&mut self.libraries),

@@ -44,7 +44,7 @@ pub(crate) struct LogCore {
     committed: u64,
     /// The last turn with changes, until it is committed.
     changed_in: Option<u64>,
-    /// The latest time at which this core has executed, or reported that it will.
+    /// A leader's last reported time. On a follower, the latest time that its shard may have reached.
     time: Instant,
     paused_until: Instant,
     /// The parts of copies that wait until no transaction has changed a key here.
@@ -60,7 +60,7 @@ impl LogCore {
         engine.cancel_delayed_flushes();
         // Another replica may still have a key that this one has evicted, so misses are logged too.
         engine.begin_journal(true, Databases::NONE);
-        let log_core = Self {
+        let mut log_core = Self {
             core,
             role: Role::Following,
             orders: shared.orders[core as usize].take_receiver(),
@@ -89,10 +89,14 @@ impl LogCore {
         })
     }
 
-    fn instruct(&self, engine: &mut Engine, shared: &SharedReplication) {
+    fn instruct(&mut self, engine: &mut Engine, shared: &SharedReplication) {
         engine.heed_journal(self.role >= Role::Sealing, shared.holders.load(SeqCst) > 0);
         if self.role >= Role::Sealed {
-            engine.set_log_time(Some(shared.log_time().max(self.time)));
+            let time = shared.log_time();
+            self.time = self.time.max(time);
+            engine.set_log_time(Some(time));
+        } else {
+            engine.shard_mut().log_for_evicting_replicas();
         }
     }
 
@@ -132,6 +136,10 @@ impl LogCore {
                     self.instruct(cx.engine, cores.shared);
                     let shard = cx.engine.shard_mut();
                     let time = shard.expiry_time(cx.now);
+                    // A deposed leader's shard has run on while its successor executed these records.
+                    if mem::replace(&mut self.time, cores.shared.log_time()) > self.time {
+                        shard.rewind(time, time);
+                    }
                     let is_stored = shard.apply_replicated(&records, is_copying, time);
                     cores.report(self.core, Report::Applied { is_stored });
                 }

@@ -45,7 +45,7 @@ pub(super) struct Store {
 
 struct Round {
     progress: Progress,
-    /// The time of the log at the first change.
+    /// The earliest time of its changes.
     time: Instant,
     is_copying: bool,
     bytes: usize,
@@ -160,6 +160,7 @@ impl Store {
         }
         let round = self.next.get_or_insert_with(|| Round::new(progress, self.state.time));
         (round.progress, round.bytes) = (progress, round.bytes + records.len());
+        round.time = round.time.min(self.state.time);
         round.is_copying |= self.is_copying;
         round.has_layout |=
             self.state.layout.shown != layout && !matches!(change, Change::Executed(_));

@@ -53,6 +53,8 @@ pub(crate) struct Journal {
     refuses: bool,
     /// A write that leaves no item is recorded even if the key was missing.
     records_misses: bool,
+    /// A key that loses its deadline is recorded whole.
+    repeats_persisted: bool,
     /// A mark has followed the last flush.
     is_marked: bool,
 }
@@ -73,6 +75,10 @@ type Facts = Option<(u64, Option<(Deadline, u8)>)>;
 
 fn facts(record: Option<&StoredRecord<'_>>) -> Facts {
     record.map(|record| (record.version, record.item.map(|item| (item.deadline, item.marks))))
+}
+
+fn expires(facts: Facts) -> bool {
+    matches!(facts, Some((_, Some((deadline, _)))) if !deadline.is_never())
 }
 
 /// Whether an operation is meant to change something. A meta get is not, though it may take a lease.
@@ -101,6 +107,10 @@ impl Observers {
 
     pub(crate) fn resume_journal(&mut self, journal: Option<Box<Journal>>) {
         self.journal = journal;
+    }
+
+    pub(crate) fn repeat_persisted(&mut self, repeats: bool) {
+        self.journal.iter_mut().for_each(|journal| journal.repeats_persisted = repeats);
     }
 
     pub(crate) fn refuse_writes(&mut self, refuses: bool) {
@@ -345,11 +355,18 @@ impl Observers {
 
     /// Records the last request's effect on its key.
     pub(crate) fn journal_last_change(&mut self, items: &mut Items, versions: &Versions) {
-        let Some(pending) = self.journal.as_mut().and_then(|it| it.pending.take()) else { return };
+        let Some(mut pending) = self.journal.as_mut().and_then(|it| it.pending.take()) else {
+            return;
+        };
         let mut journal = self.journal.take().expect("it has a request");
-        let Journal { records, key, written, long_strings, records_misses, .. } = &mut *journal;
+        let Journal {
+            records, key, written, long_strings, records_misses, repeats_persisted, ..
+        } = &mut *journal;
         let (start, record) =
             (records.len(), versions.record(key, pending.hash, pending.now, items));
+        if *repeats_persisted {
+            pending.before.take_if(|before| expires(*before) && !expires(facts(record.as_ref())));
+        }
         let is_miss = *records_misses && pending.is_write && record.is_none();
         if is_miss || pending.before != Some(facts(record.as_ref())) {
             let key = Key { database: pending.hash.database(), bytes: key };
