@@ -4,6 +4,8 @@
     python3 tests/clients/applications.py target/release/ringlane --target three huey bull
     python3 tests/clients/applications.py --valkey target/ci/valkey/bin/valkey-server
 
+The target `log` is the leader of three nodes that run the replicated log, with database 0.
+
 A program gets three URLs, which name different nodes if there are three. Its keys are its own: the data is flushed
 before it starts. The exit code is 1 if a program fails, or else 77 if one is not installed. `.ci/run tools` installs
 all of them; use the Python in target/ci/venv.
@@ -22,6 +24,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from unittest import mock
 
 from harness import Server, free_port
 from nodes import ask, until
@@ -102,6 +105,11 @@ def is_formed(nodes: list[Node]) -> bool:
     return True
 
 
+def serving(nodes: list[Node]) -> list[Node]:
+    """With the replicated log, only the leader serves keys."""
+    return [node for node in nodes if ask(node.port, "EXISTS key").startswith(":")]
+
+
 @contextlib.contextmanager
 def output_to(descriptor: int) -> Iterator[None]:
     """Processes started meanwhile write there, not between the results."""
@@ -129,10 +137,11 @@ def started(target: str, binary: str) -> Iterator[list[Node]]:
                     nodes.append(Node(binary))
                 else:
                     links = [f"127.0.0.1:{free_port()}" for _ in range(3)]
-                    for link in links:
-                        nodes.append(Node(binary, "--cluster-listen", link, "--join", ",".join(links), *CLUSTER_FLAGS))
-                    until(lambda: is_formed(nodes), 30, "a cluster of all nodes")
-            yield nodes
+                    flags = ["--join", ",".join(links), *CLUSTER_FLAGS]
+                    with mock.patch.dict(os.environ, {"RINGLANE_TEST_REPLICATED_LOG": "1"} if target == "log" else {}):
+                        nodes.extend(Node(binary, "--cluster-listen", link, *flags) for link in links)
+                    until(lambda: is_formed(nodes) and serving(nodes), 30, "a cluster of all nodes")
+            yield serving(nodes) if target == "log" else nodes
             is_expected = all(node.process.poll() in (None, -signal.SIGKILL) for node in nodes)
         finally:
             for node in nodes:
@@ -197,7 +206,8 @@ def main() -> int:
     parser.add_argument("binary", nargs="?", help="Ringlane; can be left out with --valkey")
     parser.add_argument("programs", nargs="*", help=f"default: all of {', '.join(PROGRAMS)}")
     parser.add_argument("--valkey", metavar="PATH", help="run on this control, too")
-    parser.add_argument("--target", action="append", choices=["one", "three", "valkey"], help="only this; can repeat")
+    choices = ["one", "three", "log", "valkey"]
+    parser.add_argument("--target", action="append", choices=choices, help="only this; can repeat")
     parser.add_argument("--timeout", type=float, default=60, help="seconds for each program (default: 60)")
     parser.add_argument("--lines", type=int, default=25, help="lines of output shown after a failure (default: 25)")
     options = parser.parse_intermixed_args()
@@ -205,10 +215,10 @@ def main() -> int:
         options.binary, options.programs = None, [options.binary, *options.programs]
     if unknown := [name for name in options.programs if name not in PROGRAMS]:
         parser.error(f"no such program: {', '.join(unknown)}")
-    binaries = {"one": options.binary, "three": options.binary, "valkey": options.valkey}
+    binaries = {"one": options.binary, "three": options.binary, "log": options.binary, "valkey": options.valkey}
     targets = options.target or [target for target, binary in binaries.items() if binary]
     if not targets or not all(binaries[target] for target in targets):
-        parser.error("the targets one and three need Ringlane's binary, and valkey needs --valkey")
+        parser.error("the targets one, three and log need Ringlane's binary, and valkey needs --valkey")
     # So that the servers are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     names = options.programs or list(PROGRAMS)
