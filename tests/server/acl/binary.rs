@@ -3,6 +3,7 @@
 use ringlane_protocol::MemcachedCommand;
 use ringlane_protocol::compact::client::{EntryWriter, Frame, ResponseFrame};
 use ringlane_protocol::compact::opcode::request_flags;
+use ringlane_protocol::compact::push::Push;
 use ringlane_protocol::compact::{Kind, OPCODES, Opcode, OpcodeSpec, Status, login_value};
 use ringlane_protocol::memcached_binary::opcode::*;
 use ringlane_types::users::Credentials;
@@ -34,6 +35,23 @@ fn compact_request(spec: &OpcodeSpec, key: &[u8], out: &mut Vec<u8>) {
     entries.finish();
 }
 
+/// The status of each response. Pushes are skipped: another node begins its reports by invalidating all
+/// keys, and that push may overtake the response to a `TRACKED_GET`.
+fn statuses(mut frames: &[u8]) -> Vec<Status> {
+    let mut statuses = Vec::new();
+    while !frames.is_empty() {
+        let bytes = if Push::begins(frames) {
+            Push::decode(frames).unwrap().unwrap().1
+        } else {
+            let (response, bytes) = ResponseFrame::decode(frames).unwrap().unwrap();
+            statuses.push(response.status);
+            bytes
+        };
+        frames = &frames[bytes..];
+    }
+    statuses
+}
+
 #[test]
 fn every_compact_command_needs_its_category_and_its_key() {
     let [scene, _other] = Scene::cluster(&[]);
@@ -43,10 +61,7 @@ fn every_compact_command_needs_its_category_and_its_key() {
             let mut requests = Vec::new();
             Frame { value: &value, ..Frame::new(Opcode::Hello, 0) }.encode(&mut requests);
             compact_request(spec, key, &mut requests);
-            let reported = scene.talk(&requests);
-            let (_, welcome_bytes) = ResponseFrame::decode(&reported).unwrap().unwrap();
-            let (reply, _) = ResponseFrame::decode(&reported[welcome_bytes..]).unwrap().unwrap();
-            reply.status == Status::NotAllowed
+            statuses(&scene.talk(&requests))[1] == Status::NotAllowed
         };
         if spec.kind == Kind::Report {
             let refused = ["idle", "reader", "shop", "root"].map(|user| is_refused(user, b"own"));
