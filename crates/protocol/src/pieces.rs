@@ -1,7 +1,7 @@
 //! Test helper that feeds a decoder its input in pieces.
 //!
 //! Every split of a connection's bytes must yield the same requests, and every step must consume
-//! some input.
+//! some input. A step that the engine may hold back must be the same when it is decoded again.
 
 use bumpalo::Bump;
 
@@ -31,7 +31,7 @@ pub(crate) fn asked(
     loop {
         let before = start;
         let arrived = input.get(start..end).filter(|it| !it.is_empty());
-        match arrived.map_or(Step::Incomplete, |it| decoder.next(it, &context)) {
+        match arrived.map_or(Step::Incomplete, |it| next_twice(&mut decoder, it, &context)) {
             Step::Incomplete if end == input.len() => return seen,
             Step::Incomplete => {
                 end = (end + piece).min(input.len());
@@ -96,6 +96,21 @@ pub(crate) fn asked(
     }
 }
 
+/// The next step. If it is one that may have to wait, it is undone and decoded again.
+fn next_twice<'b>(decoder: &mut Decoder, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
+    let first = decoder.next(input, context);
+    match first {
+        Step::Admin { command: crate::AdminCommand::Denied(_), .. } => first,
+        Step::Incomplete | Step::Close | Step::Request { .. } | Step::Reply { .. } => first,
+        _ => {
+            decoder.undo_step();
+            let again = decoder.next(input, context);
+            assert_eq!(format!("{again:?}"), format!("{first:?}"), "the step is not undone");
+            again
+        }
+    }
+}
+
 /// A value that is split off and one that arrived whole make the same request.
 fn described_with(request: Request<'_>, value: &[u8]) -> String {
     let list;
@@ -112,4 +127,26 @@ fn described_with(request: Request<'_>, value: &[u8]) -> String {
 
 fn described(request: &Request<'_>) -> String {
     format!("{} {:?}", request.key.escape_ascii(), request.operation)
+}
+
+#[test]
+fn each_long_value_of_a_compact_mset_can_wait() {
+    use crate::compact::Opcode;
+    use crate::compact::client::{EntryWriter, Frame};
+
+    let (limits, mut input) = (Limits::default(), Vec::new());
+    let value = vec![b'x'; 2 * limits.body_bytes_streamed as usize];
+    let mut entries = EntryWriter::new(&Frame::new(Opcode::Mset, 1), &mut input);
+    [b"a", b"b", b"c"].iter().for_each(|key| entries.set(&Frame::set(*key, &value, 0)));
+    entries.finish();
+    Frame::new(Opcode::Noop, 2).encode(&mut input);
+    let [in_pieces, whole] =
+        [1000, input.len()].map(|it| asked(Decoder::default(), &limits, &input, it));
+    assert!(in_pieces == whole && whole.len() == 4);
+}
+
+#[test]
+fn each_channel_of_a_first_subscription_can_wait() {
+    let input = b"*3\r\n$9\r\nSUBSCRIBE\r\n$1\r\na\r\n$1\r\nb\r\n";
+    assert_eq!(asked(Decoder::default(), &Limits::default(), input, input.len()).len(), 2);
 }

@@ -292,6 +292,14 @@ impl RespDecoder {
         }
     }
 
+    #[inline(always)]
+    pub(crate) fn save_for_undo(&mut self) {
+        if let Some(about) = &mut self.about {
+            let (facts, mode, keys) = (self.facts, self.mode, self.keys);
+            about.before = Before { facts, mode, keys, client_flags: about.client_flags };
+        }
+    }
+
     /// Undoes the last step, which could not execute yet: the next call returns the same step.
     #[cold]
     pub fn undo_step(&mut self) {
@@ -313,10 +321,7 @@ impl RespDecoder {
     /// The general path, which handles any input.
     #[inline(never)]
     fn next_slow<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
-        if let Some(about) = &mut self.about {
-            let (facts, mode, keys) = (self.facts, self.mode, self.keys);
-            about.before = Before { facts, mode, keys, client_flags: about.client_flags };
-        }
+        self.save_for_undo();
         if self.facts.has(Facts::PAUSES) {
             self.facts.set(Facts::PAUSES, false);
             return Step::Reply { consumed: 1, reply: ImmediateReply::Silence, skip: 0 };

@@ -19,9 +19,18 @@ pub(super) struct Entries {
     pub bytes_left: u64,
     /// The entry that starts here.
     pub index: u32,
+    /// Its length, if the last step has begun its long value. That step can still be undone.
+    pub streamed_bytes: u32,
 }
 
 impl Entries {
+    /// The progress after the entry that starts here, which has `bytes`; `None` if it is the last.
+    #[inline]
+    pub(super) fn after(self, bytes: u64) -> Option<Self> {
+        let (bytes_left, index) = (self.bytes_left - bytes, self.index + 1);
+        (bytes_left > 0).then_some(Self { bytes_left, index, streamed_bytes: 0, ..self })
+    }
+
     /// The reply form for the entry that starts here.
     #[inline]
     pub(super) fn form(&self, entry: Entry) -> CompactForm {

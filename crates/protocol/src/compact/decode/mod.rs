@@ -93,6 +93,12 @@ impl CompactDecoder {
         if self.tracking == Tracking::Beginning {
             self.tracking = Tracking::Off;
         }
+        match &mut self.state {
+            // The first entry is decoded together with the frame's header.
+            State::Entries(Entries { index: 0, .. }) => self.state = State::Frame,
+            State::Entries(entries) => entries.streamed_bytes = 0,
+            State::Frame | State::Closing => {}
+        }
     }
 
     /// The step that precedes a TRACKED_GET, if that is the connection's first.
@@ -135,6 +141,11 @@ impl CompactDecoder {
                     return step;
                 }
                 let entries = *entries;
+                if entries.streamed_bytes > 0 {
+                    let next = entries.after(entries.streamed_bytes.into());
+                    self.state = next.map_or(State::Frame, State::Entries);
+                    return self.next_slow(input, context);
+                }
                 self.entry(entries, 0, input, context)
             }
             State::Closing => Step::Close,
@@ -189,6 +200,7 @@ impl CompactDecoder {
                     opaque,
                     bytes_left: value_bytes.into(),
                     index: 0,
+                    streamed_bytes: 0,
                 };
                 self.entry(entries, value_at, input, context)
             }
@@ -258,7 +270,7 @@ impl CompactDecoder {
     /// incomplete first one is decoded again from the header.
     fn entry<'b>(
         &mut self,
-        mut entries: Entries,
+        entries: Entries,
         at: usize,
         input: &'b [u8],
         context: &Context<'b>,
@@ -286,10 +298,8 @@ impl CompactDecoder {
         };
         let entry_bytes = head.value_at as u64 + u64::from(head.value_bytes);
         head.value_at += at;
-        entries.bytes_left -= entry_bytes;
-        let last = entries.bytes_left == 0;
+        let last = entries.bytes_left == entry_bytes;
         let form = entries.form(if last { Entry::Last } else { Entry::Inner });
-        entries.index += 1;
         let operation = match entries.opcode {
             Opcode::Mget => Some(Operation::Get(Get::default())),
             Opcode::Mdelete => Some(Operation::Delete(Delete::default())),
@@ -304,8 +314,13 @@ impl CompactDecoder {
             },
             None => store_step(form, head, input, context),
         };
-        if !matches!(step, Step::Incomplete) {
-            self.state = if last { State::Frame } else { State::Entries(entries) };
+        match step {
+            Step::Incomplete => {}
+            Step::StoreHeader { .. } => {
+                self.state =
+                    State::Entries(Entries { streamed_bytes: entry_bytes as u32, ..entries });
+            }
+            _ => self.state = entries.after(entry_bytes).map_or(State::Frame, State::Entries),
         }
         step
     }

@@ -54,6 +54,9 @@ impl RespDecoder {
             if call.arguments.0.is_empty() {
                 return Ok(call.channel(ChannelCommand::UnsubscribeAll(kind)));
             }
+            // Each name is a step that may have to be undone, which needs `About::before`.
+            self.about.get_or_insert_default();
+            self.save_for_undo();
             return self.first_key(&call, input);
         }
         let kind = match command {
