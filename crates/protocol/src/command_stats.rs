@@ -262,7 +262,8 @@ impl CommandStats {
     #[cold]
     pub fn withdraw(&mut self, malformed: Failure) {
         let (command, error) = malformed.0.expect("a failure");
-        self.calls[command.index()] -= 1;
+        // The statistics may have been reset while the value arrived.
+        self.calls[command.index()] = self.calls[command.index()].saturating_sub(1);
         if error != UNREPORTED {
             self.rare[command.index()].rejected += 1;
             self.errors[error as usize] += 1;
@@ -327,12 +328,13 @@ impl CommandStats {
     #[cold]
     pub fn end_sample(&mut self, sample: &Sample, nanos: u64) {
         let calls = || self.calls.iter().zip(sample.0.iter());
-        let total: u64 = calls().map(|(now, before)| now - before).sum();
+        // A count falls if a call of an earlier sample is withdrawn.
+        let total: u64 = calls().map(|(now, before)| now.saturating_sub(*before)).sum();
         if total == 0 {
             return;
         }
         for (rare, (now, before)) in self.rare.iter_mut().zip(calls()) {
-            if now != before {
+            if now > before {
                 rare.sampled_calls += now - before;
                 rare.sampled_nanos += nanos * (now - before) / total;
             }
@@ -533,6 +535,20 @@ mod tests {
         let errors: Vec<_> = both.errors().collect();
         let each = ["OOM", "WRONGTYPE", "other"].map(|code| (code, 2));
         assert_eq!(errors, each);
+    }
+
+    #[test]
+    fn a_call_can_be_withdrawn_during_a_sample_and_after_a_reset() {
+        let mut stats = CommandStats::default();
+        stats.call(&get());
+        let sample = stats.begin_sample();
+        for _ in 0..2 {
+            stats.withdraw(Failure::of(&get(), &Response::OutOfMemory));
+        }
+        stats.call(&ReplyForm::Resp(RespForm::new(RespCommand::Set, false)));
+        stats.end_sample(&sample, 8000);
+        let called = stats.commands().into_iter().filter(|it| it.calls > 0);
+        assert_eq!(Vec::from_iter(called.map(|it| (it.calls, it.micros))), [(1, 8.0)]);
     }
 
     #[test]
