@@ -82,8 +82,8 @@ impl BlockedPops {
         }
     }
 
-    pub(crate) fn new(config: &Config) -> Self {
-        Self { queues: KeyQueues::new(config), ..Self::default() }
+    pub(crate) fn new(config: &Config, has_coordinator: bool) -> Self {
+        Self { queues: KeyQueues::new(config, has_coordinator), ..Self::default() }
     }
 
     /// See [`BlockedClients::key_counts`](ringlane_engine::BlockedClients::key_counts).

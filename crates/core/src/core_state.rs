@@ -94,7 +94,7 @@ impl CoreState {
             rate_limiters: RateLimiters::new(config.per_address),
             logins: CoreLogins::default(),
             node_commands: NodeCommands::default(),
-            blocked_pops: BlockedPops::new(config),
+            blocked_pops: BlockedPops::new(config, engine.coordinator().is_some()),
             replica_waits: ReplicaWaits::default(),
             monitors: MonitorClients::default(),
             maintenance: MaintenanceNotifications::default(),

@@ -33,9 +33,9 @@ pub(super) struct KeyQueues {
 }
 
 impl KeyQueues {
-    pub(super) fn new(config: &Config) -> Self {
-        let lists =
-            config.cluster.as_ref().map(|_| BlockedClients::in_cluster(config.wait_bytes_max()));
+    /// Only a core that `has_coordinator` renews its clients' places, so only there may they expire.
+    pub(super) fn new(config: &Config, has_coordinator: bool) -> Self {
+        let lists = has_coordinator.then(|| BlockedClients::in_cluster(config.wait_bytes_max()));
         Self { lists: lists.unwrap_or_default(), ..Self::default() }
     }
 
