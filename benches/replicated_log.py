@@ -5,7 +5,8 @@
 
 DIRECTORY has valkey-server, valkey-cli and valkey-benchmark. The rounds alternate between Valkey, the
 replicated log, and the coordinators with all databases pinned. Requests go to the primary, the leader
-and the first replica. The CPU is that of all three processes. Further arguments go to each node.
+and the first replica, and then to another node. The CPU is that of all three processes. Further
+arguments go to each node.
 """
 
 import argparse
@@ -83,7 +84,8 @@ class Bench:
         wait_until(lambda: self.call(ports[0], "INFO replication").count("state=online") == 2)
         return System(ports[0], pids)
 
-    def start_ringlane(self, variables: dict[str, str], more: list[str]) -> System:
+    def start_ringlane(self, variables: dict[str, str], more: list[str]) -> list[System]:
+        """One cluster, as the clients of its first node see it, and as those of its second."""
         ports, pids = free_ports(9), []
         for node in range(3):
             flags = (
@@ -96,7 +98,7 @@ class Bench:
         promote = [self.binary, "cluster", "promote", "n0", "--yes", "--admin", f"127.0.0.1:{ports[3]}"]
         subprocess.run(promote, check=True, stdout=subprocess.DEVNULL)
         wait_until(lambda: self.call(ports[0], "SET ready 1") == "OK")
-        return System(ports[0], pids)
+        return [System(port, pids) for port in ports[:2]]
 
     def micros_per_request(self, system: System, command: str, depth: int) -> float:
         count = 50_000 if depth == 1 else 300_000
@@ -116,13 +118,13 @@ def main() -> None:
     with contextlib.ExitStack() as stack:
         bench = Bench(options.binary, options.valkey, stack)
         log = bench.start_ringlane({"RINGLANE_TEST_REPLICATED_LOG": "1"}, flags)
-        systems = [bench.start_valkey(), log, bench.start_ringlane({}, flags)]
-        print("| Command | Pipeline | Valkey, µs | Log, x Valkey | Coordinators, x Valkey |")
+        systems = [bench.start_valkey(), *log, *bench.start_ringlane({}, flags)]
+        print("| Command | Pipeline | Valkey, µs | Leader, x Valkey | Follower | First replica | Other replica |")
         for depth in (1, 16):
             for command in COMMANDS:
                 rounds = [[bench.micros_per_request(it, command, depth) for it in systems] for _ in range(options.rounds)]
                 cells = [f"`{command.split()[0]}`", str(depth), f"{statistics.median(it[0] for it in rounds):.1f}"]
-                for ratios in ([it[at] / it[0] for it in rounds] for at in (1, 2)):
+                for ratios in ([it[at] / it[0] for it in rounds] for at in range(1, len(systems))):
                     cells.append(f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
                 print("|", " | ".join(cells), "|", flush=True)
 

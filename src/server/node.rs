@@ -116,9 +116,10 @@ fn replicated_log(config: &Config) -> Option<LogLimits> {
         is_strict
             && config.snapshots.is_some() == config.journal.is_some()
             && config.warm.is_none()
-            && config.backed.is_empty(),
-        "{LOG_VARIABLE} needs a data node of a strict cluster, without backed keys or warm restarts, \
-         and with --log-dir if it has snapshots"
+            && config.backed.is_empty()
+            && !config.redis_cluster,
+        "{LOG_VARIABLE} needs a data node of a strict cluster, without backed keys, warm restarts or \
+         --redis-cluster, and with --log-dir if it has snapshots"
     );
     log::warn!(kind = "start"; "{LOG_VARIABLE} is set: this mode is unfinished, and only for tests");
     Some(LogLimits::of(config))

@@ -13,6 +13,7 @@
 mod commands;
 mod cost;
 mod explore;
+mod forwarding;
 mod known_failures;
 mod limits;
 mod places;

@@ -17,7 +17,7 @@ use crate::explore::{Case, Check, Random, Report, explore};
 use group::Group;
 
 mod cases;
-mod group;
+pub mod group;
 
 const CLIENTS: usize = 4;
 /// A TTL that ends during a case, unless a later command extends it.
@@ -91,7 +91,7 @@ impl Check for Replicas {
         let mut clients: [Option<Connection>; CLIENTS] = Default::default();
         for (step, client) in steps.iter().zip((0..CLIENTS).cycle()) {
             let pipeline = step.begin(&mut group, &setup.vocabulary);
-            send(&mut clients[client], client % setup.cores, &pipeline, &mut group.simulation);
+            send(&mut clients[client], client, &pipeline, &mut group.simulation);
         }
         clients.into_iter().flatten().for_each(|it| it.close(&group.simulation));
         group.await_health();
@@ -176,18 +176,18 @@ impl Step {
     }
 }
 
-/// Sends a pipeline to a leader, if there is one, without waiting for the replies.
+/// Sends a pipeline to the node of the client with this `number`, without waiting for the replies.
 fn send(
     client: &mut Option<Connection>,
-    core: usize,
+    number: usize,
     pipeline: &[Words],
     simulation: &mut Simulation,
 ) {
     if let Some(closed) = client.take_if(|it| it.receive(simulation).is_none()) {
         closed.close(simulation);
     }
-    if let Some(&leader) = simulation.leaders().first().filter(|_| client.is_none()) {
-        *client = Connection::open(simulation, leader, core);
+    if client.is_none() {
+        *client = Connection::open(simulation, number % 3, number % simulation.shape.cores());
     }
     if let Some(client) = client.as_ref().filter(|_| !pipeline.is_empty()) {
         client.send(simulation, pipeline);

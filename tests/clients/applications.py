@@ -4,7 +4,7 @@
     python3 tests/clients/applications.py target/release/ringlane --target three huey bull
     python3 tests/clients/applications.py --valkey target/ci/valkey/bin/valkey-server
 
-The target `log` is the leader of three nodes that run the replicated log, with database 0.
+The target `log` is three nodes that run the replicated log, with database 0.
 
 A program gets three URLs, which name different nodes if there are three. Its keys are its own: the data is flushed
 before it starts. The exit code is 1 if a program fails, or else 77 if one is not installed. `.ci/run tools` installs
@@ -105,9 +105,8 @@ def is_formed(nodes: list[Node]) -> bool:
     return True
 
 
-def serving(nodes: list[Node]) -> list[Node]:
-    """With the replicated log, only the leader serves keys."""
-    return [node for node in nodes if ask(node.port, "EXISTS key").startswith(":")]
+def are_serving(nodes: list[Node]) -> bool:
+    return all(ask(node.port, "EXISTS key").startswith(":") for node in nodes)
 
 
 @contextlib.contextmanager
@@ -140,8 +139,8 @@ def started(target: str, binary: str) -> Iterator[list[Node]]:
                     flags = ["--join", ",".join(links), *CLUSTER_FLAGS]
                     with mock.patch.dict(os.environ, {"RINGLANE_TEST_REPLICATED_LOG": "1"} if target == "log" else {}):
                         nodes.extend(Node(binary, "--cluster-listen", link, *flags) for link in links)
-                    until(lambda: is_formed(nodes) and serving(nodes), 30, "a cluster of all nodes")
-            yield serving(nodes) if target == "log" else nodes
+                    until(lambda: is_formed(nodes) and are_serving(nodes), 30, "a cluster of all nodes")
+            yield nodes
             is_expected = all(node.process.poll() in (None, -signal.SIGKILL) for node in nodes)
         finally:
             for node in nodes:

@@ -15,6 +15,7 @@ mod databases;
 mod etcd;
 mod failover;
 mod flushes;
+mod forwarding;
 mod health_checks;
 mod host_names;
 mod http_pages;

@@ -94,6 +94,13 @@ impl Succession {
         self.roster()?.term().map(|it| &it.term)
     }
 
+    /// The roster's term, if another node leads it and this one can reach that process.
+    pub fn reachable_term(&self) -> Option<&Term> {
+        let GroupTerm { term, leader_boot } = self.roster()?.term()?;
+        let is_reachable = self.reachable_boot(term.leader) == Some(*leader_boot);
+        (is_reachable && term.leader != self.me).then_some(term)
+    }
+
     /// Whether the roster lists this process.
     pub fn is_admitted(&self) -> bool {
         self.roster().is_some_and(|roster| roster.has(self.me.into(), self.boot))

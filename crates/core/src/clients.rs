@@ -39,6 +39,8 @@ pub(crate) struct Clients {
     eof_probes: EofProbeQueue,
     memory: Rc<ConnectionMemory>,
     spare_outputs: Vec<Vec<u8>>,
+    /// The slots of the remote clients that were removed in this turn.
+    closed_remote: Vec<u32>,
     /// Counters of connection events, for statistics.
     pub(crate) counters: ConnectionCounters,
 }
@@ -55,6 +57,7 @@ impl Clients {
             eof_probes: EofProbeQueue::default(),
             memory,
             spare_outputs: Vec::new(),
+            closed_remote: Vec::new(),
             counters: ConnectionCounters::default(),
         }
     }
@@ -77,6 +80,22 @@ impl Clients {
         connection
     }
 
+    /// Adds a connection for a client of another node, unless the node has too many.
+    pub(crate) fn open_remote(&mut self, node: &SharedNode, now: Instant) -> Option<Token> {
+        let (kind, host, memory) = (ListenerKind::PLAIN, node.host.clone(), self.memory.clone());
+        if !node.admit(kind) {
+            self.counters.rejected_connections += 1;
+            return None;
+        }
+        node.cores[self.core as usize].connections.fetch_add(1, Ordering::Relaxed);
+        Some(self.table.open(|it| Connection::new(None, kind, host, None, it, memory, now)).token)
+    }
+
+    /// The slot of a remote client that has been removed.
+    pub(crate) fn next_closed_remote(&mut self) -> Option<u32> {
+        self.closed_remote.pop()
+    }
+
     /// Closes a finished connection, and releases what it holds.
     pub(crate) fn remove(&mut self, index: u32, engine: &mut Engine, node: &SharedNode) {
         let mut connection = self.table.remove(index);
@@ -85,7 +104,9 @@ impl Clients {
             "a removed connection has no operation in flight"
         );
         assert_item_free(engine, &connection.session);
+        engine.tunnels().forget(index, &mut connection.session);
         engine.close(&mut connection.session);
+        self.closed_remote.extend(connection.is_remote().then_some(index));
         let transport = mem::replace(&mut connection.transport, Transport::Plain);
         if let Some(replies) = transport.into_replies() {
             self.release_output(replies, engine.shard_mut());
@@ -105,6 +126,7 @@ impl Clients {
         to: u32,
     ) -> Detached {
         let mut connection = self.table.remove(index);
+        engine.tunnels().forget(index, &mut connection.session);
         engine.close(&mut connection.session);
         self.memory.reconcile(index, &mut connection.charge, Holding::default());
         node.cores[self.core as usize].connections.fetch_sub(1, Ordering::Relaxed);
@@ -206,10 +228,10 @@ impl Clients {
 
     /// Closes all connections but the `spared`, after sending their replies. With `hurry`, it closes
     /// every connection at once.
-    pub(crate) fn close_all(&mut self, hurry: bool, is_spared: impl Fn(Token) -> bool) {
+    pub(crate) fn close_all(&mut self, hurry: bool, is_spared: impl Fn(&Connection) -> bool) {
         for index in 0..self.table.slots() {
             if let Some(connection) = self.table.get_mut(index)
-                && (hurry || !is_spared(connection.token))
+                && (hurry || !is_spared(connection))
             {
                 connection.life.advance(if hurry { Life::Aborted } else { Life::Draining });
                 // The core that runs the transaction may have stopped.
@@ -221,7 +243,8 @@ impl Clients {
 
     /// Requests the end of all receives and sends. The connections start them again.
     pub(crate) fn cancel_io(&self, io: &mut IoQueue) {
-        for connection in (0..self.table.slots()).filter_map(|index| self.table.get(index)) {
+        let connections = (0..self.table.slots()).filter_map(|index| self.table.get(index));
+        for connection in connections.filter(|it| !it.is_remote()) {
             let token = connection.token;
             io.extend(match connection.receive {
                 Receive::Idle => None,

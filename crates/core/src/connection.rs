@@ -20,6 +20,7 @@ use ringlane_types::time::Instant;
 use transport::Transport;
 
 pub(crate) mod eof_probe;
+mod forwarding;
 mod layered;
 pub(crate) mod memory;
 pub(crate) mod moving;
@@ -36,7 +37,8 @@ pub(super) use state::{Input, Life, List, Lists, Receive};
 /// One client connection.
 #[derive(Debug)]
 pub(super) struct Connection {
-    socket: OwnedFd,
+    /// `None` for a remote client, whose bytes pass through a link.
+    socket: Option<OwnedFd>,
     host: Host,
     /// The connection's id in I/O requests and the mesh.
     pub token: Token,
@@ -83,9 +85,12 @@ pub(super) struct Connection {
 const _: () = assert!(size_of::<Connection>() <= 376);
 
 impl Connection {
+    /// The descriptor in the sends of a remote client.
+    pub(super) const NO_SOCKET: RawFd = -1;
+
     /// A new connection over `socket`, which a listener of this kind has accepted.
     pub(super) fn new(
-        socket: OwnedFd,
+        socket: impl Into<Option<OwnedFd>>,
         kind: ListenerKind,
         host: Host,
         layers: Option<&dyn LayerAcceptor>,
@@ -94,7 +99,7 @@ impl Connection {
         now: Instant,
     ) -> Self {
         Self {
-            socket,
+            socket: socket.into(),
             host,
             token,
             transport: Transport::of(kind.transport, layers),
@@ -119,7 +124,13 @@ impl Connection {
 
     /// The descriptor.
     pub(super) fn fd(&self) -> RawFd {
-        self.socket.as_raw_fd()
+        self.socket.as_ref().map_or(Self::NO_SOCKET, AsRawFd::as_raw_fd)
+    }
+
+    /// Whether the client is connected to another node, which forwards its commands.
+    #[inline]
+    pub(super) fn is_remote(&self) -> bool {
+        self.socket.is_none()
     }
 
     /// The connection's age in seconds.
@@ -128,18 +139,18 @@ impl Connection {
     }
 
     /// The socket.
-    pub(super) fn socket(&self) -> BorrowedFd<'_> {
-        self.socket.as_fd()
+    pub(super) fn socket(&self) -> Option<BorrowedFd<'_>> {
+        self.socket.as_ref().map(AsFd::as_fd)
     }
 
     /// The client's address. Fails if the connection has been reset.
     pub(super) fn peer_address(&self) -> io::Result<ConnectionAddress> {
-        self.host.peer_address(self.socket())
+        self.host.peer_address(self.socket().ok_or(io::ErrorKind::NotConnected)?)
     }
 
     /// The address that the client has connected to.
     pub(super) fn local_address(&self) -> io::Result<ConnectionAddress> {
-        self.host.local_address(self.socket())
+        self.host.local_address(self.socket().ok_or(io::ErrorKind::NotConnected)?)
     }
 
     /// The client's IP address; `None` on a unix socket. Fails if the connection has been reset.
@@ -165,12 +176,12 @@ impl Connection {
 
     /// The progress of a TCP connection; `None` on a unix socket.
     pub(super) fn bytes_moved(&self) -> Option<Moved> {
-        self.host.bytes_moved(self.socket())
+        self.host.bytes_moved(self.socket()?)
     }
 
     /// Closes the socket.
     pub(super) fn close(self) {
-        self.host.close(self.socket, b"");
+        self.socket.into_iter().for_each(|socket| self.host.close(socket, b""));
     }
 
     /// Whether more replies of the same batch are expected from other cores at any moment, so that
@@ -237,7 +248,7 @@ impl Connection {
 
     /// Bytes waiting in the socket's receive queue.
     fn unread_bytes(&self) -> u64 {
-        self.host.unread_bytes(self.socket()).unwrap_or(u64::MAX)
+        self.socket().map_or(0, |socket| self.host.unread_bytes(socket).unwrap_or(u64::MAX))
     }
 
     /// Bytes that have arrived but are not yet processed.
@@ -375,7 +386,7 @@ impl Connection {
             || self.lists.contains(List::Watching)
             || self.lists.contains(List::AwaitingSync)
             || self.lists.contains(List::Throttled);
-        if is_recent || waits || self.session.has_subscribed() {
+        if is_recent || waits || self.session.is_listening() || self.is_remote() {
             return false;
         }
         if (self.out.is_sending() || self.receive == Receive::IntoItem)
@@ -412,7 +423,7 @@ impl Connection {
     /// receive.
     pub(super) fn abort(&mut self) {
         self.life.advance(Life::Aborted);
-        self.host.shut_down(self.socket());
+        self.socket().into_iter().for_each(|socket| self.host.shut_down(socket));
     }
 }
 

@@ -598,6 +598,12 @@ impl SharedNode {
         self.owes_goodbye.load(Ordering::SeqCst)
     }
 
+    /// Whether a stopping node may end its links. Clients with unread replies delay that for two seconds.
+    pub fn has_closed_clients(&self) -> bool {
+        self.connections.load(Ordering::Relaxed) == 0
+            || self.stopping_for() >= Duration::from_secs(2)
+    }
+
     /// Whether the node is shutting down.
     pub fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)

@@ -7,16 +7,19 @@
 //! follower   LogCore <--records-- Store <--------- Replica <-- Stream
 //! ```
 //!
-//! Each core has a [`LogCore`]. The first core also runs the [`Replicator`], which owns the other parts.
+//! Each core has a [`LogCore`], and a [`Forwarder`] for the commands of followers' clients. The first core
+//! also runs the [`Replicator`], which owns the other parts.
 //! `docs/internals/replicated-log.md` states the protocol, and what is missing for a release.
 
 mod batch;
 mod checkpoint;
 mod copies;
 mod cores;
+mod forwarder;
 mod group_state;
 mod lease;
 mod log_core;
+mod remote_clients;
 mod replicator;
 mod service;
 mod store;
@@ -25,5 +28,6 @@ mod surroundings;
 
 pub use checkpoint::Checkpoint;
 pub(crate) use cores::Cores;
+pub(crate) use forwarder::{Forwarder, wake_stranded};
 pub(crate) use log_core::LogCore;
 pub(crate) use replicator::Replicator;

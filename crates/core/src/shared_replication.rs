@@ -69,6 +69,13 @@ pub struct LogStatus {
     pub store_failures: u64,
 }
 
+/// Another node that leads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Leader {
+    pub(crate) node: NodeKey,
+    pub(crate) term: u64,
+}
+
 /// An instruction of the replicator to a core.
 #[derive(Clone, Debug)]
 pub(crate) enum Order {
@@ -78,14 +85,17 @@ pub(crate) enum Order {
     Open,
     /// Send the replies of the turns up to this one.
     Commit(u64),
-    /// Refuse new requests. [`Report::Done`] follows when the others have ended.
-    Close,
+    /// Hold new requests back. [`Report::Done`] follows when the others have ended. Clients that are
+    /// too slow to finish theirs within the `grace` lose their connections.
+    Close { grace: Duration },
     /// Change no more keys. [`Report::Done`] follows the last change.
     Seal,
     /// Close all connections without their replies.
     Abort,
     /// Follow the log. The held replies are sent only if all requests `are_confirmed`.
     Follow { are_confirmed: bool },
+    /// Forward commands to this leader. Without one they wait.
+    ForwardTo(Option<Leader>),
     /// Apply records. While the node `is_copying` all keys, a delta may lack its base.
     Apply { records: Vec<u8>, is_copying: bool },
     /// Take the database numbers of this layout, which a snapshot records.

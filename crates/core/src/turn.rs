@@ -486,7 +486,7 @@ impl Core {
             }
             CoreMessage::Command(command) => {
                 if let Some(replicating) = &mut self.replicating {
-                    return replicating.execute(command, &mut self.mesh);
+                    return replicating.execute(command, &mut self.core.context(), &mut self.mesh);
                 }
                 let cluster = self.cluster.as_mut().expect("only clusters have commands");
                 cluster.accept(command);
@@ -524,6 +524,9 @@ impl Core {
     fn wind_down(&mut self) -> bool {
         let hurry = self.node().stopping_for() > Duration::from_secs(3);
         self.core.close_clients(hurry);
+        if let Some(it) = &mut self.replicating {
+            it.forwarder.review(&mut self.core.context(), &mut it.links);
+        }
         self.sending.send(&mut self.core.send_context(), &mut self.io);
         self.await_journal();
         let is_late = self.node().stopping_for() > DRAIN_MAX;

@@ -1,20 +1,20 @@
 //! Admission: decides whether a command may execute now, on its connection's own core.
 //!
-//! A command is refused on a follower of the replicated log (READONLY), while the node loads its
-//! data (LOADING), while a script has held its keys
+//! A command is refused on a follower of the replicated log that finds no leader, while the
+//! node loads its data (LOADING), while a script has held its keys
 //! for too long (BUSY), while `maxmemory` is below the minimum that a node needs and the command
 //! may add data (OOM), and when its user lacks a permission (NOPERM). With a realistic memory limit
 //! the shard refuses a write instead, when an allocation fails. A node without users and in none of
 //! these states skips admission.
 
+use crate::forwarding::placement::{Place, changes_listening, place_of};
 use crate::{Batch, BoundedOutput, Engine, Outbox, ParsedRequest, Session, WORK_WEIGHT, quantum};
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::{
-    ChannelCommand, DISCARDED_BECAUSE, OUT_OF_MEMORY, RespCommand, RespDecoder, RespQuery,
-    TransactionCommand,
+    DISCARDED_BECAUSE, OUT_OF_MEMORY, RespCommand, RespDecoder, TransactionCommand,
 };
 use ringlane_protocol::{
-    AdminCommand, AdminReply, Decoder, ImmediateReply, ReplyContext, ReplyForm, Step, encode_admin,
+    AdminReply, Decoder, ImmediateReply, ReplyContext, ReplyForm, Step, encode_admin,
 };
 use ringlane_types::DatabaseMap;
 use ringlane_types::data::EncodedResp;
@@ -28,7 +28,7 @@ pub(crate) use acl::check_admin;
 pub use acl::{Denials, Denied};
 
 const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in memory\r\n";
-const NOT_LEADER: &[u8] = b"-READONLY this node is not the leader: ask SENTINEL for the master\r\n";
+const MIXED_CHANNELS: &[u8] = b"-ERR Sentinel's channels need a connection of their own\r\n";
 pub(crate) const BUSY: &[u8] =
     b"-BUSY a script is running: wait, or use SCRIPT KILL or FUNCTION KILL\r\n";
 
@@ -46,29 +46,37 @@ pub enum LoadingState {
     Refusals,
 }
 
+/// Whether a core executes commands on keys and channels, or [forwards](crate::forwarding) them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Leadership {
+    /// It executes them, as every core does without the replicated log.
+    #[default]
+    Leading,
+    /// It finishes those that have begun, and holds the others back.
+    Finishing,
+    /// It forwards them, or refuses them if it finds no leader.
+    Following,
+}
+
 /// Why a command does not execute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Refusal {
     Loading,
-    NotLeader,
+    NoLeader,
+    MixedChannels,
     Busy,
     OutOfMemory,
     Forbidden(Denial),
 }
 
 impl Refusal {
-    /// Other protocols, and the parts of a command, have no error with a text of its own.
-    fn on_follower(reply_context: &ReplyContext<'_>) -> Self {
-        match reply_context.form {
-            form @ ReplyForm::Resp(_) if !form.is_among_keys() => Self::NotLeader,
-            _ => Self::Loading,
-        }
-    }
-
     fn response(self) -> Response<'static> {
         match self {
             Self::Loading => Response::Loading,
-            Self::NotLeader => Response::Data(EncodedResp(NOT_LEADER)),
+            Self::NoLeader => {
+                Response::QuorumNotReached { needed: 1, reached: 0, is_unapplied: true }
+            }
+            Self::MixedChannels => Response::Data(EncodedResp(MIXED_CHANNELS)),
             Self::Busy => Response::Data(EncodedResp(BUSY)),
             Self::OutOfMemory => Response::OutOfMemory,
             Self::Forbidden(_) => Response::Forbidden,
@@ -80,7 +88,7 @@ impl Refusal {
 #[derive(Default)]
 pub(crate) struct Admission {
     loading: LoadingState,
-    is_follower: bool,
+    leadership: Leadership,
     is_oom: bool,
     checks_rights: bool,
     /// One bit for each core that a busy script holds.
@@ -98,13 +106,17 @@ impl Admission {
 
     #[inline]
     pub(crate) fn is_follower(&self) -> bool {
-        self.is_follower
+        self.leadership != Leadership::Leading
+    }
+
+    pub(crate) fn leadership(&self) -> Leadership {
+        self.leadership
     }
 
     /// Whether any command can be refused.
     pub(crate) fn is_active(&self) -> bool {
         self.checks_rights
-            || self.is_follower
+            || self.is_follower()
             || self.writes_paused_until.is_some()
             || self.is_oom
             || self.busy_cores != 0
@@ -114,6 +126,17 @@ impl Admission {
     /// Whether any script has been running for too long.
     pub(crate) fn has_busy_script(&self) -> bool {
         self.busy_cores != 0
+    }
+
+    /// While writes are paused, returns whether the next command has to wait. The commands of other
+    /// protocols than Redis' all wait.
+    #[inline]
+    pub(crate) fn is_paused_write(&self, session: &Session, input: &[u8]) -> Option<bool> {
+        self.writes_paused_until?;
+        Some(match session.redis_decoder() {
+            Some(decoder) => decoder.is_paused_as_write(input),
+            None => !input.starts_with(b"*") || RespDecoder::default().is_paused_as_write(input),
+        })
     }
 
     fn is_busy(&self, core: u32) -> bool {
@@ -134,8 +157,8 @@ impl Admission {
         if self.loading == LoadingState::Refusals {
             return Some(Refusal::Loading);
         }
-        if self.is_follower {
-            return Some(Refusal::on_follower(reply_context));
+        if self.leadership == Leadership::Following {
+            return Some(Refusal::NoLeader);
         }
         // Other protocols have no BUSY error, and a multi-key command is never half refused.
         if is_redis && self.is_busy(*owner) && !reply_context.form.command().keys.are_many() {
@@ -160,10 +183,9 @@ impl Admission {
         if self.is_loading_for(step, redis) {
             return Some(Refusal::Loading);
         }
-        if self.is_follower
-            && let Some(reply_context) = needs_leader(step)
-        {
-            return Some(Refusal::on_follower(reply_context));
+        if self.leadership == Leadership::Following && place_of(step, session) == Place::Leader {
+            let is_mixed = session.has_subscribed() && changes_listening(step);
+            return Some(if is_mixed { Refusal::MixedChannels } else { Refusal::NoLeader });
         }
         if self.busy_cores != 0 {
             // A transaction's keys are not known yet, so it is refused only if all cores are busy.
@@ -182,9 +204,9 @@ impl Admission {
     fn is_loading_for(&self, step: &Step<'_>, redis: Option<&RespDecoder>) -> bool {
         match (self.loading, step) {
             (LoadingState::Full, _) => false,
-            (_, Step::Admin { command, .. }) if lists_keys(command) => true,
+            (_, Step::Admin { command, .. }) if command.lists_keys() => true,
             (LoadingState::Misses, _) => false,
-            (_, Step::Admin { command, .. }) => changes_items(command),
+            (_, Step::Admin { command, .. }) => command.changes_items(),
             (_, Step::StoreHeader { .. } | Step::Transaction { .. }) => true,
             // Start-up scripts wait for the end of loading with PING.
             _ => is_ping(step, redis),
@@ -241,10 +263,15 @@ impl Engine {
         self.record_adjustments();
     }
 
-    /// Starts or stops refusing all commands on keys and channels, because another node leads.
-    pub fn set_follower(&mut self, is_follower: bool) {
-        self.admission.is_follower = is_follower;
+    /// Starts or stops [forwarding](crate::forwarding) all commands on keys and channels.
+    pub fn set_leadership(&mut self, leadership: Leadership) {
+        self.admission.leadership = leadership;
         self.record_adjustments();
+    }
+
+    /// Whether commands on keys and channels are forwarded.
+    pub fn is_follower(&self) -> bool {
+        self.admission.is_follower()
     }
 
     /// Starts or stops refusing commands that may allocate memory.
@@ -267,18 +294,6 @@ impl Engine {
             self.pause_writes(None);
         }
         is_over
-    }
-
-    /// While writes are paused, returns whether the next command has to wait. The commands of other
-    /// protocols than Redis' all wait.
-    #[cold]
-    #[inline(never)]
-    pub(crate) fn is_paused_write(&self, session: &Session, input: &[u8]) -> Option<bool> {
-        self.admission.writes_paused_until?;
-        Some(match session.redis_decoder() {
-            Some(decoder) => decoder.is_paused_as_write(input),
-            None => !input.starts_with(b"*") || RespDecoder::default().is_paused_as_write(input),
-        })
     }
 
     /// Checks the permissions of users from now on.
@@ -557,41 +572,4 @@ fn may_grow(step: &Step<'_>, redis: Option<&RespDecoder>) -> bool {
         }
         _ => false,
     }
-}
-
-/// The reply context of a step that a follower cannot execute. Sentinel's channels begin with `+`.
-fn needs_leader<'s, 'b>(step: &'s Step<'b>) -> Option<&'s ReplyContext<'b>> {
-    match step {
-        Step::StoreHeader { reply_context, .. } | Step::Transaction { reply_context, .. } => {
-            Some(reply_context)
-        }
-        Step::Admin { command, reply_context, .. } => {
-            (lists_keys(command) || changes_items(command)).then_some(reply_context)
-        }
-        Step::Channel { command, reply_context, .. } => match command {
-            ChannelCommand::Subscribe(_, [b'+', ..]) => None,
-            ChannelCommand::Subscribe(..) | ChannelCommand::Publish { .. } => Some(reply_context),
-            _ => None,
-        },
-        _ => None,
-    }
-}
-
-fn lists_keys(command: &AdminCommand<'_>) -> bool {
-    use RespQuery::{ItemCount, Keys, RandomKey, Scan};
-    matches!(
-        command,
-        AdminCommand::Dump { .. }
-            | AdminCommand::CacheDump { .. }
-            | AdminCommand::TakeWork(_)
-            | AdminCommand::Resp(ItemCount(_) | Keys(..) | RandomKey(_) | Scan(..))
-    )
-}
-
-fn changes_items(command: &AdminCommand<'_>) -> bool {
-    use RespQuery::{Await, Pop, SwapDatabases};
-    matches!(
-        command,
-        AdminCommand::FlushAll { .. } | AdminCommand::Resp(Pop(_) | Await(_) | SwapDatabases(_))
-    )
 }

@@ -4,6 +4,7 @@
 use arrayvec::ArrayVec;
 
 use crate::awaited_keys::is_same_push;
+use crate::forwarding::Next;
 use crate::micro_clock::with_micros;
 use crate::multi_key::MultiKey;
 use crate::storage::{CLUSTERED, STANDALONE};
@@ -55,11 +56,19 @@ impl Engine {
             {
                 return Progress { consumed: at, stop };
             }
+            let mut requests_max = usize::MAX;
+            if self.has_adjustments && (self.admission.is_follower() || session.has_tunnel()) {
+                match self.forward(session, input, &mut at, context, out, outbox) {
+                    Next::Again => continue,
+                    Next::OneStep => requests_max = 1,
+                    Next::Stop(stop) => return Progress { consumed: at, stop },
+                }
+            }
             if at == input.len() {
                 let stop = if session.decoder.has_ended() { Stop::Close } else { Stop::NeedInput };
                 return Progress { consumed: at, stop };
             }
-            let quantum = session.quantum.left() as usize;
+            let quantum = requests_max.min(session.quantum.left() as usize);
             let mut capacity = self.pipeline_capacity(&session.pipeline, outbox).min(quantum);
             if capacity == 0 || out.is_full() || outbox.is_full() {
                 let is_brief = input.len() <= BRIEF_INPUT_BYTES && session.pipeline.is_empty();
@@ -70,7 +79,7 @@ impl Engine {
                 capacity = 1;
             }
             if self.has_adjustments {
-                match self.is_paused_write(session, &input[at..]) {
+                match self.admission.is_paused_write(session, &input[at..]) {
                     Some(true) => return Progress { consumed: at, stop: Stop::HeldBack },
                     Some(false) => capacity = 1,
                     None => {}
@@ -113,23 +122,9 @@ impl Engine {
                 Some(Step::Request { .. }) => unreachable!("requests go into the batch"),
                 Some(Step::Incomplete) => return Progress { consumed: at, stop: Stop::NeedInput },
                 Some(Step::Close) => return Progress { consumed: at, stop: Stop::Close },
-                Some(Step::Reply { consumed, reply, skip }) => {
-                    self.storage.hooks.monitor_replied(&session.decoder, &input[at..], reply);
-                    at += consumed;
-                    if let ImmediateReply::Bytes(bytes) = reply {
-                        session.spend(quantum::of_reply(consumed, bytes.len()));
-                        let command = &input[at - consumed..at];
-                        let called = self.commands.replied(&session.decoder, command, bytes);
-                        let micros = || self.micro_clock.read(context.now);
-                        let bytes = with_micros(session.redis_decoder(), bytes, micros);
-                        session.reply(out, |out| out.bytes(&bytes));
-                        if let Some(command) = called {
-                            timing::report_call(command, b"", &session.pipeline, outbox);
-                        }
-                    }
-                    if skip > 0 {
-                        at += session.drop_body(skip, input.len() - at);
-                    }
+                Some(ref step @ Step::Reply { .. }) => {
+                    at +=
+                        self.write_immediate(session, step, &input[at..], context.now, out, outbox);
                 }
                 Some(Step::Channel { consumed, command, reply_context }) => {
                     let asked = (command, &reply_context);
@@ -238,6 +233,31 @@ impl Engine {
                 }
             }
         }
+    }
+
+    /// Writes the reply of a [`Step::Reply`] at the start of `input`. Returns the consumed bytes.
+    #[inline(always)]
+    pub(crate) fn write_immediate(
+        &mut self,
+        session: &mut Session,
+        step: &Step<'_>,
+        input: &[u8],
+        now: Instant,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) -> usize {
+        let Step::Reply { consumed, reply, skip } = *step else { unreachable!("it has no reply") };
+        self.storage.hooks.monitor_replied(&session.decoder, input, reply);
+        if let ImmediateReply::Bytes(bytes) = reply {
+            session.spend(quantum::of_reply(consumed, bytes.len()));
+            let called = self.commands.replied(&session.decoder, &input[..consumed], bytes);
+            let bytes = with_micros(session.redis_decoder(), bytes, || self.micro_clock.read(now));
+            session.reply(out, |out| out.bytes(&bytes));
+            if let Some(command) = called {
+                timing::report_call(command, b"", &session.pipeline, outbox);
+            }
+        }
+        consumed + if skip > 0 { session.drop_body(skip, input.len() - consumed) } else { 0 }
     }
 
     /// How many requests the pipeline can accept.

@@ -54,6 +54,7 @@ pub mod cluster;
 mod config;
 mod defer;
 mod feed;
+pub mod forwarding;
 mod hot_key_sampler;
 mod login;
 mod message_order;
@@ -80,13 +81,14 @@ mod transaction;
 mod written_keys;
 
 use admission::Admission;
-pub use admission::{Denials, Denied, LoadingState};
+pub use admission::{Denials, Denied, Leadership, LoadingState};
 pub use big_keys::{BIG_KEYS_PER_TYPE, BigKey, BigKeysReport, BigKeysScan};
 pub use blocked_clients::{BlockedClients, PLACE_BYTES, RENEW_EVERY, Stock};
 pub use channels::MESSAGES_PER_REQUEST;
 pub use cluster::{AckCountRequester, QueryEvent};
 pub use config::EngineConfig;
 pub use defer::Awaited;
+use forwarding::TunnelUse;
 pub use hot_key_sampler::HotKeySampler;
 pub use micro_clock::MicroClock;
 pub use output::BoundedOutput;
@@ -236,6 +238,7 @@ pub struct Session {
     pub is_per_node: bool,
     /// The oldest request is in flight as a transaction. The caller clears this on its return.
     pub is_continuation_away: bool,
+    tunnel: TunnelUse,
     /// Requests that the connection may still issue before others get their turn. The caller resets
     /// it for each turn.
     pub quantum: Budget,
@@ -262,6 +265,12 @@ impl Session {
     #[inline]
     pub fn has_subscribed(&self) -> bool {
         self.subscriber.is_some()
+    }
+
+    /// Whether the connection has a [tunnel](forwarding) to another node.
+    #[inline]
+    pub fn has_tunnel(&self) -> bool {
+        self.tunnel != TunnelUse::None
     }
 
     /// The decoder, if the client speaks the Redis protocol.
@@ -302,6 +311,7 @@ impl Default for Session {
             has_messages: false,
             is_per_node: false,
             is_continuation_away: false,
+            tunnel: TunnelUse::None,
             quantum: Budget::UNLIMITED,
         }
     }
@@ -325,6 +335,7 @@ pub struct Engine {
     /// The source of the replies to TIME, which the cores of a node share.
     pub micro_clock: Arc<MicroClock>,
     pubsub: PubSub,
+    tunnels: forwarding::Tunnels,
     traffic: Traffic,
     commands: CommandStats,
     asked_keys: HotKeySampler,
@@ -349,6 +360,7 @@ impl Engine {
             inline_executor: Executor::default(),
             micro_clock: Arc::default(),
             pubsub: PubSub::default(),
+            tunnels: Default::default(),
             traffic: Traffic::default(),
             commands: CommandStats::default(),
             asked_keys: HotKeySampler::new(HotKeySettings::default().window, &config.hash_secret),
@@ -530,6 +542,7 @@ impl Engine {
         self.storage.shard.set_backed_database(self.router.databases().stored(Database::FIRST));
         self.has_adjustments = self.router.has_adjustments()
             || self.admission.is_active()
+            || self.tunnels.count() > 0
             || self.backing.is_some()
             || self.storage.hooks.monitor.is_some()
             || self.pubsub.trackers() > 0;

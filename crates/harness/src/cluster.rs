@@ -283,26 +283,22 @@ impl Cluster {
         self.nodes.iter().filter(|node| node.is_up())
     }
 
-    /// The first node that serves keys now. With the replicated log, only the leader does.
-    pub fn serving(&self) -> Option<usize> {
-        let serves = |node: &Node| {
-            let mut socket = TcpStream::connect(node.address()).ok()?;
-            let mut first = [0];
-            socket.set_read_timeout(Some(Duration::from_millis(200))).ok()?;
-            socket
-                .write_all(b"*2\r\n$6\r\nEXISTS\r\n$1\r\nk\r\n")
-                .and_then(|()| socket.read_exact(&mut first))
-                .ok()?;
-            (first == *b":").then_some(())
-        };
-        self.nodes.iter().position(|node| node.is_up() && serves(node).is_some())
-    }
-
-    /// Waits until a node serves keys, and returns it.
+    /// Waits until the leader of the replicated log serves keys, and returns it.
     pub fn leader(&self) -> usize {
+        let leads = |node: &Node| {
+            let mut socket = TcpStream::connect(node.address()).ok()?;
+            let (mut replies, address) = (String::new(), node.address());
+            socket.set_read_timeout(Some(Duration::from_secs(1))).ok()?;
+            let requests = b"SENTINEL get-master-addr-by-name mymaster\r\nEXISTS k\r\nQUIT\r\n";
+            socket.write_all(requests).and_then(|()| socket.read_to_string(&mut replies)).ok()?;
+            let [_, _, ip, _, port, exists, _] = Vec::from_iter(replies.lines())[..] else {
+                return None;
+            };
+            (format!("{ip}:{port}") == address.to_string() && exists.starts_with(':')).then_some(())
+        };
         let mut leader = None;
         wait_for("a leader", || {
-            leader = self.serving();
+            leader = self.nodes.iter().position(|node| node.is_up() && leads(node).is_some());
             leader.is_some()
         });
         leader.expect("the wait has ended")

@@ -112,6 +112,26 @@ pub enum AdminCommand<'b> {
     Resp(RespQuery<'b>),
 }
 
+impl AdminCommand<'_> {
+    /// Whether the reply names or counts keys.
+    pub fn lists_keys(&self) -> bool {
+        use RespQuery::{ItemCount, Keys, RandomKey, Scan};
+        matches!(
+            self,
+            Self::Dump { .. }
+                | Self::CacheDump { .. }
+                | Self::TakeWork(_)
+                | Self::Resp(ItemCount(_) | Keys(..) | RandomKey(_) | Scan(..))
+        )
+    }
+
+    /// Whether the command may change items.
+    pub fn changes_items(&self) -> bool {
+        use RespQuery::{Await, Pop, SwapDatabases};
+        matches!(self, Self::FlushAll { .. } | Self::Resp(Pop(_) | Await(_) | SwapDatabases(_)))
+    }
+}
+
 /// One knob and its new value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemcachedKnob {

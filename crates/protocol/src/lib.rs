@@ -30,6 +30,7 @@ mod command_names;
 pub mod command_stats;
 pub mod compact;
 mod decoding;
+mod forwarding;
 mod gather;
 pub mod hosts;
 pub mod http;

@@ -139,7 +139,8 @@ impl Simulation {
         self.connect_to_core(at, core)
     }
 
-    pub(crate) fn connect_to_core(&mut self, at: usize, core: usize) -> Option<OwnedFd> {
+    /// Connects a client to one core of a node. `None` if the node is down.
+    pub fn connect_to_core(&mut self, at: usize, core: usize) -> Option<OwnedFd> {
         self.nodes.get(at)?.as_ref()?;
         let [socket, accepted] = self.connect(at, None);
         self.node(at).accept(core, accepted);

@@ -42,18 +42,6 @@ fn set_memory(group: &mut Group, node: usize, bytes: usize) {
 }
 
 #[test]
-fn a_follower_refuses_keys_and_channels() {
-    let mut group = form(three_nodes());
-    let commands = "GET a;SET a 1;MGET a b;DEL a b;EVAL return(1) 0;BLPOP a 0;KEYS *;DBSIZE;\
-        FLUSHALL;WATCH a;PUBLISH c m;SUBSCRIBE c";
-    for command in commands.split(';') {
-        let replies = group.call_at(1, &[words(command)]).unwrap();
-        let error = error_of(&replies[0]).unwrap_or_default();
-        assert!(error.starts_with("READONLY"), "{command}: {replies:?}");
-    }
-}
-
-#[test]
 fn a_leader_that_is_cut_off_reveals_nothing_and_takes_its_writes_back() {
     let mut group = form(three_nodes());
     group.call("RPUSH list a");
@@ -195,6 +183,9 @@ fn a_stopping_leader_hands_over_and_leaves_no_outcome_unknown() {
         assert!(round != 100 || group.simulation.leave(0));
         group.simulation.pass(ringlane_simulation::TICK);
     }
+    group.simulation.pass(SECOND);
+    let last_replies = client.receive(&group.simulation).unwrap_or_default();
+    acknowledged += last_replies.iter().filter(|it| matches!(it, Number(_))).count();
     assert!(acknowledged > 50 && group.leader() != 0);
     assert_eq!(group.call("GET count").text(), acknowledged.to_string());
     group.simulation.wait_for("the node stops", |it| it.nodes[0].is_none()).unwrap();

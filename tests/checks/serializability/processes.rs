@@ -63,8 +63,6 @@ enum Servers {
 
 struct Processes {
     kind: Real,
-    /// The last known leader of the replicated log, and when it was looked up.
-    leader: (Option<usize>, Instant),
     servers: Servers,
     directory: String,
     begun: Instant,
@@ -76,14 +74,8 @@ impl Processes {
     fn start(kind: Real) -> Self {
         let directory = scratch_dir(&format!("serializability-{kind:?}")).display().to_string();
         let servers = Servers::One(None);
-        let mut processes = Self {
-            kind,
-            leader: (None, Instant::now()),
-            servers,
-            directory,
-            begun: Instant::now(),
-            faults: Vec::new(),
-        };
+        let mut processes =
+            Self { kind, servers, directory, begun: Instant::now(), faults: Vec::new() };
         if kind == Real::Node {
             processes.restart(0);
         } else {
@@ -149,12 +141,6 @@ impl Target for Processes {
     fn connect(&mut self, node: usize) -> Option<TcpStream> {
         let address = match &self.servers {
             Servers::One(server) => server.as_ref()?.address(),
-            Servers::Many(cluster) if self.kind == Real::Log => {
-                if self.leader.1.elapsed() > Duration::from_millis(100) {
-                    self.leader = (cluster.serving(), Instant::now());
-                }
-                cluster.nodes[self.leader.0.unwrap_or(node)].address()
-            }
             Servers::Many(cluster) => cluster.nodes[node].address(),
         };
         let socket = TcpStream::connect_timeout(&address, Duration::from_secs(1)).ok()?;
@@ -213,7 +199,6 @@ impl Target for Processes {
         self.end_faults(Duration::MAX);
         if let Servers::Many(cluster) = &self.servers {
             cluster.wait_ready();
-            self.leader = (Some(cluster.leader()), Instant::now());
             // The test runner shows them if the check fails.
             cluster.nodes.iter().for_each(|node| println!("--- {}\n{}", node.id, node.log()));
         }

@@ -124,9 +124,7 @@ impl Target for Simulation {
     }
 
     fn connect(&mut self, node: usize) -> Option<OwnedFd> {
-        // Followers forward nothing. While two nodes believe that they lead, both get clients.
-        let leaders = self.leaders();
-        self.connect_client(*leaders.get(node % leaders.len().max(1)).unwrap_or(&node))
+        self.connect_client(node)
     }
 
     fn write(&mut self, socket: &OwnedFd, bytes: &[u8]) {

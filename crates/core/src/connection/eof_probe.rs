@@ -61,7 +61,7 @@ impl EofProbeQueue {
             return missed;
         }
         let open = |&index: &u32| connections.get(index);
-        let sockets = quiet.iter().filter_map(open).map(Connection::socket);
+        let sockets = quiet.iter().filter_map(open).filter_map(Connection::socket);
         let hang_ups = host.hang_ups(&Vec::from_iter(sockets));
         for (&index, hang_up) in quiet.iter().zip(hang_ups) {
             let Some(connection) = connections.get_mut(index) else { continue };

@@ -22,7 +22,7 @@ use ringlane_types::users::User;
 /// established.
 #[derive(Debug)]
 pub(crate) struct Detached {
-    socket: OwnedFd,
+    socket: Option<OwnedFd>,
     listener: ListenerKind,
     layer: Option<Box<dyn Layer>>,
     decoder: CompactDecoder,

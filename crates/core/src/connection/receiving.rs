@@ -76,7 +76,7 @@ impl Connection {
     /// into provided buffers, or none while too much input waits.
     pub(crate) fn arm(&mut self, io: &mut IoQueue, engine: &mut Engine, pending_bytes_max: usize) {
         let must_wait = self.receive == Receive::IntoItem || self.lists.contains(List::Paced);
-        if must_wait || self.life != Life::Open {
+        if must_wait || self.life != Life::Open || self.is_remote() {
             return;
         }
         let is_new_unauthenticated = self.is_new_unauthenticated();

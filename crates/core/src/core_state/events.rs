@@ -76,6 +76,17 @@ impl CoreState {
         true
     }
 
+    /// Handles bytes that another node has forwarded for a remote client.
+    pub(crate) fn received_remotely(
+        &mut self,
+        index: u32,
+        bytes: &[u8],
+        outbound: &mut Outbound<'_>,
+    ) {
+        self.record_arrival(index, bytes.len());
+        self.input(index, bytes, outbound);
+    }
+
     /// Handles the end of a receive into buffers. False if the connection has no such receive.
     pub(crate) fn receive_ended(&mut self, token: Token, end: ReceiveEnd) -> bool {
         let Some(connection) = self.clients.named(token) else { return true };

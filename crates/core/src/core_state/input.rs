@@ -7,6 +7,7 @@ use super::{COMMAND_REQUESTS, CoreState};
 use crate::clients::assert_item_free;
 use crate::connection::memory::UNCOUNTED_BYTES;
 use crate::connection::{Connection, Input, Life, List, Outgoing};
+use crate::context::CoreContext;
 use crate::monitors::attribute_to;
 use crate::outbound::{ConnectionOutbox, Outbound};
 use ringlane_engine::{Engine, Outbox, Progress, Session, Stop};
@@ -269,6 +270,17 @@ impl CoreState {
             self.clients.counters.quota_waits += u64::from(waits);
         }
         fed
+    }
+
+    /// Lets `act` decode commands.
+    pub(crate) fn with_decoding_context<R>(
+        &mut self,
+        act: impl FnOnce(&mut CoreContext<'_>, &Context<'_>) -> R,
+    ) -> R {
+        let (limits, now) = (&self.view.limits(), self.view.now());
+        let context =
+            Context { limits, now, hash_secret: &self.hash_secret, scratch: &self.scratch };
+        act(&mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view), &context)
     }
 
     /// Lets `act` call the engine for a connection's earlier requests.

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::CoreState;
+use crate::connection::Connection;
 use crate::context::CoreContext;
 use crate::core_message::{CensusMessage, WaitMessage};
 use crate::limits::idle::close_idle;
@@ -97,7 +98,11 @@ impl CoreState {
     pub(crate) fn close_clients(&mut self, hurry: bool) {
         let (dirty_items, _) = self.engine.shard().dirty_usage();
         let stopping_for = self.view.node().stopping_for();
-        let is_spared = |token| self.sidecars.is_needed(token, dirty_items, stopping_for);
+        // Other nodes close their tunnels to a former leader as soon as they have its replies.
+        let is_spared = |connection: &Connection| {
+            connection.is_remote() && self.engine.is_follower()
+                || self.sidecars.is_needed(connection.token, dirty_items, stopping_for)
+        };
         self.clients.close_all(hurry, is_spared);
     }
 

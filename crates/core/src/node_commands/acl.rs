@@ -15,7 +15,7 @@ use crate::connection::{Connection, Life, List};
 use crate::context::CoreContext;
 use crate::node::SharedNode;
 use ringlane_engine::Denied;
-use ringlane_protocol::resp::AclQuery;
+use ringlane_protocol::resp::{AclQuery, RespCommand};
 use ringlane_protocol::{Decoder, is_command};
 use ringlane_types::data::DataWriter;
 use ringlane_types::log_limiter::LogKind;
@@ -195,15 +195,28 @@ pub(crate) fn count_admin_refusals(clients: &mut Clients, node: &SharedNode) {
 
 /// Gives a connection the current permissions of its user. False if it must be closed instead.
 pub(crate) fn update_user(connection: &mut Connection, users: &Users) -> bool {
-    let Some(former) = connection.session.user() else { return true };
+    // The user of a remote client belongs to another node.
+    let Some(former) = connection.session.user().filter(|_| !connection.is_remote()) else {
+        return true;
+    };
     let Some(current) = users.named(&former.name) else { return false };
     let quotas = |user: &User| (user.rights().connections_max, user.rights().rate_max);
-    let is_blocked = connection.lists.contains(List::Blocked);
-    let is_listening = connection.session.has_subscribed() || is_blocked;
+    let session = &connection.session;
+    let is_blocked = connection.lists.contains(List::Blocked) || session.may_block_at_leader();
+    let is_listening = session.is_listening() || is_blocked;
     let may_complete = || {
         let Decoder::Resp(decoder) = &connection.session.decoder else { return true };
-        let blocked = decoder.last_command().map(|command| &command.spec().command);
-        blocked.is_none_or(|it| current.rights().check_command(it.name, it.categories).is_ok())
+        let may_run = |user: &User, command: RespCommand| {
+            let command = &command.spec().command;
+            user.rights().check_command(command.name, command.categories).is_ok()
+        };
+        match session.may_block_at_leader() {
+            // Any command may have been forwarded behind the blocking one.
+            true => {
+                RespCommand::ALL.iter().all(|it| may_run(current, *it) || !may_run(former, *it))
+            }
+            false => decoder.last_command().is_none_or(|it| may_run(current, it)),
+        }
     };
     **current == *former
         || quotas(current) == quotas(former)

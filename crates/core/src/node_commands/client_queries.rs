@@ -124,7 +124,9 @@ impl Client<'_> {
     }
 
     fn is_subscriber(&self) -> bool {
-        self.engine.subscriptions(&self.connection.session).iter().any(|count| *count > 0)
+        let session = &self.connection.session;
+        self.engine.subscriptions(session).iter().any(|count| *count > 0)
+            || matches!(&session.decoder, Decoder::Resp(decoder) if decoder.is_subscribed())
     }
 
     /// The client's flags, in Redis' order. `address` is the client's own.

@@ -8,7 +8,9 @@ use crate::context::CoreContext;
 /// Plans CORE for the connection in slot `index`.
 pub(super) fn plan_move(cx: &mut CoreContext<'_>, index: u32, core: u32) -> CommandPlan {
     let config = cx.engine.config();
-    if core >= config.core_count {
+    if cx.clients.at(index).is_remote() {
+        CommandPlan::Reply(AdminReply::CannotMove)
+    } else if core >= config.core_count {
         CommandPlan::Reply(AdminReply::Unknown)
     } else if core == config.core {
         CommandPlan::Reply(AdminReply::Done)

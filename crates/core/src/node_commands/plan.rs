@@ -218,6 +218,9 @@ fn plan_query(
             let zone = settings.zone();
             CommandPlan::Data(resp_queries::reply_to_hello(id, zone, version3, redis_cluster))
         }
+        RespQuery::Redirect(_) | RespQuery::Unblock { .. } if connection.is_remote() => {
+            CommandPlan::data(|data| data.error("ERR client IDs need connections to the leader"))
+        }
         RespQuery::Redirect(tracking) => {
             let (redirect, recipient) = Redirect::new(tracking, cx.clients, index);
             CommandPlan::ask(Gather::Redirect(redirect), CoreQuery::HasClient(recipient))
@@ -234,7 +237,7 @@ fn plan_query(
             CommandPlan::Data(resp_queries::reply_to_config(cx.node, patterns, redis_cluster))
         }
         RespQuery::Pause { millis, is_for_writes } => plan_pause(cx.now, millis, is_for_writes),
-        RespQuery::SetConfig(arguments) => plan_change(cx.node, arguments),
+        RespQuery::SetConfig(arguments) => plan_change(cx.node, cx.engine, arguments),
         RespQuery::Pop(query) => CommandPlan::Wait(query.into()),
         RespQuery::Await(query) => CommandPlan::Wait(query.into()),
         RespQuery::SwapDatabases(databases) => plan_swap(cx.engine, databases),
@@ -306,7 +309,13 @@ fn plan_memory_limit(node: &SharedNode, mebibytes: u64) -> CommandPlan {
 }
 
 /// CONFIG SET.
-fn plan_change(node: &SharedNode, arguments: Arguments<'_>) -> CommandPlan {
+fn plan_change(node: &SharedNode, engine: &Engine, arguments: Arguments<'_>) -> CommandPlan {
+    let is_about_events = |name: &&[u8]| name.eq_ignore_ascii_case(b"notify-keyspace-events");
+    if let Some(name) = arguments.step_by(2).find(is_about_events).filter(|_| engine.is_follower())
+    {
+        let why = "events need this setting on the leader: start all nodes with it";
+        return CommandPlan::data(|data| data.error(&redis::refusal(name, why)));
+    }
     if let [name, password] = arguments.take(3).collect::<Vec<_>>()[..]
         && name.eq_ignore_ascii_case(b"requirepass")
     {

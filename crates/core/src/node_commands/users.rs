@@ -63,7 +63,7 @@ impl CoreLogins {
     ) -> Option<CommandPlan> {
         // Subscriptions and tracking must not pass to another user.
         let session = &cx.clients.at(index).session;
-        if session.has_subscribed()
+        if session.is_listening()
             && session.user().is_some_and(|user| *user.name != *credentials.user)
         {
             return Some(CommandPlan::Data(SUBSCRIBER_STAYS.into()));

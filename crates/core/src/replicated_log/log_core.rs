@@ -1,5 +1,5 @@
 //! A core's side of the replicated log. On the leader it reports its changes and holds its replies until
-//! they are committed. On a follower it refuses requests and applies records.
+//! they are committed. On a follower it applies records.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use super::copies::read_on_core;
 use super::cores::Cores;
+use crate::connection::{Connection, List};
 use crate::context::CoreContext;
 use crate::sending::{SendContext, Sending};
-use crate::shared_replication::{Order, PartRequest, Report, SharedReplication};
-use ringlane_engine::Engine;
+use crate::shared_replication::{Leader, Order, PartRequest, Report, SharedReplication};
+use ringlane_engine::{Engine, Leadership};
 use ringlane_io::IoQueue;
 use ringlane_journal::{JournalLayout, JournalRecord, JournalReplay};
 use ringlane_types::key::Databases;
@@ -38,6 +39,7 @@ enum Role {
 pub(crate) struct LogCore {
     core: u32,
     role: Role,
+    leader: Option<Leader>,
     orders: Receiver<Order>,
     /// The number of the current turn, and of the last that is committed.
     turn: u64,
@@ -47,6 +49,8 @@ pub(crate) struct LogCore {
     /// A leader's last reported time. On a follower, the latest time that its shard may have reached.
     time: Instant,
     paused_until: Instant,
+    /// The uptime at which a closing core stops waiting for slow clients.
+    grace_ends_at: Duration,
     /// The parts of copies that wait until no transaction has changed a key here.
     parts: VecDeque<PartRequest>,
     is_holding: bool,
@@ -56,24 +60,31 @@ impl LogCore {
     /// Makes an engine that of a follower.
     pub(crate) fn new(engine: &mut Engine, shared: &SharedReplication) -> Self {
         let core = engine.config().core;
-        engine.set_follower(true);
+        engine.set_leadership(Leadership::Following);
         engine.cancel_delayed_flushes();
         // Another replica may still have a key that this one has evicted, so misses are logged too.
         engine.begin_journal(true, Databases::NONE);
         let mut log_core = Self {
             core,
             role: Role::Following,
+            leader: None,
             orders: shared.orders[core as usize].take_receiver(),
             turn: 1,
             committed: 0,
             changed_in: None,
             time: Instant::default(),
             paused_until: Instant::default(),
+            grace_ends_at: Duration::ZERO,
             parts: VecDeque::new(),
             is_holding: false,
         };
         log_core.instruct(engine, shared);
         log_core
+    }
+
+    /// The node to which this core forwards.
+    pub(crate) fn leader(&self) -> Option<Leader> {
+        self.leader
     }
 
     /// Returns the time until which clients have to pause, if the log is full.
@@ -114,11 +125,17 @@ impl LogCore {
                 Order::Prepare { layout, next_version } => {
                     self.prepare(*layout, next_version, cx, cores);
                 }
-                Order::Open => cx.engine.set_follower(false),
+                Order::Open => {
+                    cx.engine.set_leadership(Leadership::Leading);
+                    cx.engine.tunnels().end_waits();
+                    cx.clients.wake_held_back();
+                }
+                Order::ForwardTo(leader) => self.leader = leader,
                 Order::Commit(turn) => self.commit(turn, cores.shared),
-                Order::Close => {
-                    cx.engine.set_follower(true);
-                    self.role = Role::Closing;
+                Order::Close { grace } => {
+                    cx.engine.set_leadership(Leadership::Finishing);
+                    (self.role, self.grace_ends_at) =
+                        (Role::Closing, cx.node.clock.uptime() + grace);
                 }
                 Order::Seal => {
                     self.role = Role::Sealing;
@@ -178,13 +195,15 @@ impl LogCore {
         cx.clients.abort_where(|_| true);
     }
 
-    /// Closes all connections: subscribers, blocked clients and tracking clients would wait in vain.
+    /// Closes the connections of subscribers, blocked clients and tracking clients, who would wait in vain.
     fn follow(&mut self, are_confirmed: bool, cx: &mut CoreContext<'_>, sending: &mut Sending) {
         assert_eq!(mem::replace(&mut self.role, Role::Following), Role::Sealed);
         if are_confirmed {
-            cx.clients
-                .abort_where(|it| !it.session.pipeline.is_empty() || it.session.has_transaction());
-            cx.clients.close_all(false, |_| false);
+            cx.clients.abort_where(|Connection { session, lists, .. }| {
+                session.decoder.lose_watches();
+                lists.contains(List::Blocked)
+            });
+            cx.clients.close_all(false, |it| !it.session.has_subscribed());
         } else {
             self.abort(cx, sending);
         }
@@ -257,6 +276,17 @@ impl LogCore {
         if cx.engine.has_transactions() || cx.engine.has_pipelined_writes() {
             return;
         } else if self.role == Role::Closing {
+            let table = cx.clients.table();
+            let mut connections = (0..table.slots()).filter_map(|index| table.get(index));
+            if cx.node.clock.uptime() < self.grace_ends_at
+                && connections.any(Connection::is_amid_command)
+            {
+                return;
+            }
+            cx.clients.abort_where(|connection| connection.is_amid_command());
+            cx.engine.set_leadership(Leadership::Following);
+            // From now on, their wait for a leader is limited.
+            cx.clients.wake_held_back();
             self.role = Role::Closed;
         } else {
             (self.role, self.time) = (Role::Sealed, cx.now);

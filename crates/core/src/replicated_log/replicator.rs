@@ -17,7 +17,9 @@ use crate::links::LinkTable;
 use crate::manager_reports::ManagerReport;
 use crate::node::SharedNode;
 use crate::node_view::NodeView;
-use crate::shared_replication::{LogLimits, REPLICATOR_CORE, Report, SharedReplication};
+use crate::shared_replication::{
+    Leader, LogLimits, Order, REPLICATOR_CORE, Report, SharedReplication,
+};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::link::{LinkEvent, Peer};
 use ringlane_cluster::manager_notice::ManagerNotice;
@@ -44,6 +46,8 @@ pub(crate) struct Replicator {
     has_new_roster: bool,
     service: Service,
     goal: Goal,
+    /// Where the cores forward to.
+    leader: Option<Leader>,
     lease: GrantedLease,
     around: Surroundings,
     inboxes: BTreeMap<NodeId, Inbox>,
@@ -74,6 +78,7 @@ impl Replicator {
             has_new_roster: false,
             service: Service::default(),
             goal: Goal::Serve,
+            leader: None,
             lease: GrantedLease::new(shared.limits.lease, node.clock.uptime()),
             around: Surroundings::new(Store::new(node, shared, hash_seed)),
             inboxes: BTreeMap::new(),
@@ -370,6 +375,11 @@ impl Replicator {
         (status.leader, status.is_serving) = (leader.map(NodeKey::from), self.service.is_open());
         status.position = self.around.store.checkpoint().progress.data;
         drop(status);
+        let term = self.succession.reachable_term().filter(|_| !self.service.is_executing());
+        let leader = term.map(|term| Leader { node: term.leader.into(), term: term.number });
+        if std::mem::replace(&mut self.leader, leader) != leader {
+            cores.order_all(&Order::ForwardTo(leader));
+        }
 
         let is_current = !self.is_outdated && !self.has_new_roster;
         let Some(replica) = self.replica.as_mut().filter(|_| is_current) else { return };

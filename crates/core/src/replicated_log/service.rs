@@ -193,7 +193,7 @@ impl Service {
             Phase::Preparing if is_done => self.begin(Phase::Open, &Order::Open, cx),
             Phase::Open if has_failed || goal != Goal::Serve => {
                 (self.closed_at, self.is_aborted) = (cx.uptime, false);
-                self.begin(Phase::Closing, &Order::Close, cx)
+                self.begin(Phase::Closing, &Order::Close { grace: cx.timeout / 5 }, cx)
             }
             Phase::Closing if is_done => self.begin(Phase::Sealing, &Order::Seal, cx),
             Phase::Sealing if is_done && self.batch.is_whole() => {

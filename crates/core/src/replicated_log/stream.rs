@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use super::batch::KEPT_BYTES;
 use ringlane_cluster::flow::LONG_BYTES;
 use ringlane_cluster::message::{Messages, behind_length};
+use ringlane_engine::forwarding::TUNNEL;
 use ringlane_types::wire::{Reader, Writer};
 
 const PIECE: u8 = 40;
@@ -105,6 +106,7 @@ impl Inbox {
                     let handled = u32::from_le_bytes([a, b, c, d]) as usize;
                     outbox.in_flight = outbox.in_flight.checked_sub(handled).ok_or(BrokenStream)?;
                 }
+                Ok([TUNNEL, ..]) => {}
                 _ => return Err(BrokenStream),
             }
         }

@@ -29,11 +29,7 @@ impl Core {
         self.event_count += 1;
         if LinkTable::own(&event) {
             let Some(cluster) = &mut self.cluster else {
-                return self
-                    .replicating
-                    .as_mut()
-                    .map(|it| it.handle(event, &mut self.io))
-                    .is_some();
+                return self.handle_log_link(event, neighbours);
             };
             let CoreContext { engine, now, .. } = self.core.context();
             cluster.links.handle(event, &mut self.io, |links, from, body| {

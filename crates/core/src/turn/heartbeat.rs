@@ -42,7 +42,7 @@ impl Core {
             }
         }
         if let Some(replicating) = &mut self.replicating {
-            replicating.replicator.iter_mut().for_each(|it| it.on_heartbeat());
+            replicating.on_heartbeat(&mut self.core.context());
             self.core.statistics().record_links(&replicating.links);
             self.core.announce_master();
         }

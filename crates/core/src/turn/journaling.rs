@@ -104,6 +104,7 @@ impl Core {
             self.hold_or_release();
         } else if let Some(it) = &mut self.replicating {
             it.log.hand_over(&mut self.core.context(), &it.shared);
+            it.forwarder.review(&mut self.core.context(), &mut it.links);
             it.log.release(
                 &mut self.sending,
                 &mut self.core.send_context(),

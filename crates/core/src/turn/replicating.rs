@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use super::Core;
 use crate::cluster_io::{execute_command, flush_links, links_of};
+use crate::context::CoreContext;
 use crate::core_message::CoreCommand;
 use crate::links::LinkTable;
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
-use crate::replicated_log::{Cores, LogCore, Replicator};
+use crate::outbound::{Neighbours, Outbound};
+use crate::replicated_log::{Cores, Forwarder, LogCore, Replicator, wake_stranded};
 use crate::shared_replication::{REPLICATOR_CORE, SharedReplication};
 use ringlane_engine::Engine;
-use ringlane_io::{IoEvent, IoQueue};
+use ringlane_io::IoEvent;
 use ringlane_metrics::latency::StallCause;
 use ringlane_types::time::Instant;
 
@@ -20,6 +22,7 @@ use ringlane_types::time::Instant;
 pub(super) struct Replicating {
     pub(super) shared: Arc<SharedReplication>,
     pub(super) log: LogCore,
+    pub(super) forwarder: Forwarder,
     pub(super) links: LinkTable,
     pub(super) replicator: Option<Replicator>,
 }
@@ -31,47 +34,79 @@ impl Replicating {
         let replicator = (config.core == REPLICATOR_CORE)
             .then(|| Replicator::new(node, &shared, config.hash_seed));
         let links = links_of(config.core as u16, node)?;
-        Some(Self { log: LogCore::new(engine, &shared), shared, links, replicator })
+        apply_timeout(engine, node);
+        let (log, forwarder) = (LogCore::new(engine, &shared), Forwarder::default());
+        Some(Self { log, forwarder, shared, links, replicator })
     }
 
-    pub(super) fn execute(&mut self, command: CoreCommand, mesh: &mut Mesh) {
+    pub(super) fn execute(
+        &mut self,
+        command: CoreCommand,
+        cx: &mut CoreContext<'_>,
+        mesh: &mut Mesh,
+    ) {
         let notice = execute_command(command, &mut self.links);
         if let Some((replicator, notice)) = self.replicator.as_mut().zip(notice) {
             replicator.on_notice(&notice);
         }
-        self.take_link_events(mesh);
+        self.take_link_events(cx, mesh);
         mesh.notify(REPLICATOR_CORE);
     }
 
-    /// Handles a completion of a link.
-    #[inline(never)]
-    pub(super) fn handle(&mut self, event: IoEvent<'_>, io: &mut IoQueue) {
-        self.links.handle(event, io, |_, from, frame| {
-            self.replicator.iter_mut().for_each(|it| it.on_frame(from, frame));
-        });
+    pub(super) fn on_heartbeat(&mut self, cx: &mut CoreContext<'_>) {
+        self.replicator.iter_mut().for_each(|it| it.on_heartbeat());
+        apply_timeout(cx.engine, cx.node);
+        cx.engine.record_tunnels();
+        wake_stranded(cx);
     }
 
     pub(super) fn due_in(&self, now: Instant) -> Option<Duration> {
         Some(self.replicator.as_ref()?.next_deadline()?.since(now))
     }
 
-    fn take_link_events(&mut self, mesh: &mut Mesh) {
+    fn take_link_events(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) {
         let cores = &mut Cores { shared: &self.shared, mesh };
         while let Some(event) = self.links.next_event() {
             self.replicator.iter_mut().for_each(|it| it.on_link(event, cores));
+            self.forwarder.on_link(event, cx);
+            self.forwarder.route_to(self.log.leader(), cx);
         }
     }
 }
 
+fn apply_timeout(engine: &mut Engine, node: &SharedNode) {
+    let timeout = node.settings().cluster.as_ref().expect("it replicates").operation_timeout;
+    engine.tunnels().set_timeout(timeout);
+}
+
 impl Core {
+    /// Handles a completion of a link. False unless the node runs the replicated log.
+    #[inline(never)]
+    pub(super) fn handle_log_link(
+        &mut self,
+        event: IoEvent<'_>,
+        neighbours: &mut dyn Neighbours,
+    ) -> bool {
+        let Some(replicating) = &mut self.replicating else { return false };
+        let Replicating { forwarder, links, replicator, .. } = &mut **replicating;
+        let outbound =
+            &mut Outbound { mesh: &mut self.mesh, links: None, neighbours: Some(neighbours) };
+        links.handle(event, &mut self.io, |links, from, frame| {
+            replicator.iter_mut().for_each(|it| it.on_frame(from, frame));
+            forwarder.on_frame(from, frame, &mut self.core, links, outbound);
+        });
+        true
+    }
+
     /// Runs the replicator and carries out its orders. True if work is left.
     pub(super) fn replicate(&mut self) -> bool {
         let Some(replicating) = &mut self.replicating else { return false };
-        replicating.take_link_events(&mut self.mesh);
-        let Replicating { shared, log, replicator, .. } = &mut **replicating;
+        replicating.take_link_events(&mut self.core.context(), &mut self.mesh);
+        let Replicating { shared, log, forwarder, replicator, .. } = &mut **replicating;
         let cores = &mut Cores { shared, mesh: &mut self.mesh };
         replicator.iter_mut().for_each(|it| it.advance(self.core.view(), cores));
         let more = log.obey(&mut self.core.context(), &mut self.sending, cores);
+        forwarder.route_to(log.leader(), &mut self.core.context());
         self.core.end_part(StallCause::Cluster);
         more
     }
@@ -80,9 +115,10 @@ impl Core {
     #[inline(never)]
     pub(super) fn end_replicating(&mut self) -> bool {
         let Some(replicating) = &mut self.replicating else { return false };
-        let Replicating { shared, log, links, replicator } = &mut **replicating;
+        let Replicating { shared, log, forwarder, links, replicator } = &mut **replicating;
         let cores = &mut Cores { shared, mesh: &mut self.mesh };
         let mut more = log.end_turn(&mut self.core.context(), &self.sending, cores);
+        forwarder.flush(&mut self.core.context(), &mut self.sending, links, &mut self.io);
         more |= replicator.as_mut().is_some_and(|it| it.flush(links));
         let (core, node) = (self.number as u16, self.core.view().node());
         more |= flush_links(core, node, links, &mut self.io, &mut self.mesh);

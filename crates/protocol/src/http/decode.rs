@@ -120,6 +120,24 @@ impl HttpDecoder {
         self.stage = self.before;
     }
 
+    pub(crate) fn is_between_commands(&self) -> bool {
+        matches!(self.unfinished.as_deref(), None | Some(Unfinished::Arriving(_)))
+            && self.stage != Stage::Ended
+    }
+
+    pub(crate) fn forget_request(&mut self) {
+        self.unfinished = None;
+    }
+
+    /// Whether the next request has had its `100 Continue`.
+    pub(crate) fn has_invited_body(&self) -> bool {
+        self.stage == Stage::Continued
+    }
+
+    pub(crate) fn resume(&mut self, has_invited_body: bool) {
+        self.stage = if has_invited_body { Stage::Continued } else { Stage::New };
+    }
+
     /// Takes the next step from `input`.
     #[inline(never)]
     pub fn next<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {

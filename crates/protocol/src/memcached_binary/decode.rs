@@ -50,6 +50,10 @@ struct Packet<'b> {
 }
 
 impl MemcachedBinaryDecoder {
+    pub(crate) fn is_between_commands(&self) -> bool {
+        !self.closing
+    }
+
     /// Takes the next step from `input`.
     #[inline]
     pub fn next<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {

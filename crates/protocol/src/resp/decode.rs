@@ -42,6 +42,7 @@ mod client_flags;
 mod cluster;
 mod connection;
 mod fast_path;
+mod forwarding;
 mod invocation;
 mod keys;
 mod line;

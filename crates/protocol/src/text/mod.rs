@@ -133,6 +133,10 @@ impl TextDecoder {
         self.line(Line::new(input, newline), input, context)
     }
 
+    pub(crate) fn is_between_commands(&self) -> bool {
+        self.multiget.is_none()
+    }
+
     /// Records the state of an incomplete line.
     fn look_ahead<'b>(&mut self, input: &[u8], context: &Context<'b>) -> Step<'b> {
         if line_is_too_long(input, context) {

@@ -89,10 +89,23 @@ impl Simulation {
             self.dial(at, &dial);
         }
         let (now, control) = (self.net.now(), self.node(at).control());
-        if control.leaves_at.is_some_and(|at| at <= now) && !control.manager.is_needed() {
+        if control.leaves_at.is_some_and(|at| at <= now)
+            && !control.manager.is_needed()
+            && self.has_closed_clients(at)
+        {
             self.manage(at, ManagerEvent::Shutdown);
             self.crash(at);
         }
+    }
+
+    /// Lets a node of the replicated log finish the commands that it has forwarded, as a process does.
+    fn has_closed_clients(&mut self, at: usize) -> bool {
+        let node = &self.node(at).state;
+        if node.replication.is_some() && !node.is_stopping() {
+            node.set_owes_goodbye(true);
+            node.stop();
+        }
+        !node.is_stopping() || node.has_closed_clients()
     }
 
     pub(super) fn deliver(&mut self, from: usize, to: usize, delivery: Delivery) {

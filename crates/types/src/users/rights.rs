@@ -88,6 +88,13 @@ impl Rights {
         rights
     }
 
+    /// The rights that another node has displayed as `rules`; `None` if those are malformed.
+    pub fn of_rules(rules: &str) -> Option<Self> {
+        let mut rights = Self::NONE;
+        rules.split_whitespace().try_for_each(|rule| rights.apply(rule, |_| true)).ok()?;
+        Some(rights)
+    }
+
     /// Whether these permissions have all the `former` rules for keys, channels and databases, or `*`.
     pub fn keep_names_of(&self, former: &Self) -> bool {
         let has_keys = |(names, wanted): &(Names, KeyUse)| {

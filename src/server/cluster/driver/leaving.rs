@@ -2,7 +2,6 @@
 //! reports progress while other nodes copy its items.
 
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
@@ -24,9 +23,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 /// A drained node keeps running for this long, so that an observer can see that the handover is
 /// complete.
 const SHOWN_FOR: Duration = Duration::from_secs(3);
-/// How long clients with unread replies may delay the node's goodbye, and the polling interval for
-/// them.
-const CLOSING_MAX: Duration = Duration::from_secs(2);
+/// The polling interval for clients that delay the node's goodbye.
 const CLOSING_STEP: Duration = Duration::from_millis(10);
 
 /// What the cores hold and have handed to other nodes.
@@ -120,7 +117,7 @@ async fn stop(driver: &Rc<ClusterDriver>) {
     let node = &driver.node;
     node.set_owes_goodbye(true);
     node.stop();
-    while node.connections.load(Ordering::Relaxed) > 0 && node.stopping_for() < CLOSING_MAX {
+    while !node.has_closed_clients() {
         tasks::sleep(CLOSING_STEP).await;
     }
     driver.event(ManagerEvent::Shutdown);

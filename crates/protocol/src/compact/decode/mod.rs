@@ -12,6 +12,7 @@ use crate::{AdminCommand, Context, ImmediateReply, Step};
 use ringlane_types::call::{Arguments, Call};
 use ringlane_types::key::{Database, Databases, KEY_BYTES_MAX};
 use ringlane_types::request::{Body, Delete, Get, Operation};
+use ringlane_types::wire::{CodecError, Reader};
 
 mod entries;
 mod error;
@@ -99,6 +100,33 @@ impl CompactDecoder {
             State::Entries(entries) => entries.streamed_bytes = 0,
             State::Frame | State::Closing => {}
         }
+    }
+
+    pub(crate) fn is_between_commands(&self) -> bool {
+        match self.state {
+            State::Frame => self.tracking != Tracking::Beginning,
+            State::Entries(entries) => entries.bytes_left == u64::from(entries.streamed_bytes),
+            State::Closing => false,
+        }
+    }
+
+    pub(crate) fn forget_entries(&mut self) {
+        self.state = State::Frame;
+    }
+
+    pub(crate) fn is_tracking(&self) -> bool {
+        self.tracking == Tracking::On
+    }
+
+    /// Appends what a node needs to continue the connection. That node begins tracking by itself.
+    pub(crate) fn write_state(&self, out: &mut Vec<u8>) {
+        out.extend([self.database.number(), self.usual.has_outcomes().into()]);
+    }
+
+    pub(crate) fn resume(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+        self.database = Database::new(reader.u8()?).ok_or(CodecError::Unknown)?;
+        self.choose_features(if reader.u8()? != 0 { features::OUTCOMES } else { 0 });
+        Ok(())
     }
 
     /// The step that precedes a TRACKED_GET, if that is the connection's first.

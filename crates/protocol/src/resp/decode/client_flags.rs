@@ -12,6 +12,7 @@ use crate::resp::options::{Refusal, is_on};
 use crate::resp::{RespCommand, TransactionCommand};
 use crate::{Context, ReplyContext, ReplyForm, Step};
 use ringlane_types::request::{Operation, Request};
+use ringlane_types::wire::{CodecError, Reader};
 
 /// The flags that a client has set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -97,6 +98,26 @@ impl RespDecoder {
     fn set_client_flags(&mut self, client_flags: ClientFlags) {
         self.facts.set(Facts::CLIENT_FLAGS, client_flags != ClientFlags::default());
         self.about.get_or_insert_default().client_flags = client_flags;
+    }
+
+    pub(super) fn write_client_flags(&self, out: &mut Vec<u8>) {
+        let ClientFlags { replies, leaves_no_trace, is_relaxed, tracked } = self.client_flags();
+        out.extend([replies as u8, leaves_no_trace.into(), is_relaxed.into()]);
+        tracked.write(out);
+    }
+
+    pub(super) fn read_client_flags(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+        let modes = [ReplyMode::All, ReplyMode::NotNext, ReplyMode::None];
+        let flags = ClientFlags {
+            replies: *modes.get(usize::from(reader.u8()?)).ok_or(CodecError::Unknown)?,
+            leaves_no_trace: reader.u8()? != 0,
+            is_relaxed: reader.u8()? != 0,
+            tracked: Tracked::read(reader)?,
+        };
+        if flags != self.client_flags() {
+            self.set_client_flags(flags);
+        }
+        Ok(())
     }
 
     /// Whether the client has sent READONLY.

@@ -7,6 +7,7 @@ use crate::Step;
 use crate::resp::options::{Refusal, SYNTAX, integer, is_on, shown};
 use crate::resp::{ChannelCommand, RespCommand, RespQuery, Tracking, TrackingMode};
 use ringlane_types::command::Access;
+use ringlane_types::wire::{CodecError, Reader};
 
 /// A client's tracking state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,6 +19,18 @@ pub(super) struct Tracked {
 }
 
 impl Tracked {
+    pub(super) fn write(self, out: &mut Vec<u8>) {
+        out.extend([self.mode as u8, self.no_loop.into(), self.is_exception.into()]);
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        use TrackingMode::*;
+        let [mode, no_loop, is_exception] = reader.array()?;
+        let mode = [Off, Reads, OptIn, OptOut, Broadcast].get(usize::from(mode));
+        let mode = *mode.ok_or(CodecError::Unknown)?;
+        Ok(Self { mode, no_loop: no_loop != 0, is_exception: is_exception != 0 })
+    }
+
     /// Whether the client's current reads are tracked.
     fn holds(self) -> bool {
         match self.mode {

@@ -31,6 +31,7 @@ pub struct Collected {
     pub watched: Vec<Watched>,
     /// Bytes of the watched keys, including their bookkeeping.
     watched_bytes: usize,
+    watches: Watches,
     /// The reason why no command will execute, if a command could not be queued.
     refusal: Option<&'static str>,
     /// Whether any queued command [may grow](RespCommand::may_grow).
@@ -39,6 +40,22 @@ pub struct Collected {
     last: Option<RespCommand>,
     /// The connection's mode before MULTI.
     mode_before: Mode,
+}
+
+/// Where the watched keys are.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Watches {
+    /// In [`Collected::watched`], if there are any.
+    #[default]
+    Here,
+    /// On the node to which the commands are forwarded.
+    Remote,
+    /// On a node that no longer sees their changes, so EXEC fails as after a conflict.
+    Lost,
+}
+
+impl Watches {
+    pub(super) const ALL: [Self; 3] = [Self::Here, Self::Remote, Self::Lost];
 }
 
 /// A watched key and its state at the time of WATCH.
@@ -175,6 +192,42 @@ impl RespDecoder {
         self.transaction.get_or_insert_default().refuse(DISCARDED);
     }
 
+    /// Records that WATCH has been forwarded to another node.
+    pub fn record_remote_watch(&mut self) {
+        let collected = self.transaction.get_or_insert_default();
+        collected.watches = collected.watches.max(Watches::Remote);
+    }
+
+    pub(crate) fn lose_watches(&mut self) {
+        if self.watches() == Watches::Remote || self.watched_count() > 0 {
+            self.transaction.get_or_insert_default().watches = Watches::Lost;
+        }
+    }
+
+    pub(super) fn watches(&self) -> Watches {
+        self.transaction.as_ref().map_or(Watches::Here, |collected| collected.watches)
+    }
+
+    /// Whether the next EXEC aborts with an error.
+    pub(super) fn is_refused(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|collected| collected.refusal.is_some())
+    }
+
+    /// Ends MULTI. The watched keys stay if the client's own node has these `watches` of them.
+    pub(super) fn keep_only_watches(&mut self, watches: Watches) {
+        self.transaction = match (self.end_transaction(), watches) {
+            (_, Watches::Here) => None,
+            (Some(mut collected), Watches::Remote) => {
+                collected.commands.clear();
+                (collected.count, collected.may_grow) = (0, false);
+                Some(collected)
+            }
+            // This node has refused the WATCH, and the client has had the error.
+            (None, Watches::Remote) => None,
+            (_, Watches::Lost) => Some(Box::new(Collected { watches, ..Collected::default() })),
+        };
+    }
+
     /// Chooses the database of all later requests.
     pub fn select(&mut self, database: Database) {
         self.database = database;
@@ -186,6 +239,11 @@ impl RespDecoder {
             (Mode::Collecting, Some(collected)) => collected.mode_before,
             (mode, _) => mode,
         }
+    }
+
+    pub(super) fn begin_transaction(&mut self) {
+        let mode_before = std::mem::replace(&mut self.mode, Mode::Collecting);
+        self.transaction.get_or_insert_default().mode_before = mode_before;
     }
 
     fn end_transaction(&mut self) -> Option<Box<Collected>> {
@@ -266,13 +324,17 @@ impl RespDecoder {
                 Err("ERR MULTI calls can not be nested".into())
             }
             Multi => {
-                let mode_before = self.mode;
-                self.transaction.get_or_insert_default().mode_before = mode_before;
-                self.mode = Mode::Collecting;
+                self.begin_transaction();
                 Ok(call.word("OK"))
             }
             Exec if !is_open => Err("ERR EXEC without MULTI".into()),
             Exec => match self.transaction.as_ref().and_then(|collected| collected.refusal) {
+                None if self.watches() == Watches::Lost => {
+                    self.end_transaction();
+                    let reply =
+                        ImmediateReply::Bytes(if call.version3 { b"_\r\n" } else { b"*-1\r\n" });
+                    Ok(Step::Reply { consumed: call.consumed, reply, skip: 0 })
+                }
                 None => Ok(call.transact(TransactionCommand::Execute)),
                 Some(_) => {
                     self.end_transaction();

@@ -67,11 +67,7 @@ impl ScriptHost {
         step.next()?;
         let user = match str::from_utf8(step.next()?).ok()? {
             UNLIMITED => None,
-            rules => {
-                let mut rights = Rights::NONE;
-                rules.split_whitespace().try_for_each(|rule| rights.apply(rule, |_| true)).ok()?;
-                Some(User::new(b"", Arc::new(rights)))
-            }
+            rules => Some(User::new(b"", Arc::new(Rights::of_rules(rules)?))),
         };
         let seed = u64::from_le_bytes(step.next()?.try_into().ok()?);
         let text = step.next()?;

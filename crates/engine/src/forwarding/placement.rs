@@ -1,0 +1,94 @@
+//! Decides which node executes a command that a follower has received.
+
+use ringlane_protocol::resp::{ChannelCommand, ClusterQuery, RespCommand, RespQuery};
+use ringlane_protocol::{AdminCommand, Step};
+
+use crate::Session;
+
+/// The events to which Sentinel's clients subscribe. They must arrive when the leader is gone.
+const SENTINEL_CHANNELS: [&[u8]; 8] = [
+    b"+switch-master",
+    b"+sentinel",
+    b"+slave",
+    b"+sdown",
+    b"-sdown",
+    b"+reboot",
+    b"+slave-reconf-done",
+    b"+replica-reconf-done",
+];
+
+/// Where a command executes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// It uses keys or channels.
+    Leader,
+    /// It is about this node.
+    Here,
+    /// Decoding has executed it, and has the same result on both nodes.
+    Either,
+}
+
+/// The place of the command that begins with `step`.
+pub(crate) fn place_of(step: &Step<'_>, session: &Session) -> Place {
+    let needs_leader = match step {
+        Step::Request { .. } | Step::StoreHeader { .. } | Step::Transaction { .. } => true,
+        Step::Admin { command: AdminCommand::Denied(_), .. } => return Place::Either,
+        // The leader refuses it, as any node does whose client has enabled tracking.
+        Step::Admin { command: AdminCommand::MoveToCore(_), .. } => session.listens_at_leader(),
+        Step::Admin { command, .. } => uses_leader(command),
+        Step::Channel { command, .. } => match command {
+            ChannelCommand::Forget => false,
+            ChannelCommand::Publish { .. } | ChannelCommand::Track(_) => true,
+            ChannelCommand::Subscribe(_, name) if !SENTINEL_CHANNELS.contains(name) => true,
+            _ => session.listens_at_leader(),
+        },
+        // Only the leader has the prefixes.
+        Step::Reply { .. }
+            if session.listens_at_leader()
+                && session.redis_decoder().is_some_and(|it| {
+                    it.last_command() == Some(RespCommand::ClientTrackingInfo)
+                        && it.collected_count().is_none()
+                }) =>
+        {
+            true
+        }
+        Step::Reply { .. } | Step::Incomplete | Step::Close => return Place::Either,
+    };
+    if needs_leader { Place::Leader } else { Place::Here }
+}
+
+/// Whether the step changes the messages or invalidations that the client gets.
+pub(crate) fn changes_listening(step: &Step<'_>) -> bool {
+    matches!(step, Step::Channel { command, .. } if !matches!(command, ChannelCommand::Publish { .. }))
+}
+
+/// Whether the client starts over after the step, and so needs no remote client.
+pub(super) fn ends_tunnel(step: &Step<'_>) -> bool {
+    matches!(step, Step::Channel { command: ChannelCommand::Forget, .. })
+}
+
+fn uses_leader(command: &AdminCommand<'_>) -> bool {
+    use ClusterQuery::{KeyCount, Keys, Scan};
+    use RespQuery::{AwaitLog, AwaitReplicas, Channels, Cluster, Redirect, Unblock};
+    command.lists_keys()
+        || command.changes_items()
+        || matches!(
+            command,
+            AdminCommand::BeginTracking
+                | AdminCommand::Resp(
+                    AwaitLog { .. }
+                        | AwaitReplicas { .. }
+                        | Channels(_)
+                        | Cluster(KeyCount(..) | Keys(..) | Scan(..))
+                        | Redirect(_)
+                        | Unblock { .. }
+                )
+        )
+}
+
+impl Session {
+    /// Whether the client's subscriptions or tracked keys are on another node.
+    pub(super) fn listens_at_leader(&self) -> bool {
+        self.has_tunnel() && self.decoder.is_listening() && !self.has_subscribed()
+    }
+}

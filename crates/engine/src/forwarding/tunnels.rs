@@ -1,0 +1,262 @@
+//! The tunnels of one core: opens them to the leader, and ends those that lead elsewhere.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::message::{ToLeader, ToOrigin, TunnelId};
+use super::tunnel::{InputEnd, Tunnel, TunnelUse};
+use crate::Session;
+use ringlane_cluster::link::Peer;
+use ringlane_protocol::Output;
+use ringlane_types::time::Instant;
+use ringlane_types::wire::CodecError;
+
+/// Connections wait while this many bytes have yet to be taken by their link.
+pub(super) const QUEUED_BYTES_MAX: usize = 1 << 20;
+
+/// Where a core forwards to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// A core of the leader.
+    pub peer: Peer,
+    /// The leader's term.
+    pub term: u64,
+}
+
+/// What [`Tunnels::review`] has to know of a connection.
+#[derive(Clone, Copy, Debug)]
+pub struct ClientFacts {
+    /// The connection's slot.
+    pub connection: u32,
+    /// How much more input it has.
+    pub input_end: InputEnd,
+    /// Whether its output waits for the client to read.
+    pub is_congested: bool,
+}
+
+/// What has to happen to a connection.
+#[must_use]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It stays open.
+    Keep,
+    /// It closes after its output: replies, messages or invalidations are lost.
+    Close,
+    /// It closes at once, because other output would follow half a reply.
+    Abort,
+}
+
+/// What a core knows of one connection.
+#[derive(Debug, Default)]
+pub(super) struct Client {
+    pub(super) tunnel: Option<Box<Tunnel>>,
+    /// Since when it waits for a leader, or for the next message of a former one.
+    pub(super) waits_since: Option<Instant>,
+    /// The term for which a remote client was opened. It is forwarded only to a later leader, so no
+    /// command runs in a circle.
+    origin_term: u64,
+}
+
+/// The tunnels of one core.
+#[derive(Debug, Default)]
+pub struct Tunnels {
+    route: Option<Route>,
+    timeout: Duration,
+    /// By the slot of the connection.
+    clients: Vec<Client>,
+    count: usize,
+    last_serial: u32,
+    /// The messages that the links have yet to take.
+    queues: BTreeMap<Peer, Vec<u8>>,
+    state: Vec<u8>,
+}
+
+impl Tunnels {
+    /// The number of open tunnels.
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// Sets the leader; `None` if that is unreachable, or this node. True if it has changed.
+    pub fn set_route(&mut self, route: Option<Route>) -> bool {
+        std::mem::replace(&mut self.route, route) != route
+    }
+
+    /// Sets how long a command waits for a leader.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+    }
+
+    /// Records the term for which another node has opened a remote client.
+    pub fn record_origin(&mut self, connection: u32, term: u64) {
+        self.client(connection).origin_term = term;
+    }
+
+    /// Records that all messages to `peer` and from it are lost.
+    pub fn on_link_lost(&mut self, peer: Peer) {
+        self.queues.remove(&peer);
+        let tunnels = self.clients.iter_mut().filter_map(|client| client.tunnel.as_mut());
+        tunnels.for_each(|tunnel| tunnel.is_lost |= tunnel.peer == peer);
+    }
+
+    /// The connections that wait for a leader, or whose tunnel leads to none. The caller has to feed
+    /// and [review](Self::review) them from time to time, and after each change of the route.
+    pub fn stranded(&self) -> impl Iterator<Item = u32> {
+        let is_stranded = |client: &Client| {
+            client.waits_since.is_some()
+                || client.tunnel.as_ref().is_some_and(|tunnel| !self.is_current(tunnel))
+        };
+        (0..).zip(&self.clients).filter_map(move |(slot, it)| is_stranded(it).then_some(slot))
+    }
+
+    /// Ends all waits for a leader, because this node has begun to serve.
+    pub fn end_waits(&mut self) {
+        self.clients.iter_mut().for_each(|client| client.waits_since = None);
+    }
+
+    /// Offers the queued messages to `take`, which returns whether the link had capacity. True if
+    /// connections may have waited for that.
+    pub fn flush(&mut self, mut take: impl FnMut(Peer, &[u8]) -> bool) -> bool {
+        let mut was_full = false;
+        for (peer, queue) in &mut self.queues {
+            if !queue.is_empty() && take(*peer, queue) {
+                was_full |= queue.len() >= QUEUED_BYTES_MAX;
+                queue.clear();
+                queue.shrink_to(QUEUED_BYTES_MAX);
+            }
+        }
+        was_full
+    }
+
+    /// Handles a message for the `session` of the connection that `id` names.
+    pub fn receive(
+        &mut self,
+        id: TunnelId,
+        message: ToOrigin<'_>,
+        session: &mut Session,
+        now: Instant,
+        out: &mut impl Output,
+    ) -> Result<(), CodecError> {
+        let Client { tunnel, waits_since, .. } = self.client(id.connection);
+        if let Some(tunnel) = tunnel.as_mut().filter(|it| it.id == id && !it.is_lost) {
+            *waits_since = None;
+            tunnel.receive(message, session, out)?;
+            tunnel.advance(session, now, out);
+        }
+        Ok(())
+    }
+
+    /// Does what is due for a connection with a tunnel, before its output is sent.
+    pub fn review(
+        &mut self,
+        facts: ClientFacts,
+        session: &mut Session,
+        now: Instant,
+        out: &mut impl Output,
+    ) -> Verdict {
+        let verdict = self.end_if_outdated(facts.connection, session, now, out);
+        if let Some((tunnel, queue)) = self.tunnel(facts.connection) {
+            if !facts.is_congested {
+                tunnel.give_credit(queue);
+            }
+            tunnel.report_end(facts.input_end, queue);
+            if tunnel.has_new_state && session.is_between_commands() {
+                self.begin(facts.connection, session);
+            }
+        }
+        verdict
+    }
+
+    /// Forgets a connection that is closed, or moves to another core.
+    pub fn forget(&mut self, connection: u32, session: &mut Session) {
+        if (connection as usize) < self.clients.len() {
+            self.close(connection, session);
+            self.clients[connection as usize] = Client::default();
+        }
+    }
+
+    /// Ends a tunnel that is lost. One to a former leader ends after its replies, or the timeout.
+    pub(super) fn end_if_outdated(
+        &mut self,
+        connection: u32,
+        session: &mut Session,
+        now: Instant,
+        out: &mut impl Output,
+    ) -> Verdict {
+        let Some(tunnel) = &mut self.client(connection).tunnel else { return Verdict::Keep };
+        tunnel.advance(session, now, out);
+        let (is_busy, is_lost) = (tunnel.is_busy(), tunnel.is_lost);
+        if self.leads_to_leader(connection) {
+            self.client(connection).waits_since = None;
+            return Verdict::Keep;
+        } else if is_busy && !is_lost && !self.has_waited(connection, now) {
+            return Verdict::Keep;
+        } else if is_busy && session.pipeline.len() > 1 {
+            return Verdict::Abort;
+        }
+        let has_lost_output = is_busy || session.listens_at_leader();
+        self.close(connection, session).expect("it is open").leave_place(session, now, out);
+        if has_lost_output { Verdict::Close } else { Verdict::Keep }
+    }
+
+    pub(super) fn leads_to_leader(&self, connection: u32) -> bool {
+        self.clients[connection as usize].tunnel.as_ref().is_some_and(|it| self.is_current(it))
+    }
+
+    fn is_current(&self, tunnel: &Tunnel) -> bool {
+        !tunnel.is_lost && self.route.is_some_and(|route| route.peer == tunnel.peer)
+    }
+
+    /// Begins or continues a wait. True if it has taken too long.
+    pub(super) fn has_waited(&mut self, connection: u32, now: Instant) -> bool {
+        now.distance(*self.client(connection).waits_since.get_or_insert(now)) >= self.timeout
+    }
+
+    /// Opens a tunnel, unless the connection has one. False if no leader is known.
+    pub(super) fn open(&mut self, connection: u32, session: &mut Session) -> bool {
+        let client = &mut self.clients[connection as usize];
+        if client.tunnel.is_none()
+            && let Some(Route { peer, term }) = self.route.filter(|it| it.term > client.origin_term)
+        {
+            self.last_serial = self.last_serial.wrapping_add(1);
+            let id = TunnelId { connection, serial: self.last_serial };
+            ToLeader::Open(term).write(id, self.queues.entry(peer).or_default());
+            (client.tunnel, client.waits_since) = (Some(Box::new(Tunnel::new(id, peer))), None);
+            (session.tunnel, self.count) = (TunnelUse::Open, self.count + 1);
+            session.decoder.lose_watches();
+        }
+        session.has_tunnel()
+    }
+
+    /// Passes the session's state to its remote client.
+    pub(super) fn begin(&mut self, connection: u32, session: &mut Session) {
+        let tunnel = self.clients[connection as usize].tunnel.as_mut().expect("it is open");
+        tunnel.begin(session, &mut self.state, self.queues.entry(tunnel.peer).or_default());
+    }
+
+    pub(super) fn close(&mut self, connection: u32, session: &mut Session) -> Option<Box<Tunnel>> {
+        let client = self.client(connection);
+        let tunnel = client.tunnel.take()?;
+        client.waits_since = None;
+        if !tunnel.is_lost {
+            ToLeader::Close.write(tunnel.id, self.queues.entry(tunnel.peer).or_default());
+        }
+        (session.tunnel, self.count) = (TunnelUse::None, self.count - 1);
+        session.decoder.lose_watches();
+        Some(tunnel)
+    }
+
+    /// A connection's tunnel, with the queue of its link.
+    pub(super) fn tunnel(&mut self, connection: u32) -> Option<(&mut Tunnel, &mut Vec<u8>)> {
+        let tunnel = self.clients.get_mut(connection as usize)?.tunnel.as_deref_mut()?;
+        let queue = self.queues.entry(tunnel.peer).or_default();
+        Some((tunnel, queue))
+    }
+
+    fn client(&mut self, connection: u32) -> &mut Client {
+        if self.clients.len() <= connection as usize {
+            self.clients.resize_with(connection as usize + 1, Client::default);
+        }
+        &mut self.clients[connection as usize]
+    }
+}
