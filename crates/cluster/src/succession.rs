@@ -48,6 +48,10 @@ struct TermFacts {
     /// A node that has never reached the leader leaves the verdict to gossip. Otherwise two nodes
     /// without a link between them would depose each other for ever.
     has_reached_leader: bool,
+    /// The heartbeats of this node since the leader's last frame; `None` before its first. Unlike
+    /// time, they do not pass while this node itself is paused.
+    silent_heartbeats: Option<u32>,
+    is_leader_silent: bool,
     /// When this node proposes to lead.
     takeover_at: Option<Instant>,
     /// The leader that this node's replica has asked for.
@@ -151,6 +155,28 @@ impl Succession {
             Some(boot) => self.linked.insert(node, boot),
             None => self.linked.remove(&node),
         };
+    }
+
+    /// Records a frame from `node`. True if that is the leader, and it had been silent.
+    pub fn on_frame(&mut self, node: NodeId) -> bool {
+        if !self.is_leader(node) {
+            return false;
+        }
+        self.current.silent_heartbeats = Some(0);
+        std::mem::take(&mut self.current.is_leader_silent)
+    }
+
+    /// Counts a heartbeat. A leader that has sent nothing for `silent_max` of them is unreachable.
+    pub fn on_heartbeat(&mut self, silent_max: u32) {
+        if let Some(count) = &mut self.current.silent_heartbeats {
+            *count = count.saturating_add(1);
+            self.current.is_leader_silent = *count >= silent_max;
+        }
+    }
+
+    /// Whether `node` leads the roster's term.
+    pub fn is_leader(&self, node: NodeId) -> bool {
+        self.term().is_some_and(|term| term.leader == node)
     }
 
     /// Records that the term with this `number` needs to be followed by one of `leader`.
@@ -325,6 +351,7 @@ impl Succession {
     fn reachable_boot(&self, node: NodeId) -> Option<Boot> {
         match self.linked.get(&node) {
             _ if node == self.me => Some(self.boot),
+            _ if self.current.is_leader_silent && self.is_leader(node) => None,
             boot => boot.copied().filter(|_| !self.excluded.contains(&node)),
         }
     }

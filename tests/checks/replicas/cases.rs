@@ -216,6 +216,40 @@ fn a_killed_leader_is_replaced_within_300_milliseconds() {
 }
 
 #[test]
+fn a_hung_leader_is_replaced_within_two_seconds_and_an_idle_one_is_not() {
+    for leader in 0..3 {
+        let mut shape = three_nodes();
+        let cluster = shape.config.cluster.as_mut().unwrap();
+        let defaults = ringlane_config::ClusterConfig::new(([127, 0, 0, 1], 1).into());
+        (cluster.probe_period, cluster.dead_after) = (defaults.probe_period, defaults.dead_after);
+        let mut group = Group::form(1, shape);
+        group.promote(leader);
+        group.simulation.pass(SECOND);
+        let (epoch, follower) = (group.simulation.epoch(), (leader + 1) % 3);
+        group.simulation.inject(Fault::Pause, follower, 2 * SECOND);
+        group.simulation.pass(10 * SECOND);
+        assert_eq!(group.simulation.epoch(), epoch);
+
+        let paused = group.simulation.net.now();
+        group.simulation.inject(Fault::Pause, leader, 20 * SECOND);
+        group.simulation.wait_for("another node leads", |it| it.leaders().len() == 2).unwrap();
+        assert_eq!(group.call_at(follower, &[words("INCR count")]).unwrap(), [Number(1)]);
+        let gap = group.simulation.net.now() - paused;
+        assert!(gap < 2 * SECOND, "{gap:?}");
+    }
+}
+
+#[test]
+fn a_link_that_carries_nothing_causes_one_failover() {
+    let mut group = form(three_nodes());
+    let epoch = group.simulation.epoch();
+    group.simulation.inject(Fault::Cut(1), 0, 60 * SECOND);
+    group.simulation.pass(30 * SECOND);
+    assert!(group.simulation.epoch() <= epoch + 2);
+    assert_eq!(group.call("INCR count"), Number(1));
+}
+
+#[test]
 fn two_nodes_without_a_link_do_not_keep_deposing_each_other() {
     let mut group = form(three_nodes());
     let epoch = group.simulation.epoch();

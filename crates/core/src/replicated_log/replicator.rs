@@ -10,7 +10,7 @@ use super::cores::Cores;
 use super::lease::GrantedLease;
 use super::service::{Goal, Service, ServiceContext};
 use super::store::Store;
-use super::stream::{Inbox, Outbox};
+use super::stream::{Inbox, Outbox, put_keep_alive};
 use super::surroundings::Surroundings;
 use crate::core_message::{CoreEvent, CoreMessage};
 use crate::links::LinkTable;
@@ -20,8 +20,9 @@ use crate::node_view::NodeView;
 use crate::shared_replication::{
     Leader, LogLimits, Order, REPLICATOR_CORE, Report, SharedReplication,
 };
+use ringlane_cluster::flow::Class;
 use ringlane_cluster::identity::NodeKey;
-use ringlane_cluster::link::{LinkEvent, Peer};
+use ringlane_cluster::link::{LinkEvent, Peer, PeerBuffer};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::succession::{OwnState, Succession};
 use ringlane_replication::{Event, Message, NodeId, Progress, Replica, Start};
@@ -99,8 +100,17 @@ impl Replicator {
         self.review_at.into_iter().chain(self.lease_ends_at).min()
     }
 
-    pub(crate) fn on_heartbeat(&mut self) {
+    /// A leader shows that it runs, and the other nodes count how long it has not.
+    pub(crate) fn on_heartbeat(&mut self, silent_max: u32, links: &mut LinkTable) {
         self.needs_review = true;
+        self.succession.on_heartbeat(silent_max);
+        for node in self.inboxes.keys().filter(|_| self.succession.is_leader(self.me)) {
+            if let PeerBuffer::Open(out) =
+                links.request_buffer(replicator_of(*node), Class::Request, 0)
+            {
+                put_keep_alive(out);
+            }
+        }
     }
 
     pub(crate) fn on_notice(&mut self, notice: &ManagerNotice) {
@@ -140,6 +150,7 @@ impl Replicator {
 
     pub(crate) fn on_frame(&mut self, from: Peer, frame: &[u8]) {
         let node = from.node.into();
+        self.needs_review |= from == replicator_of(node) && self.succession.on_frame(node);
         if from == replicator_of(node)
             && let Some((inbox, outbox)) =
                 self.inboxes.get_mut(&node).zip(self.around.outboxes.get_mut(&node))

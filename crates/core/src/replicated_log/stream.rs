@@ -48,6 +48,11 @@ pub(super) struct Inbox {
     uncredited: usize,
 }
 
+/// Appends an empty piece to a link's buffer. It needs no credit.
+pub(super) fn put_keep_alive(out: &mut Vec<u8>) {
+    behind_length(out, |out| out.put_u8(PIECE));
+}
+
 impl Outbox {
     pub(super) fn has_capacity(&self) -> bool {
         self.waiting.len() < WINDOW_BYTES

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Core;
+use super::{Core, HEARTBEAT_MILLIS};
 use crate::cluster_io::{execute_command, flush_links, links_of};
 use crate::context::CoreContext;
 use crate::core_message::CoreCommand;
@@ -17,6 +17,9 @@ use ringlane_engine::Engine;
 use ringlane_io::IoEvent;
 use ringlane_metrics::latency::StallCause;
 use ringlane_types::time::Instant;
+
+/// A leader is never replaced for missing fewer heartbeats.
+const SILENT_HEARTBEATS_MIN: u32 = 4;
 
 /// A core's parts of the replicated log.
 pub(super) struct Replicating {
@@ -54,7 +57,10 @@ impl Replicating {
     }
 
     pub(super) fn on_heartbeat(&mut self, cx: &mut CoreContext<'_>) {
-        self.replicator.iter_mut().for_each(|it| it.on_heartbeat());
+        // A needless failover costs less than a node that is wrongly declared dead, so it comes sooner.
+        let silence = cx.node.config.cluster.as_ref().expect("it replicates").dead_after / 2;
+        let silent_max = (silence.as_millis() as u32 / HEARTBEAT_MILLIS).max(SILENT_HEARTBEATS_MIN);
+        self.replicator.iter_mut().for_each(|it| it.on_heartbeat(silent_max, &mut self.links));
         apply_timeout(cx.engine, cx.node);
         cx.engine.record_tunnels();
         wake_stranded(cx);
