@@ -191,7 +191,10 @@ impl Mesh {
     /// The cores whose messages may wait here.
     #[inline]
     fn poll_senders(&mut self) -> CoreSet {
-        self.incoming |= &self.senders[self.core as usize].take();
+        let mut senders = self.senders[self.core as usize].take();
+        // A core's notification to itself has no message, and is used up by this exchange.
+        senders.remove(self.core as usize);
+        self.incoming |= &senders;
         self.incoming.clone()
     }
 
@@ -537,4 +540,23 @@ fn stage(replies_out: &mut Sender, to: ReplyTo, response: &Response<'_>) -> usiz
     let head = Head { to, consistency: Consistency::default() };
     replies_out.stage(head, bytes, |place| codec::encode_response(response, place));
     bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use ringlane_testing::network::MemoryNet;
+
+    use super::*;
+
+    #[test]
+    fn a_core_that_notifies_itself_gets_one_exchange() {
+        let host = MemoryNet::new(1).host_with(2, Duration::ZERO, Arc::default());
+        let (mut meshes, _lanes) = build(2, 4096, &host);
+        meshes[0].notify(0);
+        assert!(meshes[0].has_arrivals());
+        assert!(meshes[0].next_message().is_none());
+        assert!(!meshes[0].has_arrivals());
+    }
 }
