@@ -38,6 +38,8 @@ pub struct Succession {
     excluded: BTreeSet<NodeId>,
     /// The nodes of the term that an operator has declared lost.
     forgotten: BTreeSet<NodeId>,
+    /// The last leader to miss more than half of the allowed heartbeats, until its next frame.
+    hung: Option<NodeId>,
     is_leaving: bool,
     current: TermFacts,
 }
@@ -83,6 +85,7 @@ impl Succession {
             linked,
             excluded,
             forgotten,
+            hung: None,
             is_leaving,
             current,
         }
@@ -159,6 +162,7 @@ impl Succession {
 
     /// Records a frame from `node`. True if that is the leader, and it had been silent.
     pub fn on_frame(&mut self, node: NodeId) -> bool {
+        self.hung.take_if(|hung| *hung == node);
         if !self.is_leader(node) {
             return false;
         }
@@ -171,7 +175,15 @@ impl Succession {
         if let Some(count) = &mut self.current.silent_heartbeats {
             *count = count.saturating_add(1);
             self.current.is_leader_silent = *count >= silent_max;
+            if *count > silent_max / 2 {
+                self.hung = self.term().map(|term| term.leader);
+            }
         }
+    }
+
+    /// Whether `node` stopped sending while it led. Another node may have found that out first.
+    pub fn seems_hung(&self, node: NodeId) -> bool {
+        self.hung == Some(node)
     }
 
     /// Whether `node` leads the roster's term.

@@ -96,6 +96,8 @@ pub(crate) enum Order {
     Follow { are_confirmed: bool },
     /// Forward commands to this leader. Without one they wait.
     ForwardTo(Option<Leader>),
+    /// Wait for no more replies of this node.
+    GiveUpOn(NodeKey),
     /// Apply records. While the node `is_copying` all keys, a delta may lack its base.
     Apply { records: Vec<u8>, is_copying: bool },
     /// Take the database numbers of this layout, which a snapshot records.

@@ -222,6 +222,7 @@ fn a_hung_leader_is_replaced_within_two_seconds_and_an_idle_one_is_not() {
         let cluster = shape.config.cluster.as_mut().unwrap();
         let defaults = ringlane_config::ClusterConfig::new(([127, 0, 0, 1], 1).into());
         (cluster.probe_period, cluster.dead_after) = (defaults.probe_period, defaults.dead_after);
+        cluster.operation_timeout = defaults.operation_timeout;
         let mut group = Group::form(1, shape);
         group.promote(leader);
         group.simulation.pass(SECOND);
@@ -232,6 +233,7 @@ fn a_hung_leader_is_replaced_within_two_seconds_and_an_idle_one_is_not() {
 
         let paused = group.simulation.net.now();
         group.simulation.inject(Fault::Pause, leader, 20 * SECOND);
+        assert!(group.call_at(follower, &[words("GET count")]).is_err(), "its connection closes");
         group.simulation.wait_for("another node leads", |it| it.leaders().len() == 2).unwrap();
         assert_eq!(group.call_at(follower, &[words("INCR count")]).unwrap(), [Number(1)]);
         let gap = group.simulation.net.now() - paused;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::copies::read_on_core;
 use super::cores::Cores;
+use super::forwarder::wake_stranded;
 use crate::connection::{Connection, List};
 use crate::context::CoreContext;
 use crate::sending::{SendContext, Sending};
@@ -131,6 +132,10 @@ impl LogCore {
                     cx.clients.wake_held_back();
                 }
                 Order::ForwardTo(leader) => self.leader = leader,
+                Order::GiveUpOn(node) => {
+                    cx.engine.tunnels().give_up_on(node);
+                    wake_stranded(cx);
+                }
                 Order::Commit(turn) => self.commit(turn, cores.shared),
                 Order::Close { grace } => {
                     cx.engine.set_leadership(Leadership::Finishing);

@@ -388,8 +388,12 @@ impl Replicator {
         drop(status);
         let term = self.succession.reachable_term().filter(|_| !self.service.is_executing());
         let leader = term.map(|term| Leader { node: term.leader.into(), term: term.number });
-        if std::mem::replace(&mut self.leader, leader) != leader {
+        let former = std::mem::replace(&mut self.leader, leader);
+        if former != leader {
             cores.order_all(&Order::ForwardTo(leader));
+            if let Some(former) = former.filter(|it| self.succession.seems_hung(it.node.into())) {
+                cores.order_all(&Order::GiveUpOn(former.node));
+            }
         }
 
         let is_current = !self.is_outdated && !self.has_new_roster;

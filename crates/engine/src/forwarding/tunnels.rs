@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::message::{ToLeader, ToOrigin, TunnelId};
 use super::tunnel::{InputEnd, Tunnel, TunnelUse};
 use crate::Session;
+use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::link::Peer;
 use ringlane_protocol::Output;
 use ringlane_types::time::Instant;
@@ -97,6 +98,15 @@ impl Tunnels {
         self.queues.remove(&peer);
         let tunnels = self.clients.iter_mut().filter_map(|client| client.tunnel.as_mut());
         tunnels.for_each(|tunnel| tunnel.is_lost |= tunnel.peer == peer);
+    }
+
+    /// Makes the tunnels to a former leader time out now.
+    pub fn give_up_on(&mut self, node: NodeKey) {
+        for client in &mut self.clients {
+            if client.tunnel.as_ref().is_some_and(|tunnel| tunnel.peer.node == node) {
+                client.waits_since = Some(Instant::default());
+            }
+        }
     }
 
     /// The connections that wait for a leader, or whose tunnel leads to none. The caller has to feed
