@@ -7,7 +7,7 @@
 //! the shard refuses a write instead, when an allocation fails. A node without users and in none of
 //! these states skips admission.
 
-use crate::forwarding::placement::{Place, changes_listening, place_of};
+use crate::placement::{Place, changes_listening, place_of};
 use crate::{Batch, BoundedOutput, Engine, Outbox, ParsedRequest, Session, WORK_WEIGHT, quantum};
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::{

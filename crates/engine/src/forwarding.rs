@@ -11,14 +11,13 @@
 use ringlane_protocol::resp::{RespQuery, TransactionCommand};
 use ringlane_protocol::{AdminCommand, Context, Decoder, Step};
 
+use crate::placement::{Place, changes_listening, ends_tunnel, place_of};
 use crate::{Batch, BoundedOutput, Engine, InputState, Leadership, Outbox, Session, Stop, quantum};
-use placement::{Place, changes_listening, ends_tunnel, place_of};
 use tunnel::Tunnel;
 pub(crate) use tunnel::TunnelUse;
 use tunnels::QUEUED_BYTES_MAX;
 
 mod message;
-pub(crate) mod placement;
 mod tunnel;
 mod tunnels;
 

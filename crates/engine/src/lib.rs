@@ -63,6 +63,7 @@ mod multi_key;
 mod neighbours;
 mod output;
 mod pipelined_writes;
+mod placement;
 mod prefixes;
 mod progress;
 mod quantum;

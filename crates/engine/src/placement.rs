@@ -63,7 +63,7 @@ pub(crate) fn changes_listening(step: &Step<'_>) -> bool {
 }
 
 /// Whether the client starts over after the step, and so needs no remote client.
-pub(super) fn ends_tunnel(step: &Step<'_>) -> bool {
+pub(crate) fn ends_tunnel(step: &Step<'_>) -> bool {
     matches!(step, Step::Channel { command: ChannelCommand::Forget, .. })
 }
 
@@ -88,7 +88,7 @@ fn uses_leader(command: &AdminCommand<'_>) -> bool {
 
 impl Session {
     /// Whether the client's subscriptions or tracked keys are on another node.
-    pub(super) fn listens_at_leader(&self) -> bool {
+    pub(crate) fn listens_at_leader(&self) -> bool {
         self.has_tunnel() && self.decoder.is_listening() && !self.has_subscribed()
     }
 }
