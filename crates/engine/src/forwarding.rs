@@ -108,8 +108,7 @@ impl Engine {
         {
             return Next::Stop(Stop::HeldBack);
         }
-        session.decoder.begin_command();
-        let step = session.decoder.next(&input[*at..], context);
+        let step = session.decoder.next_restartable(&input[*at..], context);
         let place = place_of(&step, session);
         if place != Place::Either {
             session.decoder.restart_command();
@@ -200,8 +199,7 @@ impl Engine {
             } else if is_first && self.admission.is_paused_write(session, rest) == Some(true) {
                 break Next::Stop(Stop::HeldBack);
             }
-            session.decoder.begin_command();
-            let step = session.decoder.next(rest, context);
+            let step = session.decoder.next_restartable(rest, context);
             if matches!(step, Step::Incomplete) {
                 break Next::Stop(Stop::NeedInput);
             } else if is_first && !may_forward(&step, session) {

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::{Context, Decoder};
+use crate::{Context, Decoder, Step};
 use ringlane_types::users::User;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
@@ -29,11 +29,14 @@ impl Decoder {
         }
     }
 
-    /// Prepares for [`Decoder::restart_command`]. Call this between two commands.
-    pub fn begin_command(&mut self) {
+    /// Takes the next step, and prepares for [`Decoder::restart_command`]. It is not inlined, so that
+    /// the engine's hot path stays the only caller of the decoders there.
+    #[inline(never)]
+    pub fn next_restartable<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
         if let Decoder::Resp(decoder) = self {
             decoder.save_for_undo();
         }
+        self.next(input, context)
     }
 
     /// Undoes the first step of a command. Unlike [`Decoder::undo_step`], this also undoes a request.

@@ -170,14 +170,26 @@ impl CompactDecoder {
                 }
                 let entries = *entries;
                 if entries.streamed_bytes > 0 {
-                    let next = entries.after(entries.streamed_bytes.into());
-                    self.state = next.map_or(State::Frame, State::Entries);
-                    return self.next_slow(input, context);
+                    return self.after_long_value(entries, input, context);
                 }
                 self.entry(entries, 0, input, context)
             }
             State::Closing => Step::Close,
         }
+    }
+
+    /// Leaves the entry whose long value has been consumed, and takes the next step.
+    #[cold]
+    #[inline(never)]
+    fn after_long_value<'b>(
+        &mut self,
+        entries: Entries,
+        input: &'b [u8],
+        context: &Context<'b>,
+    ) -> Step<'b> {
+        self.state =
+            entries.after(entries.streamed_bytes.into()).map_or(State::Frame, State::Entries);
+        self.next_slow(input, context)
     }
 
     fn frame<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Step<'b> {
