@@ -83,8 +83,12 @@ fn a_mixed_pipeline_gets_errors_for_the_long_values_that_cannot_be_buffered() {
     wait_for("a value to be refused", || {
         clients.iter_mut().for_each(|client| (0..50).for_each(|_| _ = pipeline(client, &short)));
         clients.iter_mut().for_each(|client| _ = send(client, &long));
-        let replies = clients.iter_mut().flat_map(|client| [(); 24].map(|()| reply(client)));
-        let errors = Vec::from_iter(replies.filter(|it| *it != value));
+        // All read at once: while memory is scarce, a client that pauses for a second is closed.
+        let errors = std::thread::scope(|scope| {
+            let readers = clients.iter_mut().map(|it| scope.spawn(|| [(); 24].map(|()| reply(it))));
+            let replies = Vec::from_iter(readers).into_iter().flat_map(|it| it.join().unwrap());
+            Vec::from_iter(replies.filter(|it| *it != value))
+        });
         assert!(errors.iter().all(|it| it.starts_with("-OOM connection memory")));
         !errors.is_empty()
     });
