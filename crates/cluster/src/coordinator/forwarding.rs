@@ -34,6 +34,10 @@ use ringlane_types::time::Instant;
 /// A delete is retried after this long. An earlier retry would often race with an attempt that is
 /// merely slow, and their promises can leave both without an outcome.
 const DELETE_PATIENCE: Duration = Duration::from_millis(250);
+/// In a strict cluster, a key's writes go to a second coordinator only when the first has been
+/// stalled for this long. A busy host can delay a healthy node by far more than a hedge waits, and
+/// writes that meet at two coordinators have no known outcome.
+pub(super) const WRITER_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Where a request was sent.
 enum Recipient {
@@ -41,6 +45,8 @@ enum Recipient {
     Sent(Peer),
     /// Not sent yet: the link with this core is full.
     Congested(Peer),
+    /// Not sent yet: the key's coordinator may hang, and a write could not be taken back from it.
+    Late,
     /// No replica can take the request.
     Nobody,
 }
@@ -79,6 +85,13 @@ impl Coordinator {
         self.await_recipient(operation, recipient, hot, turn.now)
     }
 
+    /// How long a node has to be stalled before `task` passes over it.
+    #[inline]
+    pub(super) fn patience_of(&self, task: &Task) -> Duration {
+        let has_one_writer = task.asked.kind.may_change() && self.settings.replication.is_strict();
+        if has_one_writer { WRITER_PATIENCE } else { Duration::ZERO }
+    }
+
     /// Prepares to forward a write of a replicated key. A short set or delete gets its version.
     fn prepare_write(&mut self, task: &mut Task, now: Instant) {
         if !self.settings.replication.is_strict() {
@@ -104,18 +117,23 @@ impl Coordinator {
         first: Option<Peer>,
         turn: &mut Turn<'_, S, O>,
     ) -> Recipient {
+        let (key, patience) = (task.key.get(), self.patience_of(task));
         for stalled in [false, true] {
             for &(node, boot) in members {
                 if node == self.topology.me
                     || first.is_some_and(|first| first.node == node)
                     || task.declined_by == Some(node)
                     || !self.topology.is_present(node, boot)
-                    || self.topology.is_stalled(node, task.key.get(), turn.now) != stalled
-                    || !self.topology.peers.admits(node, turn.now)
+                    || self.topology.is_stalled_for(node, key, patience, turn.now) != stalled
                 {
                     continue;
+                } else if !stalled && self.topology.is_stalled_for(node, key, CHECK_EVERY, turn.now)
+                {
+                    return Recipient::Late;
+                } else if !self.topology.peers.admits(node, turn.now) {
+                    continue;
                 }
-                let Some(to) = self.topology.peer(node, task.key.get()) else { continue };
+                let Some(to) = self.topology.peer(node, key) else { continue };
                 let out = match turn.effects.forward_buffer(to, task.request.len()) {
                     PeerBuffer::Open(out) => out,
                     PeerBuffer::Full => {
@@ -247,17 +265,16 @@ impl Coordinator {
         if now.since(sent_at) >= CHECK_EVERY {
             self.topology.peers.record_if_silent(to, sent_at, now);
         }
-        let is_stalled = |node| self.topology.is_stalled(node, task.key.get(), now);
         let is_ready = |&(node, boot): &_| {
             self.topology.is_present(node, boot)
                 && self.topology.peers.may_be_asked(node, now)
-                && !is_stalled(node)
+                && !self.topology.is_stalled(node, task.key.get(), now)
         };
         let hedges = !forwarded.is_hedged
             && (task.asked.kind == Kind::Overwrite
                 || task.is_read_only()
                 || now.since(sent_at) >= DELETE_PATIENCE)
-            && is_stalled(to.node)
+            && self.topology.is_stalled_for(to.node, task.key.get(), self.patience_of(task), now)
             && self.topology.members(task.asked.point).iter().any(is_ready)
             && self.scheduler.may_hedge(&self.counters, now);
         if hedges {
@@ -469,6 +486,10 @@ impl Coordinator {
                 Step::Wait
             }
             Recipient::Congested(to) => self.congest(operation, to),
+            Recipient::Late => {
+                operation.phase = Phase::Waiting;
+                Step::Wait
+            }
             Recipient::Nobody => Step::End(Ending::Short { needed: 1, reached: 0 }),
         }
     }

@@ -137,7 +137,7 @@ impl Coordinator {
         let has_one_coordinator = self.settings.is_guarded(kind) || replication.is_strict();
         if has_one_coordinator
             && may_forward
-            && self.topology.is_writer_elsewhere(members, task, turn.now)
+            && self.topology.is_writer_elsewhere(members, task, self.patience_of(task), turn.now)
         {
             return self.forward(operation, members, turn);
         }

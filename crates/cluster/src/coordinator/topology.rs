@@ -3,6 +3,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::minority::Minority;
 use super::operation::Task;
@@ -206,12 +207,18 @@ impl Topology {
 
     /// Whether another node is the first of `members` that responds, and so coordinates the writes
     /// of the task's key. If two nodes write a key at once, one write is refused.
-    pub(super) fn is_writer_elsewhere(&self, members: &Members, task: &Task, now: Instant) -> bool {
+    pub(super) fn is_writer_elsewhere(
+        &self,
+        members: &Members,
+        task: &Task,
+        patience: Duration,
+        now: Instant,
+    ) -> bool {
         let mut earlier = members.iter().take_while(|member| **member != (self.me, self.boot));
         earlier.any(|&(node, boot)| {
             self.is_present(node, boot)
                 && self.peers.may_be_asked(node, now)
-                && !self.is_stalled(node, task.key.get(), now)
+                && !self.is_stalled_for(node, task.key.get(), patience, now)
                 && task.declined_by != Some(node)
         })
     }
@@ -291,7 +298,19 @@ impl Topology {
     /// Whether the core of `node` that owns `key` owes replies and is silent.
     #[inline]
     pub(super) fn is_stalled(&self, node: NodeKey, key: Key<'_>, now: Instant) -> bool {
-        let is_stalled = |peer| self.peers.is_stalled(peer, now);
+        self.is_stalled_for(node, key, Duration::ZERO, now)
+    }
+
+    /// Whether that core has been stalled for at least `time`.
+    #[inline]
+    pub(super) fn is_stalled_for(
+        &self,
+        node: NodeKey,
+        key: Key<'_>,
+        time: Duration,
+        now: Instant,
+    ) -> bool {
+        let is_stalled = |peer| self.peers.is_stalled_for(peer, time, now);
         self.peers.has_stalled(now) && self.peer(node, key).is_some_and(is_stalled)
     }
 

@@ -1,12 +1,17 @@
 //! Tests of hedged reads, which go to a second replica when a reply is late.
 
 use super::*;
+use crate::coordinator::forwarding::WRITER_PATIENCE;
 use crate::hedge_delay::{HEDGE_AFTER_MAX, HEDGE_AFTER_MIN};
 
 /// Returns three nodes with two replicas per key and a read quorum of one, and a key that this node
 /// does not hold.
 fn elsewhere() -> (Bench, String) {
-    let bench = Bench::with_replication(3, Replication::new(2, 1, 1).expect("valid"));
+    elsewhere_with_write_quorum(1)
+}
+
+fn elsewhere_with_write_quorum(quorum: u8) -> (Bench, String) {
+    let bench = Bench::with_replication(3, Replication::new(2, quorum, 1).expect("valid"));
     let (ring, me) = (bench.view.ring(), bench.me);
     let is_elsewhere = |key: &String| !bench.view.holds(me, Boot(1), ring.point_of(key.as_bytes()));
     let key = (0..).map(|number: u32| format!("key{number}")).find(is_elsewhere).expect("one");
@@ -137,6 +142,38 @@ fn a_set_is_repeated_under_its_version_and_a_newer_record_makes_it_uncertain() {
     let [_, other] = replicas(&bench, &key);
     let said = reply(&mut bench, other, second.operation, ForwardOutcome::Outdated);
     assert_eq!(said.replies(), ["Uncertain"]);
+}
+
+#[test]
+fn a_strict_cluster_keeps_a_late_coordinator_and_replaces_a_hung_one() {
+    for is_hung in [false, true] {
+        let (mut bench, key) = elsewhere_with_write_quorum(2);
+        let [first, second] = replicas(&bench, &key);
+        let check = |bench: &mut Bench| {
+            bench.now = bench.now.after(CHECK_EVERY);
+            asked(&bench.with(|coordinator, turn| coordinator.tick(turn)))
+        };
+        let mut sent = asked(&bench.ask(1, 0, &key, set(b"v")));
+        while bench.now < NOW.after(WRITER_PATIENCE) {
+            assert_eq!(check(&mut bench), []);
+        }
+        assert_eq!(asked(&bench.ask(2, 0, &key, set(b"w"))), [], "it is held back");
+        if is_hung {
+            sent.clear();
+        } else {
+            let peer = Peer { node: first, core: 0 };
+            bench.with(|coordinator, turn| coordinator.heard(peer, false, turn.now));
+        }
+        sent.extend(check(&mut bench));
+        assert_eq!(sent.len(), 2);
+        for operation in sent {
+            let from = if is_hung { second } else { first };
+            assert_eq!(
+                reply(&mut bench, from, operation, ForwardOutcome::Replied).replies.len(),
+                1
+            );
+        }
+    }
 }
 
 #[test]
