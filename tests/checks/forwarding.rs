@@ -16,6 +16,7 @@ use crate::replicas::group::Group;
 use requests::{Protocol, Request};
 
 mod cases;
+mod quorums;
 mod requests;
 
 struct Forwarding;

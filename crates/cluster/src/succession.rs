@@ -108,6 +108,14 @@ impl Succession {
         (is_reachable && term.leader != self.me).then_some(term)
     }
 
+    /// The quorums of the roster's term, and how many of its members this node can reach.
+    pub fn quorums(&self) -> Option<(Replication, u8)> {
+        let members = &self.term()?.members;
+        let (write, read) = (members.write_quorum() as u8, members.read_quorum() as u8);
+        let reachable = members.nodes().iter().filter_map(|node| self.reachable_boot(*node));
+        Some((self.replication.with_quorums(write, read), reachable.count() as u8))
+    }
+
     /// Whether the roster lists this process.
     pub fn is_admitted(&self) -> bool {
         self.roster().is_some_and(|roster| roster.has(self.me.into(), self.boot))

@@ -24,6 +24,18 @@ impl HeldSends {
         self.sends.push_back((self.until.expect("sends are being held"), token, output));
     }
 
+    /// Takes a connection's send of this turn.
+    pub(super) fn remove(&mut self, token: Token) -> Option<SendBuffer> {
+        let mut recent = self.sends.iter().rev().take_while(|it| Some(it.0) == self.until);
+        let from_end = recent.position(|it| it.1 == token)?;
+        self.sends.remove(self.sends.len() - 1 - from_end).map(|(.., output)| output)
+    }
+
+    /// Adds a send that waits for nothing.
+    pub(super) fn push_cleared(&mut self, token: Token, output: SendBuffer) {
+        self.sends.push_front((0, token, output));
+    }
+
     /// The log position that the oldest send waits for.
     pub(super) fn awaited(&self) -> Option<u64> {
         self.sends.front().map(|(position, ..)| *position)

@@ -18,6 +18,7 @@ mod blocking;
 mod clients;
 pub mod clock;
 mod cluster_io;
+mod commits;
 mod connection;
 mod connection_moves;
 mod context;

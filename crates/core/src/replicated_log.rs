@@ -15,6 +15,7 @@ mod batch;
 mod checkpoint;
 mod copies;
 mod cores;
+mod demands;
 mod forwarder;
 mod group_state;
 mod lease;

@@ -278,11 +278,27 @@ impl Sending {
     #[cold]
     pub(super) fn give_up(&mut self, synced: u64, core: &mut CoreContext<'_>) {
         while let Some((token, output)) = self.held.last_uncleared(synced) {
-            let connection = core.clients.at(token.index);
-            connection.lists.leave(List::AwaitingSync);
-            connection.abort();
-            self.end_send(core, token, output);
+            self.discard(token, output, core);
         }
+    }
+
+    /// Takes a connection's held send of this turn, for the caller to clear or discard.
+    pub(super) fn withhold(&mut self, token: Token) -> Option<SendBuffer> {
+        self.held.remove(token)
+    }
+
+    /// Lets a withheld send leave with the next [release](Self::release).
+    pub(super) fn clear_withheld(&mut self, token: Token, output: SendBuffer) {
+        self.held.push_cleared(token, output);
+    }
+
+    /// Closes a connection instead of starting its held send.
+    #[cold]
+    pub(super) fn discard(&mut self, token: Token, output: SendBuffer, core: &mut CoreContext<'_>) {
+        let connection = core.clients.at(token.index);
+        connection.lists.leave(List::AwaitingSync);
+        connection.abort();
+        self.end_send(core, token, output);
     }
 
     /// Passes a connection's replies through its layer and sends the result. An empty result means

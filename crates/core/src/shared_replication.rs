@@ -9,9 +9,11 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use crate::commits::StoredIndexes;
 use crate::shared_journal::POISON;
 use ringlane_cluster::identity::NodeKey;
 use ringlane_config::Config;
+use ringlane_engine::Quorums;
 use ringlane_io::Host;
 use ringlane_journal::{JournalLayout, JournalReplay};
 use ringlane_replication::{Limits, Position};
@@ -83,8 +85,12 @@ pub(crate) enum Order {
     Prepare { layout: Box<JournalLayout>, next_version: u64 },
     /// Admit requests.
     Open,
-    /// Send the replies of the turns up to this one.
-    Commit(u64),
+    /// Send the replies of the turns up to this one, which the entry with this index includes.
+    Commit { turn: u64, index: u64 },
+    /// Count replicas by these indexes.
+    Count(StoredIndexes),
+    /// Admit commands by these quorums.
+    Require(Quorums),
     /// Hold new requests back. [`Report::Done`] follows when the others have ended. Clients that are
     /// too slow to finish theirs within the `grace` lose their connections.
     Close { grace: Duration },
@@ -144,6 +150,8 @@ pub struct SharedReplication {
     pub(crate) queued_bytes: AtomicU64,
     /// The cores that have reported changes which are not committed yet.
     pub(crate) uncommitted_cores: AtomicU32,
+    /// The cores whose clients wait for a number of replicas.
+    pub(crate) counting_cores: AtomicU32,
     /// The uptime, in microseconds, until which no other node can serve.
     pub(crate) lease_micros: AtomicU64,
     /// The leader's replica takes no more entries for now.
@@ -188,6 +196,7 @@ impl SharedReplication {
             orders: (0..cores).map(|_| Mailbox::new()).collect(),
             queued_bytes: AtomicU64::new(0),
             uncommitted_cores: AtomicU32::new(0),
+            counting_cores: AtomicU32::new(0),
             lease_micros: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
             holders: AtomicU32::new(0),

@@ -336,7 +336,12 @@ impl Core {
     pub(crate) fn due_in(&self) -> Option<Duration> {
         match &self.replicating {
             None => self.core.due_in(),
-            Some(it) => it.due_in(self.now()).into_iter().chain(self.core.due_in()).min(),
+            Some(it) => {
+                [it.due_in(self.now()), self.core.due_in(), self.core.replica_wait_ends_in()]
+                    .into_iter()
+                    .flatten()
+                    .min()
+            }
         }
     }
 

@@ -1,7 +1,7 @@
 //! Admission: decides whether a command may execute now, on its connection's own core.
 //!
-//! A command is refused on a follower of the replicated log that finds no leader, while the
-//! node loads its data (LOADING), while a script has held its keys
+//! A command is refused on a follower of the replicated log that finds no leader, on a leader that
+//! reaches too few replicas, while the node loads its data (LOADING), while a script has held its keys
 //! for too long (BUSY), while `maxmemory` is below the minimum that a node needs and the command
 //! may add data (OOM), and when its user lacks a permission (NOPERM). With a realistic memory limit
 //! the shard refuses a write instead, when an allocation fails. A node without users and in none of
@@ -23,9 +23,11 @@ use ringlane_types::time::Instant;
 use ringlane_types::users::Denial;
 
 mod acl;
+mod quorums;
 
 pub(crate) use acl::check_admin;
 pub use acl::{Denials, Denied};
+pub use quorums::{Quorums, ReplicaDemand};
 
 const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in memory\r\n";
 const MIXED_CHANNELS: &[u8] = b"-ERR Sentinel's channels need a connection of their own\r\n";
@@ -63,6 +65,7 @@ pub enum Leadership {
 enum Refusal {
     Loading,
     NoLeader,
+    NoQuorum { needed: u8, reached: u8 },
     MixedChannels,
     Busy,
     OutOfMemory,
@@ -75,6 +78,9 @@ impl Refusal {
             Self::Loading => Response::Loading,
             Self::NoLeader => {
                 Response::QuorumNotReached { needed: 1, reached: 0, is_unapplied: true }
+            }
+            Self::NoQuorum { needed, reached } => {
+                Response::QuorumNotReached { needed, reached, is_unapplied: true }
             }
             Self::MixedChannels => Response::Data(EncodedResp(MIXED_CHANNELS)),
             Self::Busy => Response::Data(EncodedResp(BUSY)),
@@ -89,6 +95,10 @@ impl Refusal {
 pub(crate) struct Admission {
     loading: LoadingState,
     leadership: Leadership,
+    /// Set on a node of the replicated log.
+    quorums: Option<Quorums>,
+    /// Those of this turn, one for each batch at most.
+    replica_demands: Vec<ReplicaDemand>,
     is_oom: bool,
     checks_rights: bool,
     /// One bit for each core that a busy script holds.
@@ -113,11 +123,17 @@ impl Admission {
         self.leadership
     }
 
+    /// Whether commands can ask for a number of replicas.
+    pub(crate) fn has_quorums(&self) -> bool {
+        self.quorums.is_some()
+    }
+
     /// Whether any command can be refused.
     pub(crate) fn is_active(&self) -> bool {
         self.checks_rights
             || self.is_follower()
             || self.writes_paused_until.is_some()
+            || self.quorums.is_some_and(|it| it.lacks(it.replication.replicas()))
             || self.is_oom
             || self.busy_cores != 0
             || self.loading != LoadingState::Full
@@ -143,6 +159,12 @@ impl Admission {
         self.busy_cores >> (core % u64::BITS) & 1 == 1
     }
 
+    fn check_quorum(&self, needed: impl FnOnce(Quorums) -> u8) -> Option<Refusal> {
+        let quorums = self.quorums?;
+        let (needed, reached) = (needed(quorums), quorums.reachable);
+        quorums.lacks(needed).then_some(Refusal::NoQuorum { needed, reached })
+    }
+
     /// Checks a single-key request.
     fn check_request(
         &self,
@@ -159,6 +181,11 @@ impl Admission {
         }
         if self.leadership == Leadership::Following {
             return Some(Refusal::NoLeader);
+        }
+        if let Some(refusal) =
+            self.check_quorum(|it| it.needed_by_request(session, request, reply_context.form))
+        {
+            return Some(refusal);
         }
         // Other protocols have no BUSY error, and a multi-key command is never half refused.
         if is_redis && self.is_busy(*owner) && !reply_context.form.command().keys.are_many() {
@@ -186,6 +213,9 @@ impl Admission {
         if self.leadership == Leadership::Following && place_of(step, session) == Place::Leader {
             let is_mixed = session.has_subscribed() && changes_listening(step);
             return Some(if is_mixed { Refusal::MixedChannels } else { Refusal::NoLeader });
+        }
+        if let Some(refusal) = self.check_quorum(|it| it.needed_by_step(session, step)) {
+            return Some(refusal);
         }
         if self.busy_cores != 0 {
             // A transaction's keys are not known yet, so it is refused only if all cores are busy.
@@ -269,6 +299,17 @@ impl Engine {
         self.record_adjustments();
     }
 
+    /// Sets the quorums of the replicated log, by which a leader admits commands.
+    pub fn set_quorums(&mut self, quorums: Quorums) {
+        self.admission.quorums = Some(quorums);
+        self.record_adjustments();
+    }
+
+    /// Takes the demands of the commands so far. The caller must do so before it sends their replies.
+    pub fn take_replica_demands(&mut self) -> impl Iterator<Item = ReplicaDemand> {
+        self.admission.replica_demands.drain(..)
+    }
+
     /// Whether commands on keys and channels are forwarded.
     pub fn is_follower(&self) -> bool {
         self.admission.is_follower()
@@ -340,6 +381,15 @@ impl Engine {
         if session.user.is_some() {
             let is_command = !matches!(beyond, None | Some(Step::Incomplete));
             self.traffic.of_users += batch.len() as u64 + u64::from(is_command);
+        }
+        if let Some(quorums) = self.admission.quorums
+            && self.admission.leadership != Leadership::Following
+            // Redis' clients use WAIT instead.
+            && session.redis_decoder().is_none()
+            && let Some(replicas) = quorums.demand_of(session, batch, beyond.as_ref())
+        {
+            let connection = outbox.requester(0).connection;
+            self.admission.replica_demands.push(ReplicaDemand { connection, replicas });
         }
         let has_backed =
             self.backing.is_some() && batch.iter().any(|it| self.is_backed(&it.request));

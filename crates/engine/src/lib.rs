@@ -82,7 +82,7 @@ mod transaction;
 mod written_keys;
 
 use admission::Admission;
-pub use admission::{Denials, Denied, Leadership, LoadingState};
+pub use admission::{Denials, Denied, Leadership, LoadingState, Quorums, ReplicaDemand};
 pub use big_keys::{BIG_KEYS_PER_TYPE, BigKey, BigKeysReport, BigKeysScan};
 pub use blocked_clients::{BlockedClients, PLACE_BYTES, RENEW_EVERY, Stock};
 pub use channels::MESSAGES_PER_REQUEST;
@@ -543,6 +543,7 @@ impl Engine {
         self.storage.shard.set_backed_database(self.router.databases().stored(Database::FIRST));
         self.has_adjustments = self.router.has_adjustments()
             || self.admission.is_active()
+            || self.admission.has_quorums()
             || self.tunnels.count() > 0
             || self.backing.is_some()
             || self.storage.hooks.monitor.is_some()

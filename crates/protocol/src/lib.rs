@@ -356,6 +356,11 @@ impl ReplyForm {
             _ => usual,
         }
     }
+
+    /// False for the commands of Redis that never change data.
+    pub fn may_write(self) -> bool {
+        !matches!(self, ReplyForm::Resp(form) if !form.command.may_write())
+    }
 }
 
 /// Output of the encoders. Short data is copied; a long value may be sent directly from its item,

@@ -11,6 +11,17 @@ struct Replies {
     confirmed: u64,
 }
 
+/// What a member has acknowledged to its leader.
+#[derive(Clone, Copy, Debug)]
+pub struct Acknowledged {
+    /// The member.
+    pub node: NodeId,
+    /// The index of the last entry that it has stored.
+    pub stored: u64,
+    /// The last round of reads that it has confirmed.
+    pub confirmed: u64,
+}
+
 /// The leader of a term.
 #[derive(Debug)]
 pub(crate) struct Leader {
@@ -66,6 +77,15 @@ impl Leader {
     /// Whether a member has stored the whole log that this term began with.
     pub(crate) fn has_entered(&self, node: NodeId) -> bool {
         self.place_of(node).is_some_and(|place| self.replies[place].stored > 0)
+    }
+
+    pub(crate) fn acknowledged(&self) -> impl Iterator<Item = Acknowledged> {
+        let members = self.term.members.nodes().iter().zip(&self.replies);
+        members.map(|(&node, &Replies { stored, confirmed })| Acknowledged {
+            node,
+            stored,
+            confirmed,
+        })
     }
 
     /// The index up to which W members have stored the log; 0 until they have entered the term.

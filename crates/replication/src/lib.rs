@@ -30,6 +30,7 @@ mod replica;
 mod term;
 
 pub use effects::{Change, Effects, Event, NotStored, PartOutcome, PartQuery};
+pub use leader::Acknowledged;
 pub use message::{Body, CopyScope, Message};
 pub use position::{Position, Progress};
 pub use replica::{Barrier, Limits, Outcome, Replica, Start};

@@ -5,7 +5,7 @@ mod source;
 use crate::election::{Choice, Election};
 use crate::feed::Subscription;
 use crate::intake::Intake;
-use crate::leader::Leader;
+use crate::leader::{Acknowledged, Leader};
 use crate::local_log::LocalLog;
 use crate::{Body, Effects, Event, Message, NodeId, Position, Progress, Term};
 use source::Source;
@@ -41,6 +41,13 @@ pub struct Barrier {
     /// The entry that must be committed, and the round that must be confirmed.
     index: u64,
     round: u64,
+}
+
+impl Barrier {
+    /// The index of an entry that includes all that the requests have read and written.
+    pub fn index(self) -> u64 {
+        self.index
+    }
 }
 
 /// The state of a [`Barrier`].
@@ -134,6 +141,12 @@ impl Replica {
         let Role::Leading(leader) = &self.role else { return false };
         leader.has_entered(node)
             && (node == self.node || self.source.has_sent(node, leader.committed()))
+    }
+
+    /// If this node leads, its own progress and that of each member that is following the log.
+    pub fn acknowledged(&self) -> impl Iterator<Item = Acknowledged> {
+        let members = self.serving().into_iter().flat_map(Leader::acknowledged);
+        members.filter(|it| it.node == self.node || self.source.has_sent(it.node, it.stored))
     }
 
     /// Whether requests may begin to execute on the store. Those that have begun must have their

@@ -107,6 +107,14 @@ impl Operation<'_> {
         }
     }
 
+    /// Whether it changes nothing, apart from handing out the right to refresh a stale item.
+    pub fn is_read(&self) -> bool {
+        match self {
+            Operation::Get(get) => !Operation::Get(get.without_lease()).may_change(),
+            _ => !self.may_change(),
+        }
+    }
+
     /// Whether it may take more memory than it frees.
     pub fn may_grow(&self) -> bool {
         match self {

@@ -9,10 +9,10 @@ use super::receive;
 use crate::commands::{error_of, words};
 use crate::replicas::group::Group;
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 /// Three nodes, of which node 0 leads.
-fn form_with(change: impl FnOnce(&mut Shape)) -> Group {
+pub(super) fn form_with(change: impl FnOnce(&mut Shape)) -> Group {
     let mut shape = Group::shape(3, 2);
     change(&mut shape);
     let mut group = Group::form(1, shape);
@@ -20,13 +20,13 @@ fn form_with(change: impl FnOnce(&mut Shape)) -> Group {
     group
 }
 
-fn form() -> Group {
+pub(super) fn form() -> Group {
     form_with(|_| {})
 }
 
 impl Group {
     /// A connection to `node` that has sent these commands, which are separated by semicolons.
-    fn client(&mut self, node: usize, commands: &str) -> Connection {
+    pub(super) fn client(&mut self, node: usize, commands: &str) -> Connection {
         let mut client = Connection::open(&mut self.simulation, node, 1).unwrap();
         client.send(&self.simulation, &Vec::from_iter(commands.split("; ").map(words)));
         assert_eq!(self.output(&mut client).unwrap().iter().find_map(error_of), None);
@@ -35,13 +35,13 @@ impl Group {
 
     /// The last reply to some commands.
     #[track_caller]
-    fn ask(&mut self, client: &mut Connection, commands: &str) -> RedisReply {
+    pub(super) fn ask(&mut self, client: &mut Connection, commands: &str) -> RedisReply {
         let pipeline = Vec::from_iter(commands.split("; ").map(words));
         client.call(&mut self.simulation, &pipeline).unwrap().pop().unwrap()
     }
 
     /// What arrives shortly; `None` if the connection is closed.
-    fn output(&mut self, client: &mut Connection) -> Option<Vec<RedisReply>> {
+    pub(super) fn output(&mut self, client: &mut Connection) -> Option<Vec<RedisReply>> {
         self.simulation.pass(SECOND / 20);
         client.receive(&self.simulation)
     }

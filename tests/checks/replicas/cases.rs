@@ -321,10 +321,3 @@ fn followers_hold_all_keys_of_a_leader_at_its_item_limit() {
         assert_eq!((group.call("DBSIZE"), group.status(node).store_failures), (Number(1000), 0));
     }
 }
-
-#[test]
-fn wait_reports_the_write_quorum_and_refuses_more() {
-    let mut group = form(three_nodes());
-    assert_eq!(group.call("SET key value; WAIT 1 0"), Number(1));
-    assert!(error_of(&group.call_at(0, &[words("WAIT 2 0")]).unwrap()[0]).is_some());
-}

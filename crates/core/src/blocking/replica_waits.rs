@@ -3,10 +3,13 @@
 //! The client's core asks the owner of each written key for an [ack count](AckCount), the number of
 //! replicas that hold the write, and asks again, at growing intervals, for keys with too few
 //! replicas. The reply is the smallest count minus one, since Redis does not count the master.
+//!
+//! The replicated log needs no keys: the count is that of the replicas which hold all earlier entries.
 
 use std::time::Duration;
 
 use super::UNBLOCKED;
+use crate::commits::{Commits, LogPoint};
 use crate::connection::{Life, List};
 use crate::context::{CoreContext, encoded};
 use crate::core_message::{CensusMessage, CoreMessage, ReplyTo};
@@ -30,7 +33,7 @@ const KEYS_PER_REVIEW: usize = 256;
 
 /// The condition that a `WAIT` blocks on.
 pub(crate) struct ReplicaQuery {
-    /// The keys that the client has written.
+    /// The keys that the client has written; none with the replicated log.
     keys: Vec<KeyBuf>,
     /// The number of replicas that must hold each key.
     wanted: u8,
@@ -41,7 +44,7 @@ pub(crate) struct ReplicaQuery {
 /// This core's clients blocked in `WAIT`, at most one wait per connection.
 #[derive(Default)]
 pub(crate) struct ReplicaWaits {
-    /// A client is due when its keys are to be counted again.
+    /// A client is due when its keys are to be counted again, or without keys at its timeout.
     waiters: WaitQueue<u32, ReplicaWaiter>,
     /// The last wait id issued.
     last: u32,
@@ -51,6 +54,10 @@ impl ReplicaWaits {
     /// The number of blocked clients.
     pub(crate) fn len(&self) -> usize {
         self.waiters.len()
+    }
+
+    pub(crate) fn next_due(&self) -> Option<Instant> {
+        self.waiters.next_due()
     }
 
     /// Blocks a client until `query` is satisfied or times out.
@@ -68,10 +75,19 @@ impl ReplicaWaits {
         while self.waiters.get_mut(self.last).is_some() {
             self.last = self.last.wrapping_add(1);
         }
-        let (id, counted) = (self.last, vec![AckCount::default(); query.keys.len()]);
-        let client =
-            ReplicaWaiter { to, query, counted, asked: 0, since: cx.now, has_counts: false };
+        let (id, counted) = (self.last, vec![AckCount::default(); query.keys.len().max(1)]);
+        let timeout = query.until.filter(|_| query.keys.is_empty());
+        let client = ReplicaWaiter {
+            to,
+            query,
+            counted,
+            asked: 0,
+            since: cx.now,
+            has_counts: false,
+            point: LogPoint::Now,
+        };
         self.waiters.insert(id, client);
+        self.waiters.schedule(id, timeout);
         self.ask_for_ack_counts(cx.engine, id, mesh);
     }
 
@@ -135,11 +151,7 @@ impl ReplicaWaits {
         for (id, client) in self.waiters.iter_mut() {
             // A count of 0 would only mean that the first ack counts take longer than the client's
             // timeout.
-            if !client.has_counts {
-                continue;
-            }
-            let has_left = cx.clients.named(client.to.token).is_none_or(|it| it.life > Life::Open);
-            if has_left || client.query.until.is_some_and(|until| until <= cx.now) {
+            if client.has_counts && client.is_over(cx) {
                 over.push(id);
             }
         }
@@ -150,6 +162,19 @@ impl ReplicaWaits {
         {
             keys += self.ask_for_ack_counts(cx.engine, id, mesh);
         }
+    }
+
+    /// Ends the waits that the replicated log has satisfied, or that are over.
+    pub(crate) fn count_in_log(&mut self, cx: &mut CoreContext<'_>, commits: &mut Commits) {
+        while self.waiters.take_due(cx.now).is_some() {}
+        let mut ended = Vec::new();
+        for (id, client) in self.waiters.iter_mut() {
+            if let Some(replicas) = commits.replicas_with(&mut client.point) {
+                client.counted[0].replicas = replicas;
+                ended.extend((replicas >= client.query.wanted || client.is_over(cx)).then_some(id));
+            }
+        }
+        ended.into_iter().for_each(|id| self.end_replica_wait(cx, id, None));
     }
 
     /// Ends the wait of a connection, if it has one.
@@ -185,9 +210,15 @@ struct ReplicaWaiter {
     since: Instant,
     /// Whether the first ack counts of all keys have arrived.
     has_counts: bool,
+    point: LogPoint,
 }
 
 impl ReplicaWaiter {
+    fn is_over(&self, cx: &mut CoreContext<'_>) -> bool {
+        cx.clients.named(self.to.token).is_none_or(|it| it.life > Life::Open)
+            || self.query.until.is_some_and(|until| until <= cx.now)
+    }
+
     fn replicas(&self) -> u8 {
         self.counted.iter().map(|ack_count| ack_count.replicas).min().expect("a wait has a key")
     }
@@ -201,18 +232,10 @@ pub(crate) fn replica_query(
     others: u8,
     millis: u64,
 ) -> Result<ReplicaQuery, Vec<u8>> {
-    if let Some(cluster) = cx.node.config.cluster.as_ref().filter(|_| cx.node.replication.is_some())
-    {
-        // This reply is itself held until a write quorum has all earlier writes.
-        let known = cluster.replication.write_quorum() - 1;
-        return Err(encoded(|data| match others <= known {
-            true => data.integer(known.into()),
-            false => data.error("ERR WAIT cannot wait for more replicas than the write quorum"),
-        }));
-    }
     let copies = cx.node.config.cluster.as_ref().map_or(1, |it| it.replication.replicas());
+    let has_log = cx.node.replication.is_some();
     let keys = match &mut cx.clients.at(index).session.decoder {
-        Decoder::Resp(decoder) if copies > 1 => decoder.written_keys().distinct(),
+        Decoder::Resp(decoder) if copies > 1 && !has_log => decoder.written_keys().distinct(),
         _ => Some(Vec::new()),
     };
     let mut reply = Vec::new();
@@ -221,7 +244,7 @@ pub(crate) fn replica_query(
             "ERR WAIT knows only of writes whose keys have at most {WRITTEN_BYTES_KEPT} bytes"
         )),
         // As in Redis, if the client has written nothing, every live replica counts.
-        Some(keys) if keys.is_empty() => {
+        Some(keys) if keys.is_empty() && !has_log => {
             let view = cx.node.members().unwrap_or_default();
             let alive = view.ring_nodes.iter().filter(|it| it.health == Health::Alive).count();
             DataWriter(&mut reply).integer(alive.clamp(1, copies.into()) as i64 - 1);

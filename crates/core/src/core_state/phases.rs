@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::CoreState;
+use crate::commits::Commits;
 use crate::connection::Connection;
 use crate::context::CoreContext;
 use crate::core_message::{CensusMessage, WaitMessage};
@@ -127,6 +128,17 @@ impl CoreState {
     pub(crate) fn on_ack_count(&mut self, message: CensusMessage, links: &mut LinkTable) {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         self.replica_waits.on_ack_count(cx, message, links);
+    }
+
+    /// Continues each WAIT on the leader of the replicated log.
+    pub(crate) fn count_replicas(&mut self, commits: &mut Commits) {
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        self.replica_waits.count_in_log(cx, commits);
+    }
+
+    /// The time until such a WAIT times out.
+    pub(crate) fn replica_wait_ends_in(&self) -> Option<Duration> {
+        Some(self.replica_waits.next_due()?.since(self.view.now()))
     }
 
     /// Continues the cluster flushes whose barrier has ended.

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use super::copies::read_on_core;
 use super::cores::Cores;
+use super::demands::Demands;
 use super::forwarder::wake_stranded;
+use crate::commits::Commits;
 use crate::connection::{Connection, List};
 use crate::context::CoreContext;
 use crate::sending::{SendContext, Sending};
@@ -42,9 +44,8 @@ pub(crate) struct LogCore {
     role: Role,
     leader: Option<Leader>,
     orders: Receiver<Order>,
-    /// The number of the current turn, and of the last that is committed.
-    turn: u64,
-    committed: u64,
+    commits: Commits,
+    demands: Demands,
     /// The last turn with changes, until it is committed.
     changed_in: Option<u64>,
     /// A leader's last reported time. On a follower, the latest time that its shard may have reached.
@@ -70,8 +71,8 @@ impl LogCore {
             role: Role::Following,
             leader: None,
             orders: shared.orders[core as usize].take_receiver(),
-            turn: 1,
-            committed: 0,
+            commits: Commits::default(),
+            demands: Demands::default(),
             changed_in: None,
             time: Instant::default(),
             paused_until: Instant::default(),
@@ -86,6 +87,10 @@ impl LogCore {
     /// The node to which this core forwards.
     pub(crate) fn leader(&self) -> Option<Leader> {
         self.leader
+    }
+
+    pub(crate) fn commits(&mut self) -> &mut Commits {
+        &mut self.commits
     }
 
     /// Returns the time until which clients have to pause, if the log is full.
@@ -136,7 +141,9 @@ impl LogCore {
                     cx.engine.tunnels().give_up_on(node);
                     wake_stranded(cx);
                 }
-                Order::Commit(turn) => self.commit(turn, cores.shared),
+                Order::Commit { turn, index } => self.commit(turn, index, cores.shared),
+                Order::Count(stored) => self.commits.on_stored(stored),
+                Order::Require(quorums) => cx.engine.set_quorums(quorums),
                 Order::Close { grace } => {
                     cx.engine.set_leadership(Leadership::Finishing);
                     (self.role, self.grace_ends_at) =
@@ -149,8 +156,8 @@ impl LogCore {
                 Order::Abort => self.abort(cx, sending),
                 Order::Follow { are_confirmed } => {
                     self.follow(are_confirmed, cx, sending);
-                    self.commit(self.turn, cores.shared);
-                    self.turn += 1;
+                    let turn = self.commits.end_turn();
+                    self.commit(turn, u64::MAX, cores.shared);
                 }
                 Order::Apply { records, is_copying } => {
                     assert_eq!(self.role, Role::Following, "a leader applies no records");
@@ -196,7 +203,7 @@ impl LogCore {
     }
 
     fn abort(&self, cx: &mut CoreContext<'_>, sending: &mut Sending) {
-        sending.give_up(self.committed, cx);
+        sending.give_up(self.commits.committed(), cx);
         cx.clients.abort_where(|_| true);
     }
 
@@ -214,8 +221,8 @@ impl LogCore {
         }
     }
 
-    fn commit(&mut self, turn: u64, shared: &SharedReplication) {
-        self.committed = self.committed.max(turn);
+    fn commit(&mut self, turn: u64, index: u64, shared: &SharedReplication) {
+        self.commits.on_commit(turn, index);
         if self.changed_in.take_if(|changed| *changed <= turn).is_some() {
             shared.uncommitted_cores.fetch_sub(1, SeqCst);
         }
@@ -232,7 +239,7 @@ impl LogCore {
             shared.queued_bytes.fetch_add(records.len() as u64, SeqCst);
             let (next_version, opened) = (turn.next_version, turn.opened);
             shared.reports.send((self.core, Report::Changes { records, next_version, opened }));
-            if self.changed_in.replace(self.turn).is_none() {
+            if self.changed_in.replace(self.commits.turn()).is_none() {
                 shared.uncommitted_cores.fetch_add(1, SeqCst);
             }
         });
@@ -240,22 +247,30 @@ impl LogCore {
 
     /// Sends the committed replies. Those of this turn wait, unless the lease covers them.
     pub(crate) fn release(
-        &self,
+        &mut self,
         sending: &mut Sending,
         cx: &mut SendContext<'_>,
         shared: &SharedReplication,
         io: &mut IoQueue,
     ) {
+        self.demands.collect(&mut cx.core);
         let may_send = self.role == Role::Following
-            || self.role == Role::Leading && shared.confirms_reads(|| cx.core.node.clock.uptime());
-        sending.release(self.committed, (!may_send).then_some(self.turn), cx, io);
+            || self.role == Role::Leading
+                && self.demands.is_empty()
+                && shared.confirms_reads(|| cx.core.node.clock.uptime());
+        sending.release(
+            self.commits.committed(),
+            (!may_send).then_some(self.commits.turn()),
+            cx,
+            io,
+        );
     }
 
     /// Asks for the commit of this turn, after its sends. True if the core needs another turn at once.
     pub(crate) fn end_turn(
         &mut self,
         cx: &mut CoreContext<'_>,
-        sending: &Sending,
+        sending: &mut Sending,
         cores: &mut Cores<'_>,
     ) -> bool {
         self.hand_over(cx, cores.shared);
@@ -265,14 +280,15 @@ impl LogCore {
             cores.shared.reports.send((self.core, Report::Time(time)));
         }
         self.read_parts(cx.engine, time, cores);
-        if self.changed_in.max(sending.last_awaited()) == Some(self.turn) {
-            cores.report(self.core, Report::EndOfTurn(self.turn));
-            self.turn += 1;
+        self.demands.review(&mut self.commits, sending, cx);
+        let counted = self.commits.report_counting(&cores.shared.counting_cores);
+        if self.changed_in.max(sending.last_awaited()).max(counted) == Some(self.commits.turn()) {
+            cores.report(self.core, Report::EndOfTurn(self.commits.end_turn()));
         }
         if matches!(self.role, Role::Closing | Role::Sealing) {
             self.end_step_if_quiet(cx, cores);
         }
-        sending.awaited().is_some_and(|turn| turn <= self.committed)
+        sending.awaited().is_some_and(|turn| turn <= self.commits.committed())
             || cx.now < self.paused_until && !cores.shared.pauses_clients()
             || !cx.engine.shard().admits_transactions() && cores.shared.holders.load(SeqCst) == 0
     }
@@ -281,14 +297,13 @@ impl LogCore {
         if cx.engine.has_transactions() || cx.engine.has_pipelined_writes() {
             return;
         } else if self.role == Role::Closing {
+            let is_busy = |it: &Connection| it.is_amid_command() || self.demands.contains(it.token);
             let table = cx.clients.table();
             let mut connections = (0..table.slots()).filter_map(|index| table.get(index));
-            if cx.node.clock.uptime() < self.grace_ends_at
-                && connections.any(Connection::is_amid_command)
-            {
+            if cx.node.clock.uptime() < self.grace_ends_at && connections.any(is_busy) {
                 return;
             }
-            cx.clients.abort_where(|connection| connection.is_amid_command());
+            cx.clients.abort_where(|connection| is_busy(connection));
             cx.engine.set_leadership(Leadership::Following);
             // From now on, their wait for a leader is limited.
             cx.clients.wake_held_back();

@@ -25,6 +25,7 @@ use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::link::{LinkEvent, Peer, PeerBuffer};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::succession::{OwnState, Succession};
+use ringlane_engine::Quorums;
 use ringlane_replication::{Event, Message, NodeId, Progress, Replica, Start};
 use ringlane_types::time::Instant;
 
@@ -49,6 +50,7 @@ pub(crate) struct Replicator {
     goal: Goal,
     /// Where the cores forward to.
     leader: Option<Leader>,
+    quorums: Option<Quorums>,
     lease: GrantedLease,
     around: Surroundings,
     inboxes: BTreeMap<NodeId, Inbox>,
@@ -80,6 +82,7 @@ impl Replicator {
             service: Service::default(),
             goal: Goal::Serve,
             leader: None,
+            quorums: None,
             lease: GrantedLease::new(shared.limits.lease, node.clock.uptime()),
             around: Surroundings::new(Store::new(node, shared, hash_seed)),
             inboxes: BTreeMap::new(),
@@ -394,6 +397,12 @@ impl Replicator {
             if let Some(former) = former.filter(|it| self.succession.seems_hung(it.node.into())) {
                 cores.order_all(&Order::GiveUpOn(former.node));
             }
+        }
+        if let Some((replication, reachable)) = self.succession.quorums()
+            && let quorums = (Quorums { replication, reachable })
+            && self.quorums.replace(quorums) != Some(quorums)
+        {
+            cores.order_all(&Order::Require(quorums));
         }
 
         let is_current = !self.is_outdated && !self.has_new_roster;

@@ -14,6 +14,7 @@ use std::time::Duration;
 use super::batch::{Batch, KEPT_BYTES, Turn};
 use super::cores::Cores;
 use super::surroundings::Surroundings;
+use crate::commits::StoredIndexes;
 use crate::node::SharedNode;
 use crate::shared_replication::{Order, Report};
 use ringlane_replication::{Barrier, Outcome, Replica};
@@ -63,6 +64,8 @@ pub(super) struct Service {
     entry: Vec<u8>,
     logged_bytes: u64,
     waiting: VecDeque<Waiting>,
+    /// What was last reported to the cores.
+    stored: StoredIndexes,
     is_holding: bool,
     closed_at: Duration,
     /// The clients have lost their connections, and with them the outcome of their requests.
@@ -170,6 +173,7 @@ impl Service {
 
     /// Releases the committed replies, and goes on to the next phase if that is due. True if it was.
     pub(super) fn advance(&mut self, goal: Goal, cx: &mut ServiceContext<'_, '_>) -> bool {
+        self.report_stored(cx);
         let has_failed = !self.commit(cx) || self.has_diverged;
         if matches!(self.phase, Phase::Closing | Phase::Sealing | Phase::Confirming)
             && (has_failed || goal == Goal::StepDown || cx.uptime - self.closed_at > cx.timeout)
@@ -211,11 +215,24 @@ impl Service {
         true
     }
 
+    /// Reports to the cores how far each member is, while any of them counts replicas.
+    fn report_stored(&mut self, cx: &mut ServiceContext<'_, '_>) {
+        if cx.cores.shared.counting_cores.load(SeqCst) > 0 {
+            let mut members = cx.replica.acknowledged();
+            let stored = std::array::from_fn(|_| members.next().map_or(0, |it| it.stored));
+            if std::mem::replace(&mut self.stored, stored) != stored {
+                cx.cores.order_all(&Order::Count(stored));
+            }
+        }
+    }
+
     /// Releases the committed turns. False if the next one will not be committed, or not in time.
     fn commit(&mut self, cx: &mut ServiceContext<'_, '_>) -> bool {
         while let Some(&Waiting { turn, barrier, since }) = self.waiting.front() {
             match cx.replica.outcome(barrier) {
-                Outcome::Confirmed => cx.cores.order(turn.core, Order::Commit(turn.number)),
+                Outcome::Confirmed => cx
+                    .cores
+                    .order(turn.core, Order::Commit { turn: turn.number, index: barrier.index() }),
                 Outcome::Pending => return cx.uptime - since <= cx.timeout,
                 Outcome::Unknown => return false,
             }

@@ -102,15 +102,8 @@ impl Core {
         if self.journal.is_some() {
             self.append_to_journal();
             self.hold_or_release();
-        } else if let Some(it) = &mut self.replicating {
-            it.log.hand_over(&mut self.core.context(), &it.shared);
-            it.forwarder.review(&mut self.core.context(), &mut it.links);
-            it.log.release(
-                &mut self.sending,
-                &mut self.core.send_context(),
-                &it.shared,
-                &mut self.io,
-            );
+        } else if self.replicating.is_some() {
+            self.release_committed();
         }
     }
 

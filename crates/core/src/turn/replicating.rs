@@ -117,13 +117,24 @@ impl Core {
         more
     }
 
+    /// Reports this turn's changes, and holds or releases sends accordingly.
+    #[inline(never)]
+    pub(super) fn release_committed(&mut self) {
+        let Some(replicating) = &mut self.replicating else { return };
+        let Replicating { shared, log, forwarder, links, .. } = &mut **replicating;
+        log.hand_over(&mut self.core.context(), shared);
+        self.core.count_replicas(log.commits());
+        forwarder.review(&mut self.core.context(), links);
+        log.release(&mut self.sending, &mut self.core.send_context(), shared, &mut self.io);
+    }
+
     /// Asks for the commit of this turn, and sends to the other nodes. True if work is left.
     #[inline(never)]
     pub(super) fn end_replicating(&mut self) -> bool {
         let Some(replicating) = &mut self.replicating else { return false };
         let Replicating { shared, log, forwarder, links, replicator } = &mut **replicating;
         let cores = &mut Cores { shared, mesh: &mut self.mesh };
-        let mut more = log.end_turn(&mut self.core.context(), &self.sending, cores);
+        let mut more = log.end_turn(&mut self.core.context(), &mut self.sending, cores);
         forwarder.flush(&mut self.core.context(), &mut self.sending, links, &mut self.io);
         more |= replicator.as_mut().is_some_and(|it| it.flush(links));
         let (core, node) = (self.number as u16, self.core.view().node());

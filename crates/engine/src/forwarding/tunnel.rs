@@ -12,6 +12,7 @@ use ringlane_cluster::link::Peer;
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::{RespCommand, RespForm};
 use ringlane_protocol::{Context, Output, ReplyContext, ReplyForm};
+use ringlane_types::request::Consistency;
 use ringlane_types::time::Instant;
 use ringlane_types::users::{Rights, User};
 use ringlane_types::wire::{CodecError, Reader, Writer};
@@ -132,6 +133,7 @@ impl Tunnel {
             state.put_long(user.rights().to_string().as_bytes());
             self.user = Some(user.clone());
         }
+        state.put_u8(session.pipeline.consistency as u8);
         session.decoder.write_state(state);
         let mut pieces = state.chunks(PIECE_BYTES);
         let last = pieces.next_back().expect("a state is not empty");
@@ -239,6 +241,8 @@ impl Session {
             let rights = str::from_utf8(reader.long()?).ok().and_then(Rights::of_rules);
             self.user = Some(User::new(name, Arc::new(rights.ok_or(CodecError::Unknown)?)));
         }
+        self.pipeline.consistency =
+            Consistency::from_code(reader.u8()?).ok_or(CodecError::Unknown)?;
         self.decoder.resume(reader.rest(), self.user.as_ref(), context)
     }
 }

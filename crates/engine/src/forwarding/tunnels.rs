@@ -83,7 +83,12 @@ impl Tunnels {
         std::mem::replace(&mut self.route, route) != route
     }
 
-    /// Sets how long a command waits for a leader.
+    /// How long a command waits for other nodes.
+    pub fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// Sets that time.
     pub fn set_timeout(&mut self, timeout: Duration) {
         self.timeout = timeout;
     }

@@ -142,6 +142,14 @@ impl RespCommand {
             || writes && !self.has(ALLOW_OOM) && spec.function.is_none_or(KeyCommand::may_grow)
     }
 
+    /// Whether the command may change any data.
+    pub fn may_write(self) -> bool {
+        let spec = &self.spec().command;
+        spec.access_max > Access::Read
+            || spec.categories.contain(Categories::WRITE)
+            || self == Self::XGroup
+    }
+
     /// Whether the command's reply may be a list of pairs.
     pub(crate) fn lists_pairs(self) -> bool {
         if self.has(SCORED) {

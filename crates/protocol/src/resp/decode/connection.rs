@@ -10,7 +10,6 @@ use crate::resp::{
 };
 use crate::{ImmediateReply, Step};
 use ringlane_types::call::{self, Arguments};
-use ringlane_types::command::{Access, Categories};
 use ringlane_types::users::{Credentials, DEFAULT_USER};
 
 impl<'b> Invocation<'b, '_> {
@@ -284,12 +283,7 @@ impl RespDecoder {
         match name.and_then(|name| RespCommand::named(name.trim_ascii_end())) {
             Some(RespCommand::Exec | RespCommand::Publish | RespCommand::SPublish) => true,
             Some(_) if self.collected_count().is_some() => false,
-            Some(command) => {
-                let spec = &command.spec().command;
-                spec.access_max > Access::Read
-                    || spec.categories.contain(Categories::WRITE)
-                    || command == RespCommand::XGroup
-            }
+            Some(command) => command.may_write(),
             None => false,
         }
     }

@@ -36,6 +36,8 @@ pub struct Collected {
     refusal: Option<&'static str>,
     /// Whether any queued command [may grow](RespCommand::may_grow).
     may_grow: bool,
+    /// Whether any [may write](RespCommand::may_write).
+    may_write: bool,
     /// The most recently queued command.
     last: Option<RespCommand>,
     /// The connection's mode before MULTI.
@@ -102,6 +104,11 @@ impl RespDecoder {
     /// Whether any command since MULTI [may grow](RespCommand::may_grow).
     pub fn collected_may_grow(&self) -> bool {
         self.transaction.as_ref().is_some_and(|collected| collected.may_grow)
+    }
+
+    /// Whether any command since MULTI [may write](RespCommand::may_write).
+    pub fn collected_may_write(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|collected| collected.may_write)
     }
 
     /// The command that was queued for EXEC, if `reply`, from the latest step, is `QUEUED`.
@@ -219,7 +226,7 @@ impl RespDecoder {
             (_, Watches::Here) => None,
             (Some(mut collected), Watches::Remote) => {
                 collected.commands.clear();
-                (collected.count, collected.may_grow) = (0, false);
+                (collected.count, collected.may_grow, collected.may_write) = (0, false, false);
                 Some(collected)
             }
             // This node has refused the WATCH, and the client has had the error.
@@ -308,6 +315,7 @@ impl RespDecoder {
             collected.count += 1;
         }
         collected.may_grow |= command.may_grow();
+        collected.may_write |= command.may_write();
         collected.last = Some(command);
         // The command is counted when it executes.
         self.command = None;
