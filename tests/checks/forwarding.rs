@@ -18,6 +18,7 @@ use requests::{Protocol, Request};
 mod cases;
 mod quorums;
 mod requests;
+mod retries;
 
 struct Forwarding;
 

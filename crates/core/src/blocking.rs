@@ -270,6 +270,21 @@ impl BlockedPops {
         response: Option<&Response<'_>>,
         mesh: &mut Mesh,
     ) {
+        record_keys_of_wait(cx.engine, cx.clients, self.waiters.at(id), response.is_some());
+        let (to, now) = (self.remove(cx, id, mesh), cx.now);
+        match response {
+            Some(Response::Data(data)) => cx.reply_data(to, data.0),
+            Some(other) => cx.finish(to, &|context, mut out| encode(context, other, now, &mut out)),
+            None => cx.finish(to, &|reply_context, mut out| {
+                if let ReplyForm::Resp(form) = reply_context.form {
+                    encode_no_list(form, &mut out);
+                }
+            }),
+        }
+    }
+
+    /// Removes a client from all queues.
+    fn remove(&mut self, cx: &mut CoreContext<'_>, id: u64, mesh: &mut Mesh) -> ReplyTo {
         let client = self.waiters.remove(id).expect("the client is waiting");
         cx.clients.memory().record_peak(self.bytes);
         self.bytes -= client.bytes;
@@ -279,22 +294,33 @@ impl BlockedPops {
             connection.lists.leave(List::Blocked);
             connection.set_collected(0);
         }
-        record_keys_of_wait(cx.engine, cx.clients, &client, response.is_some());
         if client.is_listed {
             for key in client.keys {
                 let note = |key| WaitNote::Forget(client.waiter, key);
                 self.notify_key_owner(cx.engine, key, note, mesh);
             }
         }
-        let (to, now) = (client.to, cx.now);
-        match response {
-            Some(Response::Data(data)) => cx.reply_data(to, data.0),
-            Some(other) => cx.finish(to, &|context, mut out| encode(context, other, now, &mut out)),
-            None => cx.finish(to, &|reply_context, mut out| {
-                if let ReplyForm::Resp(form) = reply_context.form {
-                    encode_no_list(form, &mut out);
+        client.to
+    }
+
+    /// [Restarts](CoreContext::restart_wait) each wait that has no attempt under way.
+    pub(crate) fn restart_waits(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) {
+        let resting = self.waiters.iter_mut().filter(|(_, client)| client.asked.is_none());
+        for id in Vec::from_iter(resting.map(|(id, _)| id)) {
+            let client = self.waiters.at(id);
+            if client.is_unblocked.is_some() || client.has_left(cx.clients) {
+                self.end_wait(cx, id, None, mesh);
+                continue;
+            }
+            let (until, mut arguments) = (client.until, Vec::new());
+            match &client.taking {
+                Taking::Function(_) => {
+                    client.keys.iter().for_each(|key| Arguments::push(&mut arguments, &key.bytes))
                 }
-            }),
+                Taking::Program(.., of_program) => arguments.clone_from(of_program),
+            }
+            let to = self.remove(cx, id, mesh);
+            cx.restart_wait(to, Arguments(&arguments), until);
         }
     }
 
@@ -409,7 +435,7 @@ impl BlockedClient {
     /// Whether the client is gone. A half-closed client still gets an element that is there at
     /// once.
     fn has_left(&self, clients: &mut Clients) -> bool {
-        let ended = if self.is_listed { Life::HalfClosed } else { Life::Aborted };
+        let ended = if self.is_listed { Life::HalfClosing } else { Life::Aborted };
         clients.named(self.to.token).is_none_or(|it| it.life >= ended || it.life == Life::Gone)
     }
 

@@ -353,7 +353,7 @@ impl Connection {
         let is_sent = || !self.out.is_sending() && !self.has_output() && !self.owes_replies();
         self.receive != Receive::IntoItem
             && match self.life {
-                Life::Open => false,
+                Life::Open | Life::HalfClosing => false,
                 Life::HalfClosed | Life::Gone => {
                     let waits = self.lists.contains(List::AwaitingStep);
                     self.input != Input::HeldBack && !waits && is_sent()

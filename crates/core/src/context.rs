@@ -7,8 +7,9 @@ use crate::node::SharedNode;
 use crate::node_view::NodeView;
 use ringlane_engine::Engine;
 use ringlane_protocol::command_stats::Failure;
-use ringlane_protocol::resp::encode_data;
+use ringlane_protocol::resp::{encode_data, with_timeout};
 use ringlane_protocol::{AdminReply, Output, ReplyContext, ReplyForm, encode_admin};
+use ringlane_types::call::Arguments;
 use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
@@ -38,6 +39,18 @@ impl<'c> CoreContext<'c> {
         write: &dyn Fn(&ReplyContext<'_>, &mut dyn Output),
     ) {
         self.clients.finish(to, self.now, write);
+    }
+
+    /// Ends a wait without a reply, and returns its command to the connection's input, with the rest of
+    /// its timeout.
+    pub(crate) fn restart_wait(
+        &mut self,
+        to: ReplyTo,
+        arguments: Arguments<'_>,
+        until: Option<Instant>,
+    ) {
+        let millis = until.map_or(0, |until| until.millis_after(self.now).max(1) as u64);
+        self.clients.restart(to, self.now, |form| with_timeout(form, arguments, millis));
     }
 
     /// Completes a node command with a fixed reply.

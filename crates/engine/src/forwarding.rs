@@ -6,12 +6,13 @@
 //! execute here.
 //!
 //! A remote client is forwarded like any other once its node has stopped leading. So a handover refuses
-//! no command, and no command is ever sent twice.
+//! no command. One that may block goes back to the client's node instead, since it could outlast the former
+//! leader. Only reads are ever executed twice.
 
-use ringlane_protocol::resp::{RespQuery, TransactionCommand};
+use ringlane_protocol::resp::TransactionCommand;
 use ringlane_protocol::{AdminCommand, Context, Decoder, Step};
 
-use crate::placement::{Place, changes_listening, ends_tunnel, place_of};
+use crate::placement::{Place, changes_listening, ends_tunnel, is_repeatable, may_block, place_of};
 use crate::{Batch, BoundedOutput, Engine, InputState, Leadership, Outbox, Session, Stop, quantum};
 use tunnel::Tunnel;
 pub(crate) use tunnel::TunnelUse;
@@ -23,7 +24,7 @@ mod tunnels;
 
 pub use message::{PIECE_BYTES, TUNNEL, ToLeader, ToOrigin, TunnelId, TunnelMessage, WINDOW_BYTES};
 pub use tunnel::InputEnd;
-pub use tunnels::{ClientFacts, Route, Tunnels, Verdict};
+pub use tunnels::{ClientFacts, ReturnedCommand, Route, Tunnels, Verdict};
 
 /// How [`Engine::feed`] goes on.
 pub(crate) enum Next {
@@ -81,6 +82,7 @@ impl Engine {
         let connection = outbox.requester(0).connection;
         match self.tunnels.end_if_outdated(connection, session, context.now, out) {
             Verdict::Keep => {}
+            Verdict::Retry => return Next::Stop(Stop::HeldBack),
             Verdict::Close | Verdict::Abort => return Next::Stop(Stop::Close),
         }
         let tunnel = self.tunnels.tunnel(connection).map(|(tunnel, _)| &*tunnel);
@@ -112,6 +114,12 @@ impl Engine {
         let place = place_of(&step, session);
         if place != Place::Either {
             session.decoder.restart_command();
+            if self.tunnels.is_remote(connection)
+                && may_block(&step)
+                && self.admission.leadership() == Leadership::Following
+            {
+                return self.return_command(connection, input, at, context);
+            }
             return self.choose_node(connection, session, &step, place, context);
         }
         let mut step = Some(step);
@@ -126,6 +134,26 @@ impl Engine {
                 Next::Again
             }
             None => unreachable!("admission replaces a step"),
+        }
+    }
+
+    /// Returns a blocking command, which ends a remote client's input, once the new leader is known.
+    fn return_command(
+        &mut self,
+        connection: u32,
+        input: &[u8],
+        at: &mut usize,
+        context: &Context<'_>,
+    ) -> Next {
+        if input.len() - *at > WINDOW_BYTES {
+            Next::Stop(Stop::Close)
+        } else if self.tunnels.return_command(connection, &input[*at..]) {
+            *at = input.len();
+            Next::OneStep
+        } else if self.tunnels.has_waited(connection, context.now) {
+            Next::OneStep
+        } else {
+            Next::Stop(Stop::HeldBack)
         }
     }
 
@@ -172,7 +200,8 @@ impl Engine {
         at: &mut usize,
         context: &Context<'b>,
     ) -> Next {
-        let is_current = self.tunnels.leads_to_leader(connection);
+        let (is_current, is_remote) =
+            (self.tunnels.leads_to_leader(connection), self.tunnels.is_remote(connection));
         let (tunnel, queue) = self.tunnels.tunnel(connection).expect("it is executing");
         let takes_commands = is_current && tunnel.has_user_of(session);
         let (begun, window) =
@@ -200,9 +229,14 @@ impl Engine {
                 break Next::Stop(Stop::HeldBack);
             }
             let step = session.decoder.next_restartable(rest, context);
+            // Within a command, a fixed reply is a part of it.
+            let is_part = !is_first && matches!(step, Step::Reply { .. });
+            if !(is_part || is_repeatable(&step, session)) || session.decoder.has_ended() {
+                tunnel.forbid_retry();
+            }
             if matches!(step, Step::Incomplete) {
                 break Next::Stop(Stop::NeedInput);
-            } else if is_first && !may_forward(&step, session) {
+            } else if is_first && (!may_forward(&step, session) || is_remote && may_block(&step)) {
                 session.decoder.restart_command();
                 break Next::Stop(Stop::HeldBack);
             }
@@ -242,14 +276,10 @@ fn record_forwarded(
             _ => {}
         }
     }
-    if let Step::Admin {
-        command: AdminCommand::Resp(RespQuery::Pop(_) | RespQuery::Await(_)),
-        ..
-    } = step
-    {
+    if may_block(step) {
         session.tunnel = TunnelUse::Blocking;
     }
-    tunnel.needs_outcome |= changes_listening(step);
+    tunnel.needs_outcome |= changes_listening(step) || may_block(step);
     tunnel.command.is_last = matches!(step, Step::Close);
     tunnel.command.has_steps = !session.decoder.is_between_commands();
     tunnel.command.bytes_owed = match *step {

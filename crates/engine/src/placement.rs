@@ -1,7 +1,9 @@
 //! Decides which node executes a command that a follower has received.
 
-use ringlane_protocol::resp::{ChannelCommand, ClusterQuery, RespCommand, RespQuery};
-use ringlane_protocol::{AdminCommand, Step};
+use ringlane_protocol::resp::{
+    ChannelCommand, ClusterQuery, RespCommand, RespQuery, TransactionCommand,
+};
+use ringlane_protocol::{AdminCommand, Decoder, Step};
 
 use crate::Session;
 
@@ -60,6 +62,39 @@ pub(crate) fn place_of(step: &Step<'_>, session: &Session) -> Place {
 /// Whether the step changes the messages or invalidations that the client gets.
 pub(crate) fn changes_listening(step: &Step<'_>) -> bool {
     matches!(step, Step::Channel { command, .. } if !matches!(command, ChannelCommand::Publish { .. }))
+}
+
+/// Whether the command may wait for other clients or for replicas, without any effect so far.
+pub(crate) fn may_block(step: &Step<'_>) -> bool {
+    use RespQuery::{Await, AwaitReplicas, Pop};
+    matches!(
+        step,
+        Step::Admin { command: AdminCommand::Resp(Pop(_) | Await(_) | AwaitReplicas { .. }), .. }
+    )
+}
+
+/// Whether the step changes neither data nor the session, so that it can be taken again.
+pub(crate) fn is_repeatable(step: &Step<'_>, session: &Session) -> bool {
+    use RespQuery::{ItemCount, Keys, RandomKey, Scan};
+    use TransactionCommand::{MultiKey, Program};
+    match step {
+        Step::Request { request, reply_context, .. } => {
+            request.operation.is_read() && reply_context.form.has_reply()
+        }
+        Step::Transaction { command: MultiKey(..) | Program(_), reply_context, .. } => {
+            !reply_context.form.may_write() && reply_context.form.has_reply()
+        }
+        Step::Admin {
+            command: AdminCommand::Resp(ItemCount(_) | Keys(..) | RandomKey(_) | Scan(..)),
+            reply_context,
+            ..
+        } => reply_context.form.has_reply(),
+        // Such as `mn` and NOOP, which end a batch of quiet reads.
+        Step::Reply { .. } => {
+            matches!(session.decoder, Decoder::Text(_) | Decoder::MemcachedBinary(_))
+        }
+        _ => false,
+    }
 }
 
 /// Whether the client starts over after the step, and so needs no remote client.

@@ -233,7 +233,9 @@ fn a_hung_leader_is_replaced_within_two_seconds_and_an_idle_one_is_not() {
 
         let paused = group.simulation.net.now();
         group.simulation.inject(Fault::Pause, leader, 20 * SECOND);
-        assert!(group.call_at(follower, &[words("GET count")]).is_err(), "its connection closes");
+        let mut writer = begin(&mut group, follower, "SET other 1");
+        assert_eq!(group.call_at(follower, &[words("GET count")]).unwrap(), [Nothing]);
+        assert_eq!(writer.receive(&group.simulation), None, "its connection closes");
         group.simulation.wait_for("another node leads", |it| it.leaders().len() == 2).unwrap();
         assert_eq!(group.call_at(follower, &[words("INCR count")]).unwrap(), [Number(1)]);
         let gap = group.simulation.net.now() - paused;

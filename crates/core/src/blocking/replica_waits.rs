@@ -22,6 +22,7 @@ use ringlane_engine::{AckCountRequester, Engine};
 use ringlane_io::Token;
 use ringlane_protocol::Decoder;
 use ringlane_protocol::resp::WRITTEN_BYTES_KEPT;
+use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Instant;
@@ -190,11 +191,25 @@ impl ReplicaWaits {
         true
     }
 
-    fn end_replica_wait(&mut self, cx: &mut CoreContext<'_>, id: u32, error: Option<&[u8]>) {
+    /// [Restarts](CoreContext::restart_wait) all waits.
+    pub(crate) fn restart_waits(&mut self, cx: &mut CoreContext<'_>) {
+        for id in Vec::from_iter(self.waiters.iter_mut().map(|(id, _)| id)) {
+            let (ReplicaWaiter { to, query, .. }, mut others) = (self.remove(cx, id), Vec::new());
+            Arguments::push(&mut others, (query.wanted - 1).to_string().as_bytes());
+            cx.restart_wait(to, Arguments(&others), query.until);
+        }
+    }
+
+    fn remove(&mut self, cx: &mut CoreContext<'_>, id: u32) -> ReplicaWaiter {
         let client = self.waiters.remove(id).expect("the client is waiting");
         if let Some(connection) = cx.clients.named(client.to.token) {
             connection.lists.leave(List::Blocked);
         }
+        client
+    }
+
+    fn end_replica_wait(&mut self, cx: &mut CoreContext<'_>, id: u32, error: Option<&[u8]>) {
+        let client = self.remove(cx, id);
         let count = encoded(|data| data.integer(client.replicas().saturating_sub(1).into()));
         cx.reply_data(client.to, error.unwrap_or(&count));
     }

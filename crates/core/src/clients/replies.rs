@@ -1,6 +1,8 @@
 //! Completes pipelined requests whose results arrive later, such as those from another core or
 //! node: writes each reply into the place that its connection has reserved for it.
 
+use std::cell::Cell;
+
 use super::Clients;
 use crate::connection::Connection;
 use crate::connection::memory::UNCOUNTED_BYTES;
@@ -8,7 +10,7 @@ use crate::core_message::ReplyTo;
 use ringlane_engine::Monitor;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::pipeline::{Completion, ReplyPart};
-use ringlane_protocol::{Output, ReplyContext};
+use ringlane_protocol::{Output, ReplyContext, ReplyForm};
 use ringlane_types::data::EncodedResp;
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
@@ -88,9 +90,32 @@ impl Clients {
                 write(reply_context, out);
             }
         };
+        self.end_command(to, now, &write);
+    }
+
+    /// Ends a node command without a reply, and puts what `encode` makes of it before the later input.
+    pub(crate) fn restart(
+        &mut self,
+        to: ReplyTo,
+        now: Instant,
+        encode: impl FnOnce(ReplyForm) -> Vec<u8>,
+    ) {
+        let form = Cell::new(None);
+        self.end_command(to, now, &|reply_context, _| form.set(Some(reply_context.form)));
+        if let Some(connection) = self.table.named(to.token) {
+            connection.pending.prepend(&encode(form.get().expect("the command was the oldest")));
+        }
+    }
+
+    fn end_command(
+        &mut self,
+        to: ReplyTo,
+        now: Instant,
+        write: &dyn Fn(&ReplyContext<'_>, &mut dyn Output),
+    ) {
         let Some(connection) = self.table.named(to.token) else { return };
         let Connection { session, out, .. } = connection;
-        session.pipeline.complete(to.sequence, Completion::Custom(&write), now, out);
+        session.pipeline.complete(to.sequence, Completion::Custom(write), now, out);
         if connection.input.end_command() {
             // Its later input is processed in this turn, like that of other stalled connections.
             self.ready.wake(connection);

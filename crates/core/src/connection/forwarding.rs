@@ -9,6 +9,7 @@ impl Connection {
         let has_more = self.input != Input::Flowing || self.lists.contains(List::AwaitingStep);
         match self.life {
             Life::Open => InputEnd::Open,
+            Life::HalfClosing => InputEnd::HalfClosed,
             Life::HalfClosed | Life::Gone if has_more => InputEnd::HalfClosed,
             _ => InputEnd::Ended,
         }
@@ -21,14 +22,11 @@ impl Connection {
         !is_full && !self.lists.has_place_in_queue()
     }
 
-    /// Whether a command has begun on this node, and will end without another client's help. Its
-    /// value may still be arriving, or its reply may wait for the client to read.
+    /// Whether a command has begun on this node. Its value may still be arriving, or its reply may
+    /// wait for the client to read.
     pub(crate) fn is_amid_command(&self) -> bool {
         let has_ended = self.is_aborted() || self.life == Life::Draining && !self.owes_replies();
-        !has_ended
-            && !self.session.is_between_commands()
-            && !self.session.has_tunnel()
-            && !self.lists.contains(List::Blocked)
+        !has_ended && !self.session.is_between_commands() && !self.session.has_tunnel()
     }
 
     /// Whether all input has been executed, and the next send has all remaining replies.

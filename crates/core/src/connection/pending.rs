@@ -52,6 +52,12 @@ impl Pending {
         }
     }
 
+    /// Puts bytes before those that have been received.
+    pub(crate) fn prepend(&mut self, bytes: &[u8]) {
+        let Input { bytes: all, used } = &mut **self.0.get_or_insert_default();
+        all.splice(..std::mem::take(used), bytes.iter().copied());
+    }
+
     /// Consumes the first `count` bytes.
     ///
     /// # Panics

@@ -126,6 +126,8 @@ pub(crate) enum Life {
     /// The client may send.
     #[default]
     Open,
+    /// A remote client will send no more, so it does not block. Its node may still have requests of it.
+    HalfClosing,
     /// The client will send no more. The requests that it has sent still get their replies.
     HalfClosed,
     /// The client has gone. The requests that it has sent still execute, and their replies are lost.

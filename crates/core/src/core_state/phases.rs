@@ -141,6 +141,13 @@ impl CoreState {
         Some(self.replica_waits.next_due()?.since(self.view.now()))
     }
 
+    /// Returns the commands of blocked clients to their input, for the next leader to execute.
+    pub(crate) fn restart_waits(&mut self, mesh: &mut Mesh) {
+        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        self.blocked_pops.restart_waits(cx, mesh);
+        self.replica_waits.restart_waits(cx);
+    }
+
     /// Continues the cluster flushes whose barrier has ended.
     pub(crate) fn end_barriers(&mut self, mesh: &mut Mesh) {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);

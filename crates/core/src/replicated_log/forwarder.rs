@@ -53,6 +53,9 @@ impl Forwarder {
             leader.and_then(|it| Some(Route { peer: *self.peers.get(&it.node)?, term: it.term }));
         if cx.engine.tunnels().set_route(route) {
             wake_stranded(cx);
+            if route.is_some() {
+                cx.engine.tunnels().end_waits();
+            }
         }
     }
 
@@ -116,6 +119,9 @@ impl Forwarder {
                 review_tunnel(index, cx);
             }
             if cx.clients.at(index).is_remote() {
+                if let Some(command) = cx.engine.tunnels().take_returned(index) {
+                    self.remote_clients.return_command(index, &command, links);
+                }
                 self.remote_clients.review(cx.clients.writable(index), links);
             }
         }
@@ -161,6 +167,12 @@ fn review_tunnel(index: u32, cx: &mut CoreContext<'_>) {
             cx.clients.wake(index)
         }
         Verdict::Keep => {}
+        Verdict::Retry => {
+            let Connection { session, out, pending, input, .. } = connection;
+            pending.prepend(&cx.engine.tunnels().take_back(index, session, cx.now, out));
+            input.hold_back();
+            cx.clients.wake(index);
+        }
         Verdict::Close => connection.life.advance(Life::Draining),
         Verdict::Abort => connection.abort(),
     }

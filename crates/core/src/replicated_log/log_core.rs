@@ -12,7 +12,7 @@ use super::cores::Cores;
 use super::demands::Demands;
 use super::forwarder::wake_stranded;
 use crate::commits::Commits;
-use crate::connection::{Connection, List};
+use crate::connection::Connection;
 use crate::context::CoreContext;
 use crate::sending::{SendContext, Sending};
 use crate::shared_replication::{Leader, Order, PartRequest, Report, SharedReplication};
@@ -207,14 +207,16 @@ impl LogCore {
         cx.clients.abort_where(|_| true);
     }
 
-    /// Closes the connections of subscribers, blocked clients and tracking clients, who would wait in vain.
+    /// Closes the connections of subscribers and tracking clients, who would wait in vain.
     fn follow(&mut self, are_confirmed: bool, cx: &mut CoreContext<'_>, sending: &mut Sending) {
         assert_eq!(mem::replace(&mut self.role, Role::Following), Role::Sealed);
         if are_confirmed {
-            cx.clients.abort_where(|Connection { session, lists, .. }| {
-                session.decoder.lose_watches();
-                lists.contains(List::Blocked)
-            });
+            for index in 0..cx.clients.table().slots() {
+                cx.clients
+                    .get_mut(index)
+                    .into_iter()
+                    .for_each(|it| it.session.decoder.lose_watches());
+            }
             cx.clients.close_all(false, |it| !it.session.has_subscribed());
         } else {
             self.abort(cx, sending);

@@ -6,13 +6,15 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use crate::connection::{Connection, Life, List};
+use crate::connection::{Connection, Life};
 use crate::context::CoreContext;
 use crate::links::LinkTable;
 use crate::sending::Sending;
 use ringlane_cluster::flow::Class;
 use ringlane_cluster::link::{Peer, PeerBuffer};
-use ringlane_engine::forwarding::{PIECE_BYTES, ToLeader, ToOrigin, TunnelId, WINDOW_BYTES};
+use ringlane_engine::forwarding::{
+    PIECE_BYTES, ReturnedCommand, ToLeader, ToOrigin, TunnelId, WINDOW_BYTES,
+};
 use ringlane_io::{IoQueue, IoRequest, SendBuffer, SendOutcome, Token};
 use ringlane_protocol::{Context, Output};
 use ringlane_types::wire::CodecError;
@@ -55,7 +57,6 @@ struct RemoteClient {
     outcome: Vec<u8>,
     /// The next send begins with a byte that is not for the client.
     has_filler: bool,
-    is_half_closed: bool,
 }
 
 impl RemoteClients {
@@ -97,7 +98,7 @@ impl RemoteClients {
                 let rest = client.output_in_flight.checked_sub(bytes as usize);
                 client.output_in_flight = rest.ok_or(CodecError::Unknown)?;
             }
-            ToLeader::HalfClosed => client.is_half_closed = true,
+            ToLeader::HalfClosed => connection.life.advance(Life::HalfClosing),
             ToLeader::End => connection.life.advance(Life::HalfClosed),
             ToLeader::Close => self.abort(origin, cx),
         }
@@ -129,15 +130,26 @@ impl RemoteClients {
         cx.clients.abort(index);
     }
 
+    /// Sends a remote client's command back to its node.
+    pub(crate) fn return_command(
+        &self,
+        index: u32,
+        command: &ReturnedCommand,
+        links: &mut LinkTable,
+    ) {
+        let client = self.clients[index as usize].as_ref().expect("it is a remote client");
+        let Some(origin) = client.origin else { return };
+        for piece in command.bytes.chunks(PIECE_BYTES) {
+            origin.send(ToOrigin::Returned { term: command.term, piece }, links);
+        }
+    }
+
     /// Does what is due for a remote client, before its output is sent.
     pub(crate) fn review(&mut self, connection: &mut Connection, links: &mut LinkTable) {
         let index = connection.token.index;
         let client = self.clients[index as usize].as_mut().expect("it is a remote client");
         self.sendable.extend(client.sending.is_some().then_some(index));
         let Some(origin) = client.origin.filter(|_| !connection.is_aborted()) else { return };
-        if client.is_half_closed && connection.lists.contains(List::Blocked) {
-            connection.life.advance(Life::HalfClosed);
-        }
         if client.input_uncredited >= WINDOW_BYTES / 2 && connection.takes_input() {
             origin.send(ToOrigin::Credit(mem::take(&mut client.input_uncredited) as u32), links);
         }
@@ -215,7 +227,6 @@ impl RemoteClient {
             idle_after_send: None,
             outcome: Vec::new(),
             has_filler: false,
-            is_half_closed: false,
         }
     }
 

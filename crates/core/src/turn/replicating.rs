@@ -124,6 +124,9 @@ impl Core {
         let Replicating { shared, log, forwarder, links, .. } = &mut **replicating;
         log.hand_over(&mut self.core.context(), shared);
         self.core.count_replicas(log.commits());
+        if self.core.engine().is_follower() {
+            self.core.restart_waits(&mut self.mesh);
+        }
         forwarder.review(&mut self.core.context(), links);
         log.release(&mut self.sending, &mut self.core.send_context(), shared, &mut self.io);
     }

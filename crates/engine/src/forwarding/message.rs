@@ -56,6 +56,13 @@ pub enum ToOrigin<'b> {
         /// See [`Decoder::adopt`](ringlane_protocol::Decoder::adopt).
         outcome: &'b [u8],
     },
+    /// A piece of the last command, which would block. It is for a leader of this term or a later one.
+    Returned {
+        /// The term of the sender's successor.
+        term: u64,
+        /// The next bytes of the command.
+        piece: &'b [u8],
+    },
     /// This many more bytes of input may be sent.
     Credit(u32),
     /// The remote client is gone. The outcome of input since the last `Idle` is unknown.
@@ -95,6 +102,7 @@ impl ToOrigin<'_> {
             Self::Idle { inputs, outcome } => put(id, 9, &[&inputs.to_le_bytes(), outcome], out),
             Self::Credit(bytes) => put(id, 10, &[&bytes.to_le_bytes()], out),
             Self::Closed => put(id, 11, &[], out),
+            Self::Returned { term, piece } => put(id, 12, &[&term.to_le_bytes(), piece], out),
         }
     }
 }
@@ -119,6 +127,9 @@ impl<'b> TunnelMessage<'b> {
             }
             10 => Self::ToOrigin(id, ToOrigin::Credit(reader.u32()?)),
             11 => Self::ToOrigin(id, ToOrigin::Closed),
+            12 => {
+                Self::ToOrigin(id, ToOrigin::Returned { term: reader.u64()?, piece: reader.rest() })
+            }
             _ => return Err(CodecError::Unknown),
         };
         reader.end().map(|()| message)

@@ -20,6 +20,11 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 /// The form of the tunnel's place in the pipeline, which never gets a reply of its own.
 const PLACE_FORM: ReplyForm = ReplyForm::Resp(RespForm::new(RespCommand::Ping, false));
 
+/// The most bytes of reads that are kept, to repeat them if their leader fails.
+const REPEATED_BYTES_MAX: usize = 16 << 10;
+/// Capacity for them that stays between two commands.
+const REPEATED_BYTES_KEPT: usize = 1 << 10;
+
 /// How much more input a connection has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum InputEnd {
@@ -37,7 +42,7 @@ pub enum InputEnd {
 pub(crate) enum TunnelUse {
     None,
     Open,
-    /// A blocking command is among those without a reply.
+    /// The last forwarded command may block, and has no reply yet.
     Blocking,
 }
 
@@ -52,19 +57,39 @@ pub(super) struct Command {
     pub(super) is_last: bool,
 }
 
+impl Command {
+    fn is_whole(&self) -> bool {
+        self.bytes_owed == 0 && !self.has_steps
+    }
+}
+
+/// What may become of the forwarded input that has no reply yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Retry {
+    /// It may have had an effect, or some of its replies.
+    Never,
+    /// It only reads, and has left the decoder as it was.
+    IfLost,
+    /// It has been returned, for a leader of this term or a later one.
+    InTerm(u64),
+}
+
 /// A connection's way to its remote client.
 #[derive(Debug)]
 pub(super) struct Tunnel {
     pub(super) id: TunnelId,
     pub(super) peer: Peer,
     pub(super) command: Command,
-    /// The next command cannot be decoded without the outcome of those before it.
+    /// The next command waits for the outcome of the last, which changes the decoder or may come back.
     pub(super) needs_outcome: bool,
     /// A command on this node may have changed how pushes are encoded.
     pub(super) has_new_state: bool,
     /// The remote client or the link is gone.
     pub(super) is_lost: bool,
     inputs: u64,
+    retry: Retry,
+    /// The input for a retry.
+    kept: Vec<u8>,
     /// The remote client has the session's state, and has not returned it.
     is_executing: bool,
     /// The output so far may end within a reply.
@@ -89,6 +114,8 @@ impl Tunnel {
             has_new_state: false,
             is_lost: false,
             inputs: 0,
+            retry: Retry::Never,
+            kept: Vec::new(),
             is_executing: false,
             is_amid_output: false,
             place: None,
@@ -118,6 +145,34 @@ impl Tunnel {
         self.user.as_ref().map(Arc::as_ptr) == session.user.as_ref().map(Arc::as_ptr)
     }
 
+    /// Records that the reads so far must not be executed again.
+    pub(super) fn forbid_retry(&mut self) {
+        if self.retry == Retry::IfLost {
+            self.retry = Retry::Never;
+            self.kept.clear();
+            self.kept.shrink_to(REPEATED_BYTES_KEPT);
+        }
+    }
+
+    /// Whether all outstanding replies are those of whole reads, which another leader can execute.
+    pub(super) fn has_only_reads(&self) -> bool {
+        self.retry == Retry::IfLost && self.command.is_whole()
+    }
+
+    /// The term for which a command has wholly come back.
+    pub(super) fn returned_for(&self) -> Option<u64> {
+        match self.retry {
+            Retry::InTerm(term) if !self.is_busy() => Some(term),
+            _ => None,
+        }
+    }
+
+    /// The reads, or the command that has come back.
+    pub(super) fn into_input(self) -> Vec<u8> {
+        assert_ne!(self.retry, Retry::Never, "only input without an effect is retried");
+        self.kept
+    }
+
     /// Bytes of input that may be sent now.
     pub(super) fn window(&self) -> usize {
         WINDOW_BYTES - self.input_in_flight
@@ -142,6 +197,8 @@ impl Tunnel {
         state.clear();
         state.shrink_to(PIECE_BYTES);
         (self.inputs, self.has_new_state) = (self.inputs + 1, false);
+        self.kept.clear();
+        self.retry = Retry::IfLost;
         self.take_place(session);
     }
 
@@ -152,6 +209,13 @@ impl Tunnel {
             self.inputs += 1;
         }
         self.input_in_flight += input.len();
+        match self.retry {
+            Retry::IfLost if self.kept.len() + input.len() > REPEATED_BYTES_MAX => {
+                self.forbid_retry()
+            }
+            Retry::IfLost => self.kept.extend_from_slice(input),
+            Retry::Never | Retry::InTerm(_) => {}
+        }
     }
 
     pub(super) fn receive(
@@ -160,6 +224,9 @@ impl Tunnel {
         session: &mut Session,
         out: &mut impl Output,
     ) -> Result<(), CodecError> {
+        if !matches!(message, ToOrigin::Credit(_)) {
+            self.forbid_retry();
+        }
         match message {
             ToOrigin::Output(bytes) => {
                 self.output_uncredited += bytes.len();
@@ -175,12 +242,20 @@ impl Tunnel {
             }
             ToOrigin::Idle { inputs, outcome } => {
                 self.is_amid_output = false;
-                let is_whole = self.command.bytes_owed == 0 && !self.command.has_steps;
-                if self.is_executing && inputs == self.inputs && is_whole {
+                if self.is_executing && inputs == self.inputs && self.command.is_whole() {
                     session.decoder.adopt(outcome, session.subscriber.is_some())?;
                     (self.is_executing, self.needs_outcome) = (false, false);
                     session.tunnel = TunnelUse::Open;
                 }
+            }
+            ToOrigin::Returned { term, piece } => {
+                if session.tunnel != TunnelUse::Blocking
+                    || self.kept.len() + piece.len() > WINDOW_BYTES
+                {
+                    return Err(CodecError::Trailing);
+                }
+                self.retry = Retry::InTerm(term);
+                self.kept.extend_from_slice(piece);
             }
             ToOrigin::Credit(bytes) => {
                 let rest = self.input_in_flight.checked_sub(bytes as usize);

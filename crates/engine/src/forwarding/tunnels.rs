@@ -41,10 +41,21 @@ pub struct ClientFacts {
 pub enum Verdict {
     /// It stays open.
     Keep,
+    /// It has to [take back](Tunnels::take_back) some input, and execute that first.
+    Retry,
     /// It closes after its output: replies, messages or invalidations are lost.
     Close,
     /// It closes at once, because other output would follow half a reply.
     Abort,
+}
+
+/// A remote client's command that would block, on its way back to the client's node.
+#[derive(Debug)]
+pub struct ReturnedCommand {
+    /// The term of the new leader.
+    pub term: u64,
+    /// The command.
+    pub bytes: Vec<u8>,
 }
 
 /// What a core knows of one connection.
@@ -53,9 +64,11 @@ pub(super) struct Client {
     pub(super) tunnel: Option<Box<Tunnel>>,
     /// Since when it waits for a leader, or for the next message of a former one.
     pub(super) waits_since: Option<Instant>,
-    /// The term for which a remote client was opened. It is forwarded only to a later leader, so no
-    /// command runs in a circle.
-    origin_term: u64,
+    is_remote: bool,
+    /// The earliest term whose leader may get its commands. For a remote client, that follows the term
+    /// for which it was opened, so no command runs in a circle.
+    term_min: u64,
+    returned: Option<Box<ReturnedCommand>>,
 }
 
 /// The tunnels of one core.
@@ -95,7 +108,33 @@ impl Tunnels {
 
     /// Records the term for which another node has opened a remote client.
     pub fn record_origin(&mut self, connection: u32, term: u64) {
-        self.client(connection).origin_term = term;
+        let client = self.client(connection);
+        (client.is_remote, client.term_min) = (true, term.saturating_add(1));
+    }
+
+    /// Takes the command that a remote client returns, which has to precede its next `Idle`.
+    pub fn take_returned(&mut self, connection: u32) -> Option<Box<ReturnedCommand>> {
+        self.client(connection).returned.take()
+    }
+
+    /// Ends a tunnel after [`Verdict::Retry`], and returns the input that has to be fed again.
+    pub fn take_back(
+        &mut self,
+        connection: u32,
+        session: &mut Session,
+        now: Instant,
+        out: &mut impl Output,
+    ) -> Vec<u8> {
+        let mut tunnel = self.close(connection, session).expect("it has the input");
+        let client = self.client(connection);
+        client.term_min = tunnel.returned_for().unwrap_or(client.term_min);
+        tunnel.leave_place(session, now, out);
+        tunnel.into_input()
+    }
+
+    /// Whether a connection waits for a leader.
+    pub fn is_waiting(&self, connection: u32) -> bool {
+        self.clients.get(connection as usize).is_some_and(|client| client.waits_since.is_some())
     }
 
     /// Records that all messages to `peer` and from it are lost.
@@ -124,9 +163,10 @@ impl Tunnels {
         (0..).zip(&self.clients).filter_map(move |(slot, it)| is_stranded(it).then_some(slot))
     }
 
-    /// Ends all waits for a leader, because this node has begun to serve.
+    /// Ends all waits for a leader, because there is one.
     pub fn end_waits(&mut self) {
-        self.clients.iter_mut().for_each(|client| client.waits_since = None);
+        let waiting = self.clients.iter_mut().filter(|client| client.tunnel.is_none());
+        waiting.for_each(|client| client.waits_since = None);
     }
 
     /// Offers the queued messages to `take`, which returns whether the link had capacity. True if
@@ -170,7 +210,9 @@ impl Tunnels {
         out: &mut impl Output,
     ) -> Verdict {
         let verdict = self.end_if_outdated(facts.connection, session, now, out);
-        if let Some((tunnel, queue)) = self.tunnel(facts.connection) {
+        if verdict == Verdict::Keep
+            && let Some((tunnel, queue)) = self.tunnel(facts.connection)
+        {
             if !facts.is_congested {
                 tunnel.give_credit(queue);
             }
@@ -201,13 +243,17 @@ impl Tunnels {
         let Some(tunnel) = &mut self.client(connection).tunnel else { return Verdict::Keep };
         tunnel.advance(session, now, out);
         let (is_busy, is_lost) = (tunnel.is_busy(), tunnel.is_lost);
-        if self.leads_to_leader(connection) {
+        let is_returned = tunnel.returned_for().is_some();
+        let may_retry = is_returned || is_busy && tunnel.has_only_reads();
+        if !is_returned && self.leads_to_leader(connection) {
             self.client(connection).waits_since = None;
             return Verdict::Keep;
         } else if is_busy && !is_lost && !self.has_waited(connection, now) {
             return Verdict::Keep;
         } else if is_busy && session.pipeline.len() > 1 {
             return Verdict::Abort;
+        } else if may_retry && !session.listens_at_leader() {
+            return Verdict::Retry;
         }
         let has_lost_output = is_busy || session.listens_at_leader();
         self.close(connection, session).expect("it is open").leave_place(session, now, out);
@@ -227,11 +273,25 @@ impl Tunnels {
         now.distance(*self.client(connection).waits_since.get_or_insert(now)) >= self.timeout
     }
 
+    pub(super) fn is_remote(&self, connection: u32) -> bool {
+        self.clients[connection as usize].is_remote
+    }
+
+    /// Returns a remote client's command to its node. False if no leader is known.
+    pub(super) fn return_command(&mut self, connection: u32, command: &[u8]) -> bool {
+        let client = &mut self.clients[connection as usize];
+        let Some(Route { term, .. }) = self.route.filter(|it| it.term >= client.term_min) else {
+            return false;
+        };
+        client.returned = Some(Box::new(ReturnedCommand { term, bytes: command.to_vec() }));
+        true
+    }
+
     /// Opens a tunnel, unless the connection has one. False if no leader is known.
     pub(super) fn open(&mut self, connection: u32, session: &mut Session) -> bool {
         let client = &mut self.clients[connection as usize];
         if client.tunnel.is_none()
-            && let Some(Route { peer, term }) = self.route.filter(|it| it.term > client.origin_term)
+            && let Some(Route { peer, term }) = self.route.filter(|it| it.term >= client.term_min)
         {
             self.last_serial = self.last_serial.wrapping_add(1);
             let id = TunnelId { connection, serial: self.last_serial };

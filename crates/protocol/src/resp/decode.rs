@@ -73,6 +73,7 @@ use login::{UNAUTHENTICATED, check_unauthenticated};
 use multi_key::KeysLeft;
 pub use raw_command::{RawCommand, RawCommandWord};
 pub use transaction::{Collected, Watched};
+pub use waiting::with_timeout;
 
 /// The beginning of the error of an EXEC that is itself refused.
 pub const DISCARDED_BECAUSE: &str = "EXECABORT Transaction discarded because of: ";

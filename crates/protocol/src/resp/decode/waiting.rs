@@ -1,8 +1,10 @@
-//! Decodes blocking commands such as BLPOP, BZPOPMIN, BLMOVE and BLMPOP.
+//! Decodes blocking commands such as BLPOP, BZPOPMIN, BLMOVE and BLMPOP, and encodes them again
+//! for another node.
 
 use super::invocation::{Invocation, KEY_LENGTH};
 use super::{Decoded, Refusal, is_key};
-use crate::resp::{PopQuery, ProgramQuery, RespCommand, RespQuery};
+use crate::ReplyForm;
+use crate::resp::{PopQuery, ProgramQuery, RespCommand, RespForm, RespQuery};
 use ringlane_types::call::{Arguments, KeyCommand};
 use ringlane_types::program::{ProgramCall, ProgramKind, StreamReading};
 
@@ -55,6 +57,30 @@ impl RespCommand {
         };
         Some((ProgramCall { kind, arguments }, timeout))
     }
+}
+
+/// Encodes a blocking command that waits for another `millis`, where 0 is forever. `arguments` are
+/// those of its query, or of its last attempt.
+pub fn with_timeout(form: ReplyForm, arguments: Arguments<'_>, millis: u64) -> Vec<u8> {
+    let ReplyForm::Resp(RespForm { command, .. }) = form else { unreachable!("only Redis blocks") };
+    let (seconds, millis) = (format!("{}.{:03}", millis / 1000, millis % 1000), millis.to_string());
+    let mut words = Vec::from_iter(arguments);
+    match command {
+        RespCommand::XRead | RespCommand::XReadGroup => {
+            let reading = StreamReading::of(arguments).expect("the decoder has checked them");
+            // It becomes the last option, which overrides an earlier one.
+            let streams = words.len() - 2 * reading.key_count - 1;
+            words.splice(streams..streams, [b"BLOCK", millis.as_bytes()]);
+        }
+        RespCommand::BLMPop | RespCommand::BZMPop => words.insert(0, seconds.as_bytes()),
+        RespCommand::Wait => words.push(millis.as_bytes()),
+        _ => words.push(seconds.as_bytes()),
+    }
+    words.insert(0, command.spec().command.name.as_bytes());
+    let silence = if form.has_reply() { "" } else { "CLIENT REPLY SKIP\r\n" };
+    let mut encoded = format!("{silence}*{}\r\n", words.len()).into_bytes();
+    words.into_iter().for_each(|word| Arguments::push(&mut encoded, word));
+    encoded
 }
 
 impl<'b> Invocation<'b, '_> {
