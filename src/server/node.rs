@@ -104,22 +104,18 @@ impl Deref for Node {
     }
 }
 
-/// The limits of the replicated log, if the environment asks for it.
+/// The limits of the replicated log, if the cluster is strict and the environment asks for the log.
 ///
 /// # Panics
 /// If the settings need something that the log does not support.
 fn replicated_log(config: &Config) -> Option<LogLimits> {
     std::env::var_os(LOG_VARIABLE)?;
-    let is_strict =
-        config.cluster.as_ref().is_some_and(|it| it.replication.is_strict() && !it.is_router());
+    config.cluster.as_ref().filter(|it| it.replication.is_strict())?;
     assert!(
-        is_strict
-            && config.snapshots.is_some() == config.journal.is_some()
+        config.snapshots.is_some() == config.journal.is_some()
             && config.warm.is_none()
-            && config.backed.is_empty()
-            && !config.redis_cluster,
-        "{LOG_VARIABLE} needs a data node of a strict cluster, without backed keys, warm restarts or \
-         --redis-cluster, and with --log-dir if it has snapshots"
+            && config.backed.is_empty(),
+        "{LOG_VARIABLE} needs a node without backed keys or warm restarts, and with --log-dir if it has snapshots"
     );
     log::warn!(kind = "start"; "{LOG_VARIABLE} is set: this mode is unfinished, and only for tests");
     Some(LogLimits::of(config))

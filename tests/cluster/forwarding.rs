@@ -1,11 +1,11 @@
-//! Real followers of the replicated log forward to their leader: users, HTTP and rolling restarts.
+//! Real followers of the replicated log forward to their leader: users, HTTP, slots and rolling restarts.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use ringlane_harness::cluster::{Cluster, Node, REPLICATED_LOG};
-use ringlane_harness::{free_port, loopback};
+use ringlane_harness::{free_port, loopback, wait_for};
 
 const STRICT: [&str; 6] = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];
 
@@ -91,4 +91,34 @@ fn restarting_the_leader_fails_no_request_on_the_other_nodes() {
         is_over.store(true, Relaxed);
     });
     assert_eq!(cluster.nodes[leader].client().ask("EXISTS count0 count1 count2"), ":2");
+}
+
+#[test]
+fn a_redis_cluster_port_shows_the_leader_as_the_master_of_all_other_nodes() {
+    let mut nodes = Vec::new();
+    (0..3).for_each(|_| nodes.push(new_node(&nodes, &["--redis-port", "6390", "--redis-cluster"])));
+    let mut cluster = Cluster::of(nodes);
+    for replicas in [2, 1] {
+        let leader = cluster.leader();
+        let master = format!(" {}:6390@", cluster.nodes[leader].address().ip());
+        for node in cluster.up() {
+            let ask = |commands: &str| {
+                let mut socket = TcpStream::connect((node.address().ip(), 6390)).unwrap();
+                socket.write_all(format!("{commands}\r\nQUIT\r\n").as_bytes()).unwrap();
+                std::io::read_to_string(socket).unwrap()
+            };
+            wait_for("the map", || {
+                let is_master = |line: &str| line.contains(&master) && line.ends_with(" 0-16383");
+                ask("CLUSTER NODES").lines().any(is_master)
+                    && ask("CLUSTER NODES").matches("slave ").count() == replicas
+                    && ask("CLUSTER SLOTS").matches(":6390").count() == 1 + replicas
+                    && ask("CLUSTER SHARDS").matches("\nreplica\r").count() == replicas
+            });
+            let replies = ask("SET a 1\r\nCLUSTER COUNTKEYSINSLOT 15495\r\nKEYS *");
+            assert_eq!(Vec::from_iter(replies.lines()), ["+OK", ":1", "*1", "$1", "a", "+OK"]);
+        }
+        if replicas == 2 {
+            assert!(cluster.nodes[leader].leave().0.success());
+        }
+    }
 }

@@ -91,6 +91,10 @@ fn slot_map(
     let (alive, needed) = alive_and_needed(view, config.replication);
     let (ring, former) = (manager.view()?, node.slot_map());
     let view = if config.is_router() { &with_router(view, me) } else { view };
+    if node.replication.is_some() {
+        let leader = ring.roster().term()?.term.leader.into();
+        return Some(SlotMap::of_leader(view, leader, &config.node_id, alive >= needed, former));
+    }
     Some(SlotMap::of_cluster(view, ring.ring(), &config.node_id, alive >= needed, former))
 }
 

@@ -60,6 +60,7 @@ impl Replayed {
             );
         }
         node.recovered.set_checkpoint(checkpoint.and_then(|it| it.metadata));
+        node.recovered.check_clock(node.clock.now())?;
         let shared = node.replication.as_ref().expect("the node runs the replicated log");
         *shared.recovered.lock().expect(POISON) = Some(self.replay.clone());
         Ok(())

@@ -249,3 +249,15 @@ fn a_slow_reader_gets_the_rest_of_a_former_leaders_reply() {
     assert_eq!(reply.unwrap().bytes().len(), 8_000_000);
     assert!(group.simulation.net.now() - promoted > 2 * ringlane_simulation::OPERATION_TIMEOUT);
 }
+
+#[test]
+fn a_router_follows_the_leader_and_holds_no_key() {
+    let mut group = form_with(|shape| shape.routers = 1);
+    let mut client = group.client(3, "INCR count");
+    group.promote(1);
+    assert_eq!(group.ask(&mut client, "INCR count"), Number(2));
+    group.simulation.crash(1);
+    group.simulation.pass(SECOND / 50);
+    assert_eq!(group.ask(&mut client, "INCR count"), Number(3));
+    assert!(group.simulation.node(3).cores().all(|it| it.engine().shard().record_count() == 0));
+}

@@ -254,12 +254,6 @@ impl CoreState {
         }
     }
 
-    /// Notifies Sentinel's subscribers if the master has changed.
-    pub(crate) fn announce_master(&mut self) {
-        let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
-        self.node_commands.sentinel.announce_switch(cx);
-    }
-
     /// Checks the clients that wait for other nodes, at each heartbeat.
     pub(crate) fn review_cluster_clients(&mut self, mesh: &mut Mesh) {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);

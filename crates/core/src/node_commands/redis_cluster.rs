@@ -24,7 +24,7 @@ pub(super) fn plan_cluster_query(
 ) -> CommandPlan {
     let mut data = Vec::new();
     let mut reply = DataWriter(&mut data);
-    if !node.config.shows_redis_cluster(connection.listener) {
+    if !connection.session.is_per_node {
         reply.error("ERR This instance has cluster support disabled");
         return CommandPlan::Data(data);
     }
@@ -62,10 +62,11 @@ pub(super) fn plan_cluster_query(
 }
 
 /// The slots whose keys SCAN and KEYS list for a connection. Redis Cluster clients query every
-/// node and merge the replies, so each node lists only its own keys.
+/// node and merge the replies, so each node lists only its own keys. The replicated log has one
+/// master, whose replicas list what it does.
 pub(super) fn shown_slots(node: &SharedNode, connection: &Connection) -> KeySlots {
-    let is_one_of_many = node.config.cluster.is_some();
-    match node.config.shows_redis_cluster(connection.listener) && is_one_of_many {
+    let is_one_of_many = node.config.cluster.is_some() && node.replication.is_none();
+    match connection.session.is_per_node && is_one_of_many {
         true => KeySlots::Own(slot_map(node, connection)),
         false => KeySlots::All,
     }

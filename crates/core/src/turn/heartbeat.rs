@@ -44,7 +44,7 @@ impl Core {
         if let Some(replicating) = &mut self.replicating {
             replicating.on_heartbeat(&mut self.core.context());
             self.core.statistics().record_links(&replicating.links);
-            self.core.announce_master();
+            self.core.review_cluster_clients(&mut self.mesh);
         }
         if let Some(cluster) = &mut self.cluster {
             let event_loop = self.core.event_loop();

@@ -111,7 +111,8 @@ impl Core {
         let Replicating { shared, log, forwarder, replicator, .. } = &mut **replicating;
         let cores = &mut Cores { shared, mesh: &mut self.mesh };
         replicator.iter_mut().for_each(|it| it.advance(self.core.view(), cores));
-        let more = log.obey(&mut self.core.context(), &mut self.sending, cores);
+        let more =
+            log.obey(&mut self.core.context(), &mut self.sending, cores) | self.core.announce();
         forwarder.route_to(log.leader(), &mut self.core.context());
         self.core.end_part(StallCause::Cluster);
         more

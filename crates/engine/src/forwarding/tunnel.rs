@@ -188,7 +188,7 @@ impl Tunnel {
             state.put_long(user.rights().to_string().as_bytes());
             self.user = Some(user.clone());
         }
-        state.put_u8(session.pipeline.consistency as u8);
+        state.put(&[session.pipeline.consistency as u8, session.is_per_node.into()]);
         session.decoder.write_state(state);
         let mut pieces = state.chunks(PIECE_BYTES);
         let last = pieces.next_back().expect("a state is not empty");
@@ -318,6 +318,7 @@ impl Session {
         }
         self.pipeline.consistency =
             Consistency::from_code(reader.u8()?).ok_or(CodecError::Unknown)?;
+        self.is_per_node = reader.u8()? != 0;
         self.decoder.resume(reader.rest(), self.user.as_ref(), context)
     }
 }

@@ -7,7 +7,8 @@
 //!
 //! Redis clients treat a node either as a master of some slots or as a replica of one master, and
 //! some clients drop their connections to a node whose role changes. Every Ringlane node has both
-//! roles, so the map lists each node as a master and lists no replicas.
+//! roles, so the map lists each node as a master and lists no replicas. With the replicated log, the leader
+//! is the only master, and all other nodes are its replicas.
 //!
 //! The replies are long and thousands of clients request them repeatedly, so they are rendered once
 //! per change and shared.
@@ -42,6 +43,22 @@ struct Facts {
     /// Whether enough members are alive for the quorums.
     has_quorum: bool,
     nodes: Vec<SlotNode>,
+    /// The index of the only master, with the replicated log.
+    leader: Option<usize>,
+}
+
+impl Facts {
+    /// The master that the node with this index replicates.
+    fn master_of(&self, node: usize) -> Option<&SlotNode> {
+        self.leader.filter(|leader| *leader != node).map(|leader| &self.nodes[leader])
+    }
+
+    /// The master with this index, followed by its replicas.
+    fn shard_of(&self, master: usize) -> impl Iterator<Item = &SlotNode> + Clone {
+        let others = self.leader.map_or(0, |_| self.nodes.len());
+        let replicas = (0..others).filter(move |node| *node != master);
+        std::iter::once(master).chain(replicas).map(|node| &self.nodes[node])
+    }
 }
 
 /// Consecutive slots of one node, which is identified by its index.
@@ -113,7 +130,7 @@ impl SlotMap {
             is_this: true,
         };
         let all = Range { first: 0, last: SLOTS - 1, node: 0 };
-        Self::new(Facts { epoch: 0, has_quorum: true, nodes: vec![node] }, &[all])
+        Self::new(Facts { epoch: 0, has_quorum: true, nodes: vec![node], leader: None }, &[all])
     }
 
     /// The map of a cluster that has not formed yet.
@@ -131,14 +148,41 @@ impl SlotMap {
         former: Option<Arc<Self>>,
     ) -> Arc<Self> {
         let nodes = view.ring_nodes.iter().map(|node| slot_node(node, view, me)).collect();
-        let facts = Facts { epoch: view.epoch, has_quorum, nodes };
+        let facts = Facts { epoch: view.epoch, has_quorum, nodes, leader: None };
+        Self::updated(facts, former, |facts, slot| {
+            let mut nodes = ring.walk(slot_point(slot)).map(|node| usize::from(node.0));
+            nodes.find(|&node| facts.nodes[node].replies())
+        })
+    }
+
+    /// Like [`SlotMap::of_cluster`], for the replicated log. While clients cannot be sent to its
+    /// `leader`, another node is shown as the master, and forwards.
+    #[doc(hidden)]
+    pub fn of_leader(
+        view: &ClusterView,
+        leader: NodeKey,
+        me: &str,
+        has_quorum: bool,
+        former: Option<Arc<Self>>,
+    ) -> Arc<Self> {
+        let nodes = Vec::from_iter(view.ring_nodes.iter().map(|node| slot_node(node, view, me)));
+        let candidates = (0..nodes.len()).filter(|node| nodes[*node].replies());
+        let leader =
+            candidates.min_by_key(|node| NodeKey::of(&view.ring_nodes[*node].id) != leader);
+        Self::updated(Facts { epoch: view.epoch, has_quorum, nodes, leader }, former, |_, _| leader)
+    }
+
+    fn updated(
+        facts: Facts,
+        former: Option<Arc<Self>>,
+        node_of: impl Fn(&Facts, u16) -> Option<usize>,
+    ) -> Arc<Self> {
         if let Some(former) = former.as_ref().filter(|former| former.facts == facts) {
             return former.clone();
         }
         let mut ranges: Vec<Range> = Vec::new();
         for slot in 0..SLOTS {
-            let mut nodes = ring.walk(slot_point(slot)).map(|node| usize::from(node.0));
-            let Some(node) = nodes.find(|&node| facts.nodes[node].replies()) else { continue };
+            let Some(node) = node_of(&facts, slot) else { continue };
             match ranges.last_mut() {
                 Some(range) if range.node == node && range.last + 1 == slot => range.last = slot,
                 _ => ranges.push(Range { first: slot, last: slot, node }),
@@ -170,8 +214,8 @@ impl SlotMap {
             migrated: None,
             assigned: ranges.iter().map(|range| u32::from(range.last - range.first) + 1).sum(),
             masters: by_node.iter().filter(|ranges| !ranges.is_empty()).count(),
-            slots: slots(&facts.nodes, ranges),
-            shards: shards(&facts.nodes, &by_node),
+            slots: slots(&facts, ranges),
+            shards: shards(&facts, &by_node),
             nodes: nodes(&facts, &by_node),
             facts,
         }
@@ -189,7 +233,7 @@ impl SlotMap {
 
     /// CLUSTER INFO.
     pub fn info(&self) -> String {
-        let Self { facts: Facts { epoch, has_quorum, nodes }, assigned, masters, .. } = self;
+        let Self { facts: Facts { epoch, has_quorum, nodes, .. }, assigned, masters, .. } = self;
         let is_ok = *has_quorum && *assigned == u32::from(SLOTS);
         let mut text = String::new();
         for (name, value) in [
@@ -233,55 +277,60 @@ fn slot_node(node: &RingNodeView, view: &ClusterView, me: &str) -> SlotNode {
     }
 }
 
-/// For each range its first and last slot and the node: address, port, id, and nothing else.
-fn slots(nodes: &[SlotNode], ranges: &[Range]) -> SharedAnswer {
+/// For each range its first and last slot and its nodes: address, port, id, and nothing else.
+fn slots(facts: &Facts, ranges: &[Range]) -> SharedAnswer {
     let mut data = Vec::new();
     let mut reply = DataWriter(&mut data);
     reply.list(ranges.len());
     for &Range { first, last, node } in ranges {
-        let node = &nodes[node];
-        let address = node.address.expect("clients are sent there");
-        reply.list(3);
+        let nodes = facts.shard_of(node).filter(|node| node.replies());
+        reply.list(2 + nodes.clone().count());
         reply.integer(first.into());
         reply.integer(last.into());
-        reply.list(4);
-        reply.bytes(address.ip().to_string().as_bytes());
-        reply.integer(address.port().into());
-        reply.bytes(node.id.as_bytes());
-        reply.map(0);
+        for node in nodes {
+            let address = node.address.expect("clients are sent there");
+            reply.list(4);
+            reply.bytes(address.ip().to_string().as_bytes());
+            reply.integer(address.port().into());
+            reply.bytes(node.id.as_bytes());
+            reply.map(0);
+        }
     }
     SharedAnswer::new(data)
 }
 
-/// Builds CLUSTER SHARDS: one shard per node, with its slot ranges.
-fn shards(nodes: &[SlotNode], ranges: &[Vec<Range>]) -> SharedAnswer {
+/// Builds CLUSTER SHARDS: one shard per master, with its slot ranges.
+fn shards(facts: &Facts, ranges: &[Vec<Range>]) -> SharedAnswer {
     let mut data = Vec::new();
     let mut reply = DataWriter(&mut data);
-    let shown = nodes.iter().zip(ranges);
-    let shown = shown.filter_map(|(node, own)| Some((node, own, node.address?)));
+    let is_shown = |node| facts.master_of(node).is_none() && facts.nodes[node].address.is_some();
+    let shown = ranges.iter().enumerate().filter(|(node, _)| is_shown(*node));
     reply.list(shown.clone().count());
-    for (node, own, address) in shown {
+    for (master, own) in shown {
         reply.map(2);
         reply.bytes(b"slots");
         reply.list(2 * own.len());
         let ends = own.iter().flat_map(|range| [range.first, range.last]);
         ends.for_each(|slot| reply.integer(slot.into()));
         reply.bytes(b"nodes");
-        reply.list(1);
-        reply.map(7);
-        let ip = address.ip().to_string();
-        let health = if node.health == Health::Dead { "fail" } else { "online" };
-        let mut field = |name: &str, write: &dyn Fn(&mut DataWriter<'_>)| {
-            reply.bytes(name.as_bytes());
-            write(&mut reply);
-        };
-        field("id", &|reply| reply.bytes(node.id.as_bytes()));
-        field("port", &|reply| reply.integer(address.port().into()));
-        field("ip", &|reply| reply.bytes(ip.as_bytes()));
-        field("endpoint", &|reply| reply.bytes(ip.as_bytes()));
-        field("role", &|reply| reply.bytes(b"master"));
-        field("replication-offset", &|reply| reply.integer(0));
-        field("health", &|reply| reply.bytes(health.as_bytes()));
+        let nodes = facts.shard_of(master).filter_map(|node| Some((node, node.address?)));
+        reply.list(nodes.clone().count());
+        for (place, (node, address)) in nodes.enumerate() {
+            reply.map(7);
+            let ip = address.ip().to_string();
+            let health = if node.health == Health::Dead { "fail" } else { "online" };
+            let mut field = |name: &str, write: &dyn Fn(&mut DataWriter<'_>)| {
+                reply.bytes(name.as_bytes());
+                write(&mut reply);
+            };
+            field("id", &|reply| reply.bytes(node.id.as_bytes()));
+            field("port", &|reply| reply.integer(address.port().into()));
+            field("ip", &|reply| reply.bytes(ip.as_bytes()));
+            field("endpoint", &|reply| reply.bytes(ip.as_bytes()));
+            field("role", &|reply| reply.bytes(if place == 0 { b"master" } else { b"replica" }));
+            field("replication-offset", &|reply| reply.integer(0));
+            field("health", &|reply| reply.bytes(health.as_bytes()));
+        }
     }
     SharedAnswer::new(data)
 }
@@ -289,7 +338,8 @@ fn shards(nodes: &[SlotNode], ranges: &[Vec<Range>]) -> SharedAnswer {
 /// A line for each node: id, address, flags, master, ping, pong, epoch, link, and its ranges.
 fn nodes(facts: &Facts, ranges: &[Vec<Range>]) -> SharedAnswer {
     let mut text = String::new();
-    for (node, own) in facts.nodes.iter().zip(ranges) {
+    for (index, (node, own)) in facts.nodes.iter().zip(ranges).enumerate() {
+        let (role, master) = facts.master_of(index).map_or(("master", "-"), |it| ("slave", &it.id));
         let this = if node.is_this { "myself," } else { "" };
         let (flag, link) = match node.health {
             Health::Alive => ("", "connected"),
@@ -302,7 +352,10 @@ fn nodes(facts: &Facts, ranges: &[Vec<Range>]) -> SharedAnswer {
         };
         let SlotNode { id, link_port, .. } = node;
         let epoch = facts.epoch;
-        let _ = write!(text, "{id} {address}@{link_port} {this}master{flag} - 0 0 {epoch} {link}");
+        let _ = write!(
+            text,
+            "{id} {address}@{link_port} {this}{role}{flag} {master} 0 0 {epoch} {link}"
+        );
         for Range { first, last, .. } in own {
             let _ = match first == last {
                 true => write!(text, " {first}"),
