@@ -19,6 +19,7 @@ mod demands;
 mod forwarder;
 mod group_state;
 mod lease;
+mod loaded_scripts;
 mod log_core;
 mod remote_clients;
 mod replicator;

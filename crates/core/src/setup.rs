@@ -143,7 +143,9 @@ pub fn script_host(
     hash_secret: HashSecret,
 ) -> Option<Arc<ScriptHost>> {
     let (scripts, config) = (node.scripts.clone()?, &node.config);
-    if config.cluster.is_some() && node.replication.is_none() {
+    if node.replication.is_some() {
+        scripts.begin_sharing_beside_log();
+    } else if config.cluster.is_some() {
         scripts.begin_sharing();
     }
     let facts = ScriptFacts { node: node.clone(), interests: mesh.interests.clone() };

@@ -323,3 +323,18 @@ fn followers_hold_all_keys_of_a_leader_at_its_item_limit() {
         assert_eq!((group.call("DBSIZE"), group.status(node).store_failures), (Number(1000), 0));
     }
 }
+
+#[test]
+fn loaded_scripts_outlast_changes_of_the_leader_until_they_are_flushed() {
+    let mut group = form(three_nodes());
+    group.simulation.crash(2);
+    let digest = group.call("SCRIPT LOAD return(7)").text();
+    group.simulation.start(2);
+    for node in [2, 1] {
+        group.promote(node);
+        assert_eq!(group.call(&format!("EVALSHA {digest} 0")), Number(7));
+    }
+    group.call("SCRIPT FLUSH");
+    group.promote(0);
+    assert_eq!(group.call(&format!("SCRIPT EXISTS {digest}")).list(), [Number(0)]);
+}

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use super::cores::Cores;
 use super::lease::GrantedLease;
+use super::loaded_scripts::LoadedScripts;
 use super::service::{Goal, Service, ServiceContext};
 use super::store::Store;
 use super::stream::{Inbox, Outbox, put_keep_alive};
-use super::surroundings::Surroundings;
+use super::surroundings::{Surroundings, Topic};
 use crate::core_message::{CoreEvent, CoreMessage};
 use crate::links::LinkTable;
 use crate::manager_reports::ManagerReport;
@@ -52,6 +53,7 @@ pub(crate) struct Replicator {
     leader: Option<Leader>,
     quorums: Option<Quorums>,
     lease: GrantedLease,
+    scripts: Option<LoadedScripts>,
     around: Surroundings,
     inboxes: BTreeMap<NodeId, Inbox>,
     /// The nodes whose link has to be closed.
@@ -84,6 +86,7 @@ impl Replicator {
             leader: None,
             quorums: None,
             lease: GrantedLease::new(shared.limits.lease, node.clock.uptime()),
+            scripts: node.scripts.clone().map(LoadedScripts::new),
             around: Surroundings::new(Store::new(node, shared, hash_seed)),
             inboxes: BTreeMap::new(),
             broken: Vec::new(),
@@ -107,6 +110,7 @@ impl Replicator {
     pub(crate) fn on_heartbeat(&mut self, silent_max: u32, links: &mut LinkTable) {
         self.needs_review = true;
         self.succession.on_heartbeat(silent_max);
+        self.scripts.iter_mut().for_each(LoadedScripts::on_heartbeat);
         for node in self.inboxes.keys().filter(|_| self.succession.is_leader(self.me)) {
             if let PeerBuffer::Open(out) =
                 links.request_buffer(replicator_of(*node), Class::Request, 0)
@@ -192,10 +196,17 @@ impl Replicator {
         self.take_reports(cores);
         self.needs_review |= self.review_at.take_if(|at| *at <= view.now()).is_some();
         let uptime = view.node().clock.uptime();
+        if let Some((scripts, term)) = self.scripts.as_mut().zip(self.succession.term())
+            && self.replica.is_some()
+        {
+            let leader = self.leader.map(|it| it.node.into());
+            scripts.send(term.members.nodes(), leader, view.now(), &mut self.around);
+        }
         loop {
             self.take_roster(view, uptime, cores);
-            let is_deposed =
-                self.take_messages(uptime, cores) || self.is_outdated || self.has_new_roster;
+            let is_deposed = self.take_messages(view.now(), uptime, cores)
+                || self.is_outdated
+                || self.has_new_roster;
             let was_full = self.around.store.is_full(self.limits.queued_bytes_max);
             let goal = if is_deposed { Goal::StepDown } else { self.goal };
             self.needs_review |= self.serve(goal, view, uptime, cores);
@@ -290,18 +301,26 @@ impl Replicator {
     }
 
     /// Passes messages to the replica. True if one of a later term has to wait.
-    fn take_messages(&mut self, uptime: Duration, cores: &mut Cores<'_>) -> bool {
+    fn take_messages(&mut self, now: Instant, uptime: Duration, cores: &mut Cores<'_>) -> bool {
         let is_ready = !self.is_outdated && self.lease.wait(uptime).is_none();
         let Some(replica) = self.replica.as_mut().filter(|_| is_ready) else { return false };
-        let lineage = self.around.store.checkpoint().lineage.to_le_bytes();
+        let lineage = self.around.store.checkpoint().lineage;
         // The highest term comes first, so that a deposed leader cannot renew its lease.
-        let term_of =
-            |inbox: &Inbox| Some(Message::read(inbox.front()?.strip_prefix(&lineage)?).ok()?.term);
+        let term_of = |inbox: &Inbox| match Topic::of(inbox.front()?, lineage)? {
+            (Topic::Log, body) => Some(Message::read(body).ok()?.term),
+            _ => Some(u64::MAX),
+        };
         while !self.around.store.is_full(self.limits.queued_bytes_max)
             && let waiting = self.inboxes.iter_mut().filter(|(_, inbox)| inbox.front().is_some())
             && let Some((&node, inbox)) = waiting.max_by_key(|(_, inbox)| term_of(inbox))
         {
-            match inbox.front().and_then(|it| it.strip_prefix(&lineage)).map(Message::read) {
+            let mut front = inbox.front().and_then(|it| Topic::of(it, lineage));
+            if let Some((topic, body)) = front.take_if(|(topic, _)| *topic != Topic::Log)
+                && let Some(scripts) = &mut self.scripts
+            {
+                scripts.on_message(node, topic, body, now, &mut self.around);
+            }
+            match front.map(|(_, body)| Message::read(body)) {
                 Some(Ok(message)) if message.term >= replica.promised() => {
                     let is_later = message.term > replica.promised();
                     if is_later && (self.service.is_executing() || !self.lease.admits(node, uptime))

@@ -13,6 +13,26 @@ use ringlane_replication::{
 };
 use ringlane_types::wire::Writer;
 
+/// What a message on a stream is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Topic {
+    Log,
+    /// Changes of the loaded scripts.
+    Scripts,
+    ScriptProbe,
+    /// The reply to a probe.
+    AllScripts,
+}
+
+impl Topic {
+    /// The topic and the body of a message, if it is from the cluster with this `lineage`.
+    pub(super) fn of(message: &[u8], lineage: u64) -> Option<(Self, &[u8])> {
+        let (topic, body) = message.strip_prefix(&lineage.to_le_bytes())?.split_first()?;
+        let topics = [Self::Log, Self::Scripts, Self::ScriptProbe, Self::AllScripts];
+        Some((*topics.get(usize::from(*topic))?, body))
+    }
+}
+
 /// What a replica acts on.
 pub(super) struct Surroundings {
     pub(super) store: Store,
@@ -33,20 +53,32 @@ impl Surroundings {
         Self { store, copies: Copies::default(), outboxes: BTreeMap::new(), events: Vec::new() }
     }
 
+    /// Sends a message, unless the stream is full.
+    pub(super) fn offer(&mut self, to: NodeId, topic: Topic, body: &[u8]) {
+        if self.outboxes.get(&to).is_some_and(Outbox::has_capacity) {
+            self.send(to, topic, |out| out.put(body));
+        }
+    }
+
+    /// A message follows the id of its cluster: nodes of two clusters can have links until one yields.
+    fn send(&mut self, to: NodeId, topic: Topic, write: impl FnOnce(&mut Vec<u8>)) {
+        if let Some(outbox) = self.outboxes.get_mut(&to) {
+            outbox.push(|out| {
+                out.put_u64(self.store.checkpoint().lineage);
+                out.put_u8(topic as u8);
+                write(out);
+            });
+        }
+    }
+
     pub(super) fn with<'e, 'c>(&'e mut self, cores: &'e mut Cores<'c>) -> ReplicaEffects<'e, 'c> {
         ReplicaEffects { around: self, cores }
     }
 }
 
 impl Effects for ReplicaEffects<'_, '_> {
-    /// A message follows the id of its cluster: nodes of two clusters can have links until one yields.
     fn send(&mut self, to: NodeId, message: &Message<'_>) {
-        if let Some(outbox) = self.around.outboxes.get_mut(&to) {
-            outbox.push(|out| {
-                out.put_u64(self.around.store.checkpoint().lineage);
-                message.write(out);
-            });
-        }
+        self.around.send(to, Topic::Log, |out| message.write(out));
     }
 
     fn is_linked(&self, node: NodeId) -> bool {

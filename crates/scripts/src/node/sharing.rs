@@ -10,8 +10,8 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use ringlane_protocol::resp::RespCommand;
@@ -55,6 +55,8 @@ type Entries = BTreeMap<Name, Entry>;
 pub(crate) struct Sharing {
     /// Set on a cluster node.
     entries: OnceLock<Mutex<Entries>>,
+    /// The replicated log carries the libraries, and no reply waits for the scripts.
+    is_beside_log: AtomicBool,
     latest: AtomicU64,
     /// The last revision that a core has begun to send, and the last one that has been sent.
     taken: AtomicU64,
@@ -73,7 +75,7 @@ impl Sharing {
 
     /// Whether the reachable nodes have a revision.
     pub(crate) fn is_shared(&self, revision: u64) -> bool {
-        self.shared.load(SeqCst) >= revision
+        self.shared.load(SeqCst) >= revision || self.is_beside_log.load(SeqCst)
     }
 
     /// Whether another node has already loaded exactly this library, or with `None` deleted it.
@@ -93,6 +95,12 @@ impl Scripts {
         self.record_changes(&mut entries, 0);
         entries.values_mut().for_each(|entry| entry.is_unsent = false);
         self.sharing.entries.get_or_init(|| Mutex::new(entries));
+    }
+
+    /// Starts to record the changes of loaded scripts alone, for which no reply waits.
+    pub fn begin_sharing_beside_log(&self) {
+        self.sharing.is_beside_log.store(true, SeqCst);
+        self.begin_sharing();
     }
 
     /// Takes the changes that no core has sent yet, as a revision and a message for
@@ -182,7 +190,8 @@ impl Scripts {
     fn record_changes(&self, entries: &mut Entries, millis: u64) {
         let mut texts: BTreeMap<Name, Option<Arc<[u8]>>> =
             entries.keys().map(|name| (name.clone(), None)).collect();
-        for (is_library, code) in self.registry().loaded() {
+        let has_libraries = !self.sharing.is_beside_log.load(SeqCst);
+        for (is_library, code) in self.registry().loaded().filter(|it| has_libraries || !it.0) {
             texts.insert((is_library, code.name().to_vec()), Some(code.text.clone()));
         }
         for (name, text) in texts {
