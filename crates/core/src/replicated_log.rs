@@ -21,6 +21,7 @@ mod group_state;
 mod lease;
 mod loaded_scripts;
 mod log_core;
+mod pacing;
 mod remote_clients;
 mod replicator;
 mod service;

@@ -79,7 +79,7 @@ impl Leader {
         self.place_of(node).is_some_and(|place| self.replies[place].stored > 0)
     }
 
-    pub(crate) fn acknowledged(&self) -> impl Iterator<Item = Acknowledged> {
+    pub(crate) fn acknowledged(&self) -> impl Iterator<Item = Acknowledged> + Clone {
         let members = self.term.members.nodes().iter().zip(&self.replies);
         members.map(|(&node, &Replies { stored, confirmed })| Acknowledged {
             node,

@@ -144,7 +144,7 @@ impl Replica {
     }
 
     /// If this node leads, its own progress and that of each member that is following the log.
-    pub fn acknowledged(&self) -> impl Iterator<Item = Acknowledged> {
+    pub fn acknowledged(&self) -> impl Iterator<Item = Acknowledged> + Clone {
         let members = self.serving().into_iter().flat_map(Leader::acknowledged);
         members.filter(|it| it.node == self.node || self.source.has_sent(it.node, it.stored))
     }

@@ -338,3 +338,18 @@ fn loaded_scripts_outlast_changes_of_the_leader_until_they_are_flushed() {
     group.promote(0);
     assert_eq!(group.call(&format!("SCRIPT EXISTS {digest}")).list(), [Number(0)]);
 }
+
+#[test]
+fn a_follower_that_hangs_under_load_delays_writes_by_milliseconds() {
+    for hung in [1, 2] {
+        let mut group = form(three_nodes());
+        for count in 1..60 {
+            if count == 30 {
+                group.simulation.inject(Fault::Pause, hung, SECOND);
+            }
+            let sent = group.simulation.net.now();
+            assert_eq!(group.call("INCR count"), Number(count));
+            assert!(group.simulation.net.now() - sent < SECOND / 50, "write {count}");
+        }
+    }
+}

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::cores::Cores;
 use super::lease::GrantedLease;
 use super::loaded_scripts::LoadedScripts;
+use super::pacing::{BATCH_BYTES, Pacing};
 use super::service::{Goal, Service, ServiceContext};
 use super::store::Store;
 use super::stream::{Inbox, Outbox, put_keep_alive};
@@ -56,6 +57,9 @@ pub(crate) struct Replicator {
     scripts: Option<LoadedScripts>,
     around: Surroundings,
     inboxes: BTreeMap<NodeId, Inbox>,
+    pacing: Pacing,
+    /// When the output that waits for its batch is due.
+    flush_at: Option<Instant>,
     /// The nodes whose link has to be closed.
     broken: Vec<NodeId>,
     reports: Receiver<(u32, Report)>,
@@ -89,6 +93,8 @@ impl Replicator {
             scripts: node.scripts.clone().map(LoadedScripts::new),
             around: Surroundings::new(Store::new(node, shared, hash_seed)),
             inboxes: BTreeMap::new(),
+            pacing: Pacing::default(),
+            flush_at: None,
             broken: Vec::new(),
             reports: shared.reports.take_receiver(),
             snapshot: None,
@@ -103,7 +109,7 @@ impl Replicator {
 
     /// When [`Self::advance`] has work without any event, apart from heartbeats.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.review_at.into_iter().chain(self.lease_ends_at).min()
+        self.review_at.into_iter().chain(self.lease_ends_at).chain(self.flush_at).min()
     }
 
     /// A leader shows that it runs, and the other nodes count how long it has not.
@@ -146,6 +152,7 @@ impl Replicator {
             LinkEvent::Down { .. } => {
                 self.inboxes.remove(&node);
                 self.around.outboxes.remove(&node);
+                self.pacing.forget(node);
                 self.succession.on_link(node, None);
             }
         }
@@ -169,17 +176,35 @@ impl Replicator {
     }
 
     /// Passes the streams' output to the links. True if a stream has gained capacity.
-    pub(crate) fn flush(&mut self, links: &mut LinkTable) -> bool {
+    pub(crate) fn flush(
+        &mut self,
+        now: Instant,
+        shared: &SharedReplication,
+        links: &mut LinkTable,
+    ) -> bool {
+        let is_paced = self.service.is_open() && shared.counting_cores.load(SeqCst) == 0;
+        let members = self.replica.iter().filter(|_| is_paced).flat_map(Replica::acknowledged);
+        let followers = members.filter(|it| it.node != self.me);
+        let needed = self.quorums.map_or(0, |it| usize::from(it.replication.larger_quorum()) - 1);
         let mut has_gained = false;
+        self.flush_at = None;
         for (node, inbox) in &mut self.inboxes {
             let outbox = self.around.outboxes.get_mut(node).expect("a link has both halves");
             self.broken.extend(outbox.check().is_err().then_some(*node));
-            if (outbox.has_output() || inbox.owes_credit())
+            if std::mem::take(&mut inbox.has_forwarded) {
+                self.pacing.record_forwarding(*node, now);
+            }
+            if (1..BATCH_BYTES).contains(&outbox.waiting_bytes())
+                && let Some(until) = self.pacing.delay(*node, followers.clone(), needed, now)
+            {
+                self.flush_at = Some(self.flush_at.map_or(until, |at| at.min(until)));
+            } else if (outbox.has_output() || inbox.owes_credit())
                 && let Some(out) = links.buffer_for(replicator_of(*node))
             {
                 let was_full = !outbox.has_capacity();
                 outbox.flush(out);
                 inbox.flush(out);
+                self.pacing.record_sent(*node, now);
                 has_gained |= was_full && outbox.has_capacity();
             }
         }

@@ -46,6 +46,8 @@ pub(super) struct Inbox {
     start: usize,
     /// Received bytes for which the sender has no credit yet.
     uncredited: usize,
+    /// A tunnel's message has arrived since this was last cleared.
+    pub(super) has_forwarded: bool,
 }
 
 /// Appends an empty piece to a link's buffer. It needs no credit.
@@ -69,6 +71,11 @@ impl Outbox {
 
     pub(super) fn check(&self) -> Result<(), BrokenStream> {
         if self.excess_messages > EXCESS_MESSAGES_MAX { Err(BrokenStream) } else { Ok(()) }
+    }
+
+    /// Bytes that have yet to be passed to the link.
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.waiting.len()
     }
 
     pub(super) fn has_output(&self) -> bool {
@@ -111,7 +118,7 @@ impl Inbox {
                     let handled = u32::from_le_bytes([a, b, c, d]) as usize;
                     outbox.in_flight = outbox.in_flight.checked_sub(handled).ok_or(BrokenStream)?;
                 }
-                Ok([TUNNEL, ..]) => {}
+                Ok([TUNNEL, ..]) => self.has_forwarded = true,
                 _ => return Err(BrokenStream),
             }
         }

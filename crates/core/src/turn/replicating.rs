@@ -140,7 +140,8 @@ impl Core {
         let cores = &mut Cores { shared, mesh: &mut self.mesh };
         let mut more = log.end_turn(&mut self.core.context(), &mut self.sending, cores);
         forwarder.flush(&mut self.core.context(), &mut self.sending, links, &mut self.io);
-        more |= replicator.as_mut().is_some_and(|it| it.flush(links));
+        more |=
+            replicator.as_mut().is_some_and(|it| it.flush(self.core.view().now(), shared, links));
         let (core, node) = (self.number as u16, self.core.view().node());
         more |= flush_links(core, node, links, &mut self.io, &mut self.mesh);
         more | self.publish()
