@@ -21,6 +21,9 @@ use ringlane_types::time::Instant;
 const FAILOVER_DELAY: Duration = Duration::from_millis(100);
 /// How long a leader that has left the roster may go on, to pass its log to the other members.
 const DEPARTURE_DELAY: Duration = Duration::from_secs(2);
+/// The heartbeats for which a former leader's rank does not win it the lead again. It may be stopping,
+/// which the roster shows only later.
+const HEARTBEATS_BEFORE_RETURN: u32 = 8;
 /// A restarted cluster numbers its terms from the time, so that they follow all earlier ones.
 const TERMS_PER_MILLISECOND: u64 = 1 << 10;
 
@@ -54,10 +57,18 @@ struct TermFacts {
     /// time, they do not pass while this node itself is paused.
     silent_heartbeats: Option<u32>,
     is_leader_silent: bool,
+    predecessor: Option<Predecessor>,
     /// When this node proposes to lead.
     takeover_at: Option<Instant>,
     /// The leader that this node's replica has asked for.
     requested_leader: Option<NodeId>,
+}
+
+/// The leader of the term before, as the roster listed it then.
+#[derive(Clone, Debug)]
+struct Predecessor {
+    member: RosterMember,
+    heartbeats: u32,
 }
 
 /// What a node knows of its own replica.
@@ -131,9 +142,12 @@ impl Succession {
         match *notice {
             ManagerNotice::ViewChanged(ref view) => {
                 let before = self.term().map(|term| term.number);
+                let leader =
+                    self.term().and_then(|it| self.roster()?.member(it.leader.into()).cloned());
                 self.view = Some(view.clone());
                 if self.term().map(|term| term.number) != before {
-                    self.current = TermFacts::default();
+                    let predecessor = leader.map(|member| Predecessor { member, heartbeats: 0 });
+                    self.current = TermFacts { predecessor, ..TermFacts::default() };
                 }
             }
             ManagerNotice::Liveness { node, boot, alive: true } => {
@@ -180,6 +194,10 @@ impl Succession {
 
     /// Counts a heartbeat. A leader that has sent nothing for `silent_max` of them is unreachable.
     pub fn on_heartbeat(&mut self, silent_max: u32) {
+        self.current.predecessor.take_if(|it| {
+            it.heartbeats += 1;
+            it.heartbeats >= HEARTBEATS_BEFORE_RETURN
+        });
         if let Some(count) = &mut self.current.silent_heartbeats {
             *count = count.saturating_add(1);
             self.current.is_leader_silent = *count >= silent_max;
@@ -211,11 +229,17 @@ impl Succession {
     pub fn successor(&self, replica: &Replica) -> Option<NodeId> {
         let (roster, wanted) = (self.roster()?, self.wanted_members());
         let rank = |node: NodeId| roster.member(node.into()).map(|member| member.rank);
+        let has_just_led = |node: NodeId| {
+            self.current
+                .predecessor
+                .as_ref()
+                .is_some_and(|it| roster.member(node.into()) == Some(&it.member))
+        };
         let must_go = self.is_leaving || !wanted.contains(&self.me);
         wanted.into_iter().find(|&node| {
             node != self.me
                 && self.is_current(node, replica)
-                && (must_go || rank(node) > rank(self.me))
+                && (must_go || rank(node) > rank(self.me) && !has_just_led(node))
         })
     }
 

@@ -176,16 +176,16 @@ fn clients_pause_while_too_much_is_uncommitted() {
 fn a_stopping_leader_hands_over_and_leaves_no_outcome_unknown() {
     let mut group = form(three_nodes());
     let (mut client, mut acknowledged) = (begin(&mut group, 0, "PING"), 0);
-    for round in 0..1000 {
+    // The client keeps reading: the simulation drops unread bytes when a node exits.
+    for round in 0..11_000 {
         let Some(replies) = client.receive(&group.simulation) else { break };
         acknowledged += replies.iter().filter(|it| matches!(it, Number(_))).count();
-        client.send(&group.simulation, &[words("INCR count")]);
+        if round < 1000 {
+            client.send(&group.simulation, &[words("INCR count")]);
+        }
         assert!(round != 100 || group.simulation.leave(0));
         group.simulation.pass(ringlane_simulation::TICK);
     }
-    group.simulation.pass(SECOND);
-    let last_replies = client.receive(&group.simulation).unwrap_or_default();
-    acknowledged += last_replies.iter().filter(|it| matches!(it, Number(_))).count();
     assert!(acknowledged > 50 && group.leader() != 0);
     assert_eq!(group.call("GET count").text(), acknowledged.to_string());
     group.simulation.wait_for("the node stops", |it| it.nodes[0].is_none()).unwrap();
@@ -352,4 +352,13 @@ fn a_follower_that_hangs_under_load_delays_writes_by_milliseconds() {
             assert!(group.simulation.net.now() - sent < SECOND / 50, "write {count}");
         }
     }
+}
+
+#[test]
+fn a_promoted_leader_that_stops_is_not_handed_the_lead_again() {
+    let mut group = form(three_nodes());
+    let epoch = group.simulation.epoch();
+    assert!(group.simulation.leave(0));
+    group.simulation.wait_for("the node stops", |it| it.nodes[0].is_none()).unwrap();
+    assert!(group.simulation.epoch() <= epoch + 2, "one handover, and one change of the roster");
 }
