@@ -362,3 +362,20 @@ fn a_promoted_leader_that_stops_is_not_handed_the_lead_again() {
     group.simulation.wait_for("the node stops", |it| it.nodes[0].is_none()).unwrap();
     assert!(group.simulation.epoch() <= epoch + 2, "one handover, and one change of the roster");
 }
+
+#[test]
+#[ignore = "it simulates 100 nodes"]
+fn a_hundred_nodes_serve_their_clients_before_and_after_a_failover() {
+    let mut group = Group::form(1, Group::shape(100, 1));
+    let leader = group.leader();
+    let others = || (0..100).filter(|node| *node != leader);
+    for (node, count) in others().chain(others()).zip(1..) {
+        assert_eq!(group.call_at(node, &[words("INCR count")]).unwrap(), [Number(count)]);
+        if count == 99 {
+            let killed = group.simulation.net.now();
+            group.simulation.crash(leader);
+            group.leader();
+            println!("the failover took {:?}", group.simulation.net.now() - killed);
+        }
+    }
+}
