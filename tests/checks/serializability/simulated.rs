@@ -7,7 +7,7 @@ use rand::RngExt;
 use ringlane_config::ClusterConfig;
 use ringlane_simulation::{Fault, OPERATION_TIMEOUT, Shape, Simulation};
 
-use super::plan::{Disturbance, Planner, Step};
+use super::plan::{Deed, Disturbance, Planner, Step};
 use super::player::{Player, Target};
 use crate::commands::pick;
 use crate::explore::{Case, Check, Random, Report, tracer};
@@ -50,7 +50,7 @@ impl Check for Simulated {
         let setup = Setup {
             seed: random.random(),
             nodes: if is_cluster { pick(&[3, 3, 4], random) } else { 1 },
-            routers: usize::from(is_cluster && !has_log && random.random_bool(0.15)),
+            routers: usize::from(is_cluster && random.random_bool(0.15)),
             cores: random.random_range(if is_cluster {
                 1..=2 + usize::from(has_log)
             } else {
@@ -83,7 +83,17 @@ impl Check for Simulated {
             faults: if number.is_multiple_of(4) { Vec::new() } else { faults },
             changes_size: is_cluster,
         };
-        Case { steps: planner.plan(random), setup }
+        let mut steps = planner.plan(random);
+        // Chance seldom deposes a leader that has uncommitted writes.
+        if has_log
+            && number % 4 == 1
+            && let Some(Step(_, deed)) =
+                steps.iter_mut().find(|it| matches!(it.1, Deed::Disturb(_)))
+        {
+            let length = 2 * OPERATION_TIMEOUT;
+            *deed = Deed::Disturb(Disturbance::Fault { fault: Fault::Partition, node: 0, length });
+        }
+        Case { steps, setup }
     }
 
     fn run(&self, setup: &Setup, steps: &[Step], report: &mut Report) {
@@ -102,7 +112,13 @@ impl Check for Simulated {
             };
         }
         let shape = if setup.has_disk { shape.with_disk() } else { shape };
-        Player::play(Simulation::form(setup.seed, shape, tracer()).unwrap(), steps, report);
+        let mut simulation = Simulation::form(setup.seed, shape, tracer()).unwrap();
+        if *self == Self::Log {
+            // It leads if the ring has made it a member.
+            simulation.promote(0);
+            simulation.pass(OPERATION_TIMEOUT);
+        }
+        Player::play(simulation, steps, report);
     }
 }
 
