@@ -11,6 +11,7 @@
 //! are short, so the search is exact.
 
 mod anomalies;
+mod cases;
 mod model;
 mod plan;
 mod player;

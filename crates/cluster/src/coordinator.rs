@@ -395,6 +395,11 @@ impl Coordinator {
         self.settings.replication.replicas() == 1
     }
 
+    /// Shares what this core knows of silent nodes with the other cores that have `silences`.
+    pub fn share_silences(&mut self, silences: crate::silences::Silences) {
+        self.topology.peers.share_silences(silences);
+    }
+
     /// Whether all reads accept a stale value when they find no quorum.
     pub fn allows_stale_reads(&self) -> bool {
         self.settings.stale_reads

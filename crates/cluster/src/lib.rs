@@ -38,6 +38,7 @@ pub mod record;
 pub mod recovery_metadata;
 pub mod roster;
 pub mod roster_consensus;
+pub mod silences;
 pub mod store;
 pub mod succession;
 mod timers;

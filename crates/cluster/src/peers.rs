@@ -12,6 +12,7 @@ use super::breaker::{Breaker, BreakerSettings, BreakerState};
 use super::hedge_delay::HedgeDelay;
 use super::identity::{Boot, NodeKey};
 use super::link::Peer as PeerCore;
+use super::silences::Silences;
 use ringlane_types::time::Instant;
 
 /// A silent core is preferred again after this time, in case it no longer owes a reply.
@@ -45,6 +46,7 @@ pub struct Peers {
     signs: HashMap<PeerCore, Signs, ahash::RandomState>,
     /// No core counts as stalled after this.
     stalled_until: Instant,
+    silences: Silences,
     changes: VecDeque<BreakerChange>,
     counters: BreakerCounters,
 }
@@ -58,6 +60,8 @@ struct Signs {
     moved: Instant,
     /// When the core was found overdue, having been silent since the request.
     stalled: Instant,
+    /// How long its node has been silent, as far as any core had seen at the last late request.
+    silence: Duration,
 }
 
 #[derive(Debug)]
@@ -82,6 +86,7 @@ impl Peers {
             peers: HashMap::with_hasher(hasher.clone()),
             signs: HashMap::with_hasher(hasher),
             stalled_until: Instant::default(),
+            silences: Silences::default(),
             changes: VecDeque::new(),
             counters: BreakerCounters::default(),
         }
@@ -128,6 +133,25 @@ impl Peers {
         if self.is_silent(peer, since) && !self.is_stalled(peer, now) {
             self.signs.entry(peer).or_default().stalled = now;
             self.stalled_until = now.after(STALLED_MAX);
+        }
+        self.review_stall(peer, now);
+    }
+
+    pub(crate) fn share_silences(&mut self, silences: Silences) {
+        self.silences = silences;
+    }
+
+    /// Whether `peer` is stalled, and this core or another one has waited `time` for its node.
+    pub(crate) fn is_hung_for(&self, peer: PeerCore, time: Duration, now: Instant) -> bool {
+        self.is_stalled_for(peer, time, now)
+            || self.is_stalled(peer, now) && self.signs[&peer].silence >= time
+    }
+
+    /// Shares how long a stalled `peer` has been silent with the other cores, and learns it from them.
+    pub(crate) fn review_stall(&mut self, peer: PeerCore, now: Instant) {
+        if self.has_stalled(now) && self.is_stalled(peer, now) {
+            let signs = self.signs.entry(peer).or_default();
+            signs.silence = self.silences.record(peer.node, signs.heard, signs.stalled, now);
         }
     }
 

@@ -25,6 +25,7 @@ use super::shared_snapshots::SharedSnapshots;
 use super::shared_users_file::SharedUsersFile;
 use super::watchers::Watchers;
 use ringlane_cluster::identity::Boot;
+use ringlane_cluster::silences::Silences;
 use ringlane_config::{Config, ListenerKind, LogLevel};
 use ringlane_io::Host;
 use ringlane_io::layer::LayerAcceptor;
@@ -78,6 +79,8 @@ pub struct SharedNode {
     pub manager_reports: ManagerReports,
     /// The node's scripts and functions, if enabled.
     pub scripts: Option<Arc<Scripts>>,
+    /// What the coordinators know of silent nodes.
+    pub(crate) silences: Silences,
     /// The statistics that scripts can read.
     pub(crate) script_stats: crate::published_stats::PublishedStats,
     /// The number of connections that have been given a `CLIENT ID`.
@@ -225,6 +228,7 @@ impl SharedNode {
             quotas: Quotas::default(),
             watchers: Watchers::default(),
             connections_numbered: AtomicU64::new(0),
+            silences: Silences::default(),
             script_stats: Default::default(),
             knobs: Mutex::new(MemcachedKnobs { detail, ..MemcachedKnobs::default() }),
             log_limiter: Mutex::new(LogLimiter::new()),

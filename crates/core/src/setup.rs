@@ -84,7 +84,8 @@ pub fn engine(
             ..cluster.coordinator(core, config.core_count(), hash_secret)
         };
         let me = NodeKey::of(&cluster.node_id);
-        let coordinator = Coordinator::new(me, node.boot, settings);
+        let mut coordinator = Coordinator::new(me, node.boot, settings);
+        coordinator.share_silences(node.silences.clone());
         let tombstone_bytes =
             cluster.core_tombstone_bytes(config.memory_bytes, config.core_count());
         engine.join_cluster(coordinator, &cluster.retention(), tombstone_bytes);

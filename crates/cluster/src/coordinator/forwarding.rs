@@ -89,7 +89,12 @@ impl Coordinator {
     #[inline]
     pub(super) fn patience_of(&self, task: &Task) -> Duration {
         let has_one_writer = task.asked.kind.may_change() && self.settings.replication.is_strict();
-        if has_one_writer { WRITER_PATIENCE } else { Duration::ZERO }
+        // A short timeout must leave time for the second coordinator.
+        if has_one_writer {
+            WRITER_PATIENCE.min(self.settings.retention.operation / 3)
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// Prepares to forward a write of a replicated key. A short set or delete gets its version.
@@ -124,11 +129,14 @@ impl Coordinator {
                     || first.is_some_and(|first| first.node == node)
                     || task.declined_by == Some(node)
                     || !self.topology.is_present(node, boot)
-                    || self.topology.is_stalled_for(node, key, patience, turn.now) != stalled
+                    || self.topology.is_hung_for(node, key, patience, turn.now) != stalled
                 {
                     continue;
-                } else if !stalled && self.topology.is_stalled_for(node, key, CHECK_EVERY, turn.now)
-                {
+                } else if !stalled && self.topology.is_hung_for(node, key, CHECK_EVERY, turn.now) {
+                    self.topology
+                        .peer(node, key)
+                        .into_iter()
+                        .for_each(|it| self.topology.peers.review_stall(it, turn.now));
                     return Recipient::Late;
                 } else if !self.topology.peers.admits(node, turn.now) {
                     continue;
@@ -274,7 +282,7 @@ impl Coordinator {
             && (task.asked.kind == Kind::Overwrite
                 || task.is_read_only()
                 || now.since(sent_at) >= DELETE_PATIENCE)
-            && self.topology.is_stalled_for(to.node, task.key.get(), self.patience_of(task), now)
+            && self.topology.is_hung_for(to.node, task.key.get(), self.patience_of(task), now)
             && self.topology.members(task.asked.point).iter().any(is_ready)
             && self.scheduler.may_hedge(&self.counters, now);
         if hedges {

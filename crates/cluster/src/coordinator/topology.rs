@@ -218,7 +218,7 @@ impl Topology {
         earlier.any(|&(node, boot)| {
             self.is_present(node, boot)
                 && self.peers.may_be_asked(node, now)
-                && !self.is_stalled_for(node, task.key.get(), patience, now)
+                && !self.is_hung_for(node, task.key.get(), patience, now)
                 && task.declined_by != Some(node)
         })
     }
@@ -298,19 +298,19 @@ impl Topology {
     /// Whether the core of `node` that owns `key` owes replies and is silent.
     #[inline]
     pub(super) fn is_stalled(&self, node: NodeKey, key: Key<'_>, now: Instant) -> bool {
-        self.is_stalled_for(node, key, Duration::ZERO, now)
+        self.is_hung_for(node, key, Duration::ZERO, now)
     }
 
-    /// Whether that core has been stalled for at least `time`.
+    /// Whether that core is stalled, and its node has been silent for at least `time`.
     #[inline]
-    pub(super) fn is_stalled_for(
+    pub(super) fn is_hung_for(
         &self,
         node: NodeKey,
         key: Key<'_>,
         time: Duration,
         now: Instant,
     ) -> bool {
-        let is_stalled = |peer| self.peers.is_stalled_for(peer, time, now);
+        let is_stalled = |peer| self.peers.is_hung_for(peer, time, now);
         self.peers.has_stalled(now) && self.peer(node, key).is_some_and(is_stalled)
     }
 
