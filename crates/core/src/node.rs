@@ -184,7 +184,6 @@ impl SharedNode {
         let shard_capacity_bytes = config.shard_capacity_bytes(pools_memory);
         let page_pool = page_pool(&config, &host, pools_memory);
         let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();
-        let verbosity = AtomicU32::new(config.verbosity.into());
         let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());
         let detail = config.prefix_delimiter.is_some();
         let clock = Clock::start(host.clone());
@@ -192,6 +191,7 @@ impl SharedNode {
         Self {
             shard_capacity_bytes,
             page_pool,
+            verbosity: AtomicU32::new(config.verbosity.into()),
             requires_login: AtomicBool::new(users.is_some()),
             has_users: AtomicBool::new(users.is_some()),
             logins: Mutex::new(Logins::new(users.unwrap_or_else(Users::open))),
@@ -205,7 +205,7 @@ impl SharedNode {
                 .as_ref()
                 .map(|it| Arc::new(SharedJournal::new(it, config.core_count()))),
             replication: replicated_log
-                .map(|it| Arc::new(SharedReplication::new(it, config.core_count()))),
+                .map(|it| Arc::new(SharedReplication::new(it, &host, config.core_count()))),
             logs_changes: replicated_log.is_some() || config.journal.is_some(),
             manager_reports: ManagerReports::default(),
             user_news: AtomicU64::new(0),
@@ -234,7 +234,6 @@ impl SharedNode {
             log_limiter: Mutex::new(LogLimiter::new()),
             members: Mutex::new(None),
             slot_map: Mutex::new(None),
-            verbosity,
             admin_auth_errors: AtomicU64::new(0),
             admin_denials: AtomicU64::new(0),
             keyspace_events,
@@ -256,11 +255,12 @@ impl SharedNode {
     /// The limits of the decoders under `settings`. The leader of the replicated log has all keys, and
     /// spreads them over its cores as a standalone node does.
     pub(crate) fn limits(&self, settings: &Config) -> Limits {
-        match self.replication {
+        match &self.replication {
             None => settings.limits(),
-            Some(_) => Limits {
+            Some(replication) => Limits {
                 atomic_write_bytes_max: 0,
                 isolates_multi_key: true,
+                scan_tag: replication.scan_tag,
                 pinned: Databases::NONE,
                 ..settings.limits()
             },

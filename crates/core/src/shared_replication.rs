@@ -144,6 +144,8 @@ pub(crate) enum Report {
 #[derive(Debug)]
 pub struct SharedReplication {
     pub(crate) limits: LogLimits,
+    /// See [`Limits::scan_tag`](ringlane_protocol::Limits::scan_tag).
+    pub(crate) scan_tag: u16,
     pub(crate) reports: Mailbox<(u32, Report)>,
     pub(crate) orders: Box<[Mailbox<Order>]>,
     /// Bytes of changes that the replicator has yet to take.
@@ -189,9 +191,10 @@ impl<M> Mailbox<M> {
 }
 
 impl SharedReplication {
-    pub(crate) fn new(limits: LogLimits, cores: usize) -> Self {
+    pub(crate) fn new(limits: LogLimits, host: &Host, cores: usize) -> Self {
         Self {
             limits,
+            scan_tag: (host.random() as u16).max(1),
             reports: Mailbox::new(),
             orders: (0..cores).map(|_| Mailbox::new()).collect(),
             queued_bytes: AtomicU64::new(0),

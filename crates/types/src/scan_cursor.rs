@@ -31,6 +31,13 @@ impl KeyCursor {
         }
     }
 
+    /// Returns a client's cursor if it has this `tag` as its node, or if the tag is 0. Otherwise the scan
+    /// begins again.
+    pub fn resumed(number: u64, tag: u16) -> u64 {
+        let first = Self { node: tag.into(), ..Self::default() };
+        if tag == 0 || Self::of(number).node == first.node { number } else { first.number() }
+    }
+
     /// The number that the client gets.
     pub fn number(self) -> u64 {
         debug_assert!(self.position >> POSITION_BITS == 0 && self.core >> CORE_BITS == 0);

@@ -379,3 +379,24 @@ fn a_hundred_nodes_serve_their_clients_before_and_after_a_failover() {
         }
     }
 }
+
+#[test]
+fn a_scan_misses_no_key_across_a_change_of_leader() {
+    for scan in ["SCAN AT", "MULTI; SCAN AT; EXEC", "EVAL return(redis.call('SCAN','AT')) 0"] {
+        let (mut group, mut cursor, mut keys) = (form(three_nodes()), "0".to_owned(), Vec::new());
+        fill(&mut group, "key", 200);
+        for call in 0..100 {
+            let reply = group.call(&scan.replace("AT", &cursor));
+            let page = if let [only] = reply.list() { only.list() } else { reply.list() };
+            keys.extend(page[1].list().iter().map(RedisReply::text));
+            cursor = page[0].text();
+            if cursor == "0" {
+                break;
+            } else if call == 5 {
+                group.promote(1);
+            }
+        }
+        let distinct = std::collections::BTreeSet::from_iter(&keys).len();
+        assert!(cursor == "0" && distinct == 200 && keys.len() > 200, "{scan}: {distinct}");
+    }
+}

@@ -47,7 +47,7 @@ pub(super) fn plan_cluster_query(
             return CommandPlan::walk(SlotKeysWalk::keys(database, slot, count), Scope::Node);
         }
         ClusterQuery::Scan(database, scan, slot) => {
-            let walk = ClusterScanWalk::new(database, scan, slot, node.config.cluster.is_some());
+            let walk = ClusterScanWalk::new(database, scan, slot, is_one_of_many(node));
             return CommandPlan::walk(walk, Scope::Keys);
         }
         ClusterQuery::Info => reply.bytes(slot_map(node, connection).info().as_bytes()),
@@ -65,11 +65,15 @@ pub(super) fn plan_cluster_query(
 /// node and merge the replies, so each node lists only its own keys. The replicated log has one
 /// master, whose replicas list what it does.
 pub(super) fn shown_slots(node: &SharedNode, connection: &Connection) -> KeySlots {
-    let is_one_of_many = node.config.cluster.is_some() && node.replication.is_none();
-    match connection.session.is_per_node && is_one_of_many {
+    match connection.session.is_per_node && is_one_of_many(node) {
         true => KeySlots::Own(slot_map(node, connection)),
         false => KeySlots::All,
     }
+}
+
+/// Whether other masters have some of the keys.
+fn is_one_of_many(node: &SharedNode) -> bool {
+    node.config.cluster.is_some() && node.replication.is_none()
 }
 
 fn slot_map(node: &SharedNode, connection: &Connection) -> Arc<SlotMap> {

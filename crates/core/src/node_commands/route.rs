@@ -57,7 +57,7 @@ impl Route {
             nodes: vec![(None, cores)],
             at: 0,
             core: cursor.core,
-            first_number: 0,
+            first_number: cx.node.replication.as_ref().map_or(0, |it| it.scan_tag.into()),
             listers: None,
             copies: Some(1),
             is_resumed: true,

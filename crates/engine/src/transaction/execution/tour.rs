@@ -44,6 +44,8 @@ pub(super) struct Tour {
     cores: Vec<u32>,
     /// The position at the next core.
     position: u64,
+    /// The node in the cursor of a SCAN.
+    node: u32,
     count: usize,
     /// The keys that were found, and finally the reply.
     bytes: Vec<u8>,
@@ -58,7 +60,16 @@ impl Tour {
         cores: impl DoubleEndedIterator<Item = u32>,
     ) -> Self {
         let (pattern, cores) = (pattern.map(<[u8]>::to_vec), cores.rev().collect());
-        Self { task, pattern, cores, position: 0, count: 0, bytes: Vec::new(), dropped_bytes: 0 }
+        Self {
+            task,
+            pattern,
+            cores,
+            position: 0,
+            node: 0,
+            count: 0,
+            bytes: Vec::new(),
+            dropped_bytes: 0,
+        }
     }
 
     /// The tour of a command on a node with this many `cores`, if the command is one.
@@ -72,9 +83,9 @@ impl Tour {
         };
         let (task, pattern) = match query {
             RespQuery::Scan(database, scan) => {
-                let KeyCursor { core, position, .. } = KeyCursor::of(scan.cursor);
+                let KeyCursor { node, core, position } = KeyCursor::of(scan.cursor);
                 let task = Task::Keys(database, scan.value_type, Some(scan.count as usize));
-                return Some(Self { position, ..Self::new(task, scan.pattern, core..cores) });
+                return Some(Self { node, position, ..Self::new(task, scan.pattern, core..cores) });
             }
             RespQuery::RandomKey(database) => {
                 // The first core is visited again for the keys before the random position.
@@ -129,7 +140,8 @@ impl Tour {
             Task::Count(_) | Task::Receivers(..) => reply.integer(self.count as i64),
             Task::Keys(.., left) => {
                 if left.is_some() {
-                    let cursor = |&core| KeyCursor { node: 0, core, position: self.position };
+                    let cursor =
+                        |&core| KeyCursor { node: self.node, core, position: self.position };
                     let next = self.cores.last().map_or(0, |core| cursor(core).number());
                     reply.list(2);
                     reply.bytes(next.to_string().as_bytes());
