@@ -270,8 +270,11 @@ impl Coordinator {
             self.topology.peers.failed(to.node, now);
             return true;
         }
+        let patience = self.patience_of(task);
         if now.since(sent_at) >= CHECK_EVERY {
-            self.topology.peers.record_if_silent(to, sent_at, now);
+            // A node can send one more message, and then hang.
+            let since = if patience.is_zero() { sent_at } else { now.before(CHECK_EVERY) };
+            self.topology.peers.record_if_silent(to, since, now);
         }
         let is_ready = |&(node, boot): &_| {
             self.topology.is_present(node, boot)
@@ -282,7 +285,7 @@ impl Coordinator {
             && (task.asked.kind == Kind::Overwrite
                 || task.is_read_only()
                 || now.since(sent_at) >= DELETE_PATIENCE)
-            && self.topology.is_hung_for(to.node, task.key.get(), self.patience_of(task), now)
+            && self.topology.is_hung_for(to.node, task.key.get(), patience, now)
             && self.topology.members(task.asked.point).iter().any(is_ready)
             && self.scheduler.may_hedge(&self.counters, now);
         if hedges {

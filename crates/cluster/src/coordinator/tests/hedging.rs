@@ -177,6 +177,18 @@ fn a_strict_cluster_keeps_a_late_coordinator_and_replaces_a_hung_one() {
 }
 
 #[test]
+fn a_set_leaves_a_coordinator_that_hangs_after_one_more_message() {
+    let (mut bench, key) = elsewhere_with_write_quorum(2);
+    let peer = Peer { node: replicas(&bench, &key)[0], core: 0 };
+    bench.ask(1, 0, &key, set(b"v"));
+    bench.now = NOW.after(CHECK_EVERY);
+    bench.with(|coordinator, turn| coordinator.heard(peer, false, turn.now));
+    while asked(&wait(&mut bench)).is_empty() {
+        assert!(bench.now < NOW.after(2 * WRITER_PATIENCE), "it is not repeated");
+    }
+}
+
+#[test]
 fn any_other_write_is_sent_once() {
     let (mut bench, key) = elsewhere();
     let delete = Command::Delete(Default::default());
