@@ -93,7 +93,10 @@ fn a_transaction_whose_library_cannot_be_synced_gets_an_error() {
     let scene = Scene::new("log-library-full");
     let server = scene.start("everysec", &[]);
     let client = &mut server.connect();
-    assert_eq!(redis(client, "FUNCTION FLUSH"), "+OK", "all earlier records are synced");
+    assert_eq!(redis(client, "FUNCTION FLUSH"), "+OK");
+    // The end of that command is logged after its sync, and must not be the first write to fail.
+    send(client, &["WAITAOF 1 0 0"]);
+    assert_eq!([client.line(), client.line(), client.line()], ["*2", ":1", ":0"]);
     scene.0.steer("full", true);
     for (name, error) in [("first", "could not be written"), ("second", "not performed")] {
         load_among_writes(client, name, "return 7");
