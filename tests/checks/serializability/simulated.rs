@@ -116,7 +116,8 @@ impl Check for Simulated {
         if *self == Self::Log {
             // It leads if the ring has made it a member.
             simulation.promote(0);
-            simulation.pass(OPERATION_TIMEOUT);
+            // A router learns of that a second later, and would close its subscribers.
+            simulation.pass(2 * OPERATION_TIMEOUT);
         }
         Player::play(simulation, steps, report);
     }
