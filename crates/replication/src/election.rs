@@ -26,6 +26,8 @@ pub(crate) struct Choice {
     pub(crate) source: Option<NodeId>,
     /// Whether committed entries may be missing from it.
     pub(crate) is_lossy: bool,
+    /// The source has only a [fallback](Progress::fallback), which is newer than any log.
+    pub(crate) is_fallback: bool,
 }
 
 impl Election {
@@ -88,11 +90,19 @@ impl Election {
         let needed = bounds.get(fenced.intersecting(fenced.write_quorum()) - 1);
         // The last of equal logs wins, which is the leader's own.
         let reports = self.reports.iter().chain([(&leader, &own)]);
-        let best = reports.filter_map(|(node, it)| Some((it.data?, *node))).max_by_key(|it| it.0);
+        let best =
+            reports.clone().filter_map(|(node, it)| Some((it.data?, *node))).max_by_key(|it| it.0);
         let is_lossy = needed.zip(best).is_none_or(|(needed, (end, _))| end < *needed);
+        let fallbacks = reports.filter_map(|(node, it)| Some((it.fallback?, *node)));
+        let is_better = |at: Position| is_lossy && best.is_none_or(|(end, _)| end < at);
+        let fallback = fallbacks.filter(|it| is_better(it.0)).max_by_key(|it| it.0);
+        let (source, is_fallback) = (fallback.or(best).map(|it| it.1), fallback.is_some());
         // A new member may have the log too.
-        (!is_lossy || self.voters().all(|node| report_of(&node).is_some()))
-            .then_some(Choice { source: best.map(|it| it.1), is_lossy })
+        (!is_lossy || self.voters().all(|node| report_of(&node).is_some())).then_some(Choice {
+            source,
+            is_lossy,
+            is_fallback,
+        })
     }
 }
 
@@ -102,7 +112,7 @@ mod tests {
 
     fn progress(data: Option<u64>, bound: Option<u64>) -> Progress {
         let at = |index| Position { term: 1, index };
-        Progress { data: data.map(at), bound: bound.map(at) }
+        Progress { data: data.map(at), bound: bound.map(at), fallback: None }
     }
 
     /// What node 0 of three at 3-2-2 chooses, after the reports of the next nodes.
@@ -137,6 +147,17 @@ mod tests {
     }
 
     #[test]
+    fn a_fallback_is_chosen_only_after_a_loss_and_if_no_log_is_as_advanced() {
+        let (log, fallback) =
+            (progress(Some(5), Some(5)), |at| progress(Some(at), None).as_fallback());
+        assert_eq!(choice(log, &[fallback(7), log], &[]), Some((Some(0), false)));
+        assert_eq!(choice(log, &[fallback(7)], &[]), None);
+        assert_eq!(choice(log, &[fallback(7), fallback(6)], &[]), Some((Some(1), true)));
+        assert_eq!(choice(fallback(5), &[log, fallback(5)], &[]), Some((Some(1), true)));
+        assert_eq!(choice(fallback(5), &[fallback(5); 2], &[]), Some((Some(0), true)));
+    }
+
+    #[test]
     fn a_loss_is_not_declared_before_a_new_member_has_reported() {
         let members = |last| Members::new([0, 1, last].map(NodeId).into(), 2, 2);
         let (leader, former, members) = (NodeId(0), members(2), members(3).unwrap());
@@ -148,7 +169,7 @@ mod tests {
             let request = election.next_request(node).unwrap();
             election.on_promise(node, request, progress(data, bound));
         }
-        let choice = Choice { source: Some(NodeId(3)), is_lossy: false };
+        let choice = Choice { source: Some(NodeId(3)), is_lossy: false, is_fallback: false };
         assert_eq!(election.choose(Progress::LOST), Some(choice));
     }
 

@@ -11,6 +11,7 @@ pub(crate) struct LocalLog {
     /// Whether the store holds exactly the log.
     has_data: bool,
     bound: Option<Position>,
+    fallback: Option<Position>,
     /// A replica whose bound is unknown has all that it has ever acknowledged at this position.
     target: Option<Position>,
     /// The last position that has become durable.
@@ -24,6 +25,7 @@ impl LocalLog {
             backlog_bytes_max,
             has_data: progress.data.is_some(),
             bound: progress.bound,
+            fallback: progress.fallback,
             target: None,
             stored: progress.data,
         }
@@ -38,7 +40,11 @@ impl LocalLog {
     }
 
     pub(crate) fn progress(&self) -> Progress {
-        Progress { data: self.has_data.then(|| self.end()), bound: self.bound }
+        Progress {
+            data: self.has_data.then(|| self.end()),
+            bound: self.bound,
+            fallback: self.fallback,
+        }
     }
 
     /// The position that this replica may acknowledge.
@@ -116,7 +122,7 @@ impl LocalLog {
 
     /// Drops all data, for a copy of a log that ends at `end`.
     pub(crate) fn clear(&mut self, end: Position, effects: &mut impl Effects) {
-        (self.backlog, self.has_data) = (Backlog::new(end), false);
+        (self.backlog, self.has_data, self.fallback) = (Backlog::new(end), false, None);
         self.store(Change::Clear, effects).expect("nothing is added");
     }
 
@@ -124,6 +130,13 @@ impl LocalLog {
     pub(crate) fn start_again(&mut self, effects: &mut impl Effects) {
         self.clear(Position::default(), effects);
         self.has_data = true;
+    }
+
+    /// Begins a log with the keys of the fallback. No other log shares a position with it, so all other
+    /// replicas copy them.
+    pub(crate) fn start_from_fallback(&mut self, term: u64) {
+        assert!(self.fallback.take().is_some(), "only a fallback is adopted");
+        (self.backlog, self.has_data) = (Backlog::new(Position { term, index: 0 }), true);
     }
 
     /// Applies a part of a copy. After the last one, the store holds the log again.

@@ -139,7 +139,7 @@ impl<'m> Message<'m> {
             LEAD => Body::Lead,
             PROMISE => Body::Promise {
                 request: reader.u64()?,
-                progress: Progress { data: optional(&mut reader)?, bound: optional(&mut reader)? },
+                progress: Progress::read_up_to(term, &mut reader)?,
             },
             FAILED => Body::Failed { session: reader.u64()? },
             SUBSCRIBE => Body::Subscribe {
@@ -181,15 +181,17 @@ impl<'m> Message<'m> {
 impl Progress {
     /// Appends the encoded progress.
     pub fn write(self, out: &mut Vec<u8>) {
-        [self.data, self.bound].into_iter().for_each(|it| put_optional(it, out));
+        [self.data, self.bound, self.fallback].into_iter().for_each(|it| put_optional(it, out));
     }
 
     /// Decodes a progress.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
-        Ok(Self {
-            data: read_optional(INDEX_MAX, reader)?,
-            bound: read_optional(INDEX_MAX, reader)?,
-        })
+        Self::read_up_to(INDEX_MAX, reader)
+    }
+
+    fn read_up_to(term_max: u64, reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let mut next = || read_optional(term_max, reader);
+        Ok(Self { data: next()?, bound: next()?, fallback: next()? })
     }
 }
 
@@ -231,7 +233,10 @@ mod tests {
             Body::Fence(1),
             Body::Failed { session },
             Body::Lead,
-            Body::Promise { request: 1, progress: Progress { data: None, bound: Some(position) } },
+            Body::Promise {
+                request: 1,
+                progress: Progress { data: None, bound: Some(position), fallback: Some(position) },
+            },
             Body::Subscribe { session, held: Some(position), from: None, keys: records },
             Body::Rewind { session, to: position },
             Body::Accept { session, end: position, copy: CopyScope::Keys },

@@ -396,9 +396,9 @@ impl Replica {
     fn elect(&mut self, effects: &mut impl Effects) {
         let own = self.progress();
         let Role::Electing(election) = &self.role else { return };
-        let Some(Choice { source, is_lossy }) = election.choose(own) else { return };
+        let Some(Choice { source, is_lossy, is_fallback }) = election.choose(own) else { return };
         if let Some(source) = source.filter(|it| *it != self.node) {
-            if own.data.is_none() {
+            if own.data.is_none() || is_fallback {
                 self.give_up(source, effects);
             } else if self.intake.as_ref().is_none_or(|intake| intake.source() != source) {
                 self.reign += 1;
@@ -413,6 +413,8 @@ impl Replica {
         }
         if source.is_none() {
             self.log.start_again(effects);
+        } else if is_fallback {
+            self.log.start_from_fallback(self.promised);
         }
         (self.role, self.intake, self.is_author) = (Role::Leading(leader), None, true);
         // This entry gives the adopted log the new term, and commits it.

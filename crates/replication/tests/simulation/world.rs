@@ -317,7 +317,11 @@ impl World {
         let end = Some(self.history.revealed);
         for node in self.member_nodes() {
             let progress = self.nodes[node].replica.as_ref().map(Replica::progress);
-            assert_eq!(progress, Some(Progress { data: end, bound: end }), "node {node}");
+            assert_eq!(
+                progress,
+                Some(Progress { data: end, bound: end, fallback: None }),
+                "node {node}"
+            );
         }
     }
 }
