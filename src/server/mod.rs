@@ -45,6 +45,7 @@ mod process_stats;
 pub mod program;
 mod recovered;
 mod reloading;
+mod replicated_log;
 #[cfg(test)]
 mod scratch;
 mod scripts;

@@ -7,19 +7,18 @@ use std::sync::Arc;
 use super::consolidation::Consolidation;
 use super::linux::Linux;
 use super::recovered::Recovered;
+use super::replicated_log::{LOG_VARIABLE, runs_log};
 use super::scripts;
 use super::stored_data::StoredData;
 use ringlane_config::Config;
 use ringlane_core::shared_replication::LogLimits;
-use ringlane_core::{NodeParts, SharedNode};
+use ringlane_core::{Checkpoint, NodeParts, SharedNode};
 use ringlane_engine::Engine;
 use ringlane_io::layer::LayerAcceptor;
+use ringlane_journal::JournalReplay;
 use ringlane_metrics::stats::ProcessStats;
 use ringlane_sys::doorbell::Doorbell;
 use ringlane_tls::Tls;
-
-/// Makes a node run the replicated log, for tests and benchmarks. All nodes of a cluster need it.
-const LOG_VARIABLE: &str = "RINGLANE_TEST_REPLICATED_LOG";
 
 /// A node's shared state.
 pub struct Node {
@@ -59,6 +58,12 @@ impl Node {
         let (recovered, stored, log_sync) = Default::default();
         let consolidation = Consolidation::of(&state.config);
         Self { state: Arc::new(state), doorbells, tls, recovered, stored, log_sync, consolidation }
+    }
+
+    /// Gives the replicator and the cluster manager the checkpoint of the loaded keys.
+    pub(super) fn restore_replica(&self, checkpoint: Checkpoint, replay: JournalReplay) {
+        self.recovered.set_checkpoint(checkpoint.metadata.clone());
+        self.replication.as_ref().expect("the node runs the log").restore(checkpoint, replay);
     }
 
     /// Records that a core has loaded all its data. After the last core the node may join its cluster.
@@ -104,19 +109,10 @@ impl Deref for Node {
     }
 }
 
-/// The limits of the replicated log, if the cluster is strict and the environment asks for the log.
-///
-/// # Panics
-/// If the settings need something that the log does not support.
+/// The limits of the replicated log, if the node runs that.
 fn replicated_log(config: &Config) -> Option<LogLimits> {
-    std::env::var_os(LOG_VARIABLE)?;
-    config.cluster.as_ref().filter(|it| it.replication.is_strict())?;
-    assert!(
-        config.snapshots.is_some() == config.journal.is_some()
-            && config.warm.is_none()
-            && config.backed.is_empty(),
-        "{LOG_VARIABLE} needs a node without backed keys or warm restarts, and with --log-dir if it has snapshots"
-    );
+    runs_log(config).then_some(())?;
+    assert!(config.backed.is_empty(), "{LOG_VARIABLE} needs a node without backed keys");
     log::warn!(kind = "start"; "{LOG_VARIABLE} is set: this mode is unfinished, and only for tests");
     Some(LogLimits::of(config))
 }

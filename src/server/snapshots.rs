@@ -34,6 +34,7 @@ mod replicated;
 mod restoring;
 mod retention;
 mod saving;
+mod unsaved;
 mod verdict;
 
 /// Snapshots that a tool writes: imported or merged ones.
@@ -49,11 +50,11 @@ pub mod directory {
 pub(super) use self::core::CoreSnapshots;
 use self::core::Order;
 use retention::Retention;
-use saving::Unsaved;
+use unsaved::Unsaved;
 
 /// How soon the snapshot writer notices that the node is stopping.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// How often a standalone node begins a snapshot again that writes have overrun.
+/// How often a snapshot of one moment begins again after writes have overrun it.
 const RETRIES: usize = 2;
 
 /// The thread that loads and writes a node's snapshots. Cores wait for it before they serve, and
@@ -150,6 +151,7 @@ impl SnapshotWriter {
             return Ok(None);
         }
         self.record_limits(&node);
+        self.forget_stop()?;
         memory.into_iter().for_each(WarmMemory::seal);
         let (waiting, all_serve) = mpsc::channel();
         self.order_all(&node, || Order::Serve(waiting.clone()));
@@ -171,10 +173,9 @@ impl SnapshotWriter {
         }
         let _ = self.serving.recv();
         self.discard_flushed(node);
-        match &self.journal {
-            // The cores may have stopped with changes that are in no entry.
-            Some(journal) if node.replication.is_some() => _ = journal.settle(),
-            _ => self.attempt(node, true)?,
+        match node.replication {
+            Some(_) => self.save_stopped_replica(node)?,
+            None => self.attempt(node, true)?,
         }
         self.journal.as_ref().and_then(|journal| journal.fatal_failure()).map_or(Ok(()), Err)
     }
@@ -227,10 +228,11 @@ impl SnapshotWriter {
         (state.is_wanted, state.begun) = (false, state.begun + 1);
         state.status.saving_since = Some(node.clock.now());
         drop(state);
+        let is_one_moment = node.config.cluster.is_none() || node.replication.is_some();
         let mut outcome = self.save(node, is_final);
         // A series of flushes, or one long transaction, may be over by now.
         for _ in 0..RETRIES {
-            if matches!(outcome, Err(Unsaved::Overrun)) && node.config.cluster.is_none() {
+            if matches!(outcome, Err(Unsaved::Overrun)) && is_one_moment {
                 outcome = self.save(node, is_final);
             }
         }
@@ -250,7 +252,7 @@ impl SnapshotWriter {
             Err(unsaved) => {
                 let why = match unsaved {
                     Unsaved::Failed(why) => why,
-                    _ if node.config.cluster.is_none() => {
+                    _ if is_one_moment => {
                         "keys changed faster than their old values could be written; use a faster disk"
                             .into()
                     }

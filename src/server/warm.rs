@@ -18,8 +18,10 @@ use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
 use super::linux;
+use super::replicated_log::{FOREIGN_DATA, runs_log};
 use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_config::{Config, WarmConfig};
+use ringlane_core::Checkpoint;
 use ringlane_shard::{
     DatabaseNotes, MEMORY_FORMAT, MemoryLoss, PersistentMemory, Region, memory_layout,
 };
@@ -196,9 +198,17 @@ impl Mapped {
         let read = |it: &PersistentMemory| {
             RecoveryMetadata::read(&mut Reader::new(it.recovery_metadata())).ok()
         };
-        let mut all = self.cores.iter().filter_map(read);
+        let is_of_coordinator =
+            |it: &&PersistentMemory| Checkpoint::is_foreign(it.recovery_metadata());
+        let mut all = self.cores.iter().filter(is_of_coordinator).filter_map(read);
         let first = all.next()?;
         all.try_fold(first, |all, core| all.and(&core))
+    }
+
+    /// Whether a replica of the log has left the keys of one moment.
+    fn has_whole_replica(&self) -> bool {
+        Checkpoint::decode(self.cores[0].recovery_metadata())
+            .is_some_and(|it| it.progress.keys().is_some())
     }
 
     /// The time of the last turn of any core.
@@ -297,6 +307,11 @@ fn adopt(
     let (file, refusal) = match divided {
         Ok(((header_space, cores), header)) => {
             let mut old = Mapped { file, header, header_space, cores };
+            if runs_log(config)
+                && (old.recovery_metadata().is_some() || old.header.terms.node_id.is_empty())
+            {
+                return Err(format!("{}: {FOREIGN_DATA}", holder.name()));
+            }
             let prefers_disk =
                 is_on_disk && unusable::may_not_fit(config, &old.header.terms, terms);
             match judge(&mut old, config, warm, terms) {
@@ -320,7 +335,8 @@ fn judge(
     // Core 0 swaps databases last, so a shard with another mapping was caught in a `SWAPDB`.
     let places = old.cores[0].notes().places;
     // Any shard may lack a write of a pipeline that was on its way.
-    let is_torn = old.cores.iter().any(PersistentMemory::was_amid_pipeline);
+    let is_torn = old.cores.iter().any(PersistentMemory::was_amid_pipeline)
+        || runs_log(config) && !old.has_whole_replica();
     old.cores
         .iter_mut()
         .filter(|it| is_torn || it.notes().places != places)

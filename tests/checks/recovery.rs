@@ -165,7 +165,10 @@ impl<'c> Run<'c> {
         let may_discard = self.setup.mode.may_discard_shards();
         let needs_log = may_discard || !shifted.is_empty();
         let log = if needs_log { self.deployment.stop() } else { String::new() };
-        if may_discard && log.contains("in the middle of a write") {
+        // One replica's memory is no loss while the others have theirs.
+        let warning =
+            if self.setup.mode.has_leader { "may be lost" } else { "in the middle of a write" };
+        if may_discard && log.contains(warning) {
             // The node has said so, and goes back to its last snapshot, or to no keys at all.
             report.count("discarded memory");
             self.promised = self.saved;

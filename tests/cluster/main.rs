@@ -36,6 +36,7 @@ mod partitions;
 mod pubsub;
 mod reads;
 mod relay;
+mod replica_restarts;
 mod replication;
 mod restarts;
 mod rollback;

@@ -34,7 +34,19 @@ impl Disks {
 
     /// A node that is not started yet, with its own directory after each of `flags` that ends in `-dir`.
     pub fn node(&self, id: &str, ip: Ipv4Addr, join: &[Ipv4Addr], flags: &[&str]) -> Node {
-        let (directory, mut all) = (self.0.join(id), vec!["-m", "64", "-t", "1"]);
+        self.node_by(&[], id, ip, join, &[&["-t", "1"], flags].concat())
+    }
+
+    /// Like [`Self::node`], to be started by the command `prefix`. The flags choose the cores.
+    pub fn node_by(
+        &self,
+        prefix: &[&str],
+        id: &str,
+        ip: Ipv4Addr,
+        join: &[Ipv4Addr],
+        flags: &[&str],
+    ) -> Node {
+        let (directory, mut all) = (self.0.join(id), vec!["-m", "64"]);
         DirBuilder::new().recursive(true).mode(0o700).create(&directory).expect("it is ours");
         for flag in flags {
             all.push(flag);
@@ -42,7 +54,7 @@ impl Disks {
         }
         let join: Vec<_> = join.iter().map(|ip| format!("{ip}:{CLUSTER_PORT}")).collect();
         all.extend(join.iter().flat_map(|address| ["--join", address]));
-        Node::new_at(ip, &[], id, None, &all)
+        Node::new_at(ip, prefix, id, None, &all)
     }
 
     /// Makes it look as if the first core of a node had been killed within a change.

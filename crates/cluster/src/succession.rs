@@ -44,6 +44,7 @@ pub struct Succession {
     /// The last leader to miss more than half of the allowed heartbeats, until its next frame.
     hung: Option<NodeId>,
     is_leaving: bool,
+    has_history: bool,
     current: TermFacts,
 }
 
@@ -98,6 +99,7 @@ impl Succession {
             forgotten,
             hung: None,
             is_leaving,
+            has_history: false,
             current,
         }
     }
@@ -127,6 +129,11 @@ impl Succession {
         Some((self.replication.with_quorums(write, read), reachable.count() as u8))
     }
 
+    /// Whether the group may have had data: a term has been settled, or a node has brought some.
+    pub fn has_history(&self) -> bool {
+        self.has_history
+    }
+
     /// Whether the roster lists this process.
     pub fn is_admitted(&self) -> bool {
         self.roster().is_some_and(|roster| roster.has(self.me.into(), self.boot))
@@ -145,6 +152,8 @@ impl Succession {
                 let leader =
                     self.term().and_then(|it| self.roster()?.member(it.leader.into()).cloned());
                 self.view = Some(view.clone());
+                self.has_history |= self.term().is_some_and(|term| term.former.is_none())
+                    || view.roster().members().iter().any(|it| has_data(&it));
                 if self.term().map(|term| term.number) != before {
                     let predecessor = leader.map(|member| Predecessor { member, heartbeats: 0 });
                     self.current = TermFacts { predecessor, ..TermFacts::default() };
@@ -276,7 +285,6 @@ impl Succession {
     fn first_term(&mut self, roster: &Roster, own: OwnState<'_>, now: Instant) -> Option<Term> {
         let wanted = self.wanted_members();
         let members = self.members_of(wanted.clone())?;
-        let has_data = |it: &&RosterMember| matches!(it.data, MemberData::Restored(_));
         let restored = Vec::from_iter(roster.members().iter().filter(has_data).map(node_of));
         let candidates = if restored.is_empty() { wanted } else { restored };
         let place = candidates.iter().position(|node| *node == self.me)?;
@@ -403,6 +411,10 @@ impl Succession {
     fn is_current(&self, node: NodeId, replica: &Replica) -> bool {
         self.reachable_boot(node).is_some() && replica.is_followed_by(node)
     }
+}
+
+fn has_data(member: &&RosterMember) -> bool {
+    matches!(member.data, MemberData::Restored(_))
 }
 
 fn node_of(member: &RosterMember) -> NodeId {

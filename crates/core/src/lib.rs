@@ -15,6 +15,7 @@ pub mod audit;
 mod backing;
 pub mod balancer;
 mod blocking;
+mod checkpoint;
 mod clients;
 pub mod clock;
 mod cluster_io;
@@ -58,8 +59,8 @@ mod turn;
 mod wait_queue;
 mod watchers;
 
+pub use checkpoint::{Checkpoint, Definitions};
 pub use group::{CoreGroup, IdlePlan};
 pub use links::NewLink;
 pub use node::{NodeParts, SharedNode};
-pub use replicated_log::Checkpoint;
 pub use turn::{Core, DRAIN_MAX, TurnOutcome};

@@ -12,7 +12,7 @@
 //! `docs/internals/replicated-log.md` states the protocol, and what is missing for a release.
 
 mod batch;
-mod checkpoint;
+mod checkpoints;
 mod copies;
 mod cores;
 mod demands;
@@ -29,7 +29,6 @@ mod store;
 mod stream;
 mod surroundings;
 
-pub use checkpoint::Checkpoint;
 pub(crate) use cores::Cores;
 pub(crate) use forwarder::{Forwarder, wake_stranded};
 pub(crate) use log_core::LogCore;

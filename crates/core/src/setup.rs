@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
 use ringlane_cluster::coordinator::{Coordinator, CoordinatorSettings};
 use ringlane_cluster::frame::BODY_BYTES_MAX;
@@ -102,7 +103,8 @@ pub fn manager(node: &SharedNode, advertised: SocketAddr) -> ClusterManager {
         ring: config.ring(),
         replication: config.replication,
         replace_after: (!config.replace_after.is_zero()).then_some(config.replace_after),
-        hint_age: config.hint_age_max,
+        // The replicated log needs no tombstones, so stored data is never too old for it.
+        hint_age: if node.replication.is_some() { Duration::MAX } else { config.hint_age_max },
         keeps_data: node.config.snapshots.is_some() || node.config.warm.is_some(),
         weight: config.weight,
         zone: config.zone.as_str().into(),

@@ -9,6 +9,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use crate::checkpoint::Checkpoint;
 use crate::commits::StoredIndexes;
 use crate::shared_journal::POISON;
 use ringlane_cluster::identity::NodeKey;
@@ -63,12 +64,35 @@ pub struct LogStatus {
     pub is_serving: bool,
     /// The position of its data, as of the last heartbeat; `None` during a copy.
     pub position: Option<Position>,
+    /// Whether its keys are incomplete, because a copy is running or due.
+    pub is_copying: bool,
     /// How often it has begun to copy all keys.
     pub full_copies: u64,
     /// How often it has taken back entries by copying their keys.
     pub partial_copies: u64,
     /// How often its data could not follow the log.
     pub store_failures: u64,
+}
+
+/// What a node has loaded besides its keys.
+#[derive(Debug, Default)]
+pub(crate) struct Restored {
+    pub(crate) checkpoint: Checkpoint,
+    pub(crate) replay: JournalReplay,
+}
+
+/// Keeps a follower between two entries until it is dropped, so that a snapshot can begin.
+pub struct Pause<'p> {
+    shared: &'p SharedReplication,
+    host: &'p Host,
+    /// Gets the checkpoint when the pause has begun.
+    pub checkpoint: Receiver<Checkpoint>,
+}
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        self.shared.report_from_outside(Report::Resume, self.host);
+    }
 }
 
 /// Another node that leads.
@@ -125,19 +149,32 @@ pub(crate) struct PartRequest {
 #[derive(Debug)]
 pub(crate) enum Report {
     /// Records, and the [change in open transactions](ringlane_journal::JournalTurn::opened).
-    Changes { records: Vec<u8>, next_version: u64, opened: i32 },
+    Changes {
+        records: Vec<u8>,
+        next_version: u64,
+        opened: i32,
+    },
     /// A turn has ended with changes or replies, which wait for [`Order::Commit`].
     EndOfTurn(u64),
     /// No later change of this core is executed at an earlier time.
     Time(Instant),
     /// A snapshot waits for this sender to be dropped, when the write-ahead log has all changes so far.
     Checkpoint(Sender<()>),
+    /// A [`Pause`] begins, or ends.
+    Pause(Sender<Checkpoint>),
+    Resume,
     /// The core has completed an order of the leader.
     Done,
     /// The core has completed an [`Order::Apply`].
-    Applied { is_stored: bool },
+    Applied {
+        is_stored: bool,
+    },
     /// The reply to an [`Order::ReadPart`], with the next cursor unless the core has no more keys.
-    Part { number: u64, records: Vec<u8>, next: Option<u64> },
+    Part {
+        number: u64,
+        records: Vec<u8>,
+        next: Option<u64>,
+    },
 }
 
 /// The state of the replicated log that all cores of a node share.
@@ -162,8 +199,12 @@ pub struct SharedReplication {
     pub(crate) holders: AtomicU32,
     /// The time of the log, in milliseconds, at which a follower applies it.
     log_millis: AtomicU64,
-    /// What the write-ahead log has restored, until the replicator starts.
-    pub recovered: Mutex<Option<JournalReplay>>,
+    /// Waits for the replicator to start.
+    restored: Mutex<Restored>,
+    /// The checkpoint of a stopping node's shards.
+    pub(crate) last_checkpoint: Mutex<Checkpoint>,
+    /// The replica of a stopping node has ended, so the shards change no more.
+    pub(crate) has_ended: AtomicBool,
     status: Mutex<LogStatus>,
 }
 
@@ -204,9 +245,26 @@ impl SharedReplication {
             is_full: AtomicBool::new(false),
             holders: AtomicU32::new(0),
             log_millis: AtomicU64::new(0),
-            recovered: Mutex::default(),
+            restored: Mutex::default(),
+            last_checkpoint: Mutex::default(),
+            has_ended: AtomicBool::new(false),
             status: Mutex::default(),
         }
+    }
+
+    /// Records where the loaded keys stand, and what else the write-ahead log has restored.
+    pub fn restore(&self, checkpoint: Checkpoint, replay: JournalReplay) {
+        self.set_log_time(checkpoint.time);
+        *self.restored.lock().expect(POISON) = Restored { checkpoint, replay };
+    }
+
+    /// Where the shards stand, once the cores have stopped.
+    pub fn last_checkpoint(&self) -> Checkpoint {
+        self.last_checkpoint.lock().expect(POISON).clone()
+    }
+
+    pub(crate) fn take_restored(&self) -> Restored {
+        std::mem::take(&mut self.restored.lock().expect(POISON))
     }
 
     /// The node's part in the log.
@@ -234,9 +292,20 @@ impl SharedReplication {
     /// channel is then closed.
     pub fn request_checkpoint(&self, host: &Host) -> Receiver<()> {
         let (sender, written) = mpsc::channel();
-        self.reports.send((REPLICATOR_CORE, Report::Checkpoint(sender)));
-        host.wake(REPLICATOR_CORE as usize);
+        self.report_from_outside(Report::Checkpoint(sender), host);
         written
+    }
+
+    /// Asks for a pause. There is at most one at a time.
+    pub fn pause<'p>(&'p self, host: &'p Host) -> Pause<'p> {
+        let (sender, checkpoint) = mpsc::channel();
+        self.report_from_outside(Report::Pause(sender), host);
+        Pause { shared: self, host, checkpoint }
+    }
+
+    fn report_from_outside(&self, report: Report, host: &Host) {
+        self.reports.send((REPLICATOR_CORE, report));
+        host.wake(REPLICATOR_CORE as usize);
     }
 
     /// Whether a leader's clients have to wait.

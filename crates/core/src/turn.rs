@@ -115,13 +115,13 @@ impl Core {
             engine.share_sequencer(mesh.sequencer.clone());
         }
         let replicating = replicating::Replicating::new(&mut engine, &node).map(Box::new);
-        let journal = node.journal.clone().filter(|_| replicating.is_none());
+        let journal = node.journal.clone().filter(|_| node.replication.is_none());
         let journal = journal.map(journaling::CoreJournal::new);
         if node.logs_changes {
             mesh.hold_replies();
         }
         Self {
-            has_remote_work: cluster.is_some() || replicating.is_some() || engine.has_backed_keys(),
+            has_remote_work: node.config.cluster.is_some() || engine.has_backed_keys(),
             core: CoreState::new(engine, node, listening),
             mesh,
             cluster,
@@ -543,7 +543,7 @@ impl Core {
         }
         // A transaction of any core may still need this one, or be on its way here.
         let are_all_drained = self.node().drained_cores() == self.engine().config().core_count;
-        (are_all_drained && !self.has_arrivals() || is_late)
+        (are_all_drained && !self.has_arrivals() && !self.awaits_replica() || is_late)
             && self.core.engine().unfinished_keys().next().is_none()
             && !self.core.engine().shard().is_mid_transaction()
     }

@@ -27,6 +27,8 @@ pub struct JournalBase {
 pub struct JournalRecovery {
     /// If set, the snapshot must be dropped, and only what follows the fault is replayed.
     pub fault: Option<JournalFault>,
+    /// All processes have used the same database numbers in their records, as replicas of one log do.
+    pub keeps_numbers: bool,
     /// The segments to replay, each with the length up to which it is whole.
     pub(crate) segments: Vec<(Opening, u64)>,
     /// The newest segment's number, and the length that the next segment's header records for it.

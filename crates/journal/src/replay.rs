@@ -78,7 +78,8 @@ impl JournalRecovery {
         };
         for &(opening, bytes) in &self.segments {
             if opening.is_start {
-                (replaying.awaits_layout, replaying.marked) = (true, Some(Vec::new()));
+                (replaying.awaits_layout, replaying.marked) =
+                    (!self.keeps_numbers, Some(Vec::new()));
                 replaying.edition = 0;
             }
             replaying.flushes = FlushCounts::default();

@@ -25,7 +25,7 @@ use ringlane_snapshot::{SavedItem, SavedRecord};
 use ringlane_types::ValueType;
 use ringlane_types::backing::is_dirty;
 use ringlane_types::key::{Databases, Key, KeyBuf};
-use ringlane_types::request::{Operation, Request, Response, Value};
+use ringlane_types::request::{Delete, Operation, Request, Response, Value};
 use ringlane_types::time::{Deadline, Instant};
 
 /// A deadline that is nearer might pass before the replay ends.
@@ -54,6 +54,7 @@ impl Shard {
         // The leader enforces the item limit, and spreads the keys over its cores differently.
         let items_max = self.allocator.replace_items_max(u64::MAX);
         let left_out = self.replay_each(batch, time, |shard, change| {
+            shard.save_before(change, time);
             let (outcome, deadline) = match *change {
                 JournalRecord::Key(key, KeyState::Amended(delta)) => {
                     (shard.amend_exactly(key, &delta, is_copying, time), delta.deadline)
@@ -69,6 +70,17 @@ impl Shard {
         self.allocator.replace_items_max(items_max);
         self.observers.resume_journal(journal);
         left_out == 0
+    }
+
+    /// Keeps a running snapshot at its moment, although a delta changes an item without a request.
+    fn save_before(&mut self, change: &JournalRecord<'_>, now: Instant) {
+        if let JournalRecord::Key(key, KeyState::Amended(_)) = *change
+            && self.observers.is_saving()
+        {
+            let operation = Operation::Delete(Delete::default());
+            let request = Request { operation, ..self.look_up(key) };
+            self.observers.save_before_request(&request, now, &mut self.items);
+        }
     }
 
     /// Unlike a snapshot, a follower has no later state of a key, so a delta must find its own base.

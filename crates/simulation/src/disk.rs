@@ -50,8 +50,9 @@ impl LogWriter {
         let intake = shared.intake.lock().expect(POISON).take().expect("the log starts once");
         let metadata = match &node.replication {
             Some(replication) => {
-                let metadata = Checkpoint::of(&replay).and_then(|it| it.metadata);
-                *replication.recovered.lock().expect(POISON) = Some(replay);
+                let checkpoint = Checkpoint::of(&replay).unwrap_or_default();
+                let metadata = checkpoint.metadata.clone();
+                replication.restore(checkpoint, replay);
                 metadata
             }
             None => begin_journals(node, &shared, &replay, engines),

@@ -82,9 +82,7 @@ impl SnapshotWriter {
             Omission { cause, text }
         };
         let mut manifest = generation.manifest().map_err(unreadable)?;
-        if node.replication.is_some() {
-            super::replicated::keep_database_numbers(&mut manifest);
-        }
+        super::replicated::prepare_load(node, &mut manifest);
         let (now, path) = (node.clock.now(), generation.path.display());
         let age = now.since(manifest.begun);
         if self.config.age_max.is_some_and(|most| age > most) {

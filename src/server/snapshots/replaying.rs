@@ -9,13 +9,11 @@ use std::time::Instant;
 
 use super::core::{JournalStart, Order};
 use super::restoring::Restored;
-use super::saving::Unsaved;
+use super::unsaved::Unsaved;
 use super::verdict::{Cause, Omission};
 use super::{SnapshotWriter, directory, pending_flush, shared};
 use crate::server::journal::{JournalHandle, Unsettled};
 use crate::server::node::Node;
-use ringlane_core::Checkpoint;
-use ringlane_core::shared_journal::POISON;
 use ringlane_journal::{
     JournalBase, JournalFault, JournalLayout, JournalRecord, JournalRecovery, JournalReplay,
 };
@@ -34,7 +32,7 @@ pub(super) struct Replayed {
     pub(super) tally: LoadTally,
     directory: JournalDirectory,
     recovery: JournalRecovery,
-    replay: JournalReplay,
+    pub(super) replay: JournalReplay,
     base_bytes: u64,
     has_left_out: bool,
     surplus: Databases,
@@ -44,26 +42,6 @@ impl Replayed {
     /// Whether any part of the log followed the snapshot.
     pub(super) fn has_segments(&self) -> bool {
         self.recovery.bytes() > 0
-    }
-
-    /// Gives the replicator and the cluster manager the last checkpoint.
-    ///
-    /// # Errors
-    /// If the loaded data is not that of a checkpoint. The node would claim a position that it lacks.
-    pub(super) fn pass_to_replicator(&self, node: &Node, is_complete: bool) -> Result<(), String> {
-        let checkpoint = Checkpoint::of(&self.replay);
-        if !is_complete || checkpoint.is_none() && self.tally.items > 0 {
-            return Err(
-                "the stored data is incomplete, or was not written by the replicated log: move \
-                        it away, and the node copies its keys from the leader"
-                    .into(),
-            );
-        }
-        node.recovered.set_checkpoint(checkpoint.and_then(|it| it.metadata));
-        node.recovered.check_clock(node.clock.now())?;
-        let shared = node.replication.as_ref().expect("the node runs the replicated log");
-        *shared.recovered.lock().expect(POISON) = Some(self.replay.clone());
-        Ok(())
     }
 
     /// The newest function libraries in the log.
@@ -84,7 +62,8 @@ impl SnapshotWriter {
         let path = node.config.journal.as_ref().expect("it has a directory").directory.display();
         let unreadable = |error| directory.refusal(&error);
         let base = restored.manifest.as_ref().map(|it| JournalBase { id: it.id, begun: it.begun });
-        let recovery = JournalRecovery::plan(directory, base).map_err(unreadable)?;
+        let mut recovery = JournalRecovery::plan(directory, base).map_err(unreadable)?;
+        recovery.keeps_numbers = node.replication.is_some();
         let (cause, problem) = match (recovery.fault, &restored.manifest) {
             (Some(fault @ JournalFault::OtherFormat { .. }), _) => {
                 (Cause::Format, fault.to_string())

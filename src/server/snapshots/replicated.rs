@@ -1,15 +1,37 @@
 //! What a node of the replicated log does differently with its snapshots and its write-ahead log.
 //!
-//! Its replicator writes that log, with a checkpoint after each change. A snapshot only shortens the
-//! log: it has no position of its own.
+//! Its replicator writes that log, with a checkpoint after each change. Each snapshot has a checkpoint
+//! too. That of the final snapshot names a position of the log; any other snapshot is only a fallback.
 
-use std::sync::mpsc::RecvTimeoutError;
+use std::fs::{self, File};
+use std::io;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 
+use super::unsaved::Unsaved;
 use super::{LOOK_EVERY, SnapshotWriter};
 use crate::server::node::Node;
+use crate::server::replicated_log::FOREIGN_DATA;
+use ringlane_config::Fsync;
 use ringlane_core::Checkpoint;
-use ringlane_journal::{JournalLayout, JournalRecovery};
-use ringlane_snapshot::SnapshotManifest;
+use ringlane_core::shared_replication::{Pause, SharedReplication};
+use ringlane_journal::{JournalLayout, JournalRecovery, JournalReplay};
+use ringlane_snapshot::{CoreSummary, SnapshotManifest};
+use ringlane_sys::snapshot_directory;
+use ringlane_types::time::Instant;
+
+/// The file that holds the checkpoint of the final snapshot, until the next process serves. Without it,
+/// the node may have acknowledged entries that the snapshot lacks.
+const STOPPED: &str = "stopped";
+
+/// What a replica has loaded from its disk.
+#[derive(Clone, Copy)]
+pub(super) struct Loaded<'l> {
+    pub(super) manifest: Option<&'l SnapshotManifest>,
+    pub(super) replay: Option<&'l JournalReplay>,
+    pub(super) has_items: bool,
+    /// Whether the cores have all keys of the last checkpoint.
+    pub(super) is_complete: bool,
+}
 
 impl SnapshotWriter {
     /// Reads the time of the last checkpoint, at which the cores are to load the data. A key that has
@@ -24,31 +46,144 @@ impl SnapshotWriter {
         shared.set_log_time(Checkpoint::of(&replay).unwrap_or_default().time);
         Ok(())
     }
+
+    /// Decides what the loaded keys are worth to the replica.
+    ///
+    /// # Errors
+    /// A sentence that says why the node does not start.
+    pub(super) fn restore_replica(&self, node: &Node, loaded: Loaded<'_>) -> Result<(), String> {
+        let Loaded { manifest, replay, has_items, is_complete } = loaded;
+        let checkpoint = replay.map_or_else(|| checkpoint_of(manifest?), Checkpoint::of);
+        let Some(mut checkpoint) = checkpoint else {
+            return if has_items { Err(FOREIGN_DATA.into()) } else { Ok(()) };
+        };
+        let is_latest = match checkpoint.definitions {
+            None => node.config.journal.as_ref().is_some_and(|it| it.fsync == Fsync::Always),
+            Some(_) => fs::read(self.config.directory.join(STOPPED))
+                .is_ok_and(|it| it == checkpoint.encode()),
+        };
+        let progress = &mut checkpoint.progress;
+        if !is_latest || !is_complete {
+            *progress = progress.without_unsynced();
+        }
+        if !is_complete {
+            // Any whole copy is better, however old. A later replay must not bring the other keys back.
+            (progress.data, progress.fallback) =
+                (None, progress.keys().and(Some(Default::default())));
+            super::shared(node).request();
+        }
+        node.restore_replica(checkpoint, replay.cloned().unwrap_or_default());
+        if let Some(members) = manifest.and_then(|it| self.directory.members_since(it.begun)) {
+            node.recovered.record_later_members(members);
+        }
+        node.recovered.check_clock(node.clock.now())
+    }
+
+    /// Records that the final snapshot of the last process is about to become outdated.
+    pub(super) fn forget_stop(&self) -> Result<(), String> {
+        let (home, path) = (&self.config.directory, self.config.directory.join(STOPPED));
+        let sync = |()| File::open(home)?.sync_all();
+        let outcome = if path.exists() { fs::remove_file(&path).and_then(sync) } else { Ok(()) };
+        outcome.map_err(|error| format!("cannot remove {}: {error}", path.display()))
+    }
+
+    /// Takes the final snapshot, unless the files hold better data than the shards.
+    pub(super) fn save_stopped_replica(&mut self, node: &Node) -> Result<(), String> {
+        let shared = node.replication.as_ref().expect("the node runs the log");
+        let checkpoint = shared.last_checkpoint();
+        match (&self.journal, checkpoint.progress) {
+            (Some(journal), progress) if progress.data.is_none() => _ = journal.settle(),
+            (None, progress) if progress.keys().is_none() => {
+                log::info!(kind = "snapshot"; "no final snapshot: this node has no whole copy of the keys");
+            }
+            _ => {
+                self.attempt(node, true)?;
+                let path = self.config.directory.join(STOPPED);
+                let unwritten =
+                    |error: io::Error| format!("cannot write {}: {error}", path.display());
+                snapshot_directory::replace(&path, &checkpoint.encode()).map_err(unwritten)?;
+            }
+        }
+        Ok(())
+    }
 }
 
-/// Makes a snapshot's keys load under the database numbers that the log's records have. The log says
-/// how clients see those, and the leader when a delayed flush is due.
-pub(super) fn keep_database_numbers(manifest: &mut SnapshotManifest) {
+/// Makes a snapshot's keys load at the time of the log, and under the database numbers that its records
+/// have. The checkpoint says how clients see those, and the leader when a delayed flush is due.
+pub(super) fn prepare_load(node: &Node, manifest: &mut SnapshotManifest) {
+    let Some(shared) = &node.replication else { return };
+    if node.journal.is_none() || shared.log_time() == Instant::default() {
+        shared.set_log_time(checkpoint_of(manifest).unwrap_or_default().time);
+    }
     for summary in manifest.files.iter_mut().map(|file| &mut file.summary) {
         JournalLayout { shown: summary.shown, flush_due: summary.flush_due } = Default::default();
     }
 }
 
+fn checkpoint_of(manifest: &SnapshotManifest) -> Option<Checkpoint> {
+    Checkpoint::decode(&manifest.files[0].summary.recovery_metadata)
+}
+
+/// A snapshot of a replica, while it is being taken.
+pub(super) struct ReplicaSnapshot<'n> {
+    node: &'n Node,
+    shared: &'n SharedReplication,
+    is_final: bool,
+    checkpoint: Checkpoint,
+    discontinuities: u64,
+    /// Has to last until the snapshot has begun on all cores.
+    pub(super) pause: Option<Pause<'n>>,
+}
+
+impl<'n> ReplicaSnapshot<'n> {
+    /// Waits until the shards hold whole transactions. `None` unless the node runs the replicated log.
+    pub(super) fn begin(node: &'n Node, is_final: bool) -> Result<Option<Self>, Unsaved> {
+        let Some(shared) = node.replication.as_deref() else { return Ok(None) };
+        let discontinuities = discontinuities(shared);
+        let pause = (!is_final).then(|| shared.pause(&node.host));
+        let checkpoint = match &pause {
+            Some(pause) => receive(&pause.checkpoint, node)?.ok_or(Unsaved::Overtaken)?,
+            None => shared.last_checkpoint(),
+        };
+        if shared.status().is_copying {
+            return Err(Unsaved::Failed("the replica is copying its keys".into()));
+        }
+        Ok(Some(Self { node, shared, is_final, checkpoint, discontinuities, pause }))
+    }
+
+    /// Adds the checkpoint to the summary of the first core, once the write-ahead log has been handed
+    /// all changes that the snapshot holds.
+    pub(super) fn end(self, summary: &mut CoreSummary) -> Result<(), Unsaved> {
+        let Self { node, shared, mut checkpoint, .. } = self;
+        if !self.is_final {
+            // A leader has gone on executing between the checkpoint and the snapshot's moment.
+            checkpoint.progress = checkpoint.progress.as_fallback().without_unsynced();
+            checkpoint.definitions.iter_mut().for_each(|it| it.layout.shown = summary.shown);
+            if node.journal.is_some() {
+                receive(&shared.request_checkpoint(&node.host), node)?;
+            }
+        }
+        if discontinuities(shared) != self.discontinuities {
+            return Err(Unsaved::Failed("the replica has begun to copy its keys meanwhile".into()));
+        }
+        summary.recovery_metadata = checkpoint.encode();
+        Ok(())
+    }
+}
+
 /// How often the node's data has left the log's order. No snapshot may span such a moment.
-pub(super) fn discontinuities(node: &Node) -> u64 {
-    let status = node.replication.as_ref().map(|it| it.status().clone()).unwrap_or_default();
+fn discontinuities(shared: &SharedReplication) -> u64 {
+    let status = shared.status();
     status.full_copies + status.partial_copies + status.store_failures
 }
 
-/// Waits until the replicator has handed all changes so far to the write-ahead log, with a checkpoint.
-/// False if the node stops first.
-pub(super) fn await_checkpoint(node: &Node) -> bool {
-    let Some(shared) = &node.replication else { return true };
-    let written = shared.request_checkpoint(&node.host);
-    while !node.is_stopping() {
-        if written.recv_timeout(LOOK_EVERY) != Err(RecvTimeoutError::Timeout) {
-            return !node.is_stopping();
+/// Waits for the replicator's message, or until it closes the channel.
+fn receive<M>(channel: &Receiver<M>, node: &Node) -> Result<Option<M>, Unsaved> {
+    loop {
+        match channel.recv_timeout(LOOK_EVERY) {
+            _ if node.is_stopping() => return Err(Unsaved::Overtaken),
+            Err(RecvTimeoutError::Timeout) => {}
+            outcome => return Ok(outcome.ok()),
         }
     }
-    false
 }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::SnapshotWriter;
+use super::replicated::Loaded;
 use super::verdict::{Cause, Omission};
 use crate::server::node::Node;
 use crate::server::scripts;
@@ -35,7 +36,7 @@ impl SnapshotWriter {
         if node.is_stopping() {
             return Ok(());
         }
-        if node.config.cluster.is_some() {
+        if node.config.cluster.is_some() && node.replication.is_none() {
             node.recovered.check_clock(node.clock.now())?;
         }
         let Restored { manifest, number, tally, mut omissions } = restored;
@@ -44,10 +45,13 @@ impl SnapshotWriter {
         let misfit = Omission::of_capacity(config, written, tally, log.unwrap_or_default());
         let is_whole = manifest.is_some() && misfit.is_none();
         self.retention.trust_through(number.saturating_sub((!is_whole).into()));
+        let has_gap = replayed.is_some() && omissions.iter().any(|it| it.cause != Cause::Skipped);
+        let is_complete = misfit.is_none() && !has_gap;
         omissions.extend(misfit);
-        if let Some(replayed) = replayed.as_ref().filter(|_| node.replication.is_some()) {
-            replayed
-                .pass_to_replicator(node, omissions.iter().all(|it| it.cause == Cause::Skipped))?;
+        if node.replication.is_some() {
+            let (manifest, replay) = (manifest.as_ref(), replayed.as_ref().map(|it| &it.replay));
+            let has_items = log.unwrap_or(tally).items > 0;
+            self.restore_replica(node, Loaded { manifest, replay, has_items, is_complete })?;
         } else if config.cluster.is_some()
             && log.unwrap_or(tally).items > 0
             && let Some(why) = node.recovered.rejection()

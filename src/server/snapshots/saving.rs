@@ -9,10 +9,12 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use super::core::{Handover, Order, emptied};
-use super::replicated;
+use super::replicated::ReplicaSnapshot;
+use super::unsaved::Unsaved;
 use super::{LOOK_EVERY, SnapshotWriter, pending_flush, shared};
 use crate::server::node::Node;
 use crate::server::scripts;
+use ringlane_core::shared_replication::Pause;
 use ringlane_engine::SaveStart;
 use ringlane_snapshot::{
     BatchWriter, CoreFile, FORMAT_VERSION, FORMAT_VERSION_MIN, SnapshotManifest, SnapshotOrigin,
@@ -24,22 +26,6 @@ use ringlane_types::time::Instant as WallTime;
 
 /// The most lag that the rate limiter makes up by writing faster.
 const BURST: Duration = Duration::from_millis(20);
-
-/// Why there is no new snapshot.
-pub(super) enum Unsaved {
-    /// The node is stopping, and the final snapshot supersedes this one.
-    Overtaken,
-    /// Keys have changed faster than their records could be written.
-    Overrun,
-    /// Saving failed, for the given reason.
-    Failed(String),
-}
-
-impl From<io::Error> for Unsaved {
-    fn from(error: io::Error) -> Self {
-        Self::Failed(error.to_string())
-    }
-}
 
 impl SnapshotWriter {
     /// Takes a snapshot, and removes those that are no longer kept. A failure leaves everything as it was.
@@ -90,18 +76,15 @@ impl SnapshotWriter {
             BatchWriter::with_format(format(), file, id, core as u32, self.config.compression)
         };
         let mut writers = (0..self.orders.len()).map(open).collect::<io::Result<Vec<_>>>()?;
-        let discontinuities = replicated::discontinuities(node);
         self.mark_snapshot(id, is_final)?;
-        let files = self.collect(node, &mut writers, is_final, start)?;
+        let mut replica = ReplicaSnapshot::begin(node, is_final)?;
+        let pause = replica.as_mut().and_then(|it| it.pause.take());
+        let mut files = self.collect(node, &mut writers, is_final, start, pause)?;
         if let Some(scripts) = &node.scripts {
             let libraries = start.libraries.take().unwrap_or_else(|| scripts.dump());
             directory::replace(&path.join(scripts::LIBRARIES), &libraries)?;
         }
-        if !replicated::await_checkpoint(node) {
-            return Err(Unsaved::Overtaken);
-        } else if replicated::discontinuities(node) != discontinuities {
-            return Err(Unsaved::Failed("the replica has begun to copy its keys meanwhile".into()));
-        }
+        replica.map_or(Ok(()), |it| it.end(&mut files[0].summary))?;
         self.cover_snapshot(is_final)?;
         let manifest = SnapshotManifest {
             // Higher than that of the files if the upgrade was finalized meanwhile.
@@ -124,18 +107,20 @@ impl SnapshotWriter {
         Ok(manifest)
     }
 
-    /// Writes all cores' records and end markers. Merges what they knew at first into `start`.
+    /// Writes all cores' records and end markers. Merges what they knew at first into `start`, and ends
+    /// the `pause` when all have begun.
     fn collect(
         &self,
         node: &Node,
         writers: &mut [BatchWriter<DirectWriter>],
         is_final: bool,
         start: &mut SaveStart,
+        mut pause: Option<Pause<'_>>,
     ) -> Result<Vec<CoreFile>, Unsaved> {
         let (sender, handovers) = mpsc::channel();
         self.order_all(node, || Order::Save(sender.clone()));
         let mut files = vec![None; writers.len()];
-        let (mut walking, mut due) = (writers.len(), Instant::now());
+        let (mut begun, mut walking, mut due) = (0, writers.len(), Instant::now());
         while files.contains(&None) {
             if !is_final && node.is_stopping() {
                 return Err(Unsaved::Overtaken);
@@ -143,7 +128,7 @@ impl SnapshotWriter {
             if pending_flush(node).is_some() {
                 return Err(Unsaved::Failed("the disk of the write-ahead log is full".into()));
             }
-            if shared(node).is_urgent() {
+            if shared(node).is_urgent() || pause.is_some() {
                 due = Instant::now();
             }
             if let Some(early) = due.checked_duration_since(Instant::now()).filter(|_| !is_final) {
@@ -158,6 +143,8 @@ impl SnapshotWriter {
                     due = due.max(Instant::now() - BURST) + Duration::from_secs_f64(share);
                 }
                 Ok(Handover::Begun(SaveStart { changes, libraries })) => {
+                    begun += 1;
+                    pause.take_if(|_| begun == writers.len());
                     start.changes += changes;
                     start.libraries = start.libraries.take().or(libraries);
                 }

@@ -13,6 +13,7 @@ use super::unusable;
 use crate::server::node::Node;
 use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster::version::Version;
+use ringlane_core::Checkpoint;
 use ringlane_engine::Engine;
 use ringlane_shard::{DatabaseNotes, LoadOutcome, PersistentMemory, Region};
 use ringlane_snapshot::{MEMORY_HEADER_BYTES_MAX, MemoryUse, RunMark};
@@ -97,9 +98,12 @@ impl WarmMemory {
         header_space[..header.len()].copy_from_slice(header);
     }
 
-    /// Records that the final snapshot and the log match the memory, unless the log is failing.
+    /// Records that the final snapshot and the log match the memory, unless the log is failing or a
+    /// replica has stopped outside any position.
     pub(in crate::server) fn record_saved(&self, node: &Node) {
-        if node.journal.as_ref().is_none_or(|journal| !journal.is_failing()) {
+        let has_position =
+            node.replication.as_ref().is_none_or(|it| it.last_checkpoint().progress.data.is_some());
+        if has_position && node.journal.as_ref().is_none_or(|journal| !journal.is_failing()) {
             super::marks::write(&node.config, self.mark, true);
         }
     }
@@ -117,6 +121,18 @@ impl WarmMemory {
                 recovery_metadata.current_until.max(recovery_metadata.horizon);
         }
         Some(recovery_metadata)
+    }
+
+    /// Passes on a core's checkpoint, if it has one. A replica that has lost its keys still knows its cluster.
+    fn restore_replica(&self, metadata: &[u8], engine: &mut Engine, node: &Node) {
+        let Some(mut checkpoint) = Checkpoint::decode(metadata) else { return };
+        if !self.is_inherited() {
+            checkpoint.progress = checkpoint.progress.without_keys().without_unsynced();
+            // Any snapshot is loaded at a time of its own.
+            (checkpoint.definitions, checkpoint.time) = Default::default();
+            engine.shard_mut().keep_recovery_metadata(&[]);
+        }
+        node.restore_replica(checkpoint, Default::default());
     }
 
     /// Replaces the old memory after a trial.
@@ -243,6 +259,9 @@ impl CoreMemory {
         drop(state);
         let is_leader = shared.all_cores.wait().is_leader();
         let remaining = shared.remaining(node);
+        if node.replication.is_some() {
+            shared.restore_replica(&self.recovery_metadata, engine, node);
+        }
         if shared.is_inherited() {
             engine.take_notes(&shared.notes, now);
             let mut recovery_metadata = self.recovery_metadata;

@@ -25,7 +25,8 @@ impl Worker {
         let saves = snapshots.take_orders(engine, now);
         let is_loading = engine.service() != LoadingState::Full;
         if was_loading && !is_loading {
-            self.node.end_loading(engine);
+            core.end_loading();
+            self.node.end_loading(core.engine_mut());
         }
         if !saves && !is_loading {
             return;

@@ -137,4 +137,8 @@ pub const BACKUP: &[Mode] = &[
 pub const REPLICATED_LOG: &[Mode] = &[
     Mode::new("replicated-with-rewrites", "--log-dir LOG --fsync always --log-rewrite-size 1MiB --snapshot-rate 8MiB", UnderWrites).keeping_every_write().with_leader(),
     Mode::new("replicated-at-stop", "--log-dir LOG --fsync everysec", WhileIdle).ended_by(Stop).with_leader(),
+    Mode::new("replicated-snapshot", "--snapshot-dir DATA --snapshot-rate 4MiB", UnderWrites).with_leader(),
+    Mode::new("replicated-snapshot-at-stop", "--snapshot-dir DATA", Never).ended_by(Stop).with_leader(),
+    Mode::new("replicated-backup", "--snapshot-dir DATA --log-dir LOG", Never).ended_by(Restore).with_leader(),
+    Mode::new("replicated-warm", "--memory-dir MEMORY", Never).keeping_every_write().with_leader(),
 ];

@@ -80,7 +80,7 @@ pub fn generate(mode: Mode, random: &mut Random) -> Case<Setup, Step> {
     // Three nodes with three cores each would take too long.
     let cores_max = if mode.nodes == 1 { 3 } else { 2 };
     let delay_max = pick(&[0, 1_000, 30_000], random);
-    let setup = Setup {
+    let mut setup = Setup {
         mode,
         cores: random.random_range(2..=cores_max),
         recovery_cores: random.random_range(1..=cores_max),
@@ -88,6 +88,10 @@ pub fn generate(mode: Mode, random: &mut Random) -> Case<Setup, Step> {
         pipeline_replies: random.random_range(0..PREFIXES),
         crash_delay_micros: random.random_range(0..=delay_max),
     };
+    if mode.nodes > 1 && mode.has_warm_memory() {
+        // A cluster node does not convert its memory to another number of cores.
+        setup.recovery_cores = setup.cores;
+    }
     let is_write = |row: &RespCommand| row.spec().command.categories.contain(Categories::WRITE);
     let has_keys = |row: &RespCommand| row.spec().command.keys != Keys::NONE;
     let rows = RespCommand::ALL.iter().copied().filter(is_write).filter(has_keys).collect();

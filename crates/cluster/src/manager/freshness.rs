@@ -42,7 +42,7 @@ impl ClusterManager {
     pub(super) fn advance_watermark(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let Some(roster) = self.roster().filter(|_| self.is_in_roster()).cloned() else { return };
         // Tombstones that this process loaded or copied have aged only since its boot.
-        let aged = now.before(self.settings.hint_age + UNNOTICED_MAX);
+        let aged = now.before(self.settings.hint_age.saturating_add(UNNOTICED_MAX));
         let holds = self.freshness.holds_tombstones || now < self.majority.holds_horizon_until;
         if !holds && aged.as_millis() >= self.identity().boot.0 {
             self.freshness.horizon = self.freshness.horizon.max(aged);

@@ -4,7 +4,13 @@
 //! and the log's time as a `Mark`. No change from there on was executed before that time. Followers
 //! expire keys by it and not by their clocks, so a late `PERSIST` still finds its key.
 
-use ringlane_journal::{JournalLayout, JournalRecord};
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::checkpoint::{Checkpoint, Definitions};
+use ringlane_journal::{JournalLayout, JournalRecord, JournalReplay};
+use ringlane_scripts::Scripts;
 use ringlane_types::time::Instant;
 
 /// No leader issues this many CAS tokens, and counting on from here does not overflow.
@@ -17,10 +23,52 @@ pub(super) struct GroupState {
     pub(super) time: Instant,
     pub(super) layout: JournalLayout,
     /// The payload of FUNCTION DUMP; empty if the log has none.
-    pub(super) libraries: Vec<u8>,
+    libraries: Vec<u8>,
+    /// 0 for an empty payload.
+    library_digest: u64,
 }
 
 impl GroupState {
+    /// The state that goes with loaded keys. If the loaded libraries are not those of the checkpoint,
+    /// the keys become a fallback.
+    pub(super) fn restore(
+        checkpoint: &mut Checkpoint,
+        replay: JournalReplay,
+        scripts: Option<&Scripts>,
+    ) -> Self {
+        let mut state = Self { time: checkpoint.time, ..Self::default() };
+        let Some(stored) = checkpoint.definitions.take() else {
+            (state.layout, state.next_version) = (replay.layout, replay.next_version);
+            state.set_libraries(replay.libraries.unwrap_or_default());
+            return state;
+        };
+        (state.layout, state.next_version) = (stored.layout, stored.next_version.min(VERSION_MAX));
+        if stored.library_digest != 0 || checkpoint.progress.fallback.is_some() {
+            state.set_libraries(scripts.map(Scripts::dump).unwrap_or_default());
+        }
+        if state.library_digest != stored.library_digest {
+            checkpoint.progress = checkpoint.progress.as_fallback();
+        }
+        state
+    }
+
+    fn set_libraries(&mut self, dump: Vec<u8>) {
+        self.library_digest = if dump.is_empty() { 0 } else { xxh3_64(&dump) };
+        self.libraries = dump;
+    }
+
+    /// Replaces the node's libraries with those of the log.
+    pub(super) fn load_libraries(&self, scripts: Option<&Arc<Scripts>>) {
+        if let Some(Err(why)) = scripts.map(|it| it.adopt(&self.libraries)) {
+            log::error!(kind = "members"; "the replicated functions are not loaded: {why}");
+        }
+    }
+
+    pub(super) fn definitions(&self) -> Definitions {
+        let Self { layout, next_version, library_digest, .. } = *self;
+        Definitions { layout, next_version, library_digest }
+    }
+
     /// Applies a record that is not about keys.
     pub(super) fn apply(&mut self, record: &JournalRecord<'_>) {
         match *record {
@@ -32,7 +80,7 @@ impl GroupState {
                 self.time = Instant::from_millis(millis);
             }
             JournalRecord::Layout(layout) => self.layout = layout,
-            JournalRecord::Libraries { dump, .. } => dump.clone_into(&mut self.libraries),
+            JournalRecord::Libraries { dump, .. } => self.set_libraries(dump.to_vec()),
             JournalRecord::Key(..) | JournalRecord::Flush(..) | JournalRecord::Clear => {}
         }
     }

@@ -62,7 +62,6 @@ impl LogCore {
     /// Makes an engine that of a follower.
     pub(crate) fn new(engine: &mut Engine, shared: &SharedReplication) -> Self {
         let core = engine.config().core;
-        engine.set_leadership(Leadership::Following);
         engine.cancel_delayed_flushes();
         // Another replica may still have a key that this one has evicted, so misses are logged too.
         engine.begin_journal(true, Databases::NONE);

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::{Receiver, Sender};
 use std::time::Duration;
 
+use super::checkpoints::Checkpoints;
 use super::cores::Cores;
 use super::lease::GrantedLease;
 use super::loaded_scripts::LoadedScripts;
@@ -14,6 +15,7 @@ use super::service::{Goal, Service, ServiceContext};
 use super::store::Store;
 use super::stream::{Inbox, Outbox, put_keep_alive};
 use super::surroundings::{Surroundings, Topic};
+use crate::context::CoreContext;
 use crate::core_message::{CoreEvent, CoreMessage};
 use crate::links::LinkTable;
 use crate::manager_reports::ManagerReport;
@@ -43,8 +45,10 @@ pub(crate) struct Replicator {
     limits: LogLimits,
     /// `None` until the roster has admitted this process.
     replica: Option<Replica>,
-    /// The replica belongs to a roster that this node has given up.
+    /// The replica has to end: it belongs to a roster that this node has given up, or the node stops.
     is_outdated: bool,
+    /// The node stops, and has no clients left.
+    is_stopping: bool,
     succession: Succession,
     /// The replica has yet to learn of the latest roster.
     has_new_roster: bool,
@@ -65,6 +69,7 @@ pub(crate) struct Replicator {
     reports: Receiver<(u32, Report)>,
     /// A snapshot that waits until the service has logged this many bytes.
     snapshot: Option<(u64, Sender<()>)>,
+    checkpoints: Checkpoints,
     needs_review: bool,
     review_at: Option<Instant>,
     lease_ends_at: Option<Instant>,
@@ -83,6 +88,7 @@ impl Replicator {
             limits: shared.limits,
             replica: None,
             is_outdated: false,
+            is_stopping: false,
             succession: Succession::new(me, node.boot, cluster.replication),
             has_new_roster: false,
             service: Service::default(),
@@ -98,6 +104,7 @@ impl Replicator {
             broken: Vec::new(),
             reports: shared.reports.take_receiver(),
             snapshot: None,
+            checkpoints: Checkpoints::default(),
             needs_review: false,
             review_at: None,
             lease_ends_at: None,
@@ -126,13 +133,19 @@ impl Replicator {
         }
     }
 
-    pub(crate) fn on_notice(&mut self, notice: &ManagerNotice) {
+    pub(crate) fn on_notice(&mut self, notice: &ManagerNotice, node: &SharedNode) {
         self.succession.on_notice(notice);
         self.needs_review = true;
         match notice {
             ManagerNotice::ViewChanged(_) => self.has_new_roster = true,
             ManagerNotice::Restarted { .. } => (self.is_outdated, self.settled_epoch) = (true, 0),
             ManagerNotice::FreshnessWatermark(metadata) => {
+                let stored = self.around.store.checkpoint().metadata.as_ref();
+                if stored.is_none_or(|it| it.members != metadata.members) {
+                    node.snapshots
+                        .iter()
+                        .for_each(|it| it.record_members(metadata.members.clone()));
+                }
                 self.around.store.change_checkpoint(|it| it.metadata = Some((**metadata).clone()));
             }
             _ => {}
@@ -216,9 +229,12 @@ impl Replicator {
         has_gained
     }
 
-    /// Does all work that is possible now.
+    /// Does all work that is possible now. [`Self::dispatch`] has to follow.
     pub(crate) fn advance(&mut self, view: &NodeView, cores: &mut Cores<'_>) {
         self.take_reports(cores);
+        self.is_stopping |=
+            view.node().is_stopping() && view.node().drained_cores() == cores.count();
+        self.is_outdated |= self.is_stopping;
         self.needs_review |= self.review_at.take_if(|at| *at <= view.now()).is_some();
         let uptime = view.node().clock.uptime();
         if let Some((scripts, term)) = self.scripts.as_mut().zip(self.succession.term())
@@ -235,6 +251,7 @@ impl Replicator {
             let was_full = self.around.store.is_full(self.limits.queued_bytes_max);
             let goal = if is_deposed { Goal::StepDown } else { self.goal };
             self.needs_review |= self.serve(goal, view, uptime, cores);
+            self.needs_review |= self.replica.is_some() && self.may_end_replica();
             self.take_events(view.now());
             if std::mem::take(&mut self.needs_review) {
                 self.review(view, cores);
@@ -255,6 +272,20 @@ impl Replicator {
         }
     }
 
+    /// Records the state of the shards for a restart, and only then has the cores change them.
+    pub(crate) fn dispatch(&mut self, cx: &mut CoreContext<'_>, cores: &mut Cores<'_>) {
+        self.checkpoints.publish(&self.around.store, self.service.is_executing(), cx, cores.shared);
+        self.around.store.send_orders(cores);
+        if self.is_stopping && self.replica.is_none() && !cores.shared.has_ended.swap(true, SeqCst)
+        {
+            cores.wake_all();
+        }
+    }
+
+    fn may_end_replica(&self) -> bool {
+        self.is_outdated && !self.service.is_executing() && self.around.store.is_idle()
+    }
+
     fn take_reports(&mut self, cores: &mut Cores<'_>) {
         let mut bytes = 0;
         for (core, report) in self.reports.try_iter() {
@@ -272,6 +303,10 @@ impl Replicator {
                     let unlogged = self.service.unlogged_bytes().unwrap_or(0) as u64;
                     self.snapshot = Some((self.service.logged_bytes() + unlogged, sender));
                 }
+                Report::Pause(sender) => {
+                    (self.checkpoints.snapshot, self.around.store.is_paused) = (Some(sender), true);
+                }
+                Report::Resume => self.around.store.is_paused = false,
                 report => self.service.on_report(core, &report),
             }
         }
@@ -283,8 +318,9 @@ impl Replicator {
 
     /// Passes the roster's term to the replica, unless the cores have to stop or a lease has to end first.
     fn take_roster(&mut self, view: &NodeView, uptime: Duration, cores: &mut Cores<'_>) {
-        if self.is_outdated && !self.service.is_executing() && self.around.store.is_idle() {
-            (self.replica, self.service, self.is_outdated) = Default::default();
+        if self.may_end_replica() {
+            (self.replica, self.service) = Default::default();
+            self.is_outdated = self.is_stopping;
         }
         if !self.has_new_roster || self.is_outdated {
             return;
@@ -319,7 +355,7 @@ impl Replicator {
             }
         });
         let progress = self.around.store.checkpoint().progress;
-        let stored_term = progress.data.max(progress.bound).unwrap_or_default().term;
+        let stored_term = progress.keys().max(progress.bound).unwrap_or_default().term;
         let term = self.succession.term().map_or(0, |term| term.number).max(stored_term);
         let first_session = now.as_millis() * SESSIONS_PER_MILLISECOND;
         Replica::new(Start { node: self.me, term, progress, first_session }, self.limits.replica)
@@ -384,7 +420,7 @@ impl Replicator {
         if let Some((_, snapshot)) = self.snapshot.take_if(|(bytes, _)| is_logged(*bytes)) {
             cx.around.store.add_snapshot(snapshot);
         }
-        let mut has_failed = cx.around.store.advance(cx.cores).is_err();
+        let mut has_failed = cx.around.store.advance(cx.cores.shared).is_err();
         if !has_failed {
             if let Some(progress) = cx.around.store.take_durable() {
                 cx.replica.on_stored(progress, &mut cx.around.with(cx.cores));
@@ -410,9 +446,13 @@ impl Replicator {
             match event {
                 Event::NeedsTerm { term, leader } => self.succession.request_leader(term, leader),
                 Event::CanSettle { .. } => {}
-                Event::DataLost => log::warn!(kind = "members";
-                    "too few replicas have their data: unless the cluster is new, acknowledged \
-                     writes may be lost"),
+                Event::DataLost if !self.succession.has_history() => {
+                    log::info!(kind = "members"; "no node has data: the cluster starts empty");
+                }
+                Event::DataLost => {
+                    log::warn!(kind = "members";
+                        "too few replicas have all their data: acknowledged writes may be lost");
+                }
                 Event::StoreFailed => {
                     log::warn!(kind = "not-stored";
                         "this replica cannot store the log, and counts for no quorum until it has \

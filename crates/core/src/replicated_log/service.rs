@@ -96,6 +96,11 @@ impl Service {
         self.phase == Phase::Open
     }
 
+    /// Whether no change and no reply waits for a commit.
+    pub(super) fn is_quiet(&self) -> bool {
+        self.unlogged_bytes() == Some(0) && !self.batch.is_awaited() && self.waiting.is_empty()
+    }
+
     /// Bytes of the changes that are in no entry yet; `None` if the shards have left the log.
     pub(super) fn unlogged_bytes(&self) -> Option<usize> {
         (!self.has_diverged).then(|| self.batch.len())
@@ -132,7 +137,11 @@ impl Service {
             }
             Report::EndOfTurn(number) => self.batch.add_turn(Turn { core, number }),
             Report::Time(time) => self.batch.set_time(core, time),
-            Report::Applied { .. } | Report::Part { .. } | Report::Checkpoint(_) => {
+            Report::Applied { .. }
+            | Report::Part { .. }
+            | Report::Checkpoint(_)
+            | Report::Pause(_)
+            | Report::Resume => {
                 unreachable!("they are about the store")
             }
         }
@@ -179,8 +188,10 @@ impl Service {
             && (has_failed || goal == Goal::StepDown || cx.uptime - self.closed_at > cx.timeout)
             && !std::mem::replace(&mut self.is_aborted, true)
         {
-            log::warn!(kind = "members";
-                "this node cannot commit its requests, and closes its clients' connections");
+            if !self.is_quiet() {
+                log::warn!(kind = "members";
+                    "this node cannot commit its requests, and closes its clients' connections");
+            }
             cx.cores.order_all(&Order::Abort);
         }
         let is_done = !self.done.contains(&false);
@@ -245,9 +256,7 @@ impl Service {
 
     fn prepare(&mut self, cx: &mut ServiceContext<'_, '_>) -> Phase {
         let state = cx.around.store.state();
-        if let Some(Err(why)) = cx.node.scripts.as_ref().map(|it| it.adopt(&state.libraries)) {
-            log::error!(kind = "members"; "the replicated functions are not loaded: {why}");
-        }
+        state.load_libraries(cx.node.scripts.as_ref());
         cx.cores.shared.lease_micros.store(0, SeqCst);
         self.batch = Batch::new(cx.cores.count(), state.layout);
         let (layout, next_version) = (Box::new(state.layout), state.next_version);

@@ -8,16 +8,17 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
-use super::checkpoint::Checkpoint;
 use super::copies::keys_of;
 use super::cores::Cores;
 use super::group_state::{GroupState, put_header};
+use crate::checkpoint::{Checkpoint, Definitions};
 use crate::node::SharedNode;
-use crate::shared_journal::{POISON, SharedJournal};
-use crate::shared_replication::{Order, REPLICATOR_CORE, SharedReplication};
+use crate::shared_journal::SharedJournal;
+use crate::shared_replication::{Order, REPLICATOR_CORE, Restored, SharedReplication};
 use ringlane_config::Fsync;
 use ringlane_journal::{JournalLane, JournalRecord, JournalRecords, JournalTurn, KeyState};
 use ringlane_replication::{Change, NotStored, Progress};
+use ringlane_scripts::Scripts;
 use ringlane_types::hash::core_of;
 use ringlane_types::key::{Databases, Key, KeyBuf};
 use ringlane_types::time::Instant;
@@ -28,15 +29,24 @@ pub(super) struct Store {
     state: GroupState,
     /// As of the last change that has been applied.
     checkpoint: Checkpoint,
+    /// As of the last round that has begun.
+    definitions: Definitions,
+    /// Grows with each change of what [`Self::describe`] writes.
+    revision: u64,
     next: Option<Round>,
     /// The records of the next round, by core and in slices.
     slices: Vec<Vec<Vec<u8>>>,
     running: Option<Round>,
+    /// The orders of the running round, until they are [sent](Self::send_orders).
+    orders: Vec<(u32, Order)>,
+    /// A snapshot is about to begin, so the cores get no further round.
+    pub(super) is_paused: bool,
     /// All keys are being copied.
     is_copying: bool,
     /// The keys that were removed, and have yet to be copied.
     awaited_keys: BTreeSet<KeyBuf>,
     disk: Option<Disk>,
+    scripts: Option<Arc<Scripts>>,
     /// The progress that is durable once the write-ahead log is synced up to a position.
     unsynced: VecDeque<(u64, Progress)>,
     hash_seed: u64,
@@ -48,11 +58,14 @@ struct Round {
     /// The earliest time of its changes.
     time: Instant,
     is_copying: bool,
+    /// It removes some or all keys, to copy them.
+    begins_copy: bool,
     bytes: usize,
     /// For the write-ahead log, if there is one.
     records: Vec<u8>,
-    /// Another node has changed the layout.
+    /// Another node has changed the layout, or the libraries.
     has_layout: bool,
+    has_libraries: bool,
     /// The snapshots that wait for the round to be written.
     snapshots: Vec<Sender<()>>,
     slices_left: usize,
@@ -65,28 +78,24 @@ struct Disk {
 }
 
 impl Store {
-    /// The store of a node whose shards hold what the write-ahead log has restored, if anything.
+    /// The store of a node whose shards hold what it has loaded, if anything.
     pub(super) fn new(node: &SharedNode, shared: &SharedReplication, hash_seed: u64) -> Self {
-        let replay = shared.recovered.lock().expect(POISON).take().unwrap_or_default();
-        let mut checkpoint = Checkpoint::of(&replay).unwrap_or_default();
-        if node.journal.as_ref().is_none_or(|journal| journal.config.fsync != Fsync::Always) {
-            checkpoint.progress = checkpoint.progress.without_unsynced();
-        }
-        let state = GroupState {
-            next_version: replay.next_version,
-            time: checkpoint.time,
-            layout: replay.layout,
-            libraries: replay.libraries.unwrap_or_default(),
-        };
-        shared.set_log_time(state.time);
+        let Restored { mut checkpoint, replay } = shared.take_restored();
+        let state = GroupState::restore(&mut checkpoint, replay, node.scripts.as_deref());
         let mut opening = Vec::new();
-        JournalRecord::Layout(state.layout).put(&mut opening);
+        state.put_definitions(&mut opening);
+        put_header(state.next_version, state.time, &mut opening);
         let mut store = Self {
+            definitions: state.definitions(),
+            revision: 0,
             state,
             checkpoint,
             next: None,
             slices: vec![Vec::new(); node.config.core_count()],
             running: None,
+            orders: Vec::new(),
+            is_paused: false,
+            scripts: node.scripts.clone(),
             is_copying: false,
             awaited_keys: BTreeSet::new(),
             disk: node.journal.clone().map(|journal| Disk { journal, lane: Default::default() }),
@@ -95,6 +104,7 @@ impl Store {
             slice_bytes: shared.limits.slice_bytes,
         };
         store.persist(opening);
+        store.rearrange();
         store
     }
 
@@ -112,11 +122,31 @@ impl Store {
         self.persist(Vec::new());
     }
 
+    pub(super) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Appends the checkpoint of what the shards hold, given whether the node `is_executing` requests.
+    pub(super) fn describe(&self, is_executing: bool, out: &mut Vec<u8>) {
+        let progress = match self.checkpoint.progress {
+            progress if self.is_amid_round() => progress.without_keys(),
+            progress if is_executing => progress.as_fallback(),
+            progress => progress,
+        };
+        self.checkpoint.write_as(progress, Some(&self.definitions), out);
+    }
+
+    /// Whether the shards may hold a part of a transaction.
+    pub(super) fn is_amid_round(&self) -> bool {
+        self.running.is_some()
+    }
+
     /// Whether the shards hold all changes.
     pub(super) fn is_applied(&self) -> bool {
         self.running.is_none()
+            && self.orders.is_empty()
             && self.slices.iter().all(Vec::is_empty)
-            && self.next.as_ref().is_none_or(|round| !round.has_layout)
+            && self.next.as_ref().is_none_or(|round| !round.has_layout && !round.has_libraries)
     }
 
     /// Whether all changes are durable, and have been reported so.
@@ -132,7 +162,8 @@ impl Store {
 
     /// Adds a change to the next round. Every record of another node enters here.
     pub(super) fn add(&mut self, change: Change<'_>, progress: Progress) -> Result<(), NotStored> {
-        let (mut clearing, layout) = (Vec::new(), self.state.layout.shown);
+        let (mut clearing, layout, mut has_libraries) =
+            (Vec::new(), self.state.layout.shown, false);
         let records = match change {
             Change::Executed(records) | Change::Apply(records) | Change::Remove(records) => records,
             Change::Clear => {
@@ -155,15 +186,21 @@ impl Store {
                 JournalRecord::Flush(..) => {
                     (0..self.slices.len()).for_each(|core| self.stage(core, encoded));
                 }
-                other => self.state.apply(&other),
+                other => {
+                    has_libraries |= matches!(other, JournalRecord::Libraries { .. });
+                    self.state.apply(&other);
+                }
             }
         }
         let round = self.next.get_or_insert_with(|| Round::new(progress, self.state.time));
         (round.progress, round.bytes) = (progress, round.bytes + records.len());
         round.time = round.time.min(self.state.time);
         round.is_copying |= self.is_copying;
-        round.has_layout |=
-            self.state.layout.shown != layout && !matches!(change, Change::Executed(_));
+        round.begins_copy |= matches!(change, Change::Clear | Change::Remove(_));
+        if !matches!(change, Change::Executed(_)) {
+            round.has_layout |= self.state.layout.shown != layout;
+            round.has_libraries |= has_libraries;
+        }
         if self.disk.is_some() {
             round.records.extend_from_slice(records);
         }
@@ -212,47 +249,76 @@ impl Store {
     ///
     /// # Errors
     /// If a record could not be applied. The store has then [given up](Self::give_up).
-    pub(super) fn advance(&mut self, cores: &mut Cores<'_>) -> Result<(), NotStored> {
+    pub(super) fn advance(&mut self, shared: &SharedReplication) -> Result<(), NotStored> {
         loop {
             if let Some(round) = self.running.take_if(|round| round.slices_left == 0) {
                 if round.has_failed {
-                    self.give_up(cores.shared);
+                    self.give_up(shared);
                     return Err(NotStored);
+                }
+                if self.checkpoint.progress.data.is_none() && round.progress.data.is_some()
+                    || round.begins_copy
+                {
+                    shared.status().is_copying = round.progress.data.is_none();
                 }
                 (self.checkpoint.progress, self.checkpoint.time) = (round.progress, round.time);
                 let position = self.persist(round.records);
                 self.unsynced.push_back((position, round.progress));
             }
-            let Some(mut round) = self.next.take_if(|_| self.running.is_none()) else {
+            let may_begin = if self.is_paused { self.is_applied() } else { self.running.is_none() };
+            let Some(mut round) = self.next.take_if(|_| may_begin) else {
                 return Ok(());
             };
-            cores.shared.set_log_time(round.time);
+            shared.set_log_time(round.time);
+            (self.definitions, self.revision) = (self.state.definitions(), self.revision + 1);
+            if round.begins_copy {
+                shared.status().is_copying = true;
+            }
             if round.has_layout {
-                cores.order_all(&Order::Rearrange(Box::new(self.state.layout)));
+                self.rearrange();
+            }
+            if round.has_libraries {
+                self.state.load_libraries(self.scripts.as_ref());
             }
             for (core, slices) in (0..).zip(&mut self.slices) {
                 round.slices_left += slices.len();
                 for records in slices.drain(..) {
-                    cores.order(core, Order::Apply { records, is_copying: round.is_copying });
+                    self.orders
+                        .push((core, Order::Apply { records, is_copying: round.is_copying }));
                 }
             }
             self.running = Some(round);
         }
     }
 
+    fn rearrange(&mut self) {
+        let order = Order::Rearrange(Box::new(self.state.layout));
+        self.orders.extend((0..self.slices.len() as u32).map(|core| (core, order.clone())));
+    }
+
+    /// Has the cores apply the round that has begun.
+    pub(super) fn send_orders(&mut self, cores: &mut Cores<'_>) {
+        self.orders.drain(..).for_each(|(core, order)| cores.order(core, order));
+    }
+
     /// Drops the changes that wait, because the shards hold no position of the log.
     pub(super) fn give_up(&mut self, shared: &SharedReplication) {
         shared.status().store_failures += 1;
+        shared.status().is_copying = true;
         self.next = None;
         self.slices.iter_mut().for_each(Vec::clear);
-        self.change_checkpoint(|checkpoint| checkpoint.progress.data = None);
+        self.change_checkpoint(|it| it.progress = it.progress.without_keys());
     }
 
     /// Hands records and the checkpoint to the write-ahead log. Returns the position to wait for.
     fn persist(&mut self, mut records: Vec<u8>) -> u64 {
+        self.revision += 1;
         let Some(Disk { journal, lane }) = &mut self.disk else { return 0 };
-        let mut mark = Vec::new();
-        self.checkpoint.write(&mut mark);
+        let (mut mark, mut progress) = (Vec::new(), self.checkpoint.progress);
+        if journal.config.fsync != Fsync::Always {
+            progress = progress.without_unsynced();
+        }
+        self.checkpoint.write_as(progress, None, &mut mark);
         JournalRecord::Mark(&mark).put(&mut records);
         journal.append(lane, &JournalTurn { records: &records, ..JournalTurn::default() });
         if journal.config.fsync == Fsync::Always { journal.queue.handed() } else { 0 }
@@ -270,18 +336,18 @@ impl Store {
 
 impl Round {
     fn new(progress: Progress, time: Instant) -> Self {
-        let (is_copying, bytes, records, has_layout, snapshots, slices_left, has_failed) =
-            Default::default();
         Self {
             progress,
             time,
-            is_copying,
-            bytes,
-            records,
-            has_layout,
-            snapshots,
-            slices_left,
-            has_failed,
+            is_copying: false,
+            begins_copy: false,
+            bytes: 0,
+            records: Vec::new(),
+            has_layout: false,
+            has_libraries: false,
+            snapshots: Vec::new(),
+            slices_left: 0,
+            has_failed: false,
         }
     }
 }

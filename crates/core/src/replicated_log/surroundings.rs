@@ -91,7 +91,10 @@ impl Effects for ReplicaEffects<'_, '_> {
 
     fn store(&mut self, change: Change<'_>, progress: Progress) -> Result<(), NotStored> {
         match change {
-            Change::Clear => self.cores.shared.status().full_copies += 1,
+            Change::Clear => {
+                log::info!(kind = "members"; "this replica has no log to continue: copying all keys");
+                self.cores.shared.status().full_copies += 1;
+            }
             Change::Remove(_) => self.cores.shared.status().partial_copies += 1,
             Change::Executed(_) | Change::Apply(_) => {}
         }

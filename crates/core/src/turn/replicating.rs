@@ -1,6 +1,7 @@
 //! The steps that the replicated log adds to a core's turn.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::{Core, HEARTBEAT_MILLIS};
@@ -13,7 +14,7 @@ use crate::node::SharedNode;
 use crate::outbound::{Neighbours, Outbound};
 use crate::replicated_log::{Cores, Forwarder, LogCore, Replicator, wake_stranded};
 use crate::shared_replication::{REPLICATOR_CORE, SharedReplication};
-use ringlane_engine::Engine;
+use ringlane_engine::{Engine, Leadership, LoadingState};
 use ringlane_io::IoEvent;
 use ringlane_metrics::latency::StallCause;
 use ringlane_types::time::Instant;
@@ -31,9 +32,14 @@ pub(super) struct Replicating {
 }
 
 impl Replicating {
-    /// `None` unless the node runs the replicated log.
+    /// `None` unless the node runs the replicated log, and has loaded its data.
     pub(super) fn new(engine: &mut Engine, node: &SharedNode) -> Option<Self> {
-        let (shared, config) = (node.replication.clone()?, engine.config());
+        let shared = node.replication.clone()?;
+        engine.set_leadership(Leadership::Following);
+        if engine.service() != LoadingState::Full {
+            return None;
+        }
+        let config = engine.config();
         let replicator = (config.core == REPLICATOR_CORE)
             .then(|| Replicator::new(node, &shared, config.hash_seed));
         let links = links_of(config.core as u16, node)?;
@@ -50,7 +56,7 @@ impl Replicating {
     ) {
         let notice = execute_command(command, &mut self.links);
         if let Some((replicator, notice)) = self.replicator.as_mut().zip(notice) {
-            replicator.on_notice(&notice);
+            replicator.on_notice(&notice, cx.node);
         }
         self.take_link_events(cx, mesh);
         mesh.notify(REPLICATOR_CORE);
@@ -86,6 +92,18 @@ fn apply_timeout(engine: &mut Engine, node: &SharedNode) {
 }
 
 impl Core {
+    /// Starts what has waited for the core to load its data.
+    pub fn end_loading(&mut self) {
+        let CoreContext { engine, node, .. } = self.core.context();
+        assert!(self.replicating.is_none(), "a core loads its data once");
+        self.replicating = Replicating::new(engine, node).map(Box::new);
+    }
+
+    /// Whether a stopping core has to wait until its shard holds a position of the log.
+    pub(super) fn awaits_replica(&self) -> bool {
+        self.replicating.as_ref().is_some_and(|it| !it.shared.has_ended.load(SeqCst))
+    }
+
     /// Handles a completion of a link. False unless the node runs the replicated log.
     #[inline(never)]
     pub(super) fn handle_log_link(
@@ -110,7 +128,10 @@ impl Core {
         replicating.take_link_events(&mut self.core.context(), &mut self.mesh);
         let Replicating { shared, log, forwarder, replicator, .. } = &mut **replicating;
         let cores = &mut Cores { shared, mesh: &mut self.mesh };
-        replicator.iter_mut().for_each(|it| it.advance(self.core.view(), cores));
+        if let Some(replicator) = replicator {
+            replicator.advance(self.core.view(), cores);
+            replicator.dispatch(&mut self.core.context(), cores);
+        }
         let more =
             log.obey(&mut self.core.context(), &mut self.sending, cores) | self.core.announce();
         forwarder.route_to(log.leader(), &mut self.core.context());

@@ -69,6 +69,7 @@ impl Engine {
     /// Drops the delayed flushes, which another node will execute.
     pub fn cancel_delayed_flushes(&mut self) {
         self.transactions.recorded_flushes.clear();
+        self.participate(|it| it.keep_notes());
     }
 
     /// Sets whether writes are refused, and whether transactions wait before they take locks.
@@ -216,9 +217,9 @@ impl Engine {
         self.participate(|it| it.keep_notes());
     }
 
-    /// Stores the recovery metadata with the records, if they are in persistent memory.
+    /// Stores a coordinator's recovery metadata with the records, if they are in persistent memory.
     pub fn keep_recovery_metadata(&mut self) {
-        if self.storage.shard.is_persistent() {
+        if self.storage.shard.is_persistent() && self.storage.cluster.is_some() {
             self.storage.shard.keep_recovery_metadata(&self.storage.recovery_metadata());
         }
     }

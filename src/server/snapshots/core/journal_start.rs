@@ -32,7 +32,7 @@ impl JournalStart {
             engine.take_replayed_layout(replay);
             engine.shard_mut().end_loading(replay.next_version, now);
         }
-        let Some(journal) = &self.journal else { return };
+        let Some(journal) = &self.journal else { return engine.cancel_delayed_flushes() };
         engine.begin_journal(self.has_left_out, self.are_due);
         // On a full disk, reads must not wait for this turn to be synced.
         engine.heed_journal(journal.is_failing(), false);

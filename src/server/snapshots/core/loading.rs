@@ -43,18 +43,15 @@ impl CoreSnapshots {
     ) -> bool {
         let serves = node.config.snapshots.as_ref().is_some_and(|it| it.serves_while_loading);
         // Existing items cannot be distinguished from loaded items.
-        if serves && engine.shard().record_count() == 0 {
+        if serves && node.replication.is_none() && engine.shard().record_count() == 0 {
             engine.shard_mut().hide_loaded(node.clock.now());
             engine.set_service(LoadingState::Misses);
         } else {
             engine.set_service(LoadingState::Refusals);
         }
         let begun = std::time::Instant::now();
-        // A replicator starts with its core, and needs the checkpoint.
-        let patience = if node.replication.is_some() { Duration::MAX } else { PATIENCE };
-        while engine.service() != LoadingState::Full && begun.elapsed() < patience {
-            engine.set_log_time(node.replication.as_ref().map(|it| it.log_time()));
-            let now = engine.shard().expiry_time(node.clock.now());
+        while engine.service() != LoadingState::Full && begun.elapsed() < PATIENCE {
+            let now = loading_time(engine, node, node.clock.now());
             if self.load_batch(engine, now) {
                 prefaulter.record_used(engine.shard().touched_bytes(), now);
                 continue;
@@ -85,6 +82,7 @@ impl CoreSnapshots {
         if is_overrun.load(Relaxed) {
             engine.set_service(LoadingState::Refusals);
         }
+        let now = loading_time(engine, node, now);
         self.load_batch(engine, now)
     }
 
@@ -113,4 +111,11 @@ impl CoreSnapshots {
         }
         true
     }
+}
+
+/// The time at which records are loaded. A replica holds its keys at the time of its log.
+fn loading_time(engine: &mut Engine, node: &Node, now: Instant) -> Instant {
+    let Some(shared) = &node.replication else { return now };
+    engine.set_log_time(Some(shared.log_time()));
+    engine.shard().expiry_time(now)
 }

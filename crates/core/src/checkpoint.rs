@@ -1,0 +1,115 @@
+//! What a replica stores beside its keys: after each change in its write-ahead log, in each snapshot,
+//! and in its warm-restart memory.
+
+use ringlane_cluster::message::behind_length;
+use ringlane_cluster::recovery_metadata::RecoveryMetadata;
+use ringlane_journal::{JournalLayout, JournalRecord, JournalRecords, JournalReplay};
+use ringlane_replication::{NodeId, Progress};
+use ringlane_types::time::Instant;
+use ringlane_types::wire::{CodecError, Reader, Writer};
+
+/// Distinguishes a checkpoint from the metadata of other nodes.
+const SIGNATURE: &[u8] = b"rl-log-1";
+
+/// Where a replica's stored data stands.
+#[derive(Clone, Debug)]
+pub struct Checkpoint {
+    /// The cluster whose log the progress refers to.
+    pub(crate) lineage: u64,
+    /// What the data holds of that log.
+    pub progress: Progress,
+    /// The nodes of the last term that the replica knew.
+    pub(crate) holders: Vec<NodeId>,
+    /// The time of the log. Loading must expire no key that was alive then.
+    pub time: Instant,
+    /// `None` in the write-ahead log, which has records for these.
+    pub definitions: Option<Definitions>,
+    /// What the cluster manager needs after a restart.
+    pub metadata: Option<RecoveryMetadata>,
+}
+
+/// The state of a group apart from its keys, in a fixed size.
+#[derive(Clone, Copy, Debug)]
+pub struct Definitions {
+    /// The database numbers and the delayed flushes.
+    pub layout: JournalLayout,
+    pub(crate) next_version: u64,
+    /// Identifies the function libraries, which have a file of their own.
+    pub(crate) library_digest: u64,
+}
+
+impl Default for Checkpoint {
+    /// The checkpoint of a node without data, which may have had some before.
+    fn default() -> Self {
+        let (lineage, holders, time, definitions, metadata) = Default::default();
+        Self { lineage, progress: Progress::LOST, holders, time, definitions, metadata }
+    }
+}
+
+impl Checkpoint {
+    /// The last checkpoint of a replayed log, or else that of its snapshot.
+    pub fn of(replay: &JournalReplay) -> Option<Self> {
+        Self::decode(replay.marks.get(&0)?)
+    }
+
+    /// Whether stored metadata is that of a node without the replicated log.
+    pub fn is_foreign(metadata: &[u8]) -> bool {
+        !metadata.is_empty() && !metadata.starts_with(SIGNATURE)
+    }
+
+    /// Decodes stored metadata, if it is a checkpoint.
+    pub fn decode(metadata: &[u8]) -> Option<Self> {
+        Self::read(&mut Reader::new(metadata.strip_prefix(SIGNATURE)?)).ok()
+    }
+
+    /// The bytes to store.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.write_as(self.progress, self.definitions.as_ref(), &mut bytes);
+        bytes
+    }
+
+    /// Appends the checkpoint with two of its fields replaced.
+    pub(crate) fn write_as(
+        &self,
+        progress: Progress,
+        definitions: Option<&Definitions>,
+        out: &mut Vec<u8>,
+    ) {
+        out.put(SIGNATURE);
+        out.put_u64(self.lineage);
+        progress.write(out);
+        NodeId::write_list(&self.holders, out);
+        out.put_u64(self.time.as_millis());
+        out.put_u8(definitions.is_some().into());
+        definitions.into_iter().for_each(|definitions| definitions.write(out));
+        self.metadata.iter().for_each(|metadata| metadata.write(out));
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        Ok(Self {
+            lineage: reader.u64()?,
+            progress: Progress::read(reader)?,
+            holders: NodeId::read_list(reader)?,
+            time: Instant::from_millis(reader.u64()?),
+            definitions: (reader.u8()? != 0).then(|| Definitions::read(reader)).transpose()?,
+            metadata: (reader.left() > 0).then(|| RecoveryMetadata::read(reader)).transpose()?,
+        })
+    }
+}
+
+impl Definitions {
+    fn write(&self, out: &mut Vec<u8>) {
+        behind_length(out, |out| JournalRecord::Layout(self.layout).put(out));
+        out.put_u64(self.next_version);
+        out.put_u64(self.library_digest);
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let Some(Ok(JournalRecord::Layout(layout))) = JournalRecords::new(reader.long()?).next()
+        else {
+            return Err(CodecError::Unknown);
+        };
+        Ok(Self { layout, next_version: reader.u64()?, library_digest: reader.u64()? })
+    }
+}

@@ -1,0 +1,154 @@
+//! Replicas of the log restart from snapshots, write-ahead logs and warm-restart memory.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use ringlane_harness::cluster::{Cluster, Node, REPLICATED_LOG};
+use ringlane_harness::{loopback, wait_for};
+
+use crate::restarts::{Disks, KEYS, change, expect_changed, set, strict};
+
+const LOSS: &str = "acknowledged writes may be lost";
+const LIBRARY: &str =
+    r##""#!lua name=l\nredis.register_function('seven', function() return 7 end)""##;
+
+/// Three nodes of two cores, with keys in a swapped database, and a function.
+fn form(disks: &Disks, flags: &[&str]) -> Cluster {
+    let all = [(); 3].map(|()| loopback());
+    let flags = strict(&[flags, &["--cpus", "{cpu},{cpu}", "--leave-timeout", "0s"]].concat());
+    let node = |at: usize| disks.node_by(&REPLICATED_LOG, &format!("n{at}"), all[at], &all, &flags);
+    let cluster = Cluster::of((0..3).map(node).collect());
+    let leader = &cluster.nodes[cluster.leader()];
+    assert_eq!(leader.client().ask("SWAPDB 0 1"), "+OK");
+    assert_eq!(leader.client().ask(&format!("FUNCTION LOAD {LIBRARY}")), "$1");
+    set(leader, 0..KEYS, "old");
+    await_followers(&cluster);
+    cluster
+}
+
+fn await_followers(cluster: &Cluster) {
+    assert_eq!(cluster.nodes[cluster.leader()].client().ask("WAIT 2 0"), ":2");
+}
+
+fn stop_all(cluster: &mut Cluster) {
+    cluster.nodes.iter().for_each(|node| node.process().signal("TERM"));
+    for node in &mut cluster.nodes {
+        wait_for("the node to exit", || {
+            node.exit_code().inspect(|it| assert_eq!(*it, 0)).is_some()
+        });
+    }
+}
+
+/// Starts all nodes, and checks their data. Returns how many have copied all keys.
+fn start_all(cluster: &mut Cluster) -> usize {
+    let copies = |cluster: &Cluster| logs(cluster).matches("copying all keys").count();
+    let before = copies(cluster);
+    cluster.nodes.iter_mut().filter(|node| !node.is_up()).for_each(Node::start);
+    cluster.wait_ready();
+    await_followers(cluster);
+    expect_changed(cluster);
+    assert_eq!(cluster.nodes[0].client().ask("FCALL seven 0"), ":7");
+    copies(cluster) - before
+}
+
+fn logs(cluster: &Cluster) -> String {
+    cluster.nodes.iter().map(Node::log).collect()
+}
+
+/// Stops the leader, and then all nodes. No restart copies the keys or reports a loss.
+fn check_stops(disks: &Disks, flags: &[&str]) -> Cluster {
+    let mut cluster = form(disks, flags);
+    let leader = cluster.leader();
+    assert!(cluster.nodes[leader].leave().0.success());
+    change(&cluster.nodes[cluster.leader()]);
+    assert_eq!(start_all(&mut cluster), 0);
+    stop_all(&mut cluster);
+    assert_eq!(start_all(&mut cluster), 0);
+    assert!(!logs(&cluster).contains(LOSS));
+    cluster
+}
+
+#[test]
+fn a_final_snapshot_continues_the_log_but_counts_as_complete_only_once() {
+    let disks = Disks::new("replica-snapshots");
+    let mut cluster = check_stops(&disks, &["--snapshot-dir"]);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    start_all(&mut cluster);
+    assert!(logs(&cluster).contains(LOSS));
+}
+
+#[test]
+fn warm_memory_continues_the_log_after_a_stop_and_after_a_kill() {
+    let disks = Disks::in_memory("replica-memory");
+    let mut cluster = check_stops(&disks, &["--memory-dir"]);
+    let follower = (cluster.leader() + 1) % 3;
+    cluster.nodes[follower].kill();
+    assert_eq!(start_all(&mut cluster), 0);
+}
+
+#[test]
+fn a_write_ahead_log_keeps_swapped_databases_across_a_final_snapshot() {
+    let disks = Disks::new("replica-logs");
+    let mut cluster = check_stops(&disks, &["--log-dir", "--fsync", "always"]);
+    set(&cluster.nodes[0], KEYS..KEYS + 1, "new");
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    start_all(&mut cluster);
+    assert_eq!(cluster.nodes[0].client().ask(&format!("EXISTS key:{KEYS}")), ":1");
+    assert!(!logs(&cluster).contains(LOSS));
+}
+
+#[test]
+fn after_a_crash_of_all_nodes_the_newest_snapshot_wins_with_whole_transactions() {
+    let (disks, is_saved) = (Disks::new("replica-fallback"), AtomicBool::new(false));
+    let mut cluster = form(&disks, &["--snapshot-dir"]);
+    cluster.nodes.iter().for_each(|node| assert_eq!(node.client().ask("SAVE"), "+OK"));
+    let (leader, follower) = (cluster.leader(), (cluster.leader() + 1) % 3);
+    change(&cluster.nodes[leader]);
+    let mut writer = cluster.nodes[leader].client();
+    let mut write = move |number: u32| {
+        let script = "for i=1,50 do redis.call('LPUSH',i,1) redis.call('EXPIREAT',i,ARGV[1]) end";
+        assert_eq!(writer.ask(&format!("EVAL \"{script}\" 0 {}", 4_000_000_000 + number)), "$-1");
+    };
+    write(1);
+    await_followers(&cluster);
+    std::thread::scope(|scope| {
+        scope.spawn(|| (2..5000).take_while(|_| !is_saved.load(Relaxed)).for_each(write));
+        assert_eq!(cluster.nodes[follower].client().ask("SAVE"), "+OK");
+        is_saved.store(true, Relaxed);
+    });
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    assert_eq!(start_all(&mut cluster), 2);
+    assert!(cluster.nodes[follower].log().contains(LOSS));
+    let mut client = cluster.nodes[0].client();
+    let length: u64 = client.ask("LLEN 1")[1..].parse().unwrap();
+    for key in 1..=50 {
+        assert_eq!(client.ask(&format!("LLEN {key}")), format!(":{length}"));
+        assert_eq!(
+            client.ask(&format!("EXPIRETIME {key}")),
+            format!(":{}", 4_000_000_000 + length)
+        );
+    }
+}
+
+#[test]
+fn the_data_of_coordinators_is_refused_and_kept() {
+    for flag in ["--snapshot-dir", "--memory-dir"] {
+        let (disks, flags) =
+            (Disks::in_memory("replica-foreign"), strict(&[flag, "--leave-timeout", "0s"]));
+        let mut cluster = disks.cluster(2, &flags);
+        change(&cluster.nodes[0]);
+        stop_all(&mut cluster);
+        for id in ["n0", "n1"] {
+            let mut node = disks.node_by(
+                &REPLICATED_LOG,
+                id,
+                loopback(),
+                &[],
+                &[&flags[..], &["-t", "1"]].concat(),
+            );
+            assert_eq!(node.spawn().wait().code(), Some(1));
+            assert!(node.log().contains("not written by the replicated log"));
+        }
+        cluster.nodes.iter_mut().for_each(Node::start);
+        expect_changed(&cluster);
+    }
+}
