@@ -19,9 +19,9 @@ use ringlane_types::limit_errors;
 const SCANNED_MAX: usize = 2048;
 /// The stored size of a score with a member of 64 bytes, the default limit of Redis' listpack.
 const SHORT_RANKED_BYTES: usize = 73;
-/// A cursor is a 48-bit hash plus a signature of the seed, small enough to be exact in a double.
-const HASHES: u64 = 1 << 48;
-const CURSOR_SIGNATURES: u64 = 32;
+/// A cursor is a 32-bit position plus a signature of the seed, small enough to be exact in a double.
+const POSITIONS: u64 = 1 << 32;
+const CURSOR_SIGNATURES: u64 = 1 << 21;
 
 impl<M: Memory> CommandContext<'_, '_, M> {
     /// SRANDMEMBER, HRANDFIELD, ZRANDMEMBER.
@@ -134,8 +134,9 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let cursor = std::str::from_utf8(self.argument()?).ok().and_then(|text| text.parse().ok());
         let cursor: u64 = cursor.ok_or("ERR invalid cursor")?;
         // The cursor of a process that hashes differently means nothing here, so the scan begins again.
-        let signature = crate::sequence::hash(b"", self.context.seed) % CURSOR_SIGNATURES * HASHES;
-        let cursor = cursor.checked_sub(signature).filter(|hash| *hash < HASHES).unwrap_or(0);
+        let signature =
+            crate::sequence::hash(b"", self.context.seed) % CURSOR_SIGNATURES * POSITIONS;
+        let cursor = cursor.checked_sub(signature).and_then(|it| it.try_into().ok()).unwrap_or(0);
         let value_type = self.collection.value_type;
         let (mut pattern, mut count, mut with_more) = (None, 10, value_type != ValueType::Set);
         while let Some(option) = self.option() {
@@ -194,7 +195,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
                 });
             })
         };
-        let next = if next == 0 { 0 } else { next + signature };
+        let next = if next == 0 { 0 } else { u64::from(next) + signature };
         self.reply.list(2);
         self.reply.bytes(itoa::Buffer::new().format(next).as_bytes());
         self.reply.list(shown);

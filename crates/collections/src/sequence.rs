@@ -71,7 +71,10 @@ fn position(layout: Layout, bytes: &[u8], name: &[u8]) -> Option<(usize, usize)>
     (at < bytes.len()).then(|| (at, layout.element_bytes(&bytes[at..])))
 }
 
-/// The hash of a member or field, short enough for clients that keep cursors as floating-point numbers.
+/// The lower bits of a hash, which a scan's position leaves out.
+const POSITION_SHIFT: u32 = 16;
+
+/// The 48-bit hash of a member or field.
 #[inline]
 pub(crate) fn hash(name: &[u8], seed: u64) -> u64 {
     xxh3_64_with_seed(name, seed) >> 16
@@ -375,16 +378,16 @@ impl Sequence {
         }
     }
 
-    /// Visits whole blocks from the hash `from` on, up to about `count` elements or `bytes_max`.
-    /// Returns the next cursor, or 0. Every element that exists throughout the scan is visited,
-    /// whatever is added or removed meanwhile.
+    /// Visits blocks from the position `from` on, up to about `count` elements or `bytes_max`. An
+    /// element's position is the upper 32 bits of its hash. Returns the next position, or 0. Every element
+    /// that exists throughout the scan is visited, whatever is added or removed meanwhile.
     pub(crate) fn scan(
         &self,
-        from: u64,
+        from: u32,
         (count, bytes_max, seed): (usize, usize, u64),
         memory: &impl Memory,
         mut visit: impl FnMut(&[u8]),
-    ) -> u64 {
+    ) -> u32 {
         if self.is_packed() {
             self.visit(0, memory, |element| {
                 visit(element);
@@ -392,25 +395,32 @@ impl Sequence {
             });
             return 0;
         }
-        let (mut place, mut shown, mut passed) = (self.hashed_place(from), 0, 0);
+        let mut place = self.hashed_place(u64::from(from) << POSITION_SHIFT);
+        let (mut shown, mut passed) = (0, 0);
+        // The elements that share their position with the beginning of the next block.
+        let mut withheld = Vec::new();
         loop {
+            let next = self.blocks.next(place);
+            let end = next.map(|it| (self.blocks.get(it).order >> POSITION_SHIFT) as u32);
             let (bytes, mut at) = (self.elements(place, memory), 0);
             while at < bytes.len() {
                 let element = &bytes[at..][..self.layout.element_bytes(&bytes[at..])];
-                if hash(text(element), seed) >= from {
+                let position = (hash(text(element), seed) >> POSITION_SHIFT) as u32;
+                if Some(position) == end {
+                    withheld.push(element);
+                } else if position >= from {
                     visit(element);
                     shown += 1;
                 }
                 at += element.len();
             }
             passed += bytes.len();
-            match self.blocks.next(place) {
-                None => return 0,
-                Some(next) if shown >= count || passed >= bytes_max => {
-                    return self.blocks.get(next).order;
-                }
-                Some(next) => place = next,
+            let Some((next, end)) = next.zip(end) else { return 0 };
+            if end > from && (shown >= count || passed >= bytes_max) {
+                return end;
             }
+            withheld.drain(..).for_each(&mut visit);
+            place = next;
         }
     }
 

@@ -14,6 +14,7 @@ mod polygons;
 struct Bench {
     collection: Collection,
     memory: Heap,
+    seed: u64,
     random: u64,
     /// That of the first attempt; slices follow if it pauses.
     pace: Pace,
@@ -29,6 +30,7 @@ impl Bench {
         Self {
             collection: Collection::new(value_type),
             memory: Heap::default(),
+            seed: 3,
             random: 1,
             pace: Pace::IfShort,
             slices: 0,
@@ -52,7 +54,7 @@ impl Bench {
         self.random += 1;
         let mut context = CollectionContext {
             pace: self.pace,
-            seed: 3,
+            seed: self.seed,
             random: self.random,
             element_bytes_max: 100_000,
             reply_bytes_max: 1 << 20,
@@ -264,6 +266,48 @@ proptest! {
         }
         prop_assert_eq!(seen.len(), 2000);
     }
+}
+
+/// A set of 600 members, which hashes them with this seed.
+fn set_with_seed(seed: u64) -> Bench {
+    let mut bench = Bench { seed, ..Bench::new(ValueType::Set) };
+    bench.ask(KeyCommand::SAdd, &String::from_iter((0..600).map(|it| format!("member:{it:030} "))));
+    bench
+}
+
+#[test]
+fn a_scan_begins_again_on_a_node_that_hashes_differently() {
+    let mut bench = set_with_seed(0);
+    let first_page = bench.ask(KeyCommand::SScan, "0");
+    for seed in 1..200 {
+        let page = set_with_seed(seed).ask(KeyCommand::SScan, "0");
+        let cursor: u64 = page.split(' ').nth(1).unwrap().parse().unwrap();
+        assert!((1..1 << 53).contains(&cursor));
+        assert!(bench.ask(KeyCommand::SScan, &cursor.to_string()) == first_page, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_scan_shows_members_with_one_position_once_even_if_a_block_ends_between_them() {
+    // Of 200,000 members, some pairs share their upper 32 bits. Each has a block to itself here.
+    let mut names = Vec::from_iter((0..200_000).map(|it| format!("{it:06}")));
+    let position = |name: &String| crate::sequence::hash(name.as_bytes(), 3) >> 16;
+    names.sort_by_cached_key(position);
+    let pairs = names.windows(2).filter(|pair| position(&pair[0]) == position(&pair[1]));
+    let mut names = Vec::from_iter(pairs.flatten().chain(names.iter().step_by(10_000)).cloned());
+    assert!(names.len() > 20);
+    let mut bench = Bench::new(ValueType::Hash);
+    names
+        .iter()
+        .for_each(|it| _ = bench.ask(KeyCommand::HSet, &format!("{it} {}", "v".repeat(20_000))));
+    let (mut cursor, mut seen) = ("0".to_owned(), Vec::new());
+    while seen.is_empty() || cursor != "0" {
+        let reply = bench.ask(KeyCommand::HScan, &format!("{cursor} COUNT 1 NOVALUES"));
+        cursor = reply.split(' ').nth(1).unwrap().to_owned();
+        seen.extend(reply.split(' ').skip(3).map(str::to_owned));
+    }
+    [&mut names, &mut seen].into_iter().for_each(|it| it.sort());
+    assert_eq!(seen, names);
 }
 
 #[test]
