@@ -610,6 +610,8 @@ impl ClusterManager {
         let former = self.view.as_ref().map_or(0, |view| view.epoch());
         assert!(roster.epoch > former, "views come in order");
         self.decided_at = now;
+        // The requested rosters have arrived. A router must be able to ask for the next at once.
+        self.request_chain_at = now;
         if roster.has(self.identity().key, self.identity().boot) {
             self.rebalancing.record_membership(roster.epoch);
         }

@@ -251,6 +251,23 @@ fn a_slow_reader_gets_the_rest_of_a_former_leaders_reply() {
 }
 
 #[test]
+fn a_router_learns_of_a_leader_that_follows_soon_after_the_last() {
+    for pause in [0, 20, 50] {
+        let mut group = form_with(|shape| shape.routers = 1);
+        let mut client = group.client(3, "INCR count");
+        group.simulation.promote(1);
+        group.simulation.wait_for("node 1 leads", |it| it.leaders() == [1]).unwrap();
+        group.simulation.pass(Duration::from_millis(pause));
+        group.simulation.crash(1);
+        let killed = group.simulation.net.now();
+        group.simulation.pass(SECOND / 50);
+        assert_eq!(group.ask(&mut client, "INCR count"), Number(2));
+        let gap = group.simulation.net.now() - killed;
+        assert!(gap < Duration::from_millis(300), "{gap:?} after {pause} ms");
+    }
+}
+
+#[test]
 fn a_router_follows_the_leader_and_holds_no_key() {
     let mut group = form_with(|shape| shape.routers = 1);
     let mut client = group.client(3, "INCR count");

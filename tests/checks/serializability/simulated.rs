@@ -116,7 +116,7 @@ impl Check for Simulated {
         if *self == Self::Log {
             // It leads if the ring has made it a member.
             simulation.promote(0);
-            // A router learns of that a second later, and would close its subscribers.
+            // The handover would close the subscribers of the case.
             simulation.pass(2 * OPERATION_TIMEOUT);
         }
         Player::play(simulation, steps, report);
