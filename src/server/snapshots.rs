@@ -151,7 +151,7 @@ impl SnapshotWriter {
             return Ok(None);
         }
         self.record_limits(&node);
-        self.forget_stop()?;
+        self.record_start(&node)?;
         memory.into_iter().for_each(WarmMemory::seal);
         let (waiting, all_serve) = mpsc::channel();
         self.order_all(&node, || Order::Serve(waiting.clone()));
@@ -190,7 +190,10 @@ impl SnapshotWriter {
             let state = shared.state();
             let changes: u64 = node.cores.iter().map(|core| core.changes.load(Relaxed)).sum();
             let unsaved = changes.saturating_sub(state.status.changes_saved);
-            if state.is_wanted || self.config.schedule.is_due(since.elapsed(), unsaved) {
+            if state.is_wanted
+                || replicated::is_repair_due(node, since.elapsed())
+                || self.config.schedule.is_due(since.elapsed(), unsaved)
+            {
                 return true;
             }
             drop(shared.wanted.wait_timeout(state, LOOK_EVERY));
@@ -236,6 +239,7 @@ impl SnapshotWriter {
                 outcome = self.save(node, is_final);
             }
         }
+        let outcome = outcome.and_then(|manifest| self.end_repair(node).map(|()| manifest));
         let mut state = shared(node).state();
         state.status.saving_since = None;
         match outcome {

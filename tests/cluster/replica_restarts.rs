@@ -1,5 +1,6 @@
 //! Replicas of the log restart from snapshots, write-ahead logs and warm-restart memory.
 
+use std::net::{Ipv4Addr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use ringlane_harness::cluster::{Cluster, Node, REPLICATED_LOG};
@@ -11,12 +12,15 @@ const LOSS: &str = "acknowledged writes may be lost";
 const LIBRARY: &str =
     r##""#!lua name=l\nredis.register_function('seven', function() return 7 end)""##;
 
+fn nodes_at(all: &[Ipv4Addr], disks: &Disks, flags: &[&str]) -> Vec<Node> {
+    let flags = strict(&[flags, &["--cpus", "{cpu},{cpu}", "--leave-timeout", "0s"]].concat());
+    let node = |at: usize| disks.node_by(&REPLICATED_LOG, &format!("n{at}"), all[at], all, &flags);
+    (0..all.len()).map(node).collect()
+}
+
 /// Three nodes of two cores, with keys in a swapped database, and a function.
 fn form(disks: &Disks, flags: &[&str]) -> Cluster {
-    let all = [(); 3].map(|()| loopback());
-    let flags = strict(&[flags, &["--cpus", "{cpu},{cpu}", "--leave-timeout", "0s"]].concat());
-    let node = |at: usize| disks.node_by(&REPLICATED_LOG, &format!("n{at}"), all[at], &all, &flags);
-    let cluster = Cluster::of((0..3).map(node).collect());
+    let cluster = Cluster::of(nodes_at(&[(); 3].map(|()| loopback()), disks, flags));
     let leader = &cluster.nodes[cluster.leader()];
     assert_eq!(leader.client().ask("SWAPDB 0 1"), "+OK");
     assert_eq!(leader.client().ask(&format!("FUNCTION LOAD {LIBRARY}")), "$1");
@@ -151,4 +155,35 @@ fn the_data_of_coordinators_is_refused_and_kept() {
         cluster.nodes.iter_mut().for_each(Node::start);
         expect_changed(&cluster);
     }
+}
+
+#[test]
+fn a_write_ahead_log_that_a_run_has_left_out_is_trusted_again_after_a_snapshot() {
+    let disks = Disks::new("replica-unlogged");
+    let logged = ["--snapshot-dir", "--log-dir", "--fsync", "always"];
+    let mut cluster = form(&disks, &logged);
+    change(&cluster.nodes[0]);
+    await_followers(&cluster);
+    cluster.nodes.iter().for_each(|node| assert_eq!(node.client().ask("SAVE"), "+OK"));
+    let all = Vec::from_iter(
+        cluster.nodes.iter().map(|it| it.address().ip().to_string().parse().unwrap()),
+    );
+    let restart_with = |cluster: &mut Cluster, flags: &[&str]| {
+        cluster.nodes.iter_mut().for_each(Node::kill);
+        cluster
+            .nodes
+            .iter()
+            .for_each(|node| wait_for("its port", || TcpStream::connect(node.address()).is_err()));
+        cluster.nodes = nodes_at(&all, &disks, flags);
+        start_all(cluster);
+    };
+    restart_with(&mut cluster, &["--snapshot-dir"]);
+    restart_with(&mut cluster, &logged);
+    assert!(logs(&cluster).contains(LOSS));
+
+    wait_for("the snapshots", || cluster.up().all(|node| node.log().contains("saved")));
+    set(&cluster.nodes[0], KEYS..KEYS + 1, "new");
+    await_followers(&cluster);
+    restart_with(&mut cluster, &logged);
+    assert!(!logs(&cluster).contains(LOSS));
 }

@@ -201,6 +201,9 @@ pub struct SharedReplication {
     log_millis: AtomicU64,
     /// Waits for the replicator to start.
     restored: Mutex<Restored>,
+    /// A replay of the write-ahead log may not restore the keys, until the next snapshot replaces its
+    /// beginning. Its checkpoints name no position meanwhile.
+    pub needs_snapshot: AtomicBool,
     /// The checkpoint of a stopping node's shards.
     pub(crate) last_checkpoint: Mutex<Checkpoint>,
     /// The replica of a stopping node has ended, so the shards change no more.
@@ -246,6 +249,7 @@ impl SharedReplication {
             holders: AtomicU32::new(0),
             log_millis: AtomicU64::new(0),
             restored: Mutex::default(),
+            needs_snapshot: AtomicBool::new(false),
             last_checkpoint: Mutex::default(),
             has_ended: AtomicBool::new(false),
             status: Mutex::default(),

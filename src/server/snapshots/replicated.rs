@@ -5,7 +5,9 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::Duration;
 
 use super::unsaved::Unsaved;
 use super::{LOOK_EVERY, SnapshotWriter};
@@ -22,6 +24,11 @@ use ringlane_types::time::Instant;
 /// The file that holds the checkpoint of the final snapshot, until the next process serves. Without it,
 /// the node may have acknowledged entries that the snapshot lacks.
 const STOPPED: &str = "stopped";
+/// The file that says that a process has run without the write-ahead log since that was last rewritten.
+/// It may have acknowledged entries that the log lacks.
+const UNLOGGED: &str = "unlogged";
+/// The pause before each attempt at a snapshot that the write-ahead log needs.
+const REPAIR_PAUSE: Duration = Duration::from_secs(2);
 
 /// What a replica has loaded from its disk.
 #[derive(Clone, Copy)]
@@ -58,6 +65,7 @@ impl SnapshotWriter {
             return if has_items { Err(FOREIGN_DATA.into()) } else { Ok(()) };
         };
         let is_latest = match checkpoint.definitions {
+            None if self.config.directory.join(UNLOGGED).exists() => false,
             None => node.config.journal.as_ref().is_some_and(|it| it.fsync == Fsync::Always),
             Some(_) => fs::read(self.config.directory.join(STOPPED))
                 .is_ok_and(|it| it == checkpoint.encode()),
@@ -70,7 +78,8 @@ impl SnapshotWriter {
             // Any whole copy is better, however old. A later replay must not bring the other keys back.
             (progress.data, progress.fallback) =
                 (None, progress.keys().and(Some(Default::default())));
-            super::shared(node).request();
+            let shared = node.replication.as_ref().expect("the node runs the log");
+            shared.needs_snapshot.store(node.journal.is_some(), SeqCst);
         }
         node.restore_replica(checkpoint, replay.cloned().unwrap_or_default());
         if let Some(members) = manifest.and_then(|it| self.directory.members_since(it.begun)) {
@@ -79,12 +88,37 @@ impl SnapshotWriter {
         node.recovered.check_clock(node.clock.now())
     }
 
-    /// Records that the final snapshot of the last process is about to become outdated.
-    pub(super) fn forget_stop(&self) -> Result<(), String> {
-        let (home, path) = (&self.config.directory, self.config.directory.join(STOPPED));
-        let sync = |()| File::open(home)?.sync_all();
-        let outcome = if path.exists() { fs::remove_file(&path).and_then(sync) } else { Ok(()) };
-        outcome.map_err(|error| format!("cannot remove {}: {error}", path.display()))
+    /// Records that what the last process has stored is about to become outdated.
+    pub(super) fn record_start(&self, node: &Node) -> Result<(), String> {
+        let (home, unlogged) = (&self.config.directory, self.config.directory.join(UNLOGGED));
+        let outcome = match &node.replication {
+            Some(_) if node.journal.is_none() => snapshot_directory::replace(&unlogged, &[]),
+            Some(shared) if unlogged.exists() => {
+                shared.needs_snapshot.store(true, SeqCst);
+                Ok(())
+            }
+            _ => Ok(()),
+        };
+        let outcome = outcome.and_then(|()| self.remove(STOPPED));
+        outcome.map_err(|error| format!("cannot write to {}: {error}", home.display()))
+    }
+
+    /// Records that a new snapshot has replaced the beginning of the write-ahead log.
+    pub(super) fn end_repair(&self, node: &Node) -> Result<(), Unsaved> {
+        if let Some(shared) = node.replication.as_ref().filter(|_| node.journal.is_some()) {
+            self.remove(UNLOGGED)?;
+            shared.needs_snapshot.store(false, SeqCst);
+        }
+        Ok(())
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        let (home, path) = (&self.config.directory, self.config.directory.join(name));
+        if path.exists() {
+            fs::remove_file(path).and_then(|()| File::open(home)?.sync_all())
+        } else {
+            Ok(())
+        }
     }
 
     /// Takes the final snapshot, unless the files hold better data than the shards.
@@ -106,6 +140,13 @@ impl SnapshotWriter {
         }
         Ok(())
     }
+}
+
+/// Whether the write-ahead log needs a snapshot, and the writer has `rested` long enough for that.
+pub(super) fn is_repair_due(node: &Node, rested: Duration) -> bool {
+    let is_needed =
+        |it: &SharedReplication| it.needs_snapshot.load(SeqCst) && !it.status().is_copying;
+    rested >= REPAIR_PAUSE && node.replication.as_deref().is_some_and(is_needed)
 }
 
 /// Makes a snapshot's keys load at the time of the log, and under the database numbers that its records

@@ -215,7 +215,7 @@ impl CoreMemory {
             (memory.newest_tombstone(), engine.shard().has_tombstones());
         let discard = |memory: &mut [u8]| {
             // Until `finish`, no other core's metadata records the loss of this shard.
-            if is_member {
+            if node.config.cluster.is_some() {
                 self.shared.unseal();
             }
             prefault::discard_shared(memory);

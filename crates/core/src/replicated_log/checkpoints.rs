@@ -3,7 +3,7 @@
 
 use std::sync::mpsc::Sender;
 
-use super::store::Store;
+use super::store::{Activity, Store};
 use crate::checkpoint::Checkpoint;
 use crate::context::CoreContext;
 use crate::shared_journal::POISON;
@@ -15,8 +15,8 @@ pub(super) struct Checkpoints {
     /// A snapshot that waits for the end of the running round.
     pub(super) snapshot: Option<Sender<Checkpoint>>,
     encoded: Vec<u8>,
-    /// The store's revision that was last encoded, and whether the node executed then.
-    revision: Option<(u64, bool)>,
+    /// The store's revision that was last encoded, and what the node did then.
+    revision: Option<(u64, Activity)>,
 }
 
 impl Checkpoints {
@@ -25,7 +25,7 @@ impl Checkpoints {
     pub(super) fn publish(
         &mut self,
         store: &Store,
-        is_executing: bool,
+        activity: Activity,
         cx: &mut CoreContext<'_>,
         shared: &SharedReplication,
     ) {
@@ -33,10 +33,10 @@ impl Checkpoints {
         if !shard.is_persistent() && !is_stopping && self.snapshot.is_none() {
             return;
         }
-        let revision = (store.revision(), is_executing);
+        let revision = (store.revision(), activity);
         if self.revision.replace(revision) != Some(revision) {
             self.encoded.clear();
-            store.describe(is_executing, &mut self.encoded);
+            store.describe(activity, &mut self.encoded);
             shard.keep_recovery_metadata(&self.encoded);
         }
         let checkpoint = || Checkpoint::decode(&self.encoded).expect("the store has encoded it");

@@ -2,6 +2,7 @@
 //! reports of the cores, and reports to the cluster manager.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::{Receiver, Sender};
 use std::time::Duration;
@@ -11,8 +12,9 @@ use super::cores::Cores;
 use super::lease::GrantedLease;
 use super::loaded_scripts::LoadedScripts;
 use super::pacing::{BATCH_BYTES, Pacing};
-use super::service::{Goal, Service, ServiceContext};
-use super::store::Store;
+use super::replica_reads::ReplicaReads;
+use super::service::{Goal, Service, ServiceContext, grace_of};
+use super::store::{Activity, Store};
 use super::stream::{Inbox, Outbox, put_keep_alive};
 use super::surroundings::{Surroundings, Topic};
 use crate::context::CoreContext;
@@ -80,7 +82,7 @@ pub(crate) struct Replicator {
 }
 
 impl Replicator {
-    pub(crate) fn new(node: &SharedNode, shared: &SharedReplication, hash_seed: u64) -> Self {
+    pub(crate) fn new(node: &SharedNode, shared: &Arc<SharedReplication>, hash_seed: u64) -> Self {
         let cluster = node.config.cluster.as_ref().expect("only a cluster replicates");
         let me = NodeKey::of(&cluster.node_id);
         Self {
@@ -272,9 +274,31 @@ impl Replicator {
         }
     }
 
+    /// Lets the cores read the replica while it has no leader.
+    fn offer_reads(&mut self, view: &NodeView, cores: &mut Cores<'_>) {
+        let store = &mut self.around.store;
+        if self.service.is_open() && self.cut_off_for.is_none() {
+            self.reads.on_leader();
+        }
+        let are_readable = self
+            .replica
+            .as_ref()
+            .is_some_and(|it| !self.service.needs_shards(it) && it.progress().data.is_some())
+            && !self.is_outdated
+            && store.is_applied()
+            && self.succession.members().contains(&self.me);
+        self.reads.advance(are_readable, grace_of(timeout_of(view)), cores);
+        store.has_readers = self.reads.may_be_running();
+    }
+
     /// Records the state of the shards for a restart, and only then has the cores change them.
     pub(crate) fn dispatch(&mut self, cx: &mut CoreContext<'_>, cores: &mut Cores<'_>) {
-        self.checkpoints.publish(&self.around.store, self.service.is_executing(), cx, cores.shared);
+        let activity = match self.quorums.map(|it| it.replication.write_quorum()) {
+            _ if !self.service.is_executing() => Activity::Following,
+            Some(2..) => Activity::Executing,
+            _ => Activity::CommittingAlone,
+        };
+        self.checkpoints.publish(&self.around.store, activity, cx, cores.shared);
         self.around.store.send_orders(cores);
         if self.is_stopping && self.replica.is_none() && !cores.shared.has_ended.swap(true, SeqCst)
         {

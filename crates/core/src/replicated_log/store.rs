@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::Sender;
 
 use super::copies::keys_of;
@@ -20,8 +21,18 @@ use ringlane_journal::{JournalLane, JournalRecord, JournalRecords, JournalTurn, 
 use ringlane_replication::{Change, NotStored, Progress};
 use ringlane_scripts::Scripts;
 use ringlane_types::hash::core_of;
-use ringlane_types::key::{Databases, Key, KeyBuf};
+use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::time::Instant;
+
+/// What may happen between two descriptions of the shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Activity {
+    Following,
+    /// Requests change the keys.
+    Executing,
+    /// They also get their replies, because the write quorum is 1.
+    CommittingAlone,
+}
 
 /// The changes on their way to the shards and the disk.
 pub(super) struct Store {
@@ -75,11 +86,12 @@ struct Round {
 struct Disk {
     journal: Arc<SharedJournal>,
     lane: JournalLane,
+    shared: Arc<SharedReplication>,
 }
 
 impl Store {
     /// The store of a node whose shards hold what it has loaded, if anything.
-    pub(super) fn new(node: &SharedNode, shared: &SharedReplication, hash_seed: u64) -> Self {
+    pub(super) fn new(node: &SharedNode, shared: &Arc<SharedReplication>, hash_seed: u64) -> Self {
         let Restored { mut checkpoint, replay } = shared.take_restored();
         let state = GroupState::restore(&mut checkpoint, replay, node.scripts.as_deref());
         let mut opening = Vec::new();
@@ -98,7 +110,11 @@ impl Store {
             scripts: node.scripts.clone(),
             is_copying: false,
             awaited_keys: BTreeSet::new(),
-            disk: node.journal.clone().map(|journal| Disk { journal, lane: Default::default() }),
+            disk: node.journal.clone().map(|journal| Disk {
+                journal,
+                lane: Default::default(),
+                shared: shared.clone(),
+            }),
             unsynced: VecDeque::new(),
             hash_seed,
             slice_bytes: shared.limits.slice_bytes,
@@ -126,12 +142,14 @@ impl Store {
         self.revision
     }
 
-    /// Appends the checkpoint of what the shards hold, given whether the node `is_executing` requests.
-    pub(super) fn describe(&self, is_executing: bool, out: &mut Vec<u8>) {
-        let progress = match self.checkpoint.progress {
-            progress if self.is_amid_round() => progress.without_keys(),
-            progress if is_executing => progress.as_fallback(),
-            progress => progress,
+    /// Appends the checkpoint of what the shards hold.
+    pub(super) fn describe(&self, activity: Activity, out: &mut Vec<u8>) {
+        let progress = self.checkpoint.progress;
+        let progress = match activity {
+            _ if self.is_amid_round() => progress.without_keys(),
+            Activity::Following => progress,
+            Activity::Executing => progress.as_fallback(),
+            Activity::CommittingAlone => progress.as_fallback().without_unsynced(),
         };
         self.checkpoint.write_as(progress, Some(&self.definitions), out);
     }
@@ -313,10 +331,13 @@ impl Store {
     /// Hands records and the checkpoint to the write-ahead log. Returns the position to wait for.
     fn persist(&mut self, mut records: Vec<u8>) -> u64 {
         self.revision += 1;
-        let Some(Disk { journal, lane }) = &mut self.disk else { return 0 };
+        let Some(Disk { journal, lane, shared }) = &mut self.disk else { return 0 };
         let (mut mark, mut progress) = (Vec::new(), self.checkpoint.progress);
         if journal.config.fsync != Fsync::Always {
             progress = progress.without_unsynced();
+        }
+        if shared.needs_snapshot.load(SeqCst) {
+            progress = progress.as_fallback();
         }
         self.checkpoint.write_as(progress, None, &mut mark);
         JournalRecord::Mark(&mark).put(&mut records);
