@@ -112,7 +112,6 @@ impl Deref for Node {
 /// The limits of the replicated log, if the node runs that.
 fn replicated_log(config: &Config) -> Option<LogLimits> {
     runs_log(config).then_some(())?;
-    assert!(config.backed.is_empty(), "{LOG_VARIABLE} needs a node without backed keys");
     log::warn!(kind = "start"; "{LOG_VARIABLE} is set: this mode is unfinished, and only for tests");
     Some(LogLimits::of(config))
 }

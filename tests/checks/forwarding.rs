@@ -17,6 +17,7 @@ use requests::{Protocol, Request};
 
 mod cases;
 mod quorums;
+mod replica_reads;
 mod requests;
 mod retries;
 

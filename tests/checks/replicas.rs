@@ -1,7 +1,7 @@
 //! Every replica of the replicated log ends up with the leader's data.
 //!
 //! Several clients send every write of the command table, also in transactions and scripts, while nodes
-//! fail, catch up and copy. Then each node in turn is made the leader, and all must show the same keys,
+//! fail, catch up and copy. Others send every read to a replica that may have lost its leader. Then each node in turn is made the leader, and all must show the same keys,
 //! expiry times and functions.
 
 use std::time::Duration;
@@ -44,6 +44,8 @@ enum Step {
     Script(Command),
     Text(String),
     LoadFunction,
+    /// Sends reads to a node, on a new connection that accepts the values of its replica.
+    Read(usize, Vec<Command>),
     Pass(Duration),
     Fault(Fault, usize, Duration),
     /// Waits until a node begins a copy, or the cluster is whole.
@@ -70,10 +72,11 @@ impl Check for Replicas {
         for _ in 0..3 {
             let fault = pick(&[Fault::Crash, Fault::Partition, Fault::Pause, Fault::Reset], random);
             let length = Duration::from_millis(random.random_range(100..3000));
-            let fault = Step::Fault(fault, random.random_range(0..3), length);
+            let node = random.random_range(0..3);
+            let fault = Step::Fault(fault, node, length);
             for event in [fault, Step::Pass(length / 2), Step::AwaitCopy, Step::Pass(length)] {
                 steps.extend((0..60).map(|_| write(&vocabulary, random)));
-                steps.push(event);
+                steps.extend([read(node, &vocabulary, random), event]);
             }
         }
         let (seed, cores) = (random.random(), random.random_range(1..=3));
@@ -89,17 +92,32 @@ impl Check for Replicas {
         let shape = if setup.has_small_limits { shape.with_small_log() } else { shape };
         let mut group = Group::form(setup.seed, shape);
         let mut clients: [Option<Connection>; CLIENTS] = Default::default();
+        let mut readers = Vec::new();
         for (step, client) in steps.iter().zip((0..CLIENTS).cycle()) {
+            if let Step::Read(node, reads) = step {
+                let pipeline =
+                    [words("READONLY")].into_iter().chain(reads.iter().map(|it| it.words.clone()));
+                let reader = Connection::open(&mut group.simulation, *node, 0);
+                reader
+                    .iter()
+                    .for_each(|it| it.send(&group.simulation, &Vec::from_iter(pipeline.clone())));
+                readers.push(reader);
+            }
             let pipeline = step.begin(&mut group, &setup.vocabulary);
             send(&mut clients[client], client, &pipeline, &mut group.simulation);
         }
-        clients.into_iter().flatten().for_each(|it| it.close(&group.simulation));
+        clients.into_iter().chain(readers).flatten().for_each(|it| it.close(&group.simulation));
         group.await_health();
         group.simulation.pass(4 * SHORT_TTL);
         if let Err(difference) = group.compare_replicas() {
             report.fail("replicas differ", difference);
         }
         report_log(&group.simulation, report);
+        for (node, core) in (0..3).flat_map(|node| (0..setup.cores).map(move |core| (node, core))) {
+            let counters =
+                group.simulation.node(node).core_mut(core).engine_mut().tunnels().counters;
+            (0..counters.replica_reads).for_each(|_| report.count("replica read"));
+        }
     }
 }
 
@@ -113,6 +131,17 @@ pub fn report_log(simulation: &Simulation, report: &mut Report) {
         (1..status.full_copies).for_each(|_| report.count("full copy"));
         (0..status.partial_copies).for_each(|_| report.count("partial copy"));
     }
+}
+
+fn read(node: usize, vocabulary: &Vocabulary, random: &mut Random) -> Step {
+    let is_read = |row: &RespCommand| {
+        let command = &row.spec().command;
+        command.categories.contain(Categories::READ)
+            && command.keys != Keys::NONE
+            && !command.keys.are_many()
+    };
+    let rows = Vec::from_iter(RespCommand::ALL.iter().copied().filter(is_read));
+    Step::Read(node, (0..20).map(|_| vocabulary.command(pick(&rows, random), random)).collect())
 }
 
 fn write(vocabulary: &Vocabulary, random: &mut Random) -> Step {
@@ -161,7 +190,7 @@ impl Step {
             &Self::Fault(fault, node, length) if simulation.is_healthy() => {
                 simulation.inject(fault, node, length);
             }
-            Self::Fault(..) => {}
+            Self::Fault(..) | Self::Read(..) => {}
             Self::AwaitCopy => {
                 let copies = |it: &Simulation| -> u64 {
                     let statuses = it.nodes.iter().flatten().filter_map(|node| node.log_status());
@@ -198,5 +227,5 @@ fn send(
 #[test]
 fn all_replicas_have_the_same_data() {
     cpu::take_slot();
-    explore(&Replicas).assert_covers(["full copy", "partial copy"]);
+    explore(&Replicas).assert_covers(["full copy", "partial copy", "replica read"]);
 }

@@ -14,15 +14,9 @@ fn new_node(others: &[Node], flags: &[&str]) -> Node {
     Node::new_at(loopback(), &REPLICATED_LOG, &id, others.first(), &flags)
 }
 
-fn form(count: usize) -> Cluster {
-    let mut nodes = Vec::new();
-    (0..count).for_each(|_| nodes.push(new_node(&nodes, &[])));
-    Cluster::of(nodes)
-}
-
 #[test]
 fn the_users_of_the_clients_node_apply_at_the_leader() {
-    let (cluster, port) = (form(2), free_port());
+    let (cluster, port) = (Cluster::form_log(2, &[]), free_port());
     cluster.leader();
     // The node that joins last does not lead, and only it has users.
     let flags = ["--requirepass", "root", "--http-port", &port.to_string()].map(String::from);
@@ -73,7 +67,7 @@ fn the_users_of_the_clients_node_apply_at_the_leader() {
 
 #[test]
 fn restarting_the_leader_fails_no_request_on_the_other_nodes() {
-    let mut cluster = form(3);
+    let mut cluster = Cluster::form_log(3, &[]);
     let (leader, is_over) = (cluster.leader(), &AtomicBool::new(false));
     std::thread::scope(|scope| {
         for node in (0..3).filter(|node| *node != leader) {

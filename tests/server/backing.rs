@@ -1,6 +1,7 @@
 //! Tests keys that a database backs, with a sidecar that is played by hand.
 
 mod cluster;
+mod replicated_log;
 mod restarts;
 mod sidecar;
 

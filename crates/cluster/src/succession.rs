@@ -121,12 +121,21 @@ impl Succession {
         (is_reachable && term.leader != self.me).then_some(term)
     }
 
-    /// The quorums of the roster's term, and how many of its members this node can reach.
-    pub fn quorums(&self) -> Option<(Replication, u8)> {
+    /// The quorums of the roster's term.
+    pub fn replication(&self) -> Option<Replication> {
         let members = &self.term()?.members;
         let (write, read) = (members.write_quorum() as u8, members.read_quorum() as u8);
-        let reachable = members.nodes().iter().filter_map(|node| self.reachable_boot(*node));
-        Some((self.replication.with_quorums(write, read), reachable.count() as u8))
+        Some(self.replication.with_quorums(write, read))
+    }
+
+    /// The members of the roster's term; none without a term.
+    pub fn members(&self) -> &[NodeId] {
+        self.term().map_or(&[], |term| term.members.nodes())
+    }
+
+    /// How many of those this node can reach, including itself.
+    pub fn reachable_members(&self) -> u8 {
+        self.members().iter().filter_map(|node| self.reachable_boot(*node)).count() as u8
     }
 
     /// Whether the group may have had data: a term has been settled, or a node has brought some.

@@ -10,9 +10,8 @@ use ringlane_ring::REPLICAS_MAX;
 pub(crate) type StoredIndexes = [u64; REPLICAS_MAX];
 
 /// All that the node had executed when this point was first [counted](Commits::replicas_with).
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum LogPoint {
-    #[default]
     Now,
     /// The end of a turn that is not committed yet.
     Turn(u64),

@@ -66,10 +66,14 @@ pub struct LogStatus {
     pub position: Option<Position>,
     /// Whether its keys are incomplete, because a copy is running or due.
     pub is_copying: bool,
+    /// On the leader, since when some member has not kept up with the log.
+    pub lags_since: Option<Instant>,
     /// How often it has begun to copy all keys.
     pub full_copies: u64,
     /// How often it has taken back entries by copying their keys.
     pub partial_copies: u64,
+    /// Bytes that it has applied during copies.
+    pub copied_bytes: u64,
     /// How often its data could not follow the log.
     pub store_failures: u64,
 }
@@ -122,10 +126,15 @@ pub(crate) enum Order {
     Seal,
     /// Close all connections without their replies.
     Abort,
-    /// Follow the log. The held replies are sent only if all requests `are_confirmed`.
-    Follow { are_confirmed: bool },
+    /// Follow the log, and close the connections whose replies are not confirmed.
+    Follow(Confirmed),
     /// Forward commands to this leader. Without one they wait.
     ForwardTo(Option<Leader>),
+    /// Execute the reads that accept a replica's value.
+    BeginReads,
+    /// Begin no more of those. [`Report::ReadsEnded`] follows when they have ended. Clients that are
+    /// too slow for the `grace` lose their connections.
+    EndReads { grace: Duration },
     /// Wait for no more replies of this node.
     GiveUpOn(NodeKey),
     /// Apply records. While the node `is_copying` all keys, a delta may lack its base.
@@ -134,6 +143,15 @@ pub(crate) enum Order {
     Rearrange(Box<JournalLayout>),
     /// Read a part of a copy.
     ReadPart(PartRequest),
+}
+
+/// The replies that may still leave a former leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Confirmed {
+    All,
+    /// Those of the reported turns. A reply that waits behind another send is in none yet.
+    Reported,
+    None,
 }
 
 /// Asks a core for the next keys of a copy.
@@ -165,6 +183,8 @@ pub(crate) enum Report {
     Resume,
     /// The core has completed an order of the leader.
     Done,
+    /// The core has completed an [`Order::EndReads`].
+    ReadsEnded,
     /// The core has completed an [`Order::Apply`].
     Applied {
         is_stored: bool,
@@ -193,7 +213,7 @@ pub struct SharedReplication {
     pub(crate) counting_cores: AtomicU32,
     /// The uptime, in microseconds, until which no other node can serve.
     pub(crate) lease_micros: AtomicU64,
-    /// The leader's replica takes no more entries for now.
+    /// The leader's replica takes no more entries for now, or reaches too few members.
     pub(crate) is_full: AtomicBool,
     /// The number of callers that wait for the running transactions to end.
     pub(crate) holders: AtomicU32,

@@ -7,7 +7,8 @@
 //! the shard refuses a write instead, when an allocation fails. A node without users and in none of
 //! these states skips admission.
 
-use crate::placement::{Place, changes_listening, place_of};
+use crate::forwarding::TunnelUse;
+use crate::placement::{Place, changes_listening, is_report, place_of};
 use crate::{Batch, BoundedOutput, Engine, Outbox, ParsedRequest, Session, WORK_WEIGHT, quantum};
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::{
@@ -18,7 +19,7 @@ use ringlane_protocol::{
 };
 use ringlane_types::DatabaseMap;
 use ringlane_types::data::EncodedResp;
-use ringlane_types::request::Response;
+use ringlane_types::request::{Consistency, Operation, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::users::Denial;
 
@@ -33,6 +34,9 @@ const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in memory\r\n";
 const MIXED_CHANNELS: &[u8] = b"-ERR Sentinel's channels need a connection of their own\r\n";
 pub(crate) const BUSY: &[u8] =
     b"-BUSY a script is running: wait, or use SCRIPT KILL or FUNCTION KILL\r\n";
+
+/// The response of a follower that finds no leader.
+pub(crate) const NO_LEADER: Response<'static> = Refusal::NO_LEADER.response();
 
 /// How a core treats requests for items while the node loads its data. Logins, statistics,
 /// settings and pub/sub work in every state.
@@ -64,7 +68,6 @@ pub enum Leadership {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Refusal {
     Loading,
-    NoLeader,
     NoQuorum { needed: u8, reached: u8 },
     MixedChannels,
     Busy,
@@ -73,12 +76,11 @@ enum Refusal {
 }
 
 impl Refusal {
-    fn response(self) -> Response<'static> {
+    const NO_LEADER: Self = Self::NoQuorum { needed: 1, reached: 0 };
+
+    const fn response(self) -> Response<'static> {
         match self {
             Self::Loading => Response::Loading,
-            Self::NoLeader => {
-                Response::QuorumNotReached { needed: 1, reached: 0, is_unapplied: true }
-            }
             Self::NoQuorum { needed, reached } => {
                 Response::QuorumNotReached { needed, reached, is_unapplied: true }
             }
@@ -95,6 +97,12 @@ impl Refusal {
 pub(crate) struct Admission {
     loading: LoadingState,
     leadership: Leadership,
+    /// The keys follow another node's log. A leader that steps down still owns them for a while.
+    pub(crate) is_replica: bool,
+    /// Reads accept a stale value unless they name another consistency.
+    allows_stale_reads: bool,
+    /// The requests that were refused for lack of a leader or a quorum.
+    quorum_failures: u64,
     /// Set on a node of the replicated log.
     quorums: Option<Quorums>,
     /// Those of this turn, one for each batch at most.
@@ -155,6 +163,37 @@ impl Admission {
         })
     }
 
+    fn consistency_of(&self, session: &Session, form: ReplyForm) -> Consistency {
+        match form.consistency(session.pipeline.consistency) {
+            Consistency::Configured if self.allows_stale_reads => Consistency::Stale,
+            other => other,
+        }
+    }
+
+    /// Whether the step reads keys, and its client prefers the value of one replica to an error.
+    pub(crate) fn accepts_replica(&self, session: &Session, step: &Step<'_>) -> bool {
+        let form = match step {
+            Step::Request { request, reply_context, .. } if request.operation.is_read() => {
+                reply_context.form
+            }
+            Step::Transaction {
+                command: TransactionCommand::MultiKey(..), reply_context, ..
+            } if !reply_context.form.may_write() => reply_context.form,
+            _ => return false,
+        };
+        // No invalidation would follow the read.
+        !session.decoder.is_listening()
+            && matches!(self.consistency_of(session, form), Consistency::One | Consistency::Stale)
+    }
+
+    /// The refusal of a follower, which names the missing members if those are the cause.
+    fn no_leader(&self) -> Refusal {
+        match self.quorums.map(|it| (it.replication.read_quorum(), it.reachable)) {
+            Some((needed, reached)) if reached < needed => Refusal::NoQuorum { needed, reached },
+            _ => Refusal::NO_LEADER,
+        }
+    }
+
     fn is_busy(&self, core: u32) -> bool {
         self.busy_cores >> (core % u64::BITS) & 1 == 1
     }
@@ -180,9 +219,15 @@ impl Admission {
             return Some(Refusal::Loading);
         }
         if self.leadership == Leadership::Following {
-            return Some(Refusal::NoLeader);
-        }
-        if let Some(refusal) =
+            if session.tunnel == TunnelUse::Bypassed && request.operation.is_read() {
+                let consistency = self.consistency_of(session, reply_context.form);
+                if let Operation::Get(get) = &mut request.operation {
+                    get.is_unconfirmed = consistency == Consistency::Stale;
+                }
+            } else if self.is_replica || !is_report(request) {
+                return Some(self.no_leader());
+            }
+        } else if let Some(refusal) =
             self.check_quorum(|it| it.needed_by_request(session, request, reply_context.form))
         {
             return Some(refusal);
@@ -210,9 +255,12 @@ impl Admission {
         if self.is_loading_for(step, redis) {
             return Some(Refusal::Loading);
         }
-        if self.leadership == Leadership::Following && place_of(step, session) == Place::Leader {
+        if self.leadership == Leadership::Following
+            && place_of(step, session) == Place::Leader
+            && !(session.tunnel == TunnelUse::Bypassed && self.accepts_replica(session, step))
+        {
             let is_mixed = session.has_subscribed() && changes_listening(step);
-            return Some(if is_mixed { Refusal::MixedChannels } else { Refusal::NoLeader });
+            return Some(if is_mixed { Refusal::MixedChannels } else { self.no_leader() });
         }
         if let Some(refusal) = self.check_quorum(|it| it.needed_by_step(session, step)) {
             return Some(refusal);
@@ -272,6 +320,7 @@ impl Admission {
     }
 
     fn record(&mut self, session: &Session, reply_context: &ReplyContext<'_>, refusal: Refusal) {
+        self.quorum_failures += u64::from(matches!(refusal, Refusal::NoQuorum { .. }));
         if let (Refusal::Forbidden(denial), Some(user)) = (refusal, &session.user) {
             let is_queued =
                 session.redis_decoder().and_then(RespDecoder::collected_count).is_some();
@@ -303,6 +352,16 @@ impl Engine {
     pub fn set_quorums(&mut self, quorums: Quorums) {
         self.admission.quorums = Some(quorums);
         self.record_adjustments();
+    }
+
+    /// Makes reads accept a stale value on a follower, unless they name another consistency.
+    pub fn allow_stale_reads(&mut self, allows: bool) {
+        self.admission.allows_stale_reads = allows;
+    }
+
+    /// The number of requests that the replicated log has refused for lack of a leader or a quorum.
+    pub fn quorum_failures(&self) -> u64 {
+        self.admission.quorum_failures
     }
 
     /// Takes the demands of the commands so far. The caller must do so before it sends their replies.

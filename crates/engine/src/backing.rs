@@ -11,6 +11,7 @@
 
 use std::mem;
 
+use crate::admission::NO_LEADER;
 use crate::cluster::{PeerOutbox, ReplicaRequest};
 use crate::response_hooks::count_prefix;
 use crate::storage::{CLUSTERED, STANDALONE};
@@ -165,7 +166,9 @@ impl Engine {
             }
             codec::append_response(&response, &mut bytes);
         };
-        if let Operation::Call(call) = request.operation
+        if self.admission.is_replica {
+            keep(&NO_LEADER);
+        } else if let Operation::Call(call) = request.operation
             && call.function == KeyCommand::Report
         {
             let report = WorkReport::read(call.arguments.0).expect(OWN);
@@ -266,13 +269,21 @@ impl Engine {
     /// Whether a sidecar should take work at once.
     pub fn has_urgent_work(&mut self, now: Instant) -> bool {
         let coordinator = self.storage.cluster.as_ref().map(|it| it.coordinator());
-        self.storage
-            .shard
-            .has_urgent_work(now, |key, version| is_decided(coordinator, key, version))
+        let is_decided = |key: &[u8], version| is_decided(coordinator, key, version);
+        !self.admission.is_replica && self.storage.shard.has_urgent_work(now, is_decided)
     }
 
-    /// Hands out work for the database, as the value of a reply to WORK_TAKE.
+    /// The dirty items that this core hands out to a sidecar. A follower leaves them to its leader.
+    pub fn pending_writes(&self) -> u64 {
+        if self.admission.is_replica { 0 } else { self.storage.shard.dirty_usage().0 }
+    }
+
+    /// Hands out work for the database, as the value of a reply to WORK_TAKE. On a leader, that reply
+    /// waits for the commit like any other, so the database gets no write that a failover takes back.
     pub fn take_work(&mut self, query: WorkQuery, now: Instant) -> Vec<u8> {
+        if self.admission.is_replica {
+            return Vec::new();
+        }
         let coordinator = self.storage.cluster.as_ref().map(|it| it.coordinator());
         let mut entries = Vec::new();
         self.storage.shard.take_work(

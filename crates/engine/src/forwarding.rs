@@ -8,11 +8,15 @@
 //! A remote client is forwarded like any other once its node has stopped leading. So a handover refuses
 //! no command. One that may block goes back to the client's node instead, since it could outlast the former
 //! leader. Only reads are ever executed twice.
+//!
+//! While no leader is heard, a read that accepts a replica's value *bypasses* the tunnel.
 
 use ringlane_protocol::resp::TransactionCommand;
 use ringlane_protocol::{AdminCommand, Context, Decoder, Step};
 
-use crate::placement::{Place, changes_listening, ends_tunnel, is_repeatable, may_block, place_of};
+use crate::placement::{
+    Place, changes_listening, ends_tunnel, is_from_sidecar, is_repeatable, may_block, place_of,
+};
 use crate::{Batch, BoundedOutput, Engine, InputState, Leadership, Outbox, Session, Stop, quantum};
 use tunnel::Tunnel;
 pub(crate) use tunnel::TunnelUse;
@@ -24,7 +28,7 @@ mod tunnels;
 
 pub use message::{PIECE_BYTES, TUNNEL, ToLeader, ToOrigin, TunnelId, TunnelMessage, WINDOW_BYTES};
 pub use tunnel::InputEnd;
-pub use tunnels::{ClientFacts, ReturnedCommand, Route, Tunnels, Verdict};
+pub use tunnels::{ClientFacts, ReturnedCommand, Route, TunnelCounters, Tunnels, Verdict};
 
 /// How [`Engine::feed`] goes on.
 pub(crate) enum Next {
@@ -45,6 +49,11 @@ impl Session {
     /// Whether a forwarded command may be waiting for an element.
     pub fn may_block_at_leader(&self) -> bool {
         self.tunnel == TunnelUse::Blocking
+    }
+
+    /// Whether a command is reading this node's replica.
+    pub fn is_reading_replica(&self) -> bool {
+        self.tunnel == TunnelUse::Bypassed && !self.is_between_commands()
     }
 
     /// Whether all commands so far have their replies, and no other has begun.
@@ -110,6 +119,9 @@ impl Engine {
         {
             return Next::Stop(Stop::HeldBack);
         }
+        if session.tunnel == TunnelUse::Bypassed {
+            session.tunnel = TunnelUse::None;
+        }
         let step = session.decoder.next_restartable(&input[*at..], context);
         let place = place_of(&step, session);
         if place != Place::Either {
@@ -166,7 +178,10 @@ impl Engine {
         place: Place,
         context: &Context<'_>,
     ) -> Next {
-        if place == Place::Leader && self.admission.leadership() == Leadership::Finishing {
+        if is_from_sidecar(step) && !self.admission.is_replica && !session.has_tunnel() {
+            // The requests that a leader finishes may wait for it.
+            Next::OneStep
+        } else if place == Place::Leader && self.admission.leadership() == Leadership::Finishing {
             Next::Stop(Stop::HeldBack)
         } else if place == Place::Here || session.has_subscribed() && changes_listening(step) {
             if ends_tunnel(step) {
@@ -178,6 +193,9 @@ impl Engine {
         } else if !session.has_tunnel() && session.decoder.is_tracking() {
             // Its keys were tracked here, while this node led.
             Next::Stop(Stop::Close)
+        } else if self.tunnels.reads_replica && self.admission.accepts_replica(session, step) {
+            self.tunnels.bypass(connection, session);
+            Next::OneStep
         } else if self.tunnels.open(connection, session) {
             self.tunnels.begin(connection, session);
             Next::Again
@@ -206,7 +224,7 @@ impl Engine {
         let takes_commands = is_current && tunnel.has_user_of(session);
         let (begun, window) =
             (*at, if queue.len() < QUEUED_BYTES_MAX { tunnel.window() } else { 0 });
-        let end = input.len().min(begun + window);
+        let (end, mut commands) = (input.len().min(begun + window), 0);
         let next = loop {
             let bytes = tunnel.command.bytes_owed.min((end - *at) as u64);
             (*at, tunnel.command.bytes_owed) =
@@ -240,12 +258,16 @@ impl Engine {
                 session.decoder.restart_command();
                 break Next::Stop(Stop::HeldBack);
             }
+            tunnel.needs_leader |= !matches!(step, Step::Reply { .. })
+                && !self.admission.accepts_replica(session, &step);
+            commands += u64::from(is_first);
             self.traffic.of_users += u64::from(session.user.is_some());
             session.spend(1);
             record_forwarded(&step, rest.len(), session, tunnel);
         };
         session.spend(quantum::of_input(*at - begun));
         tunnel.send(&input[begun..*at], queue);
+        self.tunnels.counters.forwarded += commands;
         next
     }
 }

@@ -271,7 +271,7 @@ impl Session {
     /// Whether the connection has a [tunnel](forwarding) to another node.
     #[inline]
     pub fn has_tunnel(&self) -> bool {
-        self.tunnel != TunnelUse::None
+        matches!(self.tunnel, TunnelUse::Open | TunnelUse::Blocking)
     }
 
     /// The decoder, if the client speaks the Redis protocol.

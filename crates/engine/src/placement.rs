@@ -6,6 +6,8 @@ use ringlane_protocol::resp::{
 use ringlane_protocol::{AdminCommand, Decoder, Step};
 
 use crate::Session;
+use ringlane_types::call::KeyCommand;
+use ringlane_types::request::{Operation, Request};
 
 /// The events to which Sentinel's clients subscribe. They must arrive when the leader is gone.
 const SENTINEL_CHANNELS: [&[u8]; 8] = [
@@ -37,6 +39,8 @@ pub(crate) fn place_of(step: &Step<'_>, session: &Session) -> Place {
         Step::Admin { command: AdminCommand::Denied(_), .. } => return Place::Either,
         // The leader refuses it, as any node does whose client has enabled tracking.
         Step::Admin { command: AdminCommand::MoveToCore(_), .. } => session.listens_at_leader(),
+        // A sidecar asks each core of each node, and a follower has no work for it.
+        Step::Admin { command: AdminCommand::TakeWork(_), .. } => false,
         Step::Admin { command, .. } => uses_leader(command),
         Step::Channel { command, .. } => match command {
             ChannelCommand::Forget => false,
@@ -95,6 +99,17 @@ pub(crate) fn is_repeatable(step: &Step<'_>, session: &Session) -> bool {
         }
         _ => false,
     }
+}
+
+/// Whether the step is a sidecar's [report](is_report).
+pub(crate) fn is_from_sidecar(step: &Step<'_>) -> bool {
+    matches!(step, Step::Request { request, .. } if is_report(request))
+}
+
+/// Whether the request brings a loaded row, or the outcome of a write to the database.
+pub(crate) fn is_report(request: &Request<'_>) -> bool {
+    matches!(request.operation,
+        Operation::Call(call) if matches!(call.function, KeyCommand::Fill | KeyCommand::Report))
 }
 
 /// Whether the client starts over after the step, and so needs no remote client.

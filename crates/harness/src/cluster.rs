@@ -49,6 +49,7 @@ pub struct Node {
 pub struct Cluster {
     /// All that were ever started, in that order.
     pub nodes: Vec<Node>,
+    prefix: &'static [&'static str],
     flags: Vec<String>,
 }
 
@@ -241,8 +242,18 @@ impl Drop for Node {
 impl Cluster {
     /// Starts `count` nodes and waits until they are one cluster.
     pub fn form(count: usize, flags: &[&str]) -> Self {
+        Self::form_by(&[], count, flags)
+    }
+
+    /// Like [`Self::form`], for nodes that run the replicated log at 3-2-2.
+    pub fn form_log(count: usize, flags: &[&str]) -> Self {
+        let quorums = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];
+        Self::form_by(&REPLICATED_LOG, count, &[&quorums, flags].concat())
+    }
+
+    fn form_by(prefix: &'static [&'static str], count: usize, flags: &[&str]) -> Self {
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        let mut cluster = Self { nodes: Vec::new(), flags };
+        let mut cluster = Self { nodes: Vec::new(), prefix, flags };
         for _ in 0..count {
             cluster.grow();
         }
@@ -258,7 +269,7 @@ impl Cluster {
 
     /// A cluster of nodes that run, once they are one.
     pub fn joined(nodes: Vec<Node>) -> Self {
-        let cluster = Self { nodes, flags: Vec::new() };
+        let cluster = Self { nodes, prefix: &[], flags: Vec::new() };
         cluster.wait_ready();
         cluster
     }
@@ -273,7 +284,7 @@ impl Cluster {
             flags.extend(["-t", "1"]);
         }
         let id = format!("n{}", self.nodes.len());
-        let mut node = Node::new(&id, self.nodes.first(), &flags);
+        let mut node = Node::new_at(loopback(), self.prefix, &id, self.nodes.first(), &flags);
         node.start();
         self.nodes.push(node);
     }

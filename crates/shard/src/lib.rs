@@ -62,6 +62,7 @@ mod region;
 mod removal;
 mod renaming;
 mod replaying;
+mod replica_reads;
 mod restart_metadata;
 mod slab;
 mod stats;
@@ -179,6 +180,8 @@ pub struct Shard {
     scratch: Scratch,
     /// TTL of items that key commands create.
     default_ttl: Option<Duration>,
+    /// The keys follow a leader's log, which may yet extend the TTL of one that has expired.
+    is_replica: bool,
     /// Keys written by clients while the shard loads and serves at once.
     loading_filter: Option<Box<LoadingFilter>>,
     /// Collections whose deadlines are deferred until replay ends.
@@ -231,6 +234,7 @@ impl Shard {
             checkpoints: Checkpoints::default(),
             scratch: Scratch::default(),
             default_ttl: None,
+            is_replica: false,
             loading_filter: None,
             overdue: None,
             unlogged_removals: Vec::new(),
@@ -288,7 +292,11 @@ impl Shard {
             self.observers.save_before_request(request, now, &mut self.items);
         }
         let is_backed = self.observers.dirty.is_some() && self.diverts(request);
-        if is_backed || self.conceals(request) || self.observers.is_unlogged(request) {
+        if is_backed
+            || self.conceals(request)
+            || self.is_replica && request.operation.is_read()
+            || self.observers.is_unlogged(request)
+        {
             return true;
         }
         self.observers.record_request(request, now, &mut self.items, &self.versions);
@@ -427,7 +435,9 @@ impl Shard {
     #[cold]
     #[inline(never)]
     fn turn_away(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
-        if !self.observers.is_unlogged(request) {
+        if self.is_replica && request.operation.is_read() {
+            return self.read_replica(request, now);
+        } else if !self.observers.is_unlogged(request) {
             return self.miss_concealed(request, now);
         }
         if let Operation::Store(store) = request.operation

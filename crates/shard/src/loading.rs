@@ -72,13 +72,11 @@ impl Shard {
         false
     }
 
-    /// Returns the read's response for a missing key, by executing it on another key with the same
-    /// hash, which has no item.
+    /// Returns the read's response for a missing key.
     #[cold]
     #[inline(never)]
     pub(super) fn miss_concealed(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
-        let key: &[u8] = if request.key == b"\0" { b"\x01" } else { b"\0" };
-        self.execute(&Request { key, ..*request }, now)
+        self.execute(&as_miss(request), now)
     }
 
     /// Loads a record if it is a tombstone or a token, or has expired. False if it is a value or a part of one.
@@ -310,4 +308,9 @@ pub(super) fn adding_call(value_type: ValueType, content: &[u8]) -> (KeyCommand,
         }
     }
     (ringlane_collections::adding_function(value_type), arguments)
+}
+
+/// The same request for another key with the same hash, which has no item.
+pub(super) fn as_miss<'r>(request: &Request<'r>) -> Request<'r> {
+    Request { key: if request.key == b"\0" { b"\x01" } else { b"\0" }, ..*request }
 }

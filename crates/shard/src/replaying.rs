@@ -18,7 +18,6 @@ use crate::item::{self, Head, STALE, WON};
 use crate::keyspace::{keyspace, naming};
 use crate::loading::LoadOutcome;
 use crate::observers::journal::long_strings::LONG_BYTES;
-use crate::observers::journal::put_state;
 use crate::versions::records::LiveRecord;
 use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
 use ringlane_snapshot::{SavedItem, SavedRecord};
@@ -56,10 +55,17 @@ impl Shard {
         let left_out = self.replay_each(batch, time, |shard, change| {
             shard.save_before(change, time);
             let (outcome, deadline) = match *change {
+                // The delta of a backed key stands for its commit, which the caller tracks.
+                JournalRecord::Key(key, KeyState::Amended(_)) if shard.is_backed(key) => {
+                    return LoadOutcome::Done;
+                }
                 JournalRecord::Key(key, KeyState::Amended(delta)) => {
                     (shard.amend_exactly(key, &delta, is_copying, time), delta.deadline)
                 }
-                JournalRecord::Key(_, KeyState::Item(item, _)) => {
+                // No policy evicts a write that the database lacks.
+                JournalRecord::Key(key, KeyState::Item(item, _))
+                    if !(is_dirty(item.marks) && shard.is_backed(key)) =>
+                {
                     (shard.replay(change, time), item.deadline)
                 }
                 _ => return shard.replay(change, time),
@@ -70,6 +76,11 @@ impl Shard {
         self.allocator.replace_items_max(items_max);
         self.observers.resume_journal(journal);
         left_out == 0
+    }
+
+    fn is_backed(&self, key: Key<'_>) -> bool {
+        self.observers.dirty.is_some()
+            && self.write_mode(key.bytes, self.items.hash_key(key)).is_some()
     }
 
     /// Keeps a running snapshot at its moment, although a delta changes an item without a request.
@@ -139,7 +150,7 @@ impl Shard {
     /// Appends the records from which [`Shard::replay_changes`] rebuilds a key, with its version, or
     /// removes it if it is missing here.
     pub fn copy_as_changes(&self, key: Key<'_>, now: Instant, out: &mut Vec<u8>) {
-        put_state(key, self.items.hash_key(key), now, &self.items, &self.versions, out);
+        self.observers.put_state(key, now, &self.items, &self.versions, out);
     }
 
     fn replay(&mut self, change: &JournalRecord<'_>, now: Instant) -> LoadOutcome {
@@ -169,7 +180,11 @@ impl Shard {
                 }
             }
             JournalRecord::Clear if self.versions.has_tombstones() => self.clear_records(),
-            JournalRecord::Clear => self.flush(Databases::ALL),
+            // A copy begins. Writes that the leader lacks must not reach the database as orphans.
+            JournalRecord::Clear => {
+                self.release_queue();
+                self.flush(Databases::ALL);
+            }
             JournalRecord::Turn { .. }
             | JournalRecord::Layout(_)
             | JournalRecord::Mark(_)

@@ -193,6 +193,8 @@ pub struct Get {
     /// The response needs only the value's length: touch, meta get without `v`, existence checks.
     /// The value stays in its shard, so such a read needs no reply limit.
     pub omits_value: bool,
+    /// A replica serves the read without its leader, so a hit is marked [`Marks::UNCONFIRMED`].
+    pub is_unconfirmed: bool,
     /// The longest value that the requester can accept now. For a longer value nothing is executed
     /// or counted, and the response is [`Response::ReplyTooLarge`].
     pub reply_limit: ReplyLimit,
@@ -209,6 +211,7 @@ impl Get {
         refresh_below_seconds: None,
         refresh_first: false,
         omits_value: true,
+        is_unconfirmed: false,
         reply_limit: ReplyLimit::FULL,
     };
 

@@ -87,7 +87,7 @@ fn a_write_that_never_gets_its_replicas_is_not_acknowledged() {
             group.simulation.promote(1);
         }
         group.simulation.pass(5 * SECOND);
-        assert_eq!(group.text(&socket, "mn\r\n"), "", "its connection has closed");
+        assert_eq!(group.simulation.net.read(&socket), None, "its connection has closed");
     }
 }
 

@@ -267,12 +267,14 @@ fn two_nodes_without_a_link_do_not_keep_deposing_each_other() {
 #[test]
 fn no_node_takes_over_while_the_leader_may_read_under_its_lease() {
     let mut shape = three_nodes();
-    shape.replicated_log.as_mut().unwrap().lease = 4 * SECOND;
+    shape.replicated_log.as_mut().unwrap().lease = 8 * SECOND;
+    // The followers give up on the leader after half of this, long before it gives up on them.
+    shape.config.cluster.as_mut().unwrap().dead_after = 12 * SECOND;
     let mut group = form(shape);
     group.call("SET key old");
     let epoch = group.simulation.epoch();
     group.simulation.inject(Fault::Partition, 0, 20 * SECOND);
-    group.simulation.pass(3 * SECOND);
+    group.simulation.pass(7 * SECOND);
     assert!(group.simulation.epoch() > epoch && group.simulation.leaders() == [0]);
     assert_eq!(group.call("GET key").text(), "old");
     group.simulation.wait_for("another node leads", |it| it.leaders().len() == 2).unwrap();

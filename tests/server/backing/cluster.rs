@@ -10,8 +10,11 @@ use crate::snapshots::redis;
 
 const THREE_COPIES: [&str; 6] = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];
 
-fn check_all(count: usize, flags: &[&str]) {
-    let cluster = Cluster::form(count, &[&BACKED, flags].concat());
+fn form(count: usize, flags: &[&str]) -> Cluster {
+    Cluster::form(count, &[&BACKED, flags].concat())
+}
+
+pub fn check_all(cluster: &Cluster) {
     let addresses = cluster.addresses();
     let (pair, mut sidecar) = ([addresses[0], addresses[1]], Sidecar::of(&addresses));
     super::check_write_behind(pair, &mut sidecar);
@@ -21,17 +24,16 @@ fn check_all(count: usize, flags: &[&str]) {
 
 #[test]
 fn any_node_of_a_replicated_cluster_serves_backed_keys() {
-    check_all(4, &THREE_COPIES);
+    check_all(&form(4, &THREE_COPIES));
 }
 
 #[test]
 fn any_node_of_a_cluster_without_replicas_serves_backed_keys() {
-    check_all(3, &["--replicas", "1"]);
+    check_all(&form(3, &["--replicas", "1"]));
 }
 
 /// Executes transactions and scripts through each node, with a hash tag of its own.
-fn check_transactions(count: usize, flags: &[&str]) {
-    let cluster = Cluster::form(count, &[&BACKED, flags].concat());
+pub fn check_transactions(cluster: &Cluster, is_mset_atomic: bool) {
     let mut sidecar = Sidecar::of(&cluster.addresses());
     for node in &cluster.nodes {
         let tagged = |text: &str| text.replace('#', &format!("{{{}}}", node.id));
@@ -48,7 +50,7 @@ fn check_transactions(count: usize, flags: &[&str]) {
         assert_refused(ask("RENAME b:#cold #plain"), "read it first");
         assert_refused(ask("MSETNX b:#1 1 b:#2 2"), "SET with NX");
         assert_eq!(ask("GET #plain"), "$-1");
-        if flags == THREE_COPIES {
+        if is_mset_atomic {
             assert_refused(ask("MSET t:#1 1 t:#2 2"), "of its own");
         }
         assert_eq!(sidecar.take(), []);
@@ -80,12 +82,12 @@ fn check_transactions(count: usize, flags: &[&str]) {
 
 #[test]
 fn transactions_of_a_replicated_cluster_give_the_right_result_or_name_a_remedy() {
-    check_transactions(4, &THREE_COPIES);
+    check_transactions(&form(4, &THREE_COPIES), true);
 }
 
 #[test]
 fn transactions_of_a_cluster_without_replicas_give_the_right_result_or_name_a_remedy() {
-    check_transactions(2, &["--replicas", "1"]);
+    check_transactions(&form(2, &["--replicas", "1"]), false);
 }
 
 #[test]

@@ -16,6 +16,7 @@ use rand::{RngExt, SeedableRng};
 use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::work::{WorkQuery, read_entries};
 use ringlane_protocol::compact::{Opcode, Push, Status};
+use ringlane_simulation::Shape;
 use ringlane_types::backing::WorkKind;
 
 use super::client::encode;
@@ -268,7 +269,17 @@ fn is_drained(world: &World) -> bool {
 }
 
 fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Coverage, String> {
-    let mut world = World::with_backed_keys(seed)?;
+    play(World::with_backed_keys(seed, |shape| shape)?, seed, sabotage)
+}
+
+/// Runs a cluster on the replicated log. With its small limits, every fault ends in a copy.
+fn run_on_log(seed: u64) -> Result<Coverage, String> {
+    let adapt =
+        if seed.is_multiple_of(2) { Shape::with_small_log } else { Shape::with_replicated_log };
+    play(World::with_backed_keys(2 * seed, adapt)?, seed, None)
+}
+
+fn play(mut world: World, seed: u64, sabotage: Option<Sabotage>) -> Result<Coverage, String> {
     world.backing = Some(Backing {
         random: Xoshiro256PlusPlus::seed_from_u64(seed),
         sabotage,
@@ -285,20 +296,35 @@ fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Coverage, String> {
     let faults = if count > 1 { ["partition", "pause", "reset", "crash"] } else { ["stall"; 4] };
     for (turn, fault) in faults.into_iter().enumerate() {
         world.pass_up_to(if count > 1 { 1000 } else { 4000 })?;
-        world.inject(fault, (seed as usize / 2 + turn) % count)?;
+        // Most faults of the log matter only at its leader.
+        let leader = world.leaders().pop().filter(|_| seed >> (1 + turn) & 1 == 0);
+        world.inject(fault, leader.unwrap_or((seed as usize / 2 + turn) % count))?;
     }
     world.backing.as_mut().expect("set above").is_busy = false;
     world.wait_for("no record is dirty", is_drained)?;
     let backing = world.backing.take().expect("set above");
+    if world.nodes.iter().flatten().filter_map(|it| it.log_status()).any(|it| it.store_failures > 0)
+    {
+        return Err("a replica could not apply the log".into());
+    }
     backing.check_rows().map(|()| backing.coverage)
 }
 
 #[test]
 fn every_acknowledged_write_arrives_or_is_superseded() {
+    check_seeds(|seed| run(seed, None));
+}
+
+#[test]
+fn every_acknowledged_write_arrives_from_the_replicated_log() {
+    check_seeds(run_on_log);
+}
+
+fn check_seeds(run: fn(u64) -> Result<Coverage, String>) {
     let count =
         setting("RINGLANE_SIM_SEEDS").unwrap_or(if cfg!(debug_assertions) { 4 } else { 100 });
     let (first, mut total) = (setting("RINGLANE_SIM_FIRST").unwrap_or(1), Coverage::default());
-    for_seeds(first, count, |seed| run(seed, None), |it| total.add(&it));
+    for_seeds(first, count, run, |it| total.add(&it));
     println!("{count} seeds: {total:?}");
     assert!(count < 4 || ["Store", "Delete", "Load"].iter().all(|what| total.has(what)));
 }

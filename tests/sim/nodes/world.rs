@@ -43,22 +43,31 @@ impl DerefMut for World {
 
 impl World {
     pub fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Coverage, String> {
-        let mut world = Self::form(seed, sabotage, &[])?;
+        let mut world = Self::form(seed, sabotage, |shape| shape)?;
         world.play().map_err(|why| format!("at {:?}: {why}", world.net.now()))?;
         Ok(world.workload.coverage)
     }
 
     /// A world whose nodes are ready, without the Redis clients.
     pub fn without_clients(seed: u64) -> Result<Self, String> {
-        Ok(Self { clients: Vec::new(), ..Self::form(seed, None, &[])? })
+        Ok(Self { clients: Vec::new(), ..Self::form(seed, None, |shape| shape)? })
     }
 
     /// Like [`Self::without_clients`], with a write-behind and a write-through prefix.
-    pub fn with_backed_keys(seed: u64) -> Result<Self, String> {
-        Ok(Self { clients: Vec::new(), ..Self::form(seed, None, &["b:=behind", "t:=through"])? })
+    pub fn with_backed_keys(seed: u64, adapt: fn(Shape) -> Shape) -> Result<Self, String> {
+        let back_keys = |mut shape: Shape| {
+            shape.config.backed =
+                ["b:=behind", "t:=through"].map(|it| it.parse().expect("valid")).into();
+            adapt(shape)
+        };
+        Ok(Self { clients: Vec::new(), ..Self::form(seed, None, back_keys)? })
     }
 
-    fn form(seed: u64, sabotage: Option<Sabotage>, backed: &[&str]) -> Result<Self, String> {
+    fn form(
+        seed: u64,
+        sabotage: Option<Sabotage>,
+        adapt: impl FnOnce(Shape) -> Shape,
+    ) -> Result<Self, String> {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let is_cluster = seed.is_multiple_of(2);
         let mut shape = match is_cluster {
@@ -69,11 +78,10 @@ impl World {
             shape.buffer_bytes = 23;
         }
         shape.moves_cores = seed % 5 >= 2;
-        shape.config.backed = backed.iter().map(|it| it.parse().expect("valid")).collect();
         let print: fn(&str) = |line| println!("{line}");
         let tracer = setting("RINGLANE_SIM_TRACE").map(|_| print);
         Ok(Self {
-            simulation: Simulation::form(random.random(), shape, tracer)?,
+            simulation: Simulation::form(random.random(), adapt(shape), tracer)?,
             workload: Workload::new(random.random(), is_cluster, sabotage),
             random,
             clients: Role::ALL.map(Client::new).into(),

@@ -29,6 +29,11 @@ impl Connection {
         !has_ended && !self.session.is_between_commands() && !self.session.has_tunnel()
     }
 
+    /// Whether a command has begun that reads this node's replica.
+    pub(crate) fn is_reading_replica(&self) -> bool {
+        self.is_amid_command() && self.session.is_reading_replica()
+    }
+
     /// Whether all input has been executed, and the next send has all remaining replies.
     pub(crate) fn is_between_commands(&self) -> bool {
         self.pending.is_empty()

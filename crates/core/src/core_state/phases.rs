@@ -97,7 +97,7 @@ impl CoreState {
 
     /// Closes the connections of a stopping core. Sidecars stay until they have stored its writes.
     pub(crate) fn close_clients(&mut self, hurry: bool) {
-        let (dirty_items, _) = self.engine.shard().dirty_usage();
+        let dirty_items = self.engine.pending_writes();
         let stopping_for = self.view.node().stopping_for();
         // Other nodes close their tunnels to a former leader as soon as they have its replies.
         let is_spared = |connection: &Connection| {

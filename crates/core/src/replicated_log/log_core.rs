@@ -15,7 +15,7 @@ use crate::commits::Commits;
 use crate::connection::Connection;
 use crate::context::CoreContext;
 use crate::sending::{SendContext, Sending};
-use crate::shared_replication::{Leader, Order, PartRequest, Report, SharedReplication};
+use crate::shared_replication::{Confirmed, Leader, Order, PartRequest, Report, SharedReplication};
 use ringlane_engine::{Engine, Leadership};
 use ringlane_io::IoQueue;
 use ringlane_journal::{JournalLayout, JournalRecord, JournalReplay};
@@ -44,6 +44,8 @@ pub(crate) struct LogCore {
     role: Role,
     leader: Option<Leader>,
     orders: Receiver<Order>,
+    /// The next order, if it has had to wait.
+    deferred: Option<Order>,
     commits: Commits,
     demands: Demands,
     /// The last turn with changes, until it is committed.
@@ -53,6 +55,8 @@ pub(crate) struct LogCore {
     paused_until: Instant,
     /// The uptime at which a closing core stops waiting for slow clients.
     grace_ends_at: Duration,
+    /// The uptime until which the last reads of the replica may go on.
+    reads_end_at: Option<Duration>,
     /// The parts of copies that wait until no transaction has changed a key here.
     parts: VecDeque<PartRequest>,
     is_holding: bool,
@@ -70,12 +74,14 @@ impl LogCore {
             role: Role::Following,
             leader: None,
             orders: shared.orders[core as usize].take_receiver(),
+            deferred: None,
             commits: Commits::default(),
             demands: Demands::default(),
             changed_in: None,
             time: Instant::default(),
             paused_until: Instant::default(),
             grace_ends_at: Duration::ZERO,
+            reads_end_at: None,
             parts: VecDeque::new(),
             is_holding: false,
         };
@@ -99,7 +105,7 @@ impl LogCore {
         shared: &SharedReplication,
     ) -> Option<Instant> {
         self.instruct(cx.engine, shared);
-        (self.role == Role::Leading && shared.pauses_clients()).then(|| {
+        (self.role != Role::Following && shared.pauses_clients()).then(|| {
             self.paused_until = cx.now.after(Duration::from_millis(1));
             self.paused_until
         })
@@ -125,7 +131,9 @@ impl LogCore {
     ) -> bool {
         let mut applied_bytes = 0;
         while applied_bytes < cores.shared.limits.slice_bytes {
-            let Ok(order) = self.orders.try_recv() else { return false };
+            let Some(order) = self.deferred.take().or_else(|| self.orders.try_recv().ok()) else {
+                return false;
+            };
             match order {
                 Order::Prepare { layout, next_version } => {
                     self.prepare(*layout, next_version, cx, cores);
@@ -136,6 +144,14 @@ impl LogCore {
                     cx.clients.wake_held_back();
                 }
                 Order::ForwardTo(leader) => self.leader = leader,
+                Order::BeginReads => {
+                    cx.engine.tunnels().set_replica_reads(true);
+                    wake_stranded(cx);
+                }
+                Order::EndReads { grace } => {
+                    cx.engine.tunnels().set_replica_reads(false);
+                    self.reads_end_at = Some(cx.node.clock.uptime() + grace);
+                }
                 Order::GiveUpOn(node) => {
                     cx.engine.tunnels().give_up_on(node);
                     wake_stranded(cx);
@@ -153,22 +169,19 @@ impl LogCore {
                     self.instruct(cx.engine, cores.shared);
                 }
                 Order::Abort => self.abort(cx, sending),
-                Order::Follow { are_confirmed } => {
-                    self.follow(are_confirmed, cx, sending);
+                Order::Follow(confirmed) => {
+                    self.follow(confirmed, cx, sending);
                     let turn = self.commits.end_turn();
                     self.commit(turn, u64::MAX, cores.shared);
                 }
+                // A long read can outlast its connection.
+                Order::Apply { .. } if cx.engine.has_locks() => {
+                    self.deferred = Some(order);
+                    return true;
+                }
                 Order::Apply { records, is_copying } => {
-                    assert_eq!(self.role, Role::Following, "a leader applies no records");
                     applied_bytes += records.len();
-                    self.instruct(cx.engine, cores.shared);
-                    let shard = cx.engine.shard_mut();
-                    let time = shard.expiry_time(cx.now);
-                    // A deposed leader's shard has run on while its successor executed these records.
-                    if mem::replace(&mut self.time, cores.shared.log_time()) > self.time {
-                        shard.rewind(time, time);
-                    }
-                    let is_stored = shard.apply_replicated(&records, is_copying, time);
+                    let is_stored = self.apply(&records, is_copying, cx, cores.shared);
                     cores.report(self.core, Report::Applied { is_stored });
                 }
                 Order::Rearrange(layout) => {
@@ -182,6 +195,24 @@ impl LogCore {
             }
         }
         true
+    }
+
+    fn apply(
+        &mut self,
+        records: &[u8],
+        is_copying: bool,
+        cx: &mut CoreContext<'_>,
+        shared: &SharedReplication,
+    ) -> bool {
+        assert_eq!(self.role, Role::Following, "a leader applies no records");
+        self.instruct(cx.engine, shared);
+        let shard = cx.engine.shard_mut();
+        let time = shard.expiry_time(cx.now);
+        // A deposed leader's shard has run on while its successor executed these records.
+        if mem::replace(&mut self.time, shared.log_time()) > self.time {
+            shard.rewind(time, time);
+        }
+        shard.apply_replicated(records, is_copying, time)
     }
 
     fn prepare(
@@ -207,19 +238,17 @@ impl LogCore {
     }
 
     /// Closes the connections of subscribers and tracking clients, who would wait in vain.
-    fn follow(&mut self, are_confirmed: bool, cx: &mut CoreContext<'_>, sending: &mut Sending) {
+    fn follow(&mut self, confirmed: Confirmed, cx: &mut CoreContext<'_>, sending: &mut Sending) {
         assert_eq!(mem::replace(&mut self.role, Role::Following), Role::Sealed);
-        if are_confirmed {
-            for index in 0..cx.clients.table().slots() {
-                cx.clients
-                    .get_mut(index)
-                    .into_iter()
-                    .for_each(|it| it.session.decoder.lose_watches());
-            }
-            cx.clients.close_all(false, |it| !it.session.has_subscribed());
-        } else {
-            self.abort(cx, sending);
+        match confirmed {
+            Confirmed::All => {}
+            Confirmed::Reported => cx.clients.abort_where(|it| it.has_output()),
+            Confirmed::None => return self.abort(cx, sending),
         }
+        for index in 0..cx.clients.table().slots() {
+            cx.clients.get_mut(index).into_iter().for_each(|it| it.session.decoder.lose_watches());
+        }
+        cx.clients.close_all(false, |it| !it.session.has_subscribed());
     }
 
     fn commit(&mut self, turn: u64, index: u64, shared: &SharedReplication) {
@@ -289,6 +318,12 @@ impl LogCore {
         if matches!(self.role, Role::Closing | Role::Sealing) {
             self.end_step_if_quiet(cx, cores);
         }
+        if let Some(until) = self.reads_end_at
+            && finish_clients(until, Connection::is_reading_replica, cx)
+        {
+            self.reads_end_at = None;
+            cores.report(self.core, Report::ReadsEnded);
+        }
         sending.awaited().is_some_and(|turn| turn <= self.commits.committed())
             || cx.now < self.paused_until && !cores.shared.pauses_clients()
             || !cx.engine.shard().admits_transactions() && cores.shared.holders.load(SeqCst) == 0
@@ -299,12 +334,9 @@ impl LogCore {
             return;
         } else if self.role == Role::Closing {
             let is_busy = |it: &Connection| it.is_amid_command() || self.demands.contains(it.token);
-            let table = cx.clients.table();
-            let mut connections = (0..table.slots()).filter_map(|index| table.get(index));
-            if cx.node.clock.uptime() < self.grace_ends_at && connections.any(is_busy) {
+            if !finish_clients(self.grace_ends_at, is_busy, cx) {
                 return;
             }
-            cx.clients.abort_where(|connection| is_busy(connection));
             cx.engine.set_leadership(Leadership::Following);
             // From now on, their wait for a leader is limited.
             cx.clients.wake_held_back();
@@ -330,4 +362,19 @@ impl LogCore {
         }
         cores.hold(&mut self.is_holding, !self.parts.is_empty());
     }
+}
+
+/// Returns whether no connection `is_busy` any more. From the uptime `until` on, it closes those that are.
+fn finish_clients(
+    until: Duration,
+    is_busy: impl Fn(&Connection) -> bool,
+    cx: &mut CoreContext<'_>,
+) -> bool {
+    let table = cx.clients.table();
+    let mut connections = (0..table.slots()).filter_map(|index| table.get(index));
+    let must_wait = cx.node.clock.uptime() < until && connections.any(&is_busy);
+    if !must_wait {
+        cx.clients.abort_where(|connection| is_busy(connection));
+    }
+    !must_wait
 }

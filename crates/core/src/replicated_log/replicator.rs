@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::checkpoints::Checkpoints;
 use super::cores::Cores;
+use super::lag::Lag;
 use super::lease::GrantedLease;
 use super::loaded_scripts::LoadedScripts;
 use super::pacing::{BATCH_BYTES, Pacing};
@@ -38,6 +39,8 @@ use ringlane_types::time::Instant;
 /// The pause before a replica whose store has failed tries again. It doubles up to the maximum.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(16);
+/// The heartbeats for which a leader that reaches too few members only pauses its clients.
+const CUT_OFF_HEARTBEATS_MAX: u32 = 2;
 /// Sessions are numbered from the time of the start, so that they follow those of earlier processes.
 const SESSIONS_PER_MILLISECOND: u64 = 1 << 16;
 
@@ -59,6 +62,10 @@ pub(crate) struct Replicator {
     /// Where the cores forward to.
     leader: Option<Leader>,
     quorums: Option<Quorums>,
+    /// The heartbeats since fewer members than a read quorum have been reachable.
+    cut_off_for: Option<u32>,
+    reads: ReplicaReads,
+    lag: Lag,
     lease: GrantedLease,
     scripts: Option<LoadedScripts>,
     around: Surroundings,
@@ -97,6 +104,9 @@ impl Replicator {
             goal: Goal::Serve,
             leader: None,
             quorums: None,
+            cut_off_for: None,
+            reads: ReplicaReads::default(),
+            lag: Lag::default(),
             lease: GrantedLease::new(shared.limits.lease, node.clock.uptime()),
             scripts: node.scripts.clone().map(LoadedScripts::new),
             around: Surroundings::new(Store::new(node, shared, hash_seed)),
@@ -122,8 +132,18 @@ impl Replicator {
     }
 
     /// A leader shows that it runs, and the other nodes count how long it has not.
-    pub(crate) fn on_heartbeat(&mut self, silent_max: u32, links: &mut LinkTable) {
+    pub(crate) fn on_heartbeat(
+        &mut self,
+        silent_max: u32,
+        now: Instant,
+        shared: &SharedReplication,
+        links: &mut LinkTable,
+    ) {
         self.needs_review = true;
+        self.cut_off_for = self.cut_off_for.map(|count| count.saturating_add(1));
+        self.reads.on_heartbeat();
+        let leader = self.replica.as_ref().filter(|_| self.service.is_open());
+        shared.status().lags_since = self.lag.observe(leader, self.succession.members().len(), now);
         self.succession.on_heartbeat(silent_max);
         self.scripts.iter_mut().for_each(LoadedScripts::on_heartbeat);
         for node in self.inboxes.keys().filter(|_| self.succession.is_leader(self.me)) {
@@ -180,6 +200,9 @@ impl Replicator {
     pub(crate) fn on_frame(&mut self, from: Peer, frame: &[u8]) {
         let node = from.node.into();
         self.needs_review |= from == replicator_of(node) && self.succession.on_frame(node);
+        if self.leader.is_some_and(|leader| leader.node == from.node) {
+            self.reads.on_leader();
+        }
         if from == replicator_of(node)
             && let Some((inbox, outbox)) =
                 self.inboxes.get_mut(&node).zip(self.around.outboxes.get_mut(&node))
@@ -265,9 +288,11 @@ impl Replicator {
         }
         let wait = self.lease.wait(uptime);
         self.lease_ends_at = wait.map(|wait| view.now().after(wait + Duration::from_millis(1)));
+        self.offer_reads(view, cores);
         let is_full = self.service.is_open()
             && (self.replica.as_ref().is_some_and(|replica| !replica.may_execute())
-                || self.around.store.is_full(self.limits.queued_bytes_max));
+                || self.around.store.is_full(self.limits.queued_bytes_max))
+            || self.service.is_executing() && self.cut_off_for.is_some();
         if cores.shared.is_full.load(SeqCst) != is_full {
             cores.shared.is_full.store(is_full, SeqCst);
             cores.wake_all();
@@ -331,6 +356,10 @@ impl Replicator {
                     (self.checkpoints.snapshot, self.around.store.is_paused) = (Some(sender), true);
                 }
                 Report::Resume => self.around.store.is_paused = false,
+                Report::ReadsEnded => {
+                    self.reads.on_ended();
+                    self.around.store.has_readers = self.reads.may_be_running();
+                }
                 report => self.service.on_report(core, &report),
             }
         }
@@ -432,8 +461,7 @@ impl Replicator {
         cores: &mut Cores<'_>,
     ) -> bool {
         let Some(replica) = &mut self.replica else { return false };
-        let timeout = view.settings().cluster.as_ref().expect("it replicates").operation_timeout;
-        let (around, node) = (&mut self.around, view.node());
+        let (around, node, timeout) = (&mut self.around, view.node(), timeout_of(view));
         let cx = &mut ServiceContext { replica, around, cores, node, uptime, timeout };
         self.service.append(cx);
         let is_logged = |bytes| {
@@ -506,11 +534,14 @@ impl Replicator {
                 cores.order_all(&Order::GiveUpOn(former.node));
             }
         }
-        if let Some((replication, reachable)) = self.succession.quorums()
-            && let quorums = (Quorums { replication, reachable })
+        if let Some(replication) = self.succession.replication()
+            && let quorums =
+                (Quorums { replication, reachable: self.succession.reachable_members() })
             && self.quorums.replace(quorums) != Some(quorums)
         {
             cores.order_all(&Order::Require(quorums));
+            let is_cut_off = quorums.reachable < quorums.replication.read_quorum();
+            self.cut_off_for = is_cut_off.then(|| self.cut_off_for.unwrap_or(0));
         }
 
         let is_current = !self.is_outdated && !self.has_new_roster;
@@ -522,7 +553,11 @@ impl Replicator {
         } else if self.retry_at.take_if(|at| *at <= now).is_some() {
             replica.catch_up(&mut self.around.with(cores));
         }
-        self.goal = self.succession.successor(replica).map_or(Goal::Serve, |_| Goal::HandOver);
+        self.goal = match self.succession.successor(replica) {
+            _ if self.cut_off_for >= Some(CUT_OFF_HEARTBEATS_MAX) => Goal::Suspend,
+            Some(_) => Goal::HandOver,
+            None => Goal::Serve,
+        };
         let holders = &self.around.store.checkpoint().holders;
         let own = OwnState { replica, holders, is_executing: self.service.is_executing() };
         if let Some(change) = self.succession.propose(own, now) {
@@ -531,14 +566,23 @@ impl Replicator {
         self.review_at = self.succession.next_deadline().filter(|at| *at > now);
 
         let epoch = self.succession.roster().map_or(0, |roster| roster.epoch);
-        if self.settled_epoch < epoch && self.succession.is_settled(replica) {
-            self.settled_epoch = epoch;
+        // A member that copies again must not look like one on which a stop can rely.
+        let epoch = match self.succession.is_settled(replica) {
+            true => epoch,
+            false if replica.progress().data.is_some() => self.settled_epoch,
+            false => self.settled_epoch.min(epoch.saturating_sub(1)),
+        };
+        if std::mem::replace(&mut self.settled_epoch, epoch) != epoch {
             for core in 0..cores.count() as u16 {
                 let event = CoreMessage::Event(CoreEvent::Settled { core, epoch });
                 cores.mesh.send(cores.mesh.control(), event);
             }
         }
     }
+}
+
+fn timeout_of(view: &NodeView) -> Duration {
+    view.settings().cluster.as_ref().expect("it replicates").operation_timeout
 }
 
 /// The core of `node` that runs its replicator.

@@ -16,11 +16,16 @@ use super::cores::Cores;
 use super::surroundings::Surroundings;
 use crate::commits::StoredIndexes;
 use crate::node::SharedNode;
-use crate::shared_replication::{Order, Report};
+use crate::shared_replication::{Confirmed, Order, Report};
 use ringlane_replication::{Barrier, Outcome, Replica};
 
 /// How long an uncommitted entry delays the next. Meanwhile turns gather, and share its system calls.
 const GATHER_MAX: Duration = Duration::from_millis(1);
+
+/// How long a change of role waits for a slow client, given the operation `timeout`.
+pub(super) fn grace_of(timeout: Duration) -> Duration {
+    timeout / 5
+}
 
 /// What the node should do if its replica leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +33,8 @@ pub(super) enum Goal {
     Serve,
     /// Stop once the requests in progress have their replies.
     HandOver,
+    /// Stop, because too few members are reachable to confirm any reply.
+    Suspend,
     /// Stop at once: there is another leader.
     StepDown,
 }
@@ -96,6 +103,15 @@ impl Service {
         self.phase == Phase::Open
     }
 
+    /// Whether the cores execute requests, or will as soon as the shards are free.
+    pub(super) fn needs_shards(&self, replica: &Replica) -> bool {
+        match self.phase {
+            Phase::Following => false,
+            Phase::Probing(barrier) => replica.outcome(barrier) == Outcome::Confirmed,
+            _ => true,
+        }
+    }
+
     /// Whether no change and no reply waits for a commit.
     pub(super) fn is_quiet(&self) -> bool {
         self.unlogged_bytes() == Some(0) && !self.batch.is_awaited() && self.waiting.is_empty()
@@ -141,7 +157,8 @@ impl Service {
             | Report::Part { .. }
             | Report::Checkpoint(_)
             | Report::Pause(_)
-            | Report::Resume => {
+            | Report::Resume
+            | Report::ReadsEnded => {
                 unreachable!("they are about the store")
             }
         }
@@ -202,15 +219,25 @@ impl Service {
             Phase::Probing(barrier) => match cx.replica.outcome(barrier) {
                 _ if goal != Goal::Serve => Phase::Following,
                 Outcome::Unknown => Phase::Following,
-                Outcome::Confirmed if cx.around.store.is_applied() => self.prepare(cx),
+                Outcome::Confirmed
+                    if cx.around.store.is_applied() && !cx.around.store.has_readers =>
+                {
+                    self.prepare(cx)
+                }
                 Outcome::Confirmed | Outcome::Pending => return false,
             },
             Phase::Preparing if is_done => self.begin(Phase::Open, &Order::Open, cx),
             Phase::Open if has_failed || goal != Goal::Serve => {
                 (self.closed_at, self.is_aborted) = (cx.uptime, false);
-                self.begin(Phase::Closing, &Order::Close { grace: cx.timeout / 5 }, cx)
+                self.begin(Phase::Closing, &Order::Close { grace: grace_of(cx.timeout) }, cx)
             }
             Phase::Closing if is_done => self.begin(Phase::Sealing, &Order::Seal, cx),
+            // No last barrier could be confirmed, and the clients have been paused.
+            Phase::Sealing
+                if is_done && goal == Goal::Suspend && self.is_quiet() && !self.is_aborted =>
+            {
+                self.begin(Phase::Following, &Order::Follow(Confirmed::Reported), cx)
+            }
             Phase::Sealing if is_done && self.batch.is_whole() => {
                 // No core has this turn. Its barrier covers all that they have executed.
                 self.batch.add_turn(Turn { core: 0, number: 0 });
@@ -219,7 +246,8 @@ impl Service {
             }
             Phase::Confirming if self.is_aborted || self.waiting.is_empty() => {
                 self.waiting.clear();
-                self.begin(Phase::Following, &Order::Follow { are_confirmed: !self.is_aborted }, cx)
+                let confirmed = if self.is_aborted { Confirmed::None } else { Confirmed::All };
+                self.begin(Phase::Following, &Order::Follow(confirmed), cx)
             }
             _ => return false,
         };

@@ -52,6 +52,8 @@ pub(super) struct Store {
     orders: Vec<(u32, Order)>,
     /// A snapshot is about to begin, so the cores get no further round.
     pub(super) is_paused: bool,
+    /// Clients may be reading the shards, so the cores get no further round.
+    pub(super) has_readers: bool,
     /// All keys are being copied.
     is_copying: bool,
     /// The keys that were removed, and have yet to be copied.
@@ -107,6 +109,7 @@ impl Store {
             running: None,
             orders: Vec::new(),
             is_paused: false,
+            has_readers: false,
             scripts: node.scripts.clone(),
             is_copying: false,
             awaited_keys: BTreeSet::new(),
@@ -159,6 +162,11 @@ impl Store {
         self.running.is_some()
     }
 
+    /// Whether the changes so far leave some keys to be copied.
+    pub(super) fn lacks_keys(&self) -> bool {
+        self.is_copying || !self.awaited_keys.is_empty()
+    }
+
     /// Whether the shards hold all changes.
     pub(super) fn is_applied(&self) -> bool {
         self.running.is_none()
@@ -187,7 +195,7 @@ impl Store {
             Change::Clear => {
                 self.is_copying = true;
                 self.awaited_keys.clear();
-                JournalRecord::Flush(Databases::ALL, None).put(&mut clearing);
+                JournalRecord::Clear.put(&mut clearing);
                 GroupState::default().put_definitions(&mut clearing);
                 &clearing
             }
@@ -201,7 +209,7 @@ impl Store {
                     let core = core_of(key.bytes, self.hash_seed, self.slices.len() as u32);
                     self.stage(core as usize, encoded);
                 }
-                JournalRecord::Flush(..) => {
+                JournalRecord::Flush(..) | JournalRecord::Clear => {
                     (0..self.slices.len()).for_each(|core| self.stage(core, encoded));
                 }
                 other => {
@@ -283,7 +291,11 @@ impl Store {
                 let position = self.persist(round.records);
                 self.unsynced.push_back((position, round.progress));
             }
-            let may_begin = if self.is_paused { self.is_applied() } else { self.running.is_none() };
+            let may_begin = if self.is_paused || self.has_readers {
+                self.is_applied()
+            } else {
+                self.running.is_none()
+            };
             let Some(mut round) = self.next.take_if(|_| may_begin) else {
                 return Ok(());
             };

@@ -43,9 +43,10 @@ impl Replicating {
         let replicator = (config.core == REPLICATOR_CORE)
             .then(|| Replicator::new(node, &shared, config.hash_seed));
         let links = links_of(config.core as u16, node)?;
+        engine.allow_stale_reads(node.config.cluster.as_ref()?.stale_reads);
         apply_timeout(engine, node);
         let (log, forwarder) = (LogCore::new(engine, &shared), Forwarder::default());
-        Some(Self { log, forwarder, shared, links, replicator })
+        Some(Self { log, forwarder, shared, links, replicator, hot_keys: HotKeyReports::default() })
     }
 
     pub(super) fn execute(
@@ -66,7 +67,9 @@ impl Replicating {
         // A needless failover costs less than a node that is wrongly declared dead, so it comes sooner.
         let silence = cx.node.config.cluster.as_ref().expect("it replicates").dead_after / 2;
         let silent_max = (silence.as_millis() as u32 / HEARTBEAT_MILLIS).max(SILENT_HEARTBEATS_MIN);
-        self.replicator.iter_mut().for_each(|it| it.on_heartbeat(silent_max, &mut self.links));
+        if let Some(replicator) = &mut self.replicator {
+            replicator.on_heartbeat(silent_max, cx.now, &self.shared, &mut self.links);
+        }
         apply_timeout(cx.engine, cx.node);
         cx.engine.record_tunnels();
         wake_stranded(cx);

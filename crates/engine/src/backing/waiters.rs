@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::time::Duration;
 
+use crate::placement::is_report;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_types::backing::{BackingError, BackingResponse, WorkOutcome, WorkReport};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
@@ -112,11 +113,8 @@ impl Waiters {
         request: &Request<'_>,
         now: Instant,
     ) {
-        use KeyCommand::{Fill, Report};
-        let is_sidecar = matches!(request.operation,
-            Operation::Call(call) if matches!(call.function, Fill | Report));
         if let Some(requester) = requester
-            && self.bytes > if is_sidecar { 2 * BYTES_MAX } else { BYTES_MAX }
+            && self.bytes > if is_report(request) { 2 * BYTES_MAX } else { BYTES_MAX }
         {
             let bytes =
                 codec::append_response(&BackingError::Overloaded.response(), &mut self.reply_bytes);

@@ -22,7 +22,7 @@ const PLACE_FORM: ReplyForm = ReplyForm::Resp(RespForm::new(RespCommand::Ping, f
 
 /// The most bytes of reads that are kept, to repeat them if their leader fails.
 const REPEATED_BYTES_MAX: usize = 16 << 10;
-/// Capacity for them that stays between two commands.
+/// The least capacity for them that stays between two commands.
 const REPEATED_BYTES_KEPT: usize = 1 << 10;
 
 /// How much more input a connection has.
@@ -41,6 +41,8 @@ pub enum InputEnd {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TunnelUse {
     None,
+    /// There is no tunnel, and the last command has read this node's replica.
+    Bypassed,
     Open,
     /// The last forwarded command may block, and has no reply yet.
     Blocking,
@@ -84,6 +86,8 @@ pub(super) struct Tunnel {
     pub(super) needs_outcome: bool,
     /// A command on this node may have changed how pushes are encoded.
     pub(super) has_new_state: bool,
+    /// Some outstanding reply must come from a leader, and not from a replica.
+    pub(super) needs_leader: bool,
     /// The remote client or the link is gone.
     pub(super) is_lost: bool,
     inputs: u64,
@@ -112,6 +116,7 @@ impl Tunnel {
             command: Command::default(),
             needs_outcome: false,
             has_new_state: false,
+            needs_leader: false,
             is_lost: false,
             inputs: 0,
             retry: Retry::Never,
@@ -149,14 +154,20 @@ impl Tunnel {
     pub(super) fn forbid_retry(&mut self) {
         if self.retry == Retry::IfLost {
             self.retry = Retry::Never;
+            // The client's next pipeline is probably as long.
+            self.kept.shrink_to(REPEATED_BYTES_KEPT.max(2 * self.kept.len()));
             self.kept.clear();
-            self.kept.shrink_to(REPEATED_BYTES_KEPT);
         }
     }
 
     /// Whether all outstanding replies are those of whole reads, which another leader can execute.
     pub(super) fn has_only_reads(&self) -> bool {
         self.retry == Retry::IfLost && self.command.is_whole()
+    }
+
+    /// Whether there are such reads, and all accept the value of a replica.
+    pub(super) fn has_only_replica_reads(&self) -> bool {
+        self.is_busy() && self.has_only_reads() && !self.kept.is_empty() && !self.needs_leader
     }
 
     /// The term for which a command has wholly come back.
@@ -198,7 +209,7 @@ impl Tunnel {
         state.shrink_to(PIECE_BYTES);
         (self.inputs, self.has_new_state) = (self.inputs + 1, false);
         self.kept.clear();
-        self.retry = Retry::IfLost;
+        (self.retry, self.needs_leader) = (Retry::IfLost, false);
         self.take_place(session);
     }
 

@@ -71,10 +71,25 @@ pub(super) struct Client {
     returned: Option<Box<ReturnedCommand>>,
 }
 
+/// What has become of the commands of a follower's clients.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TunnelCounters {
+    /// Commands that were sent to a leader.
+    pub forwarded: u64,
+    /// Commands that have read this node's replica instead.
+    pub replica_reads: u64,
+    /// Connections that were closed with replies outstanding.
+    pub interrupted: u64,
+}
+
 /// The tunnels of one core.
 #[derive(Debug, Default)]
 pub struct Tunnels {
+    /// The totals since the start.
+    pub counters: TunnelCounters,
     route: Option<Route>,
+    /// The reads that accept a replica's value execute on this node.
+    pub(super) reads_replica: bool,
     timeout: Duration,
     /// By the slot of the connection.
     clients: Vec<Client>,
@@ -94,6 +109,12 @@ impl Tunnels {
     /// Sets the leader; `None` if that is unreachable, or this node. True if it has changed.
     pub fn set_route(&mut self, route: Option<Route>) -> bool {
         std::mem::replace(&mut self.route, route) != route
+    }
+
+    /// Sets whether the reads that accept a replica's value execute on this node. Those that a tunnel
+    /// has taken are [stranded](Self::stranded) then.
+    pub fn set_replica_reads(&mut self, reads_replica: bool) {
+        self.reads_replica = reads_replica;
     }
 
     /// How long a command waits for other nodes.
@@ -158,7 +179,8 @@ impl Tunnels {
     pub fn stranded(&self) -> impl Iterator<Item = u32> {
         let is_stranded = |client: &Client| {
             client.waits_since.is_some()
-                || client.tunnel.as_ref().is_some_and(|tunnel| !self.is_current(tunnel))
+                || (client.tunnel.as_ref())
+                    .is_some_and(|it| !self.is_current(it) || self.may_bypass(it))
         };
         (0..).zip(&self.clients).filter_map(move |(slot, it)| is_stranded(it).then_some(slot))
     }
@@ -245,16 +267,21 @@ impl Tunnels {
         let (is_busy, is_lost) = (tunnel.is_busy(), tunnel.is_lost);
         let is_returned = tunnel.returned_for().is_some();
         let may_retry = is_returned || is_busy && tunnel.has_only_reads();
-        if !is_returned && self.leads_to_leader(connection) {
+        let tunnel = self.clients[connection as usize].tunnel.as_ref().expect("it is open");
+        if self.may_bypass(tunnel) && session.pipeline.len() == 1 && !session.listens_at_leader() {
+            return Verdict::Retry;
+        } else if !is_returned && self.is_current(tunnel) {
             self.client(connection).waits_since = None;
             return Verdict::Keep;
         } else if is_busy && !is_lost && !self.has_waited(connection, now) {
             return Verdict::Keep;
         } else if is_busy && session.pipeline.len() > 1 {
+            self.counters.interrupted += 1;
             return Verdict::Abort;
         } else if may_retry && !session.listens_at_leader() {
             return Verdict::Retry;
         }
+        self.counters.interrupted += u64::from(is_busy);
         let has_lost_output = is_busy || session.listens_at_leader();
         self.close(connection, session).expect("it is open").leave_place(session, now, out);
         if has_lost_output { Verdict::Close } else { Verdict::Keep }
@@ -266,6 +293,19 @@ impl Tunnels {
 
     fn is_current(&self, tunnel: &Tunnel) -> bool {
         !tunnel.is_lost && self.route.is_some_and(|route| route.peer == tunnel.peer)
+    }
+
+    /// Whether this node's replica can give all replies that the tunnel waits for.
+    fn may_bypass(&self, tunnel: &Tunnel) -> bool {
+        self.reads_replica && tunnel.has_only_replica_reads()
+    }
+
+    /// Makes the connection's next command read this node's replica.
+    pub(super) fn bypass(&mut self, connection: u32, session: &mut Session) {
+        self.close(connection, session);
+        self.client(connection).waits_since = None;
+        session.tunnel = TunnelUse::Bypassed;
+        self.counters.replica_reads += 1;
     }
 
     /// Begins or continues a wait. True if it has taken too long.

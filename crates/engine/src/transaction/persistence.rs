@@ -60,8 +60,10 @@ impl Engine {
         self.transactions.journaling = Some(Box::new(journaling));
     }
 
-    /// Makes keys expire by this time of the replicated log, or with `None` by the clock again.
+    /// Makes the keys a replica that expires by this time of the log. `None` ends that.
     pub fn set_log_time(&mut self, time: Option<Instant>) {
+        self.admission.is_replica = time.is_some();
+        self.storage.shard.set_replica(time.is_some());
         self.transactions.lock_times.log_time = time;
         self.storage.shard.hold_expiry(self.transactions.lock_times.earliest());
     }

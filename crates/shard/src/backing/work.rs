@@ -142,7 +142,8 @@ impl Shard {
         self.items.run_deferred_free(&mut self.observers);
         self.observers.journal_last_change(&mut self.items, &self.versions);
         self.observers.resolve_changes(&self.items, &self.versions);
-        match self.queue().get(hash) {
+        let entry = self.queue().get(hash);
+        match entry {
             Some(entry) if entry.version > version => {
                 // A write-through record is handed out as soon as it is written.
                 let is_waiting = entry.mode == WriteMode::Behind || !entry.is_own;
@@ -155,7 +156,13 @@ impl Shard {
             }
             _ => {}
         }
-        let Some((_, head)) = self.items.find_any(key, hash) else { return true };
+        let Some((_, head)) = self.items.find_any(key, hash) else {
+            // A replay, or a follower, would otherwise keep the orphan.
+            if entry.is_some() && self.queue().get(hash).is_none() && !self.has_tombstones() {
+                self.observers.journal_drop(key, hash, &mut self.items, &self.versions);
+            }
+            return true;
+        };
         let is_dirty = is_dirty(head.marks);
         if is_committed && head.version == version {
             if is_dirty {
@@ -226,7 +233,7 @@ impl Shard {
         }
     }
 
-    /// Empties the queue of a shard that closes. The records stay dirty.
+    /// Empties the queue of a shard that closes, or begins a copy. The records stay dirty.
     pub(crate) fn release_queue(&mut self) {
         while let Some((_, hash)) = self.observers.dirty.as_ref().and_then(|queue| queue.oldest()) {
             keyspace!(self).release_dirty(hash);

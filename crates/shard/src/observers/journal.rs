@@ -370,10 +370,8 @@ impl Observers {
         let is_miss = *records_misses && pending.is_write && record.is_none();
         if is_miss || pending.before != Some(facts(record.as_ref())) {
             let key = Key { database: pending.hash.database(), bytes: key };
-            // Replicas and backed keys give their deltas other meanings.
-            let has_deltas = !versions.has_tombstones() && self.dirty.is_none();
             match record.as_ref().and_then(|it| long_string(key, pending.hash, it)) {
-                Some(string) if has_deltas => {
+                Some(string) if self.has_deltas(versions) => {
                     let change = pending.partial_change(written.take());
                     long_strings.put(string, change, self.is_saving(), records);
                 }
@@ -386,23 +384,31 @@ impl Observers {
         items.add_work(((records.len() - start) / BYTES_PER_WORK) as u32);
         self.journal = Some(journal);
     }
-}
 
-/// Appends the records that give a key its current state, whatever state they meet.
-pub(crate) fn put_state(
-    key: Key<'_>,
-    hash: KeyHash,
-    now: Instant,
-    items: &Items,
-    versions: &Versions,
-    out: &mut Vec<u8>,
-) {
-    let pending = Pending { hash, now, before: None, keeps_elements: false, is_write: false };
-    let record = versions.record(key.bytes, hash, now, items);
-    match record.as_ref().and_then(|it| long_string(key, hash, it)) {
-        // A later delta may postpone its deadline.
-        Some(string) => LongStrings::default().put(string, None, false, out),
-        None => put_outcome(key, record, &pending, out, items),
+    /// Whether a long string may have deltas. Replicas and backed keys give those other meanings.
+    fn has_deltas(&self, versions: &Versions) -> bool {
+        !versions.has_tombstones() && self.dirty.is_none()
+    }
+
+    /// Appends the records that give a key its current state, whatever state they meet.
+    pub(crate) fn put_state(
+        &self,
+        key: Key<'_>,
+        now: Instant,
+        items: &Items,
+        versions: &Versions,
+        out: &mut Vec<u8>,
+    ) {
+        let hash = items.hash_key(key);
+        let pending = Pending { hash, now, before: None, keeps_elements: false, is_write: false };
+        let record = versions.record(key.bytes, hash, now, items);
+        match record.as_ref().and_then(|it| long_string(key, hash, it)) {
+            // A later delta may postpone its deadline.
+            Some(string) if self.has_deltas(versions) => {
+                LongStrings::default().put(string, None, false, out)
+            }
+            _ => put_outcome(key, record, &pending, out, items),
+        }
     }
 }
 

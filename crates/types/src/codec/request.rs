@@ -47,7 +47,9 @@ mod get {
     pub(super) const REFRESH_FIRST: u16 = 1 << 9;
     pub(super) const REPLY_LIMIT: u16 = 1 << 10;
     pub(super) const OMITS_VALUE: u16 = 1 << 11;
-    pub(super) const KNOWN: u16 = (1 << 12) - 1;
+    /// Only between the cores of a node.
+    pub(super) const UNCONFIRMED: u16 = 1 << 12;
+    pub(super) const KNOWN: u16 = (1 << 13) - 1;
 }
 
 /// Options of a store.
@@ -216,7 +218,8 @@ fn write_get(get: &Get, writer: &mut SliceWriter<'_>) {
         | bit(get.refresh_below_seconds.is_some(), get::REFRESH)
         | bit(get.refresh_first, get::REFRESH_FIRST)
         | bit(get.reply_limit.is_limited(), get::REPLY_LIMIT)
-        | bit(get.omits_value, get::OMITS_VALUE);
+        | bit(get.omits_value, get::OMITS_VALUE)
+        | bit(get.is_unconfirmed, get::UNCONFIRMED);
     writer.put_u16(options);
     writer.optional_deadline(get.touch);
     writer.optional_deadline(get.vivify.map(|vivify| vivify.deadline));
@@ -415,6 +418,7 @@ fn read_get(options: u16, reader: &mut Reader<'_>) -> Result<Get, CodecError> {
         refresh_below_seconds: reader.optional_u32(has(get::REFRESH))?,
         refresh_first: has(get::REFRESH_FIRST),
         omits_value: has(get::OMITS_VALUE),
+        is_unconfirmed: has(get::UNCONFIRMED),
         reply_limit: reader
             .optional_u32(has(get::REPLY_LIMIT))?
             .map_or(ReplyLimit::FULL, ReplyLimit),

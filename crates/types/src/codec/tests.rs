@@ -68,7 +68,7 @@ fn get_options() -> impl Strategy<Value = Get> {
         any::<bool>(),
         option::of(vivify),
         option::of(any::<u32>()),
-        any::<[bool; 2]>(),
+        any::<[bool; 3]>(),
         option::of(any::<u32>()),
     );
     parts.prop_map(|(purpose, touch, no_use, lease, vivify, refresh, others, bytes)| Get {
@@ -81,6 +81,7 @@ fn get_options() -> impl Strategy<Value = Get> {
         refresh_below_seconds: refresh,
         refresh_first: others[0],
         omits_value: others[1],
+        is_unconfirmed: others[2],
     })
 }
 

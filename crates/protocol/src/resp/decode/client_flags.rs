@@ -170,6 +170,9 @@ fn of_read<'s, 'b>(step: &'s mut Step<'b>) -> Option<&'s mut ReplyContext<'b>> {
         Step::Transaction { command: TransactionCommand::Program(call), reply_context, .. } => {
             (!call.writes()).then_some(reply_context)
         }
+        Step::Transaction { command: TransactionCommand::MultiKey(..), reply_context, .. } => {
+            (!reply_context.form.may_write()).then_some(reply_context)
+        }
         _ => None,
     }
 }

@@ -65,6 +65,7 @@ fn get<'b>(mut tokens: Tokens<'b>, context: &Context<'b>) -> Decoded<'b> {
         refresh_below_seconds: flags.refresh_below_seconds,
         refresh_first: flags.refresh_first && flags.deadline.is_some(),
         omits_value: !flags.value,
+        is_unconfirmed: false,
         reply_limit: ReplyLimit::FULL,
     };
     let form = MetaForm::Get {
