@@ -37,6 +37,7 @@ mod pubsub;
 mod reads;
 mod relay;
 mod replica_restarts;
+mod replica_status;
 mod replication;
 mod restarts;
 mod rollback;

@@ -16,6 +16,7 @@ use log::Level;
 
 use crate::context::CoreContext;
 use crate::core_message::{CensusMessage, CoreCommand, CoreEvent, CoreMessage, ReplyTo};
+use crate::hot_key_reports::HotKeyReports;
 use crate::links::{LinkSettings, LinkTable};
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
@@ -25,11 +26,9 @@ use crate::setup::frame_bytes_max;
 use ringlane_cluster::coordinator::{ClientRef, NotStored};
 use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::link::{LinkEvent, Peer};
-use ringlane_cluster::manager::{HOT_KEYS_REPORTED, HOT_POINTS_MAX};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::peers::BreakerChange;
 use ringlane_cluster::store::Refusal;
-use ringlane_config::cluster::HotKeyConfig;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_engine::{Engine, LoadingState};
 use ringlane_io::IoQueue;
@@ -37,9 +36,6 @@ use ringlane_protocol::command_stats::Failure;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
-
-/// A key with this multiple of the hot-key threshold is worth serving from more nodes.
-const STAYS_HOT: u32 = 60;
 
 /// A cluster update that a core applies between two turns.
 #[derive(Clone, Debug)]
@@ -58,7 +54,8 @@ pub(crate) struct CoreCluster {
     pub links: LinkTable,
     pub scripts: ScriptSharing,
     commands: VecDeque<CoreCommand>,
-    /// When hot keys and lost tombstones are next reported to the cluster manager.
+    hot_keys: HotKeyReports,
+    /// When lost tombstones are next reported to the cluster manager.
     report_at: Instant,
     /// The tombstone horizon last reported to the cluster manager.
     horizon: Instant,
@@ -80,6 +77,7 @@ impl CoreCluster {
             links,
             scripts: ScriptSharing::default(),
             commands,
+            hot_keys: HotKeyReports::default(),
             report_at: never,
             members: Vec::new(),
             horizon: never,
@@ -205,6 +203,7 @@ impl CoreCluster {
 
     /// Reports the state of this core's keys to the cluster manager, once a second.
     pub(crate) fn report_keys(&mut self, engine: &Engine, view: &NodeView, mesh: &mut Mesh) {
+        self.hot_keys.send(engine, view, mesh);
         let now = view.now();
         // Tombstones that do not fit during loading are old: the recovery metadata accounts for
         // them.
@@ -223,23 +222,6 @@ impl CoreCluster {
                 CoreEvent::Released { core: self.core, epoch: coordinator.released_epoch() },
                 mesh,
             );
-        }
-        let config = view.settings().cluster.as_ref().expect("the node is in a cluster");
-        let keys = engine.asked_keys().list(now);
-        let HotKeyConfig { threshold, window, .. } = config.hot_keys;
-        let share = threshold.div_ceil(self.node.config.core_count() as u32);
-        let hot = keys.iter().filter(|hot| hot.requests >= share).take(HOT_KEYS_REPORTED);
-        let per_minute = |requests| (f64::from(requests) * 60.0 / window.as_secs_f64()) as u32;
-        let rates: Vec<_> = hot.map(|hot| (hot.key.clone(), per_minute(hot.requests))).collect();
-        if !rates.is_empty() {
-            report(CoreEvent::Asked(self.core, rates), mesh);
-        }
-        if config.hot_key_readers().is_some() {
-            let requests_min = threshold.saturating_mul(STAYS_HOT);
-            let hot = keys.iter().filter(|key| key.requests >= requests_min).take(HOT_POINTS_MAX);
-            for point in hot.filter_map(|hot| engine.point(hot.key.get())) {
-                report(CoreEvent::Hot(point), mesh);
-            }
         }
     }
 

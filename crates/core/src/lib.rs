@@ -28,6 +28,7 @@ mod core_state;
 pub mod full_disk;
 mod group;
 mod held_sends;
+mod hot_key_reports;
 mod limits;
 mod links;
 mod maintenance_notifications;

@@ -75,8 +75,10 @@ pub fn engine(
         prefixes.switch(true);
         prefixes
     });
-    if let Some(cluster) = config.cluster.as_ref().filter(|_| node.replication.is_none()) {
+    if let Some(cluster) = &config.cluster {
         *engine.asked_keys_mut() = HotKeySampler::new(cluster.hot_keys.window, &hash_secret);
+    }
+    if let Some(cluster) = config.cluster.as_ref().filter(|_| node.replication.is_none()) {
         engine.split_transactions(cluster.split_transactions);
         let settings = CoordinatorSettings {
             transaction_bytes_max: cluster.transaction_bytes_max(config.value_bytes_max()),

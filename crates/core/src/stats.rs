@@ -7,7 +7,10 @@ use std::time::Duration;
 use crate::context::CoreContext;
 use crate::links::LinkTable;
 use crate::node_view::NodeView;
+use crate::shared_replication::{LogStatus, REPLICATOR_CORE, SharedReplication};
 use event_loop::EventLoop;
+use ringlane_cluster::coordinator::CoordinatorCounters;
+use ringlane_engine::forwarding::TunnelCounters;
 use ringlane_engine::{BigKeysReport, BigKeysScan, Engine};
 use ringlane_metrics::latency::Stopwatch;
 use ringlane_metrics::stats::info::SubscribedNames;
@@ -117,6 +120,10 @@ impl Statistics {
         sources: &StatsSources<'_>,
     ) -> CoreStats {
         let commands = command_stats(cx.engine).clone();
+        let cluster = match &cx.node.replication {
+            Some(shared) => Some(Box::new(self.log_stats(cx.engine, shared))),
+            None => self.cluster_stats(cx.engine, cx.now),
+        };
         let shard = cx.engine.shard();
         let queues = &cx.node.config.queues;
         let traffic = cx.engine.traffic();
@@ -165,7 +172,7 @@ impl Statistics {
             stale_completions: sources.event_loop.stale_completions,
             idle: cx.node.clock.uptime().saturating_sub(busy),
             asked_keys: cx.engine.asked_keys().list(cx.now),
-            cluster: self.cluster_stats(cx.engine, cx.now),
+            cluster,
         }
     }
 
@@ -186,6 +193,29 @@ impl Statistics {
         }
         let gauges = engine.shard().gauges();
         self.peak_bytes = self.peak_bytes.max(gauges.used_bytes());
+    }
+
+    /// The replicated log's statistics, under the names of their counterparts with coordinators.
+    fn log_stats(&self, engine: &mut Engine, shared: &SharedReplication) -> CoreClusterStats {
+        let TunnelCounters { forwarded, replica_reads, interrupted } = engine.tunnels().counters;
+        let is_replicator = engine.config().core == REPLICATOR_CORE;
+        let status = if is_replicator { shared.status().clone() } else { LogStatus::default() };
+        CoreClusterStats {
+            counters: CoordinatorCounters {
+                forwarded,
+                stale_reads: replica_reads,
+                uncertain: interrupted,
+                quorum_failures: engine.quorum_failures(),
+                filled_bytes: status.copied_bytes,
+                ..CoordinatorCounters::default()
+            },
+            oldest_hint: status.lags_since,
+            link_bytes: self.link_bytes as u64,
+            link_counters: self.link_counters,
+            arriving: u8::from(status.is_copying).into(),
+            transfers: status.is_copying.into(),
+            ..CoreClusterStats::default()
+        }
     }
 
     fn cluster_stats(&self, engine: &Engine, now: Instant) -> Option<Box<CoreClusterStats>> {

@@ -190,7 +190,8 @@ impl ClusterManager {
 
     /// Checks that the other members have memory for this node's items, assuming that those are
     /// spread evenly over the ring. A member that gains one of the `pinned` databases needs memory
-    /// for all of them. A member that has not reported its usage passes.
+    /// for all of them. A member that has not reported its usage passes. The replicated log places
+    /// all keys as the first database, and a member that gains them drops what it held.
     ///
     /// # Errors
     /// The first member that lacks memory.
@@ -202,6 +203,8 @@ impl ClusterManager {
         let Some(after) = after.map(Arc::new) else { return Ok(()) };
         let own_share = RangeTransfer::new(after.clone(), before.clone()).share(key, boot);
         let transfer = RangeTransfer::new(before.clone(), after.clone());
+        let has_log = before.roster().term().is_some();
+        let pinned = if has_log { Databases::FIRST } else { pinned };
         for member in after.roster().members() {
             let Some(usage) = self.usage.get(&member.key) else { continue };
             let gains_database = pinned.iter().any(|database| {
@@ -210,10 +213,12 @@ impl ClusterManager {
             });
             let gained = match gains_database {
                 true => own.bytes as f64,
+                false if has_log => 0.0,
                 false => own.bytes as f64 * transfer.share(member.key, member.boot) / own_share,
             };
             let usable = usage.limit_bytes / 100 * USABLE_MEMORY_PERCENT;
-            let lacking = usage.bytes.saturating_add(gained as u64).saturating_sub(usable);
+            let kept = if has_log { 0 } else { usage.bytes };
+            let lacking = kept.saturating_add(gained as u64).saturating_sub(usable);
             if gained >= 1.0 && lacking > 0 {
                 return Err(SteeringRefusal::LacksMemory(member.id.clone(), lacking));
             }

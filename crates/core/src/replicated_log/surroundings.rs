@@ -96,6 +96,9 @@ impl Effects for ReplicaEffects<'_, '_> {
                 self.cores.shared.status().full_copies += 1;
             }
             Change::Remove(_) => self.cores.shared.status().partial_copies += 1,
+            Change::Apply(records) if self.around.store.lacks_keys() => {
+                self.cores.shared.status().copied_bytes += records.len() as u64;
+            }
             Change::Executed(_) | Change::Apply(_) => {}
         }
         self.around.store.add(change, progress)

@@ -43,6 +43,7 @@ impl Core {
         }
         if let Some(replicating) = &mut self.replicating {
             replicating.on_heartbeat(&mut self.core.context());
+            replicating.hot_keys.send(self.core.engine(), self.core.view(), &mut self.mesh);
             self.core.statistics().record_links(&replicating.links);
             self.core.review_cluster_clients(&mut self.mesh);
         }

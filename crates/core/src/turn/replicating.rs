@@ -8,6 +8,7 @@ use super::{Core, HEARTBEAT_MILLIS};
 use crate::cluster_io::{execute_command, flush_links, links_of};
 use crate::context::CoreContext;
 use crate::core_message::CoreCommand;
+use crate::hot_key_reports::HotKeyReports;
 use crate::links::LinkTable;
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
@@ -29,6 +30,7 @@ pub(super) struct Replicating {
     pub(super) forwarder: Forwarder,
     pub(super) links: LinkTable,
     pub(super) replicator: Option<Replicator>,
+    pub(super) hot_keys: HotKeyReports,
 }
 
 impl Replicating {
@@ -160,7 +162,7 @@ impl Core {
     #[inline(never)]
     pub(super) fn end_replicating(&mut self) -> bool {
         let Some(replicating) = &mut self.replicating else { return false };
-        let Replicating { shared, log, forwarder, links, replicator } = &mut **replicating;
+        let Replicating { shared, log, forwarder, links, replicator, .. } = &mut **replicating;
         let cores = &mut Cores { shared, mesh: &mut self.mesh };
         let mut more = log.end_turn(&mut self.core.context(), &mut self.sending, cores);
         forwarder.flush(&mut self.core.context(), &mut self.sending, links, &mut self.io);
