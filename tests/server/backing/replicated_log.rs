@@ -104,6 +104,7 @@ fn a_copy_keeps_a_long_value_dirty_and_a_restart_brings_no_orphan_back() {
     for _ in 0..2 {
         cluster.nodes[follower].start();
         cluster.wait_ready();
+        assert_lines(&mut begin(address, "WAIT 2 0"), ":2");
         assert_eq!(dirty_items(&cluster.nodes[follower]), 1);
         cluster.nodes[follower].kill();
     }
