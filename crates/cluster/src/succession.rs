@@ -265,7 +265,8 @@ impl Succession {
     pub fn is_settled(&self, replica: &Replica) -> bool {
         let Some((roster, term)) = self.roster().zip(self.term()) else { return true };
         let members = term.members.nodes();
-        let has_entered = replica.progress().data.is_some_and(|it| it.term == term.number);
+        let has_entered = replica.has_caught_up()
+            && replica.progress().data.is_some_and(|it| it.term == term.number);
         term.former.is_none()
             && roster.member(term.leader.into()).is_some()
             && self.wanted_members().iter().all(|node| members.contains(node))

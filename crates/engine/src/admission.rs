@@ -177,7 +177,9 @@ impl Admission {
                 reply_context.form
             }
             Step::Transaction {
-                command: TransactionCommand::MultiKey(..), reply_context, ..
+                command: TransactionCommand::MultiKey(..) | TransactionCommand::Program(_),
+                reply_context,
+                ..
             } if !reply_context.form.may_write() => reply_context.form,
             _ => return false,
         };

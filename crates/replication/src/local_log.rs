@@ -62,10 +62,14 @@ impl LocalLog {
         self.raise_bound();
     }
 
+    /// Whether the store has all that the leader had when this process last subscribed or began to lead.
+    pub(crate) fn has_reached_target(&self) -> bool {
+        self.has_data && self.target.is_some_and(|it| it <= self.end())
+    }
+
     fn raise_bound(&mut self) {
-        let end = self.end();
-        if self.has_data && (self.bound.is_some() || self.target.is_some_and(|it| it <= end)) {
-            self.bound = self.bound.max(Some(end));
+        if self.has_data && self.bound.is_some() || self.has_reached_target() {
+            self.bound = self.bound.max(Some(self.end()));
         }
     }
 

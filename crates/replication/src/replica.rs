@@ -121,6 +121,11 @@ impl Replica {
         self.log.progress()
     }
 
+    /// Whether the store has caught up with a leader since this process started, and is whole.
+    pub fn has_caught_up(&self) -> bool {
+        self.log.has_reached_target()
+    }
+
     /// The highest term that this replica has heard of.
     pub fn promised(&self) -> u64 {
         self.promised

@@ -18,7 +18,7 @@ fn leave_only(group: &mut Group, survivor: usize) {
 fn the_last_replica_serves_the_reads_that_accept_it_and_closes_no_connection() {
     for survivor in [0, 1] {
         let mut group = form();
-        group.call("SET a 1; SET b 2; RPUSH list x y");
+        group.call("SET a 1; SET b 2; RPUSH list x y; SADD one 1 2; SADD other 2 3");
         let mut redis = group.client(survivor, "READONLY; GET a");
         let socket = group.simulation.connect_client(survivor).unwrap();
         leave_only(&mut group, survivor);
@@ -27,7 +27,14 @@ fn the_last_replica_serves_the_reads_that_accept_it_and_closes_no_connection() {
         group.simulation.pass(SECOND);
         assert_eq!(group.ask(&mut redis, "MGET a none b").list()[2].text(), "2");
         assert_eq!(group.ask(&mut redis, "GET a; EXISTS a b; LLEN list"), Number(2));
-        for refused in ["SET a 2", "DEL a b", "MULTI; GET a; EXEC", "READWRITE; GET a"] {
+        assert_eq!(group.ask(&mut redis, "SINTERCARD 2 one other"), Number(1));
+        for refused in [
+            "SET a 2",
+            "DEL a b",
+            "SINTERSTORE a one other",
+            "MULTI; GET a; EXEC",
+            "READWRITE; GET a",
+        ] {
             let reply = group.ask(&mut redis, refused);
             let reply = error_of(&reply).expect(refused);
             assert!(
@@ -147,4 +154,20 @@ fn a_leader_that_is_cut_off_sends_no_reply_that_has_waited_behind_another() {
     }
     assert!(replies.iter().all(|reply| reply.bytes() != b"old"));
     assert_eq!(group.output(&mut slow), None);
+}
+
+#[test]
+fn a_restarted_replica_serves_no_read_before_it_has_caught_up() {
+    let mut group = form_with(|shape| *shape = shape.clone().with_disk());
+    group.call("SET key old; WAIT 2 0");
+    group.simulation.crash(1);
+    group.call("DEL key");
+    // Node 2 admits it to the roster, but it cannot reach the leader.
+    group.simulation.inject(Fault::Cut(1), 0, 20 * SECOND);
+    group.simulation.start(1);
+    for _ in 0..50 {
+        let replies = group.call_at(1, &["READONLY", "GET key"].map(words)).unwrap();
+        assert!(replies[1] == Nothing || error_of(&replies[1]).is_some(), "{replies:?}");
+        group.simulation.pass(SECOND / 10);
+    }
 }

@@ -308,7 +308,7 @@ impl Replicator {
         let are_readable = self
             .replica
             .as_ref()
-            .is_some_and(|it| !self.service.needs_shards(it) && it.progress().data.is_some())
+            .is_some_and(|it| !self.service.needs_shards(it) && it.has_caught_up())
             && !self.is_outdated
             && store.is_applied()
             && self.succession.members().contains(&self.me);
