@@ -3,6 +3,7 @@
 use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use crate::node::SharedNode;
@@ -109,10 +110,9 @@ impl NodeView {
         engine.shard_mut().set_memcached_limit(new.item_bytes_max);
         engine.pubsub_mut().set_subscriber_limit(new.pubsub().subscriber_bytes_max);
         engine.set_default_ttl(new.default_ttl);
-        engine.set_oom(new.starved_bytes.is_some());
+        review_memory(engine, &self.node, new);
         if let Some(scripts) = &self.node.scripts {
             scripts.set_busy_after(new.scripts.busy_after);
-            scripts.set_oom(new.starved_bytes.is_some());
         }
         let (Some(old), Some(cluster)) = (&old.cluster, &new.cluster) else { return };
         self.limits = Rc::new(self.node.limits(new));
@@ -124,4 +124,12 @@ impl NodeView {
             coordinator.reconfigure(&cluster.coordinator(core, new.core_count(), secret));
         }
     }
+}
+
+/// Makes commands and scripts that may add data fail, if the limit is too low or followers are full.
+pub(crate) fn review_memory(engine: &mut Engine, node: &SharedNode, settings: &Config) {
+    let is_oom = settings.starved_bytes.is_some()
+        || node.replication.as_ref().is_some_and(|it| it.are_followers_full.load(SeqCst));
+    engine.set_oom(is_oom);
+    node.scripts.iter().for_each(|scripts| scripts.set_oom(is_oom));
 }

@@ -17,6 +17,7 @@ mod copies;
 mod cores;
 mod demands;
 mod forwarder;
+mod full_members;
 mod group_state;
 mod lag;
 mod lease;

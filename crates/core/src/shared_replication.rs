@@ -119,6 +119,8 @@ pub(crate) enum Order {
     Count(StoredIndexes),
     /// Admit commands by these quorums.
     Require(Quorums),
+    /// Refuse the writes that add data, or no longer: see [`SharedReplication::are_followers_full`].
+    ReviewMemory,
     /// Hold new requests back. [`Report::Done`] follows when the others have ended. Clients that are
     /// too slow to finish theirs within the `grace` lose their connections.
     Close { grace: Duration },
@@ -215,6 +217,10 @@ pub struct SharedReplication {
     pub(crate) lease_micros: AtomicU64,
     /// The leader's replica takes no more entries for now, or reaches too few members.
     pub(crate) is_full: AtomicBool,
+    /// The cores of a follower whose shard can soon store no more of the log.
+    pub(crate) overdrawn_cores: AtomicU32,
+    /// The leader needs such a follower for its write quorum.
+    pub(crate) are_followers_full: AtomicBool,
     /// The number of callers that wait for the running transactions to end.
     pub(crate) holders: AtomicU32,
     /// The time of the log, in milliseconds, at which a follower applies it.
@@ -266,6 +272,8 @@ impl SharedReplication {
             counting_cores: AtomicU32::new(0),
             lease_micros: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
+            overdrawn_cores: AtomicU32::new(0),
+            are_followers_full: AtomicBool::new(false),
             holders: AtomicU32::new(0),
             log_millis: AtomicU64::new(0),
             restored: Mutex::default(),

@@ -407,6 +407,11 @@ impl Shard {
         self.allocator.memory_pressure(&self.items)
     }
 
+    /// Whether a replica exceeds its limit so far that it can soon store no more of the log.
+    pub fn is_overdrawn(&self) -> bool {
+        self.allocator.is_overdrawn(&self.items)
+    }
+
     /// Reserves address space, so that this new shard's memory limit can rise to `bytes`. It costs
     /// no memory until it is used.
     ///

@@ -155,6 +155,11 @@ impl PagePool {
         self.take(pages, -self.total() / RESTORE_DIVISOR)
     }
 
+    /// Whether half of the credit for loading is used.
+    pub(crate) fn is_overdrawn(&self) -> bool {
+        2 * self.free() < -self.total() / RESTORE_DIVISOR
+    }
+
     /// Whether the debt is so high that it cannot wait for free pages of other shards.
     pub(crate) fn is_debt_urgent(&self) -> bool {
         4 * self.free() < -self.credit()

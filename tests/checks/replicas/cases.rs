@@ -132,6 +132,45 @@ fn a_full_follower_counts_for_no_quorum_until_it_has_memory() {
 }
 
 #[test]
+fn full_followers_stop_the_writes_that_add_data_and_keep_their_keys() {
+    for cores in [1, 2] {
+        let mut group = form(Group::shape(3, cores));
+        let before = [1, 2].map(|node| group.status(node).full_copies);
+        [1, 2].into_iter().for_each(|node| set_memory(&mut group, node, 6 << 20));
+        let push = words(&format!("RPUSH jobs {}", "x".repeat(1000)));
+        let mut replies = Vec::new();
+        (0..400).for_each(|_| replies.extend(group.call_at(0, &vec![push.clone(); 25]).unwrap()));
+        assert!(replies.iter().filter_map(error_of).all(|it| it.starts_with("OOM")));
+        let jobs = replies.iter().filter(|it| error_of(it).is_none()).count() as i64;
+        assert!((5000..8000).contains(&jobs), "{jobs}");
+        group.call("EVAL return(redis.call('RPUSH','taken',redis.call('LPOP','jobs'))) 0");
+        assert_eq!(group.call("LLEN jobs"), Number(jobs - 1));
+
+        group.call("LTRIM jobs 0 999");
+        group.simulation.pass(2 * SECOND);
+        assert_eq!(group.call("RPUSH jobs x"), Number(1001));
+        assert_eq!([1, 2].map(|node| group.status(node).full_copies), before);
+    }
+}
+
+#[test]
+fn a_copy_keeps_to_the_rebalancing_rate() {
+    let mut shape = three_nodes();
+    shape.config.cluster.as_mut().unwrap().rebalance_bytes_per_second = 1 << 20;
+    let mut group = form(shape);
+    fill(&mut group, "key", 5000);
+    group.simulation.crash(1);
+    group.simulation.start(1);
+    let is_copying =
+        |it: &Simulation| it.nodes[1].as_ref().unwrap().log_status().unwrap().is_copying;
+    group.simulation.wait_for("the copy begins", is_copying).unwrap();
+    let begun = group.simulation.net.now();
+    group.simulation.wait_for("the copy ends", |it| !is_copying(it)).unwrap();
+    let time = group.simulation.net.now() - begun;
+    assert!((4 * SECOND..6 * SECOND).contains(&time), "{time:?}");
+}
+
+#[test]
 fn a_key_that_the_leader_has_evicted_is_deleted_on_all_replicas() {
     let mut shape = three_nodes();
     shape.config.eviction = Eviction::Lru;

@@ -4,6 +4,7 @@
 //! the later records of that entry for the same keys are appended to the part.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::cores::Cores;
 use crate::shared_replication::{Order, PartRequest};
@@ -18,12 +19,19 @@ const CORE_SHIFT: u32 = 40;
 /// Keys per step of a scan, and steps per part.
 const KEYS_PER_STEP: usize = 4;
 const STEPS_MAX: usize = 512;
+/// The most delay that copies make up by running faster than their rate.
+const BURST: Duration = Duration::from_millis(20);
 
 /// The parts in preparation, at most one for each subscriber.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     parts: BTreeMap<NodeId, Part>,
     last_number: u64,
+    /// The current uptime, and the bytes per second of all copies together, if they are limited.
+    uptime: Duration,
+    rate: Option<u64>,
+    /// The uptime before which no further part is read.
+    resume_at: Duration,
 }
 
 #[derive(Debug)]
@@ -43,6 +51,15 @@ struct Content {
 }
 
 impl Copies {
+    pub(super) fn set_pace(&mut self, uptime: Duration, rate: Option<u64>) {
+        (self.uptime, self.rate) = (uptime, rate);
+    }
+
+    /// How long the copies have to pause to keep to their rate.
+    pub(super) fn pause(&self) -> Option<Duration> {
+        self.rate.and(self.resume_at.checked_sub(self.uptime))
+    }
+
     /// Appends the records of a part to `out` if they are ready, and otherwise has them read.
     pub(super) fn read(
         &mut self,
@@ -51,9 +68,12 @@ impl Copies {
         cores: &mut Cores<'_>,
     ) -> PartOutcome {
         let PartQuery { subscriber, session, keys, cursor } = query;
-        let core = cursor >> CORE_SHIFT;
+        let (core, is_paused) = (cursor >> CORE_SHIFT, self.pause().is_some());
         let known = self.parts.get_mut(&subscriber);
         let Some(part) = known.filter(|it| (it.session, it.cursor) == (session, cursor)) else {
+            if is_paused {
+                return PartOutcome::Pending;
+            }
             self.last_number += 1;
             let number = self.last_number;
             self.parts.insert(subscriber, Part { number, session, cursor, content: None });
@@ -66,6 +86,10 @@ impl Copies {
         };
         self.parts.remove(&subscriber);
         out.extend_from_slice(&content.records);
+        if let Some(rate) = self.rate {
+            let time = Duration::from_secs_f64(content.records.len() as f64 / rate as f64);
+            self.resume_at = self.resume_at.max(self.uptime.saturating_sub(BURST)) + time;
+        }
         match content.next {
             Some(next) => PartOutcome::More(core << CORE_SHIFT | next),
             None if core + 1 < cores.count().into() => PartOutcome::More((core + 1) << CORE_SHIFT),

@@ -34,6 +34,16 @@ impl Cores<'_> {
         (0..self.count()).for_each(|core| self.mesh.notify(core));
     }
 
+    /// Reports whether the caller's shard `is_overdrawn`; `was_overdrawn` tracks its state.
+    pub(super) fn count_overdrawn(&mut self, was_overdrawn: &mut bool, is_overdrawn: bool) {
+        match (std::mem::replace(was_overdrawn, is_overdrawn), is_overdrawn) {
+            (false, true) => self.shared.overdrawn_cores.fetch_add(1, SeqCst),
+            (true, false) => self.shared.overdrawn_cores.fetch_sub(1, SeqCst),
+            _ => return,
+        };
+        self.mesh.notify(REPLICATOR_CORE);
+    }
+
     /// Acquires or releases the caller's hold on new transactions; `is_holding` tracks its state.
     pub(super) fn hold(&mut self, is_holding: &mut bool, wants: bool) {
         match (std::mem::replace(is_holding, wants), wants) {

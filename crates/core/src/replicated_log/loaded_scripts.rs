@@ -42,14 +42,14 @@ impl LoadedScripts {
         around: &mut Surroundings,
     ) {
         if let Some((_, changes)) = self.scripts.take_changes(now.as_millis()) {
-            members.iter().for_each(|node| around.offer(*node, Topic::Scripts, &changes));
+            members.iter().for_each(|node| _ = around.offer(*node, Topic::Scripts, &changes));
         }
         if let Some(leader) = leader.filter(|it| self.probed.replace(*it) != Some(*it)) {
             around.offer(leader, Topic::ScriptProbe, &self.scripts.probe(self.merged));
         }
     }
 
-    /// Handles a message of any topic but the log.
+    /// Handles a message about scripts.
     pub(super) fn on_message(
         &mut self,
         from: NodeId,
@@ -60,9 +60,10 @@ impl LoadedScripts {
     ) {
         let reply = self.scripts.merge(message, now.as_millis());
         match topic {
-            Topic::ScriptProbe => around.offer(from, Topic::AllScripts, &reply),
+            Topic::ScriptProbe => _ = around.offer(from, Topic::AllScripts, &reply),
             Topic::AllScripts => self.merged = Scripts::checksum_in(message),
-            Topic::Scripts | Topic::Log => {}
+            Topic::Scripts => {}
+            Topic::Log | Topic::Full => unreachable!("they are not about scripts"),
         }
     }
 }

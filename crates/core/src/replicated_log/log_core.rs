@@ -14,6 +14,7 @@ use super::forwarder::wake_stranded;
 use crate::commits::Commits;
 use crate::connection::Connection;
 use crate::context::CoreContext;
+use crate::node_view::review_memory;
 use crate::sending::{SendContext, Sending};
 use crate::shared_replication::{Confirmed, Leader, Order, PartRequest, Report, SharedReplication};
 use ringlane_engine::{Engine, Leadership};
@@ -60,6 +61,7 @@ pub(crate) struct LogCore {
     /// The parts of copies that wait until no transaction has changed a key here.
     parts: VecDeque<PartRequest>,
     is_holding: bool,
+    is_overdrawn: bool,
 }
 
 impl LogCore {
@@ -84,6 +86,7 @@ impl LogCore {
             reads_end_at: None,
             parts: VecDeque::new(),
             is_holding: false,
+            is_overdrawn: false,
         };
         log_core.instruct(engine, shared);
         log_core
@@ -159,6 +162,7 @@ impl LogCore {
                 Order::Commit { turn, index } => self.commit(turn, index, cores.shared),
                 Order::Count(stored) => self.commits.on_stored(stored),
                 Order::Require(quorums) => cx.engine.set_quorums(quorums),
+                Order::ReviewMemory => review_memory(cx.engine, cx.node, &cx.node.settings()),
                 Order::Close { grace } => {
                     cx.engine.set_leadership(Leadership::Finishing);
                     (self.role, self.grace_ends_at) =
@@ -310,6 +314,8 @@ impl LogCore {
             cores.shared.reports.send((self.core, Report::Time(time)));
         }
         self.read_parts(cx.engine, time, cores);
+        let is_overdrawn = self.role == Role::Following && cx.engine.shard().is_overdrawn();
+        cores.count_overdrawn(&mut self.is_overdrawn, is_overdrawn);
         self.demands.review(&mut self.commits, sending, cx);
         let counted = self.commits.report_counting(&cores.shared.counting_cores);
         if self.changed_in.max(sending.last_awaited()).max(counted) == Some(self.commits.turn()) {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::checkpoints::Checkpoints;
 use super::cores::Cores;
+use super::full_members::FullMembers;
 use super::lag::Lag;
 use super::lease::GrantedLease;
 use super::loaded_scripts::LoadedScripts;
@@ -32,6 +33,7 @@ use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::link::{LinkEvent, Peer, PeerBuffer};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::succession::{OwnState, Succession};
+use ringlane_config::ClusterConfig;
 use ringlane_engine::Quorums;
 use ringlane_replication::{Event, Message, NodeId, Progress, Replica, Start};
 use ringlane_types::time::Instant;
@@ -66,6 +68,7 @@ pub(crate) struct Replicator {
     cut_off_for: Option<u32>,
     reads: ReplicaReads,
     lag: Lag,
+    full_members: FullMembers,
     lease: GrantedLease,
     scripts: Option<LoadedScripts>,
     around: Surroundings,
@@ -82,6 +85,8 @@ pub(crate) struct Replicator {
     needs_review: bool,
     review_at: Option<Instant>,
     lease_ends_at: Option<Instant>,
+    /// When a copy may go on.
+    copy_at: Option<Instant>,
     retry_at: Option<Instant>,
     retry_pause: Duration,
     /// The last epoch that was reported as settled.
@@ -107,6 +112,7 @@ impl Replicator {
             cut_off_for: None,
             reads: ReplicaReads::default(),
             lag: Lag::default(),
+            full_members: FullMembers::default(),
             lease: GrantedLease::new(shared.limits.lease, node.clock.uptime()),
             scripts: node.scripts.clone().map(LoadedScripts::new),
             around: Surroundings::new(Store::new(node, shared, hash_seed)),
@@ -120,6 +126,7 @@ impl Replicator {
             needs_review: false,
             review_at: None,
             lease_ends_at: None,
+            copy_at: None,
             retry_at: None,
             retry_pause: RETRY_MIN,
             settled_epoch: 0,
@@ -128,7 +135,10 @@ impl Replicator {
 
     /// When [`Self::advance`] has work without any event, apart from heartbeats.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.review_at.into_iter().chain(self.lease_ends_at).chain(self.flush_at).min()
+        [self.review_at, self.lease_ends_at, self.flush_at, self.copy_at]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// A leader shows that it runs, and the other nodes count how long it has not.
@@ -192,6 +202,7 @@ impl Replicator {
             }
         }
         self.needs_review = true;
+        self.full_members.on_link(node);
         if let Some(replica) = self.replica.as_mut().filter(|_| !self.is_outdated) {
             replica.on_link(node, &mut self.around.with(cores));
         }
@@ -289,6 +300,9 @@ impl Replicator {
         let wait = self.lease.wait(uptime);
         self.lease_ends_at = wait.map(|wait| view.now().after(wait + Duration::from_millis(1)));
         self.offer_reads(view, cores);
+        self.limit_growth(cores);
+        self.copy_at =
+            self.around.copies.pause().map(|it| view.now().after(it + Duration::from_millis(1)));
         let is_full = self.service.is_open()
             && (self.replica.as_ref().is_some_and(|replica| !replica.may_execute())
                 || self.around.store.is_full(self.limits.queued_bytes_max))
@@ -296,6 +310,23 @@ impl Replicator {
         if cores.shared.is_full.load(SeqCst) != is_full {
             cores.shared.is_full.store(is_full, SeqCst);
             cores.wake_all();
+        }
+    }
+
+    /// Tells the members whether this replica is full, and the cores whether they must refuse to grow.
+    fn limit_growth(&mut self, cores: &mut Cores<'_>) {
+        let Some((replica, quorums)) = self.replica.as_ref().zip(self.quorums) else { return };
+        let is_full = cores.shared.overdrawn_cores.load(SeqCst) > 0;
+        self.full_members.send(is_full, self.succession.members(), &mut self.around);
+        let limits = self.full_members.limits(replica, quorums.replication.write_quorum());
+        if cores.shared.are_followers_full.load(SeqCst) != limits {
+            cores.shared.are_followers_full.store(limits, SeqCst);
+            cores.order_all(&Order::ReviewMemory);
+            if limits {
+                log::warn!(kind = "not-stored";
+                    "followers are out of memory, so writes that add data are refused: check that \
+                     their --memory is that of this node");
+            }
         }
     }
 
@@ -312,7 +343,7 @@ impl Replicator {
             && !self.is_outdated
             && store.is_applied()
             && self.succession.members().contains(&self.me);
-        self.reads.advance(are_readable, grace_of(timeout_of(view)), cores);
+        self.reads.advance(are_readable, grace_of(cluster_config(view).operation_timeout), cores);
         store.has_readers = self.reads.may_be_running();
     }
 
@@ -429,10 +460,12 @@ impl Replicator {
             && let Some((&node, inbox)) = waiting.max_by_key(|(_, inbox)| term_of(inbox))
         {
             let mut front = inbox.front().and_then(|it| Topic::of(it, lineage));
-            if let Some((topic, body)) = front.take_if(|(topic, _)| *topic != Topic::Log)
-                && let Some(scripts) = &mut self.scripts
-            {
-                scripts.on_message(node, topic, body, now, &mut self.around);
+            match (front.take_if(|(topic, _)| *topic != Topic::Log), &mut self.scripts) {
+                (Some((Topic::Full, body)), _) => self.full_members.on_message(node, body),
+                (Some((topic, body)), Some(scripts)) => {
+                    scripts.on_message(node, topic, body, now, &mut self.around);
+                }
+                _ => {}
             }
             match front.map(|(_, body)| Message::read(body)) {
                 Some(Ok(message)) if message.term >= replica.promised() => {
@@ -461,7 +494,11 @@ impl Replicator {
         cores: &mut Cores<'_>,
     ) -> bool {
         let Some(replica) = &mut self.replica else { return false };
-        let (around, node, timeout) = (&mut self.around, view.node(), timeout_of(view));
+        let config = cluster_config(view);
+        // Clients wait for a copy without which no quorum exists.
+        let rate = self.service.is_open().then_some(config.rebalance_bytes_per_second);
+        self.around.copies.set_pace(uptime, rate);
+        let (around, node, timeout) = (&mut self.around, view.node(), config.operation_timeout);
         let cx = &mut ServiceContext { replica, around, cores, node, uptime, timeout };
         self.service.append(cx);
         let is_logged = |bytes| {
@@ -581,8 +618,8 @@ impl Replicator {
     }
 }
 
-fn timeout_of(view: &NodeView) -> Duration {
-    view.settings().cluster.as_ref().expect("it replicates").operation_timeout
+fn cluster_config(view: &NodeView) -> &ClusterConfig {
+    view.settings().cluster.as_ref().expect("it replicates")
 }
 
 /// The core of `node` that runs its replicator.

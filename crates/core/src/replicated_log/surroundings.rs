@@ -22,13 +22,15 @@ pub(super) enum Topic {
     ScriptProbe,
     /// The reply to a probe.
     AllScripts,
+    /// Whether the sender is about to run out of memory.
+    Full,
 }
 
 impl Topic {
     /// The topic and the body of a message, if it is from the cluster with this `lineage`.
     pub(super) fn of(message: &[u8], lineage: u64) -> Option<(Self, &[u8])> {
         let (topic, body) = message.strip_prefix(&lineage.to_le_bytes())?.split_first()?;
-        let topics = [Self::Log, Self::Scripts, Self::ScriptProbe, Self::AllScripts];
+        let topics = [Self::Log, Self::Scripts, Self::ScriptProbe, Self::AllScripts, Self::Full];
         Some((*topics.get(usize::from(*topic))?, body))
     }
 }
@@ -53,11 +55,13 @@ impl Surroundings {
         Self { store, copies: Copies::default(), outboxes: BTreeMap::new(), events: Vec::new() }
     }
 
-    /// Sends a message, unless the stream is full.
-    pub(super) fn offer(&mut self, to: NodeId, topic: Topic, body: &[u8]) {
-        if self.outboxes.get(&to).is_some_and(Outbox::has_capacity) {
+    /// Sends a message. False if the stream is full, or there is none.
+    pub(super) fn offer(&mut self, to: NodeId, topic: Topic, body: &[u8]) -> bool {
+        let has_capacity = self.outboxes.get(&to).is_some_and(Outbox::has_capacity);
+        if has_capacity {
             self.send(to, topic, |out| out.put(body));
         }
+        has_capacity
     }
 
     /// A message follows the id of its cluster: nodes of two clusters can have links until one yields.

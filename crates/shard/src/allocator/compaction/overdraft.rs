@@ -52,6 +52,15 @@ impl Allocator {
         }
     }
 
+    /// Whether half of the overdraft for restoring is used, and eviction cannot return it.
+    pub(crate) fn is_overdrawn(&self, items: &Items) -> bool {
+        let exceeds = match items.slab().loan() {
+            Some(loan) => loan.pool.is_overdrawn(),
+            None => items.slab().pages_in_use() > self.pages_with(Overdraft::Replica, items),
+        };
+        exceeds && !self.evicts_any_key && !self.has_volatile_victims(items)
+    }
+
     /// The maximum of pages in use under `overdraft`.
     #[inline]
     fn pages_with(&self, overdraft: Overdraft, items: &Items) -> u32 {

@@ -1,0 +1,48 @@
+//! Tells the other members when a replica is about to run out of memory.
+//!
+//! A follower that cannot store an entry has to copy all keys. If no write quorum were left then, the
+//! group could not even commit a deletion. So the leader refuses the writes that add data before that.
+
+use std::collections::BTreeSet;
+
+use super::surroundings::{Surroundings, Topic};
+use ringlane_replication::{NodeId, Replica};
+
+/// What a node has heard, and what it has said.
+#[derive(Debug, Default)]
+pub(super) struct FullMembers {
+    full: BTreeSet<NodeId>,
+    /// The nodes that were last told that this one is full.
+    told: BTreeSet<NodeId>,
+}
+
+impl FullMembers {
+    /// Forgets what has passed over a link that is new or lost.
+    pub(super) fn on_link(&mut self, node: NodeId) {
+        self.full.remove(&node);
+        self.told.remove(&node);
+    }
+
+    pub(super) fn on_message(&mut self, from: NodeId, body: &[u8]) {
+        _ = if body == [1] { self.full.insert(from) } else { self.full.remove(&from) };
+    }
+
+    /// Tells the `members` whether this replica `is_full`, unless they know.
+    pub(super) fn send(&mut self, is_full: bool, members: &[NodeId], around: &mut Surroundings) {
+        for &node in members {
+            if self.told.contains(&node) != is_full
+                && around.offer(node, Topic::Full, &[is_full.into()])
+            {
+                _ = if is_full { self.told.insert(node) } else { self.told.remove(&node) };
+            }
+        }
+    }
+
+    /// Whether the `leader` depends on a full follower for its write quorum.
+    pub(super) fn limits(&self, leader: &Replica, write_quorum: u8) -> bool {
+        let count = |is_full| {
+            leader.acknowledged().filter(|it| self.full.contains(&it.node) == is_full).count()
+        };
+        !self.full.is_empty() && count(true) > 0 && count(false) < write_quorum.into()
+    }
+}
