@@ -133,9 +133,9 @@ impl Succession {
         self.term().map_or(&[], |term| term.members.nodes())
     }
 
-    /// How many of those this node can reach, including itself.
-    pub fn reachable_members(&self) -> u8 {
-        self.members().iter().filter_map(|node| self.reachable_boot(*node)).count() as u8
+    /// Those that this node can reach, including itself.
+    pub fn reachable_members(&self) -> impl Iterator<Item = NodeId> {
+        self.members().iter().copied().filter(|node| self.reachable_boot(*node).is_some())
     }
 
     /// Whether the group may have had data: a term has been settled, or a node has brought some.

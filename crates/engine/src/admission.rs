@@ -28,6 +28,7 @@ mod quorums;
 
 pub(crate) use acl::check_admin;
 pub use acl::{Denials, Denied};
+use quorums::Need;
 pub use quorums::{Quorums, ReplicaDemand};
 
 const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in memory\r\n";
@@ -141,7 +142,7 @@ impl Admission {
         self.checks_rights
             || self.is_follower()
             || self.writes_paused_until.is_some()
-            || self.quorums.is_some_and(|it| it.lacks(it.replication.replicas()))
+            || self.quorums.is_some_and(Quorums::are_short)
             || self.is_oom
             || self.busy_cores != 0
             || self.loading != LoadingState::Full
@@ -200,10 +201,10 @@ impl Admission {
         self.busy_cores >> (core % u64::BITS) & 1 == 1
     }
 
-    fn check_quorum(&self, needed: impl FnOnce(Quorums) -> u8) -> Option<Refusal> {
+    fn check_quorum(&self, needed: impl FnOnce(Quorums) -> Need) -> Option<Refusal> {
         let quorums = self.quorums?;
-        let (needed, reached) = (needed(quorums), quorums.reachable);
-        quorums.lacks(needed).then_some(Refusal::NoQuorum { needed, reached })
+        let need = needed(quorums);
+        quorums.shortfall(need).map(|reached| Refusal::NoQuorum { needed: need.replicas, reached })
     }
 
     /// Checks a single-key request.

@@ -148,6 +148,11 @@ impl Replica {
             && (node == self.node || self.source.has_sent(node, leader.committed()))
     }
 
+    /// Whether this node leads, and `node` could not store its log.
+    pub fn has_dropped_out(&self, node: NodeId) -> bool {
+        self.serving().is_some() && self.source.has_failed(node)
+    }
+
     /// If this node leads, its own progress and that of each member that is following the log.
     pub fn acknowledged(&self) -> impl Iterator<Item = Acknowledged> + Clone {
         let members = self.serving().into_iter().flat_map(Leader::acknowledged);

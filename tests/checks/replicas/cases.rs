@@ -132,6 +132,24 @@ fn a_full_follower_counts_for_no_quorum_until_it_has_memory() {
 }
 
 #[test]
+fn writes_are_refused_and_reads_go_on_while_the_only_follower_is_full() {
+    let mut group = form(three_nodes());
+    set_memory(&mut group, 1, 4 << 20);
+    fill(&mut group, "key", 8000);
+    group.simulation.crash(2);
+    group.simulation.pass(SECOND);
+    let replies = group.call_at(0, &["DEL key0", "EXISTS key0"].map(words)).unwrap();
+    assert!(
+        error_of(&replies[0]).is_some_and(|it| it.contains("needed 2, reached 1")),
+        "{replies:?}"
+    );
+    assert_eq!(replies[1], Number(1));
+    set_memory(&mut group, 1, 32 << 20);
+    group.simulation.pass(20 * SECOND);
+    assert_eq!(group.call("DEL key0"), Number(1));
+}
+
+#[test]
 fn full_followers_stop_the_writes_that_add_data_and_keep_their_keys() {
     for cores in [1, 2] {
         let mut group = form(Group::shape(3, cores));

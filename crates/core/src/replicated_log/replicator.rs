@@ -554,6 +554,16 @@ impl Replicator {
         }
     }
 
+    fn current_quorums(&self) -> Option<Quorums> {
+        let stores =
+            |node: &NodeId| self.replica.as_ref().is_none_or(|it| !it.has_dropped_out(*node));
+        Some(Quorums {
+            replication: self.succession.replication()?,
+            reachable: self.succession.reachable_members().count() as u8,
+            storing: self.succession.reachable_members().filter(stores).count() as u8,
+        })
+    }
+
     /// Decides what the node should do next, and reports that to the cluster manager.
     fn review(&mut self, view: &NodeView, cores: &mut Cores<'_>) {
         let (node, now) = (view.node(), view.now());
@@ -571,9 +581,7 @@ impl Replicator {
                 cores.order_all(&Order::GiveUpOn(former.node));
             }
         }
-        if let Some(replication) = self.succession.replication()
-            && let quorums =
-                (Quorums { replication, reachable: self.succession.reachable_members() })
+        if let Some(quorums) = self.current_quorums()
             && self.quorums.replace(quorums) != Some(quorums)
         {
             cores.order_all(&Order::Require(quorums));

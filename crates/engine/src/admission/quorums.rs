@@ -16,6 +16,8 @@ pub struct Quorums {
     pub replication: Replication,
     /// The reachable members, including the leader.
     pub reachable: u8,
+    /// Those of them that have not failed to store the log. The others still confirm reads.
+    pub storing: u8,
 }
 
 /// A connection's replies must wait until this many replicas hold what they reveal.
@@ -27,11 +29,26 @@ pub struct ReplicaDemand {
     pub replicas: u8,
 }
 
+/// What a command asks of the members.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Need {
+    pub(super) replicas: u8,
+    pub(super) is_write: bool,
+}
+
 impl Quorums {
-    /// Whether a command that needs this many replicas is refused. Without a read quorum, not even
-    /// an error can leave the leader, so the command waits for the members instead.
-    pub(super) fn lacks(self, needed: u8) -> bool {
-        (self.replication.read_quorum()..needed).contains(&self.reachable)
+    /// How many members a command would reach, if those are too few. Without a read quorum, not even an
+    /// error can leave the leader, so the command waits for the members instead.
+    pub(super) fn shortfall(self, need: Need) -> Option<u8> {
+        let read_quorum = self.replication.read_quorum();
+        let only_confirms = !need.is_write && need.replicas <= read_quorum;
+        let reached = if only_confirms { self.reachable } else { self.storing };
+        (self.reachable >= read_quorum && reached < need.replicas).then_some(reached)
+    }
+
+    /// Whether any command can be refused.
+    pub(super) fn are_short(self) -> bool {
+        self.shortfall(Need { replicas: self.replication.replicas(), is_write: true }).is_some()
     }
 
     pub(super) fn needed_by_request(
@@ -39,16 +56,18 @@ impl Quorums {
         session: &Session,
         request: &Request<'_>,
         form: ReplyForm,
-    ) -> u8 {
-        let consistency = form.consistency(session.pipeline.consistency);
-        match request.operation.is_read() {
-            true => self.replication.reads_for(consistency),
-            false => self.replication.writes_for(consistency).max(self.replication.write_quorum()),
-        }
+    ) -> Need {
+        let (consistency, is_write) =
+            (form.consistency(session.pipeline.consistency), !request.operation.is_read());
+        let replicas = match is_write {
+            true => self.replication.writes_for(consistency).max(self.replication.write_quorum()),
+            false => self.replication.reads_for(consistency),
+        };
+        Need { replicas, is_write }
     }
 
-    pub(super) fn needed_by_step(self, session: &Session, step: &Step<'_>) -> u8 {
-        let may_write = match step {
+    pub(super) fn needed_by_step(self, session: &Session, step: &Step<'_>) -> Need {
+        let is_write = match step {
             Step::StoreHeader { request, reply_context, .. } => {
                 return self.needed_by_request(session, request, reply_context.form);
             }
@@ -61,7 +80,7 @@ impl Quorums {
             }
             _ => false,
         };
-        if may_write { self.replication.write_quorum() } else { 0 }
+        Need { replicas: if is_write { self.replication.write_quorum() } else { 0 }, is_write }
     }
 
     /// The most replicas that an admitted command needs, if that exceeds the write quorum.
@@ -75,8 +94,7 @@ impl Quorums {
             .iter()
             .map(|it| self.needed_by_request(session, &it.request, it.reply_context.form));
         let needs = of_requests.chain(beyond.map(|step| self.needed_by_step(session, step)));
-        needs
-            .filter(|needed| *needed > self.replication.write_quorum() && !self.lacks(*needed))
-            .max()
+        let admitted = needs.filter(|need| self.shortfall(*need).is_none());
+        admitted.map(|need| need.replicas).filter(|it| *it > self.replication.write_quorum()).max()
     }
 }

@@ -51,6 +51,11 @@ impl Source {
         self.feeds.get(&subscriber).is_some_and(|feed| feed.has_sent(index))
     }
 
+    /// Whether the subscriber's store has failed in this term, and it is not following again yet.
+    pub(super) fn has_failed(&self, subscriber: NodeId) -> bool {
+        self.failed.contains(&subscriber) && !self.has_sent(subscriber, 0)
+    }
+
     pub(super) fn remove(&mut self, subscriber: NodeId) {
         self.feeds.remove(&subscriber);
     }
