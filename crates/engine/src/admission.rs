@@ -7,7 +7,6 @@
 //! the shard refuses a write instead, when an allocation fails. A node without users and in none of
 //! these states skips admission.
 
-use crate::forwarding::TunnelUse;
 use crate::placement::{Place, changes_listening, is_report, place_of};
 use crate::{Batch, BoundedOutput, Engine, Outbox, ParsedRequest, Session, WORK_WEIGHT, quantum};
 use ringlane_protocol::pipeline::Completion;
@@ -222,7 +221,7 @@ impl Admission {
             return Some(Refusal::Loading);
         }
         if self.leadership == Leadership::Following {
-            if session.tunnel == TunnelUse::Bypassed && request.operation.is_read() {
+            if session.bypasses_tunnel() && request.operation.is_read() {
                 let consistency = self.consistency_of(session, reply_context.form);
                 if let Operation::Get(get) = &mut request.operation {
                     get.is_unconfirmed = consistency == Consistency::Stale;
@@ -260,7 +259,7 @@ impl Admission {
         }
         if self.leadership == Leadership::Following
             && place_of(step, session) == Place::Leader
-            && !(session.tunnel == TunnelUse::Bypassed && self.accepts_replica(session, step))
+            && !(session.bypasses_tunnel() && self.accepts_replica(session, step))
         {
             let is_mixed = session.has_subscribed() && changes_listening(step);
             return Some(if is_mixed { Refusal::MixedChannels } else { self.no_leader() });

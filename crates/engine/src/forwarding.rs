@@ -53,7 +53,7 @@ impl Session {
 
     /// Whether a command is reading this node's replica.
     pub fn is_reading_replica(&self) -> bool {
-        self.tunnel == TunnelUse::Bypassed && !self.is_between_commands()
+        self.bypasses_tunnel() && !self.is_between_commands()
     }
 
     /// Whether all commands so far have their replies, and no other has begun.
@@ -119,7 +119,7 @@ impl Engine {
         {
             return Next::Stop(Stop::HeldBack);
         }
-        if session.tunnel == TunnelUse::Bypassed {
+        if session.bypasses_tunnel() {
             session.tunnel = TunnelUse::None;
         }
         let step = session.decoder.next_restartable(&input[*at..], context);

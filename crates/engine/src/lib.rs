@@ -274,6 +274,11 @@ impl Session {
         matches!(self.tunnel, TunnelUse::Open | TunnelUse::Blocking)
     }
 
+    /// Whether the current or last command reads this node's replica instead of going to a leader.
+    fn bypasses_tunnel(&self) -> bool {
+        self.tunnel == TunnelUse::Bypassed
+    }
+
     /// The decoder, if the client speaks the Redis protocol.
     fn redis_decoder(&self) -> Option<&RespDecoder> {
         if let Decoder::Resp(decoder) = &self.decoder { Some(decoder) } else { None }

@@ -1,4 +1,4 @@
-//! Tells the other members when a replica is about to run out of memory.
+//! Notifies the other members when a replica is about to run out of memory.
 //!
 //! A follower that cannot store an entry has to copy all keys. If no write quorum were left then, the
 //! group could not even commit a deletion. So the leader refuses the writes that add data before that.
@@ -8,32 +8,32 @@ use std::collections::BTreeSet;
 use super::surroundings::{Surroundings, Topic};
 use ringlane_replication::{NodeId, Replica};
 
-/// What a node has heard, and what it has said.
+/// The reports that a node has received and sent.
 #[derive(Debug, Default)]
 pub(super) struct FullMembers {
     full: BTreeSet<NodeId>,
-    /// The nodes that were last told that this one is full.
-    told: BTreeSet<NodeId>,
+    /// The nodes that were last notified that this one is full.
+    notified: BTreeSet<NodeId>,
 }
 
 impl FullMembers {
     /// Forgets what has passed over a link that is new or lost.
     pub(super) fn on_link(&mut self, node: NodeId) {
         self.full.remove(&node);
-        self.told.remove(&node);
+        self.notified.remove(&node);
     }
 
     pub(super) fn on_message(&mut self, from: NodeId, body: &[u8]) {
         _ = if body == [1] { self.full.insert(from) } else { self.full.remove(&from) };
     }
 
-    /// Tells the `members` whether this replica `is_full`, unless they know.
+    /// Reports to the `members` whether this replica `is_full`, unless they know.
     pub(super) fn send(&mut self, is_full: bool, members: &[NodeId], around: &mut Surroundings) {
         for &node in members {
-            if self.told.contains(&node) != is_full
+            if self.notified.contains(&node) != is_full
                 && around.offer(node, Topic::Full, &[is_full.into()])
             {
-                _ = if is_full { self.told.insert(node) } else { self.told.remove(&node) };
+                _ = if is_full { self.notified.insert(node) } else { self.notified.remove(&node) };
             }
         }
     }

@@ -313,7 +313,7 @@ impl Replicator {
         }
     }
 
-    /// Tells the members whether this replica is full, and the cores whether they must refuse to grow.
+    /// Reports whether this replica is full, and has the cores refuse to grow while followers are.
     fn limit_growth(&mut self, cores: &mut Cores<'_>) {
         let Some((replica, quorums)) = self.replica.as_ref().zip(self.quorums) else { return };
         let is_full = cores.shared.overdrawn_cores.load(SeqCst) > 0;
