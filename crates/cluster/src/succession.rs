@@ -273,6 +273,15 @@ impl Succession {
             && (has_entered || !members.contains(&self.me))
     }
 
+    /// The roster's term, if the log has moved away from this node for good. A node that leaves, or
+    /// has been replaced while it was dead, keeps its keys for its return.
+    pub fn term_without_me(&self, replica: &Replica) -> Option<&Term> {
+        let is_on_ring = self.roster()?.member(self.me.into()).is_some_and(|it| !it.is_replaced());
+        let stays = self.is_admitted() && is_on_ring && !self.is_leaving;
+        self.term()
+            .filter(|term| stays && !term.nodes().contains(&self.me) && self.is_settled(replica))
+    }
+
     /// The change that this node wants now, if any. The caller repeats this until it returns none.
     pub fn propose(&mut self, own: OwnState<'_>, now: Instant) -> Option<RosterChange> {
         let roster = self.roster().filter(|_| self.is_admitted())?.clone();

@@ -15,6 +15,8 @@ pub enum Change<'r> {
     Remove(&'r [u8]),
     /// Removes all data of the group.
     Clear,
+    /// Removes all data, because the node is no longer a member. No copy follows.
+    Discard,
 }
 
 /// A change did not fit. The store may have applied a part of it, but persists none, and takes no

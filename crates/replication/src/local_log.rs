@@ -130,6 +130,12 @@ impl LocalLog {
         self.store(Change::Clear, effects).expect("nothing is added");
     }
 
+    /// Drops all data, and keeps the bound.
+    pub(crate) fn discard(&mut self, effects: &mut impl Effects) {
+        (self.backlog, self.has_data, self.fallback) = (Backlog::new(self.end()), false, None);
+        self.store(Change::Discard, effects).expect("nothing is added");
+    }
+
     /// Drops all data, to begin an empty log.
     pub(crate) fn start_again(&mut self, effects: &mut impl Effects) {
         self.clear(Position::default(), effects);

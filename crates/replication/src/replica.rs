@@ -348,6 +348,16 @@ impl Replica {
         }
     }
 
+    /// Drops the keys of a node that is no member of the settled `term`, unless it has heard of a later one.
+    pub fn retire(&mut self, term: &Term, effects: &mut impl Effects) {
+        assert!(!term.nodes().contains(&self.node), "no election needs the keys");
+        if term.number == self.promised && self.intake.is_none() && self.progress().keys().is_some()
+        {
+            self.source = Source::default();
+            self.log.discard(effects);
+        }
+    }
+
     fn promise(&mut self, term: u64) {
         self.is_author = false;
         self.reign += 1;

@@ -263,6 +263,27 @@ fn all_members_are_replaced_one_after_another() {
 }
 
 #[test]
+fn a_node_that_has_stood_in_for_a_member_drops_its_keys() {
+    let mut group = Group::form(1, Group::shape(4, 2));
+    group.await_health();
+    group.call("MSET a 1 b 2; WAIT 2 0");
+    let holders = |it: &Simulation| {
+        let has_keys = |node: &usize| {
+            let mut cores = it.nodes[*node].iter().flat_map(|node| node.cores());
+            cores.any(|core| core.engine().shard().gauges().items > 0)
+        };
+        Vec::from_iter((0..4).filter(has_keys))
+    };
+    let members = holders(&group.simulation);
+    assert!(members.len() == 3 && group.simulation.leave(members[0]));
+    group.simulation.wait_for("the node stops", |it| it.nodes[members[0]].is_none()).unwrap();
+    assert_eq!(holders(&group.simulation).len(), 3);
+    group.simulation.start(members[0]);
+    group.simulation.wait_for("the keys move back", |it| holders(it) == members).unwrap();
+    assert_eq!(group.call("DBSIZE"), Number(2));
+}
+
+#[test]
 fn a_killed_leader_is_replaced_within_300_milliseconds() {
     let mut group = form(three_nodes());
     group.call("SET key value");

@@ -598,6 +598,9 @@ impl Replicator {
         } else if self.retry_at.take_if(|at| *at <= now).is_some() {
             replica.catch_up(&mut self.around.with(cores));
         }
+        if let Some(term) = self.succession.term_without_me(replica) {
+            replica.retire(term, &mut self.around.with(cores));
+        }
         self.goal = match self.succession.successor(replica) {
             _ if self.cut_off_for >= Some(CUT_OFF_HEARTBEATS_MAX) => Goal::Suspend,
             Some(_) => Goal::HandOver,

@@ -192,8 +192,8 @@ impl Store {
             (Vec::new(), self.state.layout.shown, false);
         let records = match change {
             Change::Executed(records) | Change::Apply(records) | Change::Remove(records) => records,
-            Change::Clear => {
-                self.is_copying = true;
+            Change::Clear | Change::Discard => {
+                self.is_copying = matches!(change, Change::Clear);
                 self.awaited_keys.clear();
                 JournalRecord::Clear.put(&mut clearing);
                 GroupState::default().put_definitions(&mut clearing);

@@ -99,6 +99,9 @@ impl Effects for ReplicaEffects<'_, '_> {
                 log::info!(kind = "members"; "this replica has no log to continue: copying all keys");
                 self.cores.shared.status().full_copies += 1;
             }
+            Change::Discard => {
+                log::info!(kind = "members"; "other nodes hold the keys now: dropping this replica");
+            }
             Change::Remove(_) => self.cores.shared.status().partial_copies += 1,
             Change::Apply(records) if self.around.store.lacks_keys() => {
                 self.cores.shared.status().copied_bytes += records.len() as u64;

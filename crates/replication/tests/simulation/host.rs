@@ -116,7 +116,7 @@ impl Effects for Surroundings<'_> {
 
     fn store(&mut self, change: Change<'_>, progress: Progress) -> Result<(), NotStored> {
         let records = match change {
-            Change::Clear => {
+            Change::Clear | Change::Discard => {
                 self.host.store.clear();
                 None
             }
