@@ -20,8 +20,8 @@ pub(super) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Describes the shards to whoever needs that. This must precede the orders of a round, and the
-    /// acknowledgement of its entries.
+    /// Passes the current checkpoint to warm-restart memory, to a waiting snapshot and to a stopping
+    /// node. This must precede the orders of a round, and the acknowledgement of its entries.
     pub(super) fn publish(
         &mut self,
         store: &Store,
