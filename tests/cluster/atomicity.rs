@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
+use ringlane_harness::network::Network;
 use ringlane_harness::resp::command;
 use ringlane_harness::wait_for;
 
 use crate::THREE_COPIES;
-use crate::partitions::Network;
 use crate::transactions::Ending;
 
 const FLAGS: &str = "--probe-period 250ms --dead-after 750ms --operation-timeout 2s -m 64 -t 2 \

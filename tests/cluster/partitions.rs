@@ -4,16 +4,14 @@
 //! `ip` and `nft`; if the host does not permit it, each test reports that and ends. The clients run
 //! in the bridge's namespace and can always reach every node.
 
-mod network;
-
 use std::time::{Duration, Instant};
 
 use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::network::Network;
 use ringlane_harness::wait_for;
 
 use crate::counters::Steps;
 use crate::load::{Load, Plan};
-pub use network::Network;
 
 const FLAGS: &str = "--replicas 3 --write-quorum 2 --read-quorum 2 --probe-period 300ms \
                      --dead-after 1s --operation-timeout 1s --cluster-insecure -m 64 -t 1";

@@ -23,6 +23,7 @@ pub mod cluster;
 pub mod cpu;
 pub mod etcd;
 pub mod http;
+pub mod network;
 mod noise;
 mod paths;
 mod ports;

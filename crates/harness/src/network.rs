@@ -8,8 +8,9 @@ use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use ringlane_harness::{cpu, require};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
+use crate::{cpu, require};
 
 /// Namespaces of these tests are called this, the process id and a number.
 const NAME: &str = "ringlane-test";
