@@ -552,7 +552,7 @@ mod tests {
 
     #[test]
     fn a_core_that_notifies_itself_gets_one_exchange() {
-        let host = MemoryNet::new(1).host_with(2, Duration::ZERO, Arc::default());
+        let host = MemoryNet::new(1).host_with(2, Arc::default(), Arc::default());
         let (mut meshes, _lanes) = build(2, 4096, &host);
         meshes[0].notify(0);
         assert!(meshes[0].has_arrivals());

@@ -1,5 +1,6 @@
 //! The state of a cluster node's control executor: its cluster manager and its dialler.
 
+use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -21,6 +22,8 @@ pub(crate) struct Control {
     pub(crate) facts: HashMap<NodeKey, (PeerFacts, ClientEndpoint)>,
     /// For a node that leaves, the time until which it waits for other nodes to copy its items.
     pub(crate) leaves_at: Option<Duration>,
+    /// The next deadline, until the state is changed. Every step of the simulation asks for it.
+    pub(crate) deadline: OnceCell<Option<Instant>>,
 }
 
 impl Control {
@@ -34,14 +37,14 @@ impl Control {
         let dialler = Dialler::new(NodeKey::of(&party.id), party.core_count, node.host.random());
         let mut manager = setup::manager(node, address);
         recovered.into_iter().for_each(|metadata| manager.restore(metadata));
-        Self { manager, dialler, party, facts: HashMap::new(), leaves_at: None }
+        Self { manager, dialler, party, facts: HashMap::new(), leaves_at: None, deadline: OnceCell::new() }
     }
 
     /// The time until the manager or the dialler has work.
     pub(crate) fn wait(&self, now: Instant) -> Option<Duration> {
-        let deadlines =
-            self.manager.next_deadline().into_iter().chain(self.dialler.next_deadline());
-        deadlines.min().map(|at| at.since(now))
+        let earliest =
+            || self.manager.next_deadline().into_iter().chain(self.dialler.next_deadline()).min();
+        self.deadline.get_or_init(earliest).map(|at| at.since(now))
     }
 
     /// Whether the roster lists `count` members, and all of them are alive, linked and have their data.

@@ -4,7 +4,7 @@
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use ringlane_config::{ListenerKind, ListenerReach};
@@ -25,8 +25,8 @@ use crate::shape::{Shape, address};
 
 /// What a machine keeps when its node restarts.
 pub(crate) struct Host {
-    /// The error of its system clock.
-    pub(crate) clock_ahead: Duration,
+    /// The error of its system clock when the node starts.
+    pub(crate) millis_ahead: i64,
     pub(crate) disk: FaultyDisk,
 }
 
@@ -53,13 +53,16 @@ pub struct SimNode {
     lanes: Vec<MessageLane>,
     woken: Arc<AtomicU64>,
     pub(crate) paused_until: Duration,
+    /// The current error of the system clock.
+    pub(crate) millis_ahead: Arc<AtomicI64>,
 }
 
 impl SimNode {
     pub(crate) fn start(number: usize, shape: &Shape, machine: &Host, net: &MemoryNet) -> Self {
         let (config, woken) = (shape.config_of(number), Arc::new(AtomicU64::new(u64::MAX)));
         let cores = shape.cores();
-        let host = net.host_with(cores, machine.clock_ahead, woken.clone());
+        let millis_ahead = Arc::new(AtomicI64::new(machine.millis_ahead));
+        let host = net.host_with(cores, millis_ahead.clone(), woken.clone());
         let (hash_seed, secret) = (host.random(), HashSecret::of_seed(host.random()));
         let scripts = Arc::new(Scripts::new(ScriptSettings {
             memory_bytes: config.scripts.memory_bytes as usize,
@@ -110,6 +113,7 @@ impl SimNode {
             lanes,
             woken,
             paused_until: Duration::ZERO,
+            millis_ahead,
         }
     }
 
@@ -143,7 +147,9 @@ impl SimNode {
     }
 
     pub(crate) fn control(&mut self) -> &mut Control {
-        self.control.as_mut().expect("a cluster node")
+        let control = self.control.as_mut().expect("a cluster node");
+        control.deadline.take();
+        control
     }
 
     pub(crate) fn is_leaving(&self) -> bool {

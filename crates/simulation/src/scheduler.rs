@@ -105,8 +105,8 @@ impl Simulation {
 
     fn add_host(&mut self) -> usize {
         let at = self.hosts.len();
-        let clock_ahead = Duration::from_millis(self.random.random_range(0..50));
-        self.hosts.push(Host { clock_ahead, disk: Default::default() });
+        let millis_ahead = self.random.random_range(0..50_u64).cast_signed();
+        self.hosts.push(Host { millis_ahead, disk: Default::default() });
         self.nodes.push(None);
         self.member_count += usize::from(!self.shape.is_router(at));
         at
@@ -116,7 +116,7 @@ impl Simulation {
     pub fn start(&mut self, at: usize) {
         assert!(self.nodes[at].is_none(), "n{at} runs already");
         // A boot is named by its start time in milliseconds.
-        self.hosts[at].clock_ahead += Duration::from_millis(1);
+        self.hosts[at].millis_ahead += 1;
         self.nodes[at] = Some(SimNode::start(at, &self.shape, &self.hosts[at], &self.net));
         if self.shape.is_cluster() {
             self.manage(at, ManagerEvent::Start);
@@ -234,7 +234,7 @@ impl Simulation {
         let before = self.net.now();
         let next = (self.nodes.iter().flatten().filter_map(|node| node.due(before)))
             .chain(self.deliveries.keys().next().map(|(at, _)| *at))
-            .chain(self.faults.iter().map(|fault| fault.until))
+            .chain(self.faults.iter().filter_map(|fault| fault.end(&self.nodes)))
             .chain(due);
         let wait = next.min().unwrap_or(before).saturating_sub(before);
         self.net.advance(TICK * (wait.as_micros().div_ceil(TICK.as_micros()) as u32).max(1));

@@ -1,12 +1,13 @@
 //! An in-memory replacement for io_uring in simulations: executes one thread's socket operations
 //! ([`IoRequest`]s) on a simulated network ([`MemoryNet`]).
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use ringlane_io::{IoEvent, IoRequest, ReceiveEnd, SEND_BYTES_MAX, SendBuffer, SendOutcome, Token};
 
-use crate::network::{End, MemoryNet};
+use crate::network::{End, MemoryNet, ReceiveId};
 
 /// The error number of a send on a broken connection.
 const EPIPE: i32 = 32;
@@ -16,7 +17,10 @@ const EPIPE: i32 = 32;
 pub struct MemoryBackEnd {
     net: MemoryNet,
     buffer_bytes: usize,
-    receives: Vec<Receive>,
+    /// By their serials.
+    receives: BTreeMap<u64, Receive>,
+    last_receive: ReceiveId,
+    has_cancelled: bool,
     sends: Vec<Send>,
     timer: Option<Duration>,
 }
@@ -64,7 +68,10 @@ impl Completion {
 impl MemoryBackEnd {
     /// A back end whose receive buffers hold `buffer_bytes` each.
     pub fn new(net: MemoryNet, buffer_bytes: usize) -> Self {
-        Self { net, buffer_bytes, receives: Vec::new(), sends: Vec::new(), timer: None }
+        let last_receive = ReceiveId { back_end: net.sockets().signalled.len(), serial: 0 };
+        net.sockets().signalled.push(BTreeMap::new());
+        let (receives, has_cancelled, sends, timer) = Default::default();
+        Self { net, buffer_bytes, receives, last_receive, has_cancelled, sends, timer }
     }
 
     /// Starts an operation.
@@ -96,14 +103,20 @@ impl MemoryBackEnd {
             }
             IoRequest::Wake(_) | IoRequest::TrimHeap => return,
         };
-        let end = self.net.sockets().number(socket);
-        assert!(self.receives.iter().all(|it| it.end != end), "one receive at a time");
-        self.receives.push(Receive { end, token, mode, is_cancelled: false });
+        let mut sockets = self.net.sockets();
+        let end = sockets.number(socket);
+        self.last_receive.serial += 1;
+        assert!(sockets.end(end).receive.replace(self.last_receive).is_none(), "one at a time");
+        sockets.signal(end);
+        let receive = Receive { end, token, mode, is_cancelled: false };
+        self.receives.insert(self.last_receive.serial, receive);
     }
 
     fn cancel_receive(&mut self, token: Token, is_into: bool) {
-        for receive in self.receives.iter_mut().filter(|it| it.token == token) {
+        for receive in self.receives.values_mut().filter(|it| it.token == token) {
             receive.is_cancelled |= matches!(receive.mode, Mode::Into(_)) == is_into;
+            self.has_cancelled |= receive.is_cancelled;
+            self.net.sockets().signal(receive.end);
         }
     }
 
@@ -115,19 +128,17 @@ impl MemoryBackEnd {
 
     /// When [`Self::reap`] will next return a completion, unless a peer acts before.
     pub fn ready_at(&self) -> Option<Duration> {
-        let mut sockets = self.net.sockets();
-        if self
-            .sends
-            .iter()
-            .any(|send| send.is_cancelled || sockets.send_capacity(send.end) != Some(0))
+        let sockets = self.net.sockets();
+        if self.has_cancelled
+            || self
+                .sends
+                .iter()
+                .any(|send| send.is_cancelled || sockets.send_capacity(send.end) != Some(0))
         {
             return Some(Duration::ZERO);
         }
-        let ready_at = |receive: &Receive| match receive.is_cancelled {
-            true => Some(Duration::ZERO),
-            false => sockets.end(receive.end).readable_at(),
-        };
-        self.receives.iter().filter_map(ready_at).chain(self.timer).min()
+        let ends = sockets.signalled[self.last_receive.back_end].values();
+        ends.filter_map(|end| sockets.readable_at(*end)).chain(self.timer).min()
     }
 
     /// Carries out the operations that can proceed now. `fill` writes bytes at an offset of the
@@ -157,14 +168,19 @@ impl MemoryBackEnd {
             let Send { token, output, .. } = send;
             completions.push(Completion(IoEvent::Sent { token, output, outcome }, Vec::new()));
         }
-        self.receives.retain(|receive| {
-            let completion =
-                receive.complete(sockets.end(receive.end), self.buffer_bytes, &mut fill, now);
-            let Some(completion) = completion else { return true };
-            let stays = matches!(completion.0, IoEvent::Received { is_last: false, .. });
-            completions.push(completion);
-            stays
+        let mut signalled = std::mem::take(&mut sockets.signalled[self.last_receive.back_end]);
+        signalled.retain(|serial, end| {
+            let (receive, end) = (&self.receives[serial], sockets.end(*end));
+            if let Some(completion) = receive.complete(end, self.buffer_bytes, &mut fill, now) {
+                if !matches!(completion.0, IoEvent::Received { is_last: false, .. }) {
+                    self.receives.remove(serial);
+                    end.receive = None;
+                }
+                completions.push(completion);
+            }
+            end.receive.is_some() && end.readable_at().is_some()
         });
+        (sockets.signalled[self.last_receive.back_end], self.has_cancelled) = (signalled, false);
         if self.timer.take_if(|at| *at <= now).is_some() {
             completions.push(Completion(IoEvent::Timer, Vec::new()));
         }

@@ -2,11 +2,11 @@
 //!
 //! A socket's file descriptor only identifies the socket: no byte passes through the kernel.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use ringlane_metrics::stats::{ConnectionAddress, ProcessStats};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The system clock when the virtual time is zero.
-const EPOCH: Duration = Duration::from_secs(1_700_000_000);
+const EPOCH_MILLIS: u64 = 1_700_000_000_000;
 /// The bytes that a socket accepts before its peer reads.
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -38,6 +38,16 @@ struct Shared {
 pub(crate) struct Sockets {
     ends: Vec<End>,
     by_descriptor: HashMap<RawFd, usize>,
+    /// For each back end, the receives that may be able to complete, with their ends. As with epoll,
+    /// idle connections cost nothing.
+    pub(crate) signalled: Vec<BTreeMap<u64, usize>>,
+}
+
+/// Names a receive in flight.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReceiveId {
+    pub(crate) back_end: usize,
+    pub(crate) serial: u64,
 }
 
 /// One end of a connection, with the bytes that travel to it.
@@ -55,6 +65,7 @@ pub(crate) struct End {
     /// This end has been shut down or closed.
     is_shut: bool,
     is_reset: bool,
+    pub(crate) receive: Option<ReceiveId>,
 }
 
 impl End {
@@ -101,6 +112,19 @@ impl Sockets {
         &mut self.ends[number]
     }
 
+    /// When a receive on end `number` can complete next.
+    pub(crate) fn readable_at(&self, number: usize) -> Option<Duration> {
+        self.ends[number].readable_at()
+    }
+
+    /// An end whose change may let its receive complete.
+    pub(crate) fn signal(&mut self, number: usize) -> &mut End {
+        if let Some(ReceiveId { back_end, serial }) = self.ends[number].receive {
+            self.signalled[back_end].insert(serial, number);
+        }
+        &mut self.ends[number]
+    }
+
     /// The bytes that end `number` can send now; `None` if its connection is broken.
     pub(crate) fn send_capacity(&self, number: usize) -> Option<usize> {
         let (own, peer) = (&self.ends[number], &self.ends[number ^ 1]);
@@ -109,7 +133,7 @@ impl Sockets {
     }
 
     pub(crate) fn send(&mut self, number: usize, bytes: Vec<u8>, now: Duration) {
-        let peer = &mut self.ends[number ^ 1];
+        let peer = self.signal(number ^ 1);
         if !bytes.is_empty() && !peer.is_shut {
             peer.queued_bytes += bytes.len();
             peer.chunks.push_back((now + peer.latency, bytes));
@@ -117,8 +141,8 @@ impl Sockets {
     }
 
     fn shut_down(&mut self, number: usize) {
-        self.ends[number].is_shut = true;
-        self.ends[number ^ 1].is_ended = true;
+        self.signal(number).is_shut = true;
+        self.signal(number ^ 1).is_ended = true;
     }
 }
 
@@ -146,14 +170,19 @@ impl MemoryNet {
 
     /// The host of a node without cores that starts now.
     pub fn host(&self) -> Host {
-        self.host_with(0, Duration::ZERO, Arc::default())
+        self.host_with(0, Arc::default(), Arc::default())
     }
 
-    /// The same with cores, and with a system clock that is `ahead`. Waking thread `n` sets bit `n`
-    /// of `woken`.
-    pub fn host_with(&self, core_count: usize, ahead: Duration, woken: Arc<AtomicU64>) -> Host {
+    /// The same with cores, and with a system clock that is `millis_ahead`. Waking thread `n` sets
+    /// bit `n` of `woken`.
+    pub fn host_with(
+        &self,
+        core_count: usize,
+        millis_ahead: Arc<AtomicI64>,
+        woken: Arc<AtomicU64>,
+    ) -> Host {
         Host::new(
-            MemoryPlatform { net: self.clone(), started: self.now(), ahead, woken },
+            MemoryPlatform { net: self.clone(), started: self.now(), millis_ahead, woken },
             core_count,
         )
     }
@@ -216,7 +245,7 @@ impl MemoryNet {
     pub fn end_writing(&self, socket: &OwnedFd) {
         let mut sockets = self.sockets();
         let number = sockets.number(socket.as_raw_fd());
-        sockets.end(number ^ 1).is_ended = true;
+        sockets.signal(number ^ 1).is_ended = true;
     }
 
     /// Closes a socket.
@@ -237,7 +266,7 @@ impl MemoryNet {
     }
 
     fn change(&self, ConnectionId(first): ConnectionId, change: impl Fn(&mut End)) {
-        self.sockets().ends[first..first + 2].iter_mut().for_each(change);
+        (first..first + 2).for_each(|number| change(self.sockets().signal(number)));
     }
 
     /// The address of an end, or with `side` 1 of its peer. The port is the end's number.
@@ -251,7 +280,7 @@ impl MemoryNet {
 struct MemoryPlatform {
     net: MemoryNet,
     started: Duration,
-    ahead: Duration,
+    millis_ahead: Arc<AtomicI64>,
     woken: Arc<AtomicU64>,
 }
 
@@ -261,7 +290,8 @@ impl Platform for MemoryPlatform {
     }
 
     fn system_time(&self) -> Duration {
-        EPOCH + self.ahead + self.net.now()
+        let millis = EPOCH_MILLIS.saturating_add_signed(self.millis_ahead.load(Relaxed));
+        Duration::from_millis(millis) + self.net.now()
     }
 
     fn thread_cpu_time(&self) -> Duration {

@@ -53,7 +53,7 @@ impl MemoryNode {
         let secret = HashSecret::of_seed(1);
         let script_host = ScriptHost::new(scripts.clone(), config.limits(), secret, core_count);
         let script_host = Arc::new(script_host);
-        let host = net.host_with(core_count, Duration::ZERO, Arc::default());
+        let host = net.host_with(core_count, Arc::default(), Arc::default());
         let parts = NodeParts {
             replicated_log: None,
             host,

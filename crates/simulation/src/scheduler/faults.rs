@@ -1,5 +1,6 @@
 //! Faults and changes of size. None of them blocks, so they can overlap.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -7,6 +8,7 @@ use ringlane_testing::network::ConnectionId;
 use ringlane_testing::power_cuts::Chance;
 
 use super::Simulation;
+use crate::SimNode;
 
 /// Something that happens to one node for some time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +25,10 @@ pub enum Fault {
     Cut(usize),
     /// The power fails, and the node restarts with what its disk has kept, if it has one.
     Crash,
+    /// A member gets `SIGTERM`, and starts again once it has exited.
+    Restart,
+    /// The system clock is ahead by this many seconds. A restart corrects it.
+    ClockStep(i64),
 }
 
 /// A fault that has yet to end.
@@ -30,14 +36,23 @@ pub enum Fault {
 pub(super) struct ActiveFault {
     fault: Fault,
     node: usize,
-    pub(super) until: Duration,
+    until: Duration,
+}
+
+impl ActiveFault {
+    /// When it ends, unless that depends on a node's exit.
+    pub(super) fn end(&self, nodes: &[Option<SimNode>]) -> Option<Duration> {
+        (self.fault != Fault::Restart || nodes[self.node].is_none()).then_some(self.until)
+    }
 }
 
 impl Simulation {
     /// Begins a fault, which ends by itself after `length`. Returns false, without an effect, if
-    /// the node is down, or would crash while it leaves.
+    /// the node is down, would crash while it leaves, or cannot be stopped.
     pub fn inject(&mut self, fault: Fault, at: usize, length: Duration) -> bool {
-        if self.nodes[at].as_ref().is_none_or(|node| fault == Fault::Crash && node.is_leaving()) {
+        if self.nodes[at].as_ref().is_none_or(|node| fault == Fault::Crash && node.is_leaving())
+            || fault == Fault::Restart && !self.stop(at)
+        {
             return false;
         }
         self.trace(|| format!("{fault:?} at n{at} for {length:?}"));
@@ -52,6 +67,8 @@ impl Simulation {
             Fault::Reset => self.links_of(at).into_iter().for_each(|link| self.net.reset(link)),
             Fault::Partition | Fault::Cut(_) => self.apply_cuts(),
             Fault::Crash => self.crash(at),
+            Fault::Restart => {}
+            Fault::ClockStep(seconds) => self.shift_clock(at, seconds),
         }
         true
     }
@@ -79,14 +96,21 @@ impl Simulation {
 
     pub(super) fn end_due_faults(&mut self) {
         let now = self.net.now();
-        for ended in Vec::from_iter(self.faults.extract_if(.., |it| it.until <= now)) {
+        let is_due = |it: &mut ActiveFault| it.end(&self.nodes).is_some_and(|end| end <= now);
+        for ended in Vec::from_iter(self.faults.extract_if(.., is_due)) {
             self.trace(|| format!("{:?} at n{} ends", ended.fault, ended.node));
             match ended.fault {
-                Fault::Crash => self.start(ended.node),
+                Fault::Crash | Fault::Restart => self.start(ended.node),
+                Fault::ClockStep(_) => self.shift_clock(ended.node, 0),
                 Fault::Partition | Fault::Cut(_) => self.apply_cuts(),
                 Fault::Stall | Fault::Pause | Fault::Reset => {}
             }
         }
+    }
+
+    fn shift_clock(&self, at: usize, seconds: i64) {
+        let millis = self.hosts[at].millis_ahead + 1000 * seconds;
+        self.nodes[at].iter().for_each(|node| node.millis_ahead.store(millis, Relaxed));
     }
 
     pub(super) fn reaches(&self, from: usize, to: usize) -> bool {

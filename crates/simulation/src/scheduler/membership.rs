@@ -36,6 +36,13 @@ impl Simulation {
     /// Has a member hand its items to the other nodes and stop, as on `SIGTERM`. Returns false,
     /// without an effect, if the node is not a running member.
     pub fn leave(&mut self, at: usize) -> bool {
+        let leaves = self.stop(at);
+        self.member_count -= usize::from(leaves);
+        leaves
+    }
+
+    /// Like [`Self::leave`], for a node that will return.
+    pub(super) fn stop(&mut self, at: usize) -> bool {
         let runs = |node: &SimNode| !node.is_leaving() && node.paused_until <= self.net.now();
         if self.shape.is_router(at) || !self.nodes[at].as_ref().is_some_and(runs) {
             return false;
@@ -43,7 +50,6 @@ impl Simulation {
         self.trace(|| format!("n{at} leaves"));
         let cluster = self.shape.config.cluster.as_ref().expect("only a cluster has members");
         self.node(at).control().leaves_at = Some(self.net.now() + cluster.leave_timeout);
-        self.member_count -= 1;
         self.manage(at, ManagerEvent::Leave);
         true
     }
@@ -78,6 +84,10 @@ impl Simulation {
         }
         for report in self.node(at).state.manager_reports.take() {
             self.manage(at, report.event());
+        }
+        let control = self.node(at).control.as_ref().expect("a cluster node");
+        if control.wait(now) != Some(Duration::ZERO) && control.leaves_at.is_none() {
+            return;
         }
         if self.node(at).control().manager.next_deadline().is_some_and(|due| due <= now) {
             self.manage(at, ManagerEvent::Tick);
