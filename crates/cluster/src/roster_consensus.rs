@@ -188,6 +188,11 @@ impl RosterConsensus {
         });
     }
 
+    /// Drops the join request of a node that has died. It would count against the majority.
+    pub(crate) fn withdraw_join(&mut self, node: NodeKey) {
+        self.requests.retain(|it| !matches!(&it.change, RosterChange::Add(it) if it.key == node));
+    }
+
     /// When the next [`ConsensusEvent::Tick`] is due.
     pub fn next_deadline(&self) -> Option<Instant> {
         let trying = self.proposal.as_ref().map(|proposal| proposal.until);

@@ -96,6 +96,7 @@ impl ClusterManager {
             self.remember_router(known);
         } else {
             log(effects, true, node.0, format!("node {id} is dead"));
+            self.consensus.withdraw_join(node);
             self.remember(node, known);
         }
         effects.push(ManagerEffect::Notice(ManagerNotice::Liveness { node, boot, alive: false }));
