@@ -336,7 +336,8 @@ impl Succession {
     }
 
     /// The members one step closer to those of the ring. A member that has the log goes only while all
-    /// others have it too, and one that has left the roster only for a replacement.
+    /// others have it too. One that has left the roster and exited goes even without a replacement, if
+    /// the quorums allow that, so that no later election waits for it.
     fn next_members(&self, term: &Term, replica: &Replica) -> Option<Members> {
         let (wanted, mut nodes) = (self.wanted_members(), term.members.nodes().to_vec());
         let is_reachable = |node: &NodeId| self.reachable_boot(*node).is_some();
@@ -350,6 +351,15 @@ impl Succession {
                 nodes.push(*node)
             }
             (Some(node), Some(place)) => nodes[place] = *node,
+            (None, _) if term.former.is_none() && replica.is_established() => {
+                let roster = self.roster()?;
+                let stays = |it: &NodeId| is_reachable(it) || roster.member((*it).into()).is_some();
+                let rest = Vec::from_iter(nodes.iter().copied().filter(stays));
+                let are_current = rest.iter().all(|node| self.is_current(*node, replica));
+                if let Some(members) = self.members_of(rest).filter(|_| are_current) {
+                    return Some(members);
+                }
+            }
             _ => {}
         }
         self.members_of(nodes)

@@ -17,6 +17,8 @@ pub(crate) struct Election {
     requests: BTreeMap<NodeId, u64>,
     reports: BTreeMap<NodeId, Progress>,
     has_given_up: bool,
+    /// Every other leader has been fenced under the former members already.
+    has_no_rival: bool,
 }
 
 /// The log with which a term can begin.
@@ -31,9 +33,15 @@ pub(crate) struct Choice {
 }
 
 impl Election {
-    pub(crate) fn new(term: Term) -> Self {
+    pub(crate) fn new(term: Term, has_no_rival: bool) -> Self {
         assert!(term.members.nodes().contains(&term.leader), "a leader is a member");
-        Self { term, requests: BTreeMap::new(), reports: BTreeMap::new(), has_given_up: false }
+        Self {
+            term,
+            requests: BTreeMap::new(),
+            reports: BTreeMap::new(),
+            has_given_up: false,
+            has_no_rival,
+        }
     }
 
     pub(crate) fn term(&self) -> &Term {
@@ -50,6 +58,12 @@ impl Election {
         let fenced = self.fenced().nodes();
         let new = self.term.members.nodes().iter().filter(|node| !fenced.contains(node));
         fenced.iter().chain(new).copied().filter(|node| *node != self.term.leader)
+    }
+
+    /// Those that have neither reported nor been forgotten.
+    pub(crate) fn silent_voters(&self) -> impl Iterator<Item = NodeId> {
+        self.voters()
+            .filter(|it| !self.reports.contains_key(it) && !self.term.forgotten.contains(it))
     }
 
     /// Drops the report of a voter, whose log may be out of reach, and numbers the next request to it.
@@ -81,7 +95,9 @@ impl Election {
         };
         let promises = Vec::from_iter(fenced.nodes().iter().filter_map(report_of));
         // The new members' quorums need not meet those of a former leader's reads.
-        if self.term.former.is_some() && promises.len() < fenced.intersecting(fenced.read_quorum())
+        if self.term.former.is_some()
+            && !self.has_no_rival
+            && promises.len() < fenced.intersecting(fenced.read_quorum())
         {
             return None;
         }
@@ -98,7 +114,7 @@ impl Election {
         let fallback = fallbacks.filter(|it| is_better(it.0)).max_by_key(|it| it.0);
         let (source, is_fallback) = (fallback.or(best).map(|it| it.1), fallback.is_some());
         // A new member may have the log too.
-        (!is_lossy || self.voters().all(|node| report_of(&node).is_some())).then_some(Choice {
+        (!is_lossy || self.silent_voters().next().is_none()).then_some(Choice {
             source,
             is_lossy,
             is_fallback,
@@ -124,7 +140,7 @@ mod tests {
         let members = Members::new((0..3).map(NodeId).collect(), 2, 2).unwrap();
         let forgotten = forgotten.iter().copied().map(NodeId).collect();
         let term = Term { number: 2, leader: NodeId(0), members, former: None, forgotten };
-        let mut election = Election::new(term);
+        let mut election = Election::new(term, false);
         for (node, report) in (1..).map(NodeId).zip(others) {
             let request = election.next_request(node).unwrap();
             assert!(election.on_promise(node, request, *report));
@@ -161,8 +177,10 @@ mod tests {
     fn a_loss_is_not_declared_before_a_new_member_has_reported() {
         let members = |last| Members::new([0, 1, last].map(NodeId).into(), 2, 2);
         let (leader, former, members) = (NodeId(0), members(2), members(3).unwrap());
-        let mut election =
-            Election::new(Term { number: 2, leader, members, former, forgotten: Vec::new() });
+        let mut election = Election::new(
+            Term { number: 2, leader, members, former, forgotten: Vec::new() },
+            false,
+        );
         let reports = [(None, Some(5)), (Some(2), Some(2)), (Some(5), Some(5))];
         for (node, (data, bound)) in (1..).map(NodeId).zip(reports) {
             assert_eq!(election.choose(Progress::LOST), None);

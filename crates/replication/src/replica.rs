@@ -94,6 +94,9 @@ pub struct Replica {
     reign: u64,
     /// This process leads the term, or led those before it without a gap and is being elected again.
     is_author: bool,
+    /// It has committed an entry in one of those terms, which was settled. So no other node can
+    /// confirm a read.
+    has_no_rival: bool,
     /// The last round of reads.
     round: u64,
 }
@@ -112,6 +115,7 @@ impl Replica {
             next_session: start.first_session,
             reign: 0,
             is_author: false,
+            has_no_rival: false,
             round: 0,
         }
     }
@@ -146,6 +150,17 @@ impl Replica {
         let Role::Leading(leader) = &self.role else { return false };
         leader.has_entered(node)
             && (node == self.node || self.source.has_sent(node, leader.committed()))
+    }
+
+    /// If this node is to lead, the nodes that have yet to report their logs, or to store its own.
+    pub fn awaited(&self) -> Vec<NodeId> {
+        match &self.role {
+            Role::Electing(election) => election.silent_voters().collect(),
+            Role::Leading(leader) => {
+                leader.followers().filter(|it| !leader.has_entered(*it)).collect()
+            }
+            Role::Idle | Role::Fenced { .. } | Role::Following(_) => Vec::new(),
+        }
     }
 
     /// Whether this node leads, and `node` could not store its log.
@@ -227,8 +242,10 @@ impl Replica {
     /// Handles a decision of the roster. Decisions may be late, repeated or left out.
     pub fn on_term(&mut self, term: &Term, effects: &mut impl Effects) {
         self.is_author &= !self.is_deposed_by(term);
+        self.has_no_rival |= self.is_established() && self.serving().is_some();
+        self.has_no_rival &= self.is_author;
         if term.number > self.promised && term.leader == self.node {
-            let election = Election::new(term.clone());
+            let election = Election::new(term.clone(), self.has_no_rival);
             self.enter(term.number, Role::Electing(election));
             self.greet_all(effects);
             self.elect(effects);

@@ -137,6 +137,11 @@ impl ClusterManager {
     pub fn forgettable(&self, id: &str, is_forced: bool) -> Result<NodeKey, SteeringRefusal> {
         let key = NodeKey::of(id);
         let Some(roster) = self.roster() else { return self.abandonable(key, is_forced) };
+        // After a full restart, the log knows such a node only by its key.
+        let keys = [Some(key), u64::from_str_radix(id, 16).ok().map(NodeKey)];
+        if let Some(key) = keys.into_iter().flatten().find(|it| self.is_departed_holder(*it)) {
+            return is_forced.then_some(key).ok_or(SteeringRefusal::MayHoldOnlyCopies);
+        }
         let member = roster.member(key).ok_or(match self.routers.contains_key(&key) {
             true => SteeringRefusal::IsRouter,
             false => SteeringRefusal::NotAMember,
@@ -280,7 +285,9 @@ impl ClusterManager {
 
     /// Treats a dead member as if `--forget-after` had elapsed.
     pub(super) fn forget(&mut self, node: NodeKey, now: Instant, effects: &mut Vec<ManagerEffect>) {
-        if self.roster().is_none() && self.abandonable(node, true).is_ok() {
+        if self.roster().is_none() && self.abandonable(node, true).is_ok()
+            || self.is_departed_holder(node)
+        {
             self.majority.abandoned.insert(node);
             return self.round(now, effects);
         }
@@ -294,6 +301,14 @@ impl ClusterManager {
         self.departures.forgetting.insert(node, identity.boot);
         self.remember(node, Known { identity, alive: false, since: Instant::default() });
         self.round(now, effects);
+    }
+
+    /// Whether `node` is dead and off the roster, but the replicated log still counts on it.
+    pub(super) fn is_departed_holder(&self, node: NodeKey) -> bool {
+        let roster = self.roster().filter(|roster| roster.member(node).is_none());
+        roster.and_then(|it| it.term()).is_some_and(|it| it.term.nodes().contains(&node.into()))
+            && node != self.identity().key
+            && self.known.get(&node).is_none_or(|known| !known.alive)
     }
 
     pub(super) fn is_alive(&self, member: &RosterMember) -> bool {

@@ -126,6 +126,11 @@ impl ClusterManager {
                 self.departures.forgetting.insert(node, boot);
             }
         }
+        let holders = self.majority.abandoned.iter().filter(|it| self.is_departed_holder(**it));
+        for node in Vec::from_iter(holders.copied()) {
+            let boot = self.known.get(&node).map_or(Boot(0), |known| known.identity.boot);
+            self.record_forgotten(ForgottenNode { node, boot, epoch: roster.epoch }, effects);
+        }
         if self.is_rebalanced() && self.is_handed_over() {
             self.departures.forgotten.clear();
         }

@@ -206,6 +206,15 @@ fn new_members_do_not_serve_while_a_former_leader_could_confirm_its_own_reads() 
 }
 
 #[test]
+fn a_leader_that_stays_replaces_a_dead_follower_with_a_read_quorum_of_one() {
+    let mut world = group(3, 1, AMPLE);
+    world.isolate(2);
+    world.decide(0, members([0, 1, 3], 3, 1));
+    world.run();
+    assert!(world.request(0, &[]));
+}
+
+#[test]
 fn after_two_losses_the_group_waits_for_the_dead_member_until_it_is_forgotten() {
     let mut world = group(2, 2, AMPLE);
     world.wipe(0);
