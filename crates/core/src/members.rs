@@ -27,9 +27,50 @@ pub fn publish(
     handshake_facts: &mut HashMap<NodeKey, (PeerFacts, ClientEndpoint)>,
     gossip: GossipBytes,
 ) {
-    let view = view(manager, me, handshake_facts);
+    let mut view = view(manager, me, handshake_facts);
+    if let Some((log, roster)) = node.replication.as_ref().zip(manager.roster()) {
+        let leader = roster.term().map(|it| NodeKey::from(it.term.leader));
+        rank_first(leader, &mut view.ring_nodes);
+        let awaited = log.status().outage.clone();
+        view.awaits = awaited.map(|awaited| describe_outage(leader, &awaited, &view.members));
+        if let Some(why) = &view.awaits
+            && node.members().is_some_and(|it| it.epoch > 0 && it.awaits != view.awaits)
+        {
+            log::warn!(kind = "members"; "the cluster is unavailable: {why}");
+        }
+    }
     let slot_map = slot_map(node, manager, me, &view);
     node.set_members(ClusterView { gossip, ..view }, slot_map);
+}
+
+/// Gives only the leader of the replicated log a rank, so that clients that route by the ring use it.
+fn rank_first(leader: Option<NodeKey>, nodes: &mut [RingNodeView]) {
+    nodes.iter_mut().for_each(|node| node.rank = (leader == Some(NodeKey::of(&node.id))).into());
+}
+
+/// Says why the replicated log serves no request.
+fn describe_outage(
+    leader: Option<NodeKey>,
+    awaited: &[NodeKey],
+    members: &[MemberStatus],
+) -> String {
+    let member = |key: NodeKey| members.iter().find(|it| it.key == key);
+    let name = |key: NodeKey| member(key).map_or(format!("{:016x}", key.0), |it| it.id.to_string());
+    let names = |keys: &[NodeKey]| Vec::from_iter(keys.iter().copied().map(name)).join(", ");
+    let is_dead = |key: &NodeKey| member(*key).is_none_or(|it| it.health == Health::Dead);
+    let dead = Vec::from_iter(awaited.iter().copied().filter(is_dead));
+    match leader.filter(|it| !is_dead(it)).map(name) {
+        None => "too few members are alive to elect a leader".into(),
+        Some(leader) if !dead.is_empty() => format!(
+            "the leader {leader} waits for {}: start each, or run `ringlane cluster forget --force` \
+             for one that is lost for good",
+            names(&dead)
+        ),
+        Some(leader) if !awaited.is_empty() => {
+            format!("the leader {leader} waits for {} to catch up", names(awaited))
+        }
+        Some(leader) => format!("the leader {leader} has no quorum"),
+    }
 }
 
 /// Returns the members as seen by the cluster manager of node `me`. A node may complete a handshake

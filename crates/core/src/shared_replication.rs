@@ -62,6 +62,9 @@ pub struct LogStatus {
     pub leader: Option<NodeKey>,
     /// Whether this node executes requests.
     pub is_serving: bool,
+    /// Set if no leader has served for longer than a failover takes. On the node that is to lead, it
+    /// lists the nodes that it waits for.
+    pub outage: Option<Vec<NodeKey>>,
     /// The position of its data, as of the last heartbeat; `None` during a copy.
     pub position: Option<Position>,
     /// Whether its keys are incomplete, because a copy is running or due.
@@ -76,6 +79,8 @@ pub struct LogStatus {
     pub copied_bytes: u64,
     /// How often its data could not follow the log.
     pub store_failures: u64,
+    /// How often its keys have left the log's order. No snapshot may span such a moment.
+    pub discontinuities: u64,
 }
 
 /// What a node has loaded besides its keys.

@@ -180,7 +180,7 @@ impl<'n> ReplicaSnapshot<'n> {
     /// Waits until the shards hold whole transactions. `None` unless the node runs the replicated log.
     pub(super) fn begin(node: &'n Node, is_final: bool) -> Result<Option<Self>, Unsaved> {
         let Some(shared) = node.replication.as_deref() else { return Ok(None) };
-        let discontinuities = discontinuities(shared);
+        let discontinuities = shared.status().discontinuities;
         let pause = (!is_final).then(|| shared.pause(&node.host));
         let checkpoint = match &pause {
             Some(pause) => receive(&pause.checkpoint, node)?.ok_or(Unsaved::Overtaken)?,
@@ -204,18 +204,14 @@ impl<'n> ReplicaSnapshot<'n> {
                 receive(&shared.request_checkpoint(&node.host), node)?;
             }
         }
-        if discontinuities(shared) != self.discontinuities {
-            return Err(Unsaved::Failed("the replica has begun to copy its keys meanwhile".into()));
+        if shared.status().discontinuities != self.discontinuities {
+            return Err(Unsaved::Failed(
+                "the replica has begun to copy or drop its keys meanwhile".into(),
+            ));
         }
         summary.recovery_metadata = checkpoint.encode();
         Ok(())
     }
-}
-
-/// How often the node's data has left the log's order. No snapshot may span such a moment.
-fn discontinuities(shared: &SharedReplication) -> u64 {
-    let status = shared.status();
-    status.full_copies + status.partial_copies + status.store_failures
 }
 
 /// Waits for the replicator's message, or until it closes the channel.

@@ -43,6 +43,8 @@ const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(16);
 /// The heartbeats for which a leader that reaches too few members only pauses its clients.
 const CUT_OFF_HEARTBEATS_MAX: u32 = 2;
+/// The heartbeats that a failover may take, beyond its detection, before it is reported as an outage.
+const FAILOVER_HEARTBEATS: u32 = 6;
 /// Sessions are numbered from the time of the start, so that they follow those of earlier processes.
 const SESSIONS_PER_MILLISECOND: u64 = 1 << 16;
 
@@ -66,6 +68,8 @@ pub(crate) struct Replicator {
     quorums: Option<Quorums>,
     /// The heartbeats since fewer members than a read quorum have been reachable.
     cut_off_for: Option<u32>,
+    /// The heartbeats since any leader was known to serve.
+    unserved_for: u32,
     reads: ReplicaReads,
     lag: Lag,
     full_members: FullMembers,
@@ -110,6 +114,7 @@ impl Replicator {
             leader: None,
             quorums: None,
             cut_off_for: None,
+            unserved_for: 0,
             reads: ReplicaReads::default(),
             lag: Lag::default(),
             full_members: FullMembers::default(),
@@ -160,9 +165,16 @@ impl Replicator {
             if let PeerBuffer::Open(out) =
                 links.request_buffer(replicator_of(*node), Class::Request, 0)
             {
-                put_keep_alive(out);
+                put_keep_alive(self.service.is_open(), out);
             }
         }
+        let served = self.inboxes.values_mut().map(|inbox| std::mem::take(&mut inbox.has_served));
+        let is_served = served.fold(self.service.is_open(), |any, one| any | one);
+        self.unserved_for = if is_served { 0 } else { self.unserved_for.saturating_add(1) };
+        let awaited =
+            || self.replica.iter().flat_map(Replica::awaited).map(NodeKey::from).collect();
+        shared.status().outage =
+            (self.unserved_for > silent_max + FAILOVER_HEARTBEATS).then(awaited);
     }
 
     pub(crate) fn on_notice(&mut self, notice: &ManagerNotice, node: &SharedNode) {

@@ -73,6 +73,8 @@ struct Round {
     is_copying: bool,
     /// It removes some or all keys, to copy them.
     begins_copy: bool,
+    /// It removes keys that no entry has deleted.
+    drops_keys: bool,
     bytes: usize,
     /// For the write-ahead log, if there is one.
     records: Vec<u8>,
@@ -223,6 +225,7 @@ impl Store {
         round.time = round.time.min(self.state.time);
         round.is_copying |= self.is_copying;
         round.begins_copy |= matches!(change, Change::Clear | Change::Remove(_));
+        round.drops_keys |= round.begins_copy || change == Change::Discard;
         if !matches!(change, Change::Executed(_)) {
             round.has_layout |= self.state.layout.shown != layout;
             round.has_libraries |= has_libraries;
@@ -301,8 +304,10 @@ impl Store {
             };
             shared.set_log_time(round.time);
             (self.definitions, self.revision) = (self.state.definitions(), self.revision + 1);
-            if round.begins_copy {
-                shared.status().is_copying = true;
+            if round.drops_keys {
+                let mut status = shared.status();
+                status.discontinuities += 1;
+                status.is_copying |= round.begins_copy;
             }
             if round.has_layout {
                 self.rearrange();
@@ -334,6 +339,7 @@ impl Store {
     /// Drops the changes that wait, because the shards hold no position of the log.
     pub(super) fn give_up(&mut self, shared: &SharedReplication) {
         shared.status().store_failures += 1;
+        shared.status().discontinuities += 1;
         shared.status().is_copying = true;
         self.next = None;
         self.slices.iter_mut().for_each(Vec::clear);
@@ -374,6 +380,7 @@ impl Round {
             time,
             is_copying: false,
             begins_copy: false,
+            drops_keys: false,
             bytes: 0,
             records: Vec::new(),
             has_layout: false,

@@ -7,6 +7,7 @@
 //! stream   length u32 | message | length u32 | message | ...
 //! piece    PIECE u8 | bytes of the stream
 //! credit   CREDIT u8 | bytes handled since the last credit u32
+//! alive    KEEP_ALIVE u8 | whether the leader serves u8
 //! ```
 
 use std::collections::VecDeque;
@@ -19,6 +20,7 @@ use ringlane_types::wire::{Reader, Writer};
 
 const PIECE: u8 = 40;
 const CREDIT: u8 = 41;
+const KEEP_ALIVE: u8 = 43;
 const PIECE_BYTES: usize = LONG_BYTES - 8;
 /// Bytes that may be in flight, and as many again may wait at the sender.
 const WINDOW_BYTES: usize = 1 << 20;
@@ -48,11 +50,13 @@ pub(super) struct Inbox {
     uncredited: usize,
     /// A tunnel's message has arrived since this was last cleared.
     pub(super) has_forwarded: bool,
+    /// So has the keep-alive of a leader that serves.
+    pub(super) has_served: bool,
 }
 
-/// Appends an empty piece to a link's buffer. It needs no credit.
-pub(super) fn put_keep_alive(out: &mut Vec<u8>) {
-    behind_length(out, |out| out.put_u8(PIECE));
+/// Appends a leader's keep-alive to a link's buffer. It needs no credit.
+pub(super) fn put_keep_alive(is_serving: bool, out: &mut Vec<u8>) {
+    behind_length(out, |out| out.put(&[KEEP_ALIVE, is_serving.into()]));
 }
 
 impl Outbox {
@@ -118,6 +122,7 @@ impl Inbox {
                     let handled = u32::from_le_bytes([a, b, c, d]) as usize;
                     outbox.in_flight = outbox.in_flight.checked_sub(handled).ok_or(BrokenStream)?;
                 }
+                Ok(&[KEEP_ALIVE, is_serving]) => self.has_served |= is_serving != 0,
                 Ok([TUNNEL, ..]) => self.has_forwarded = true,
                 _ => return Err(BrokenStream),
             }

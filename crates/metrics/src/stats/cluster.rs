@@ -29,7 +29,7 @@ pub struct RingNodeView {
     pub weight: u32,
     /// The node's zone; empty for none.
     pub zone: Box<str>,
-    /// Above 0 if the node was promoted.
+    /// Above 0 if the node was promoted or, in a cluster with a leader, if it leads.
     pub rank: u64,
     /// That incarnation's health as seen from here; dead once another has replaced it.
     pub health: Health,
@@ -65,7 +65,7 @@ pub struct ClusterView {
     pub hot_keys: KeyRates,
     /// The usage of each live node, a few seconds old.
     pub usage: BTreeMap<NodeKey, NodeUsage>,
-    /// Why there is no cluster yet.
+    /// Why there is no cluster yet. With an epoch above 0, why a cluster with a leader is unavailable.
     pub awaits: Option<String>,
     /// Whether this node is a member, and the rebalancing that its join caused has finished.
     pub is_filled: bool,
@@ -82,6 +82,9 @@ impl ClusterView {
         let members = std::num::NonZero::new(self.ring_nodes.len())?.get();
         let dead = || self.ring_nodes.iter().filter(|node| node.health == Health::Dead);
         let (alive, replicas) = (members - dead().count(), usize::from(replication.replicas()));
+        if let Some(why) = &self.awaits {
+            return Some(format!("unavailable: {alive} of {members} alive; {}", printable(why)));
+        }
         let state = if alive == members && members >= replicas { "healthy" } else { "degraded" };
         let mut text = format!("{state}: {alive} of {members} alive");
         if state == "degraded" && replication.is_strict() {
@@ -123,7 +126,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     emit(format_args!("cluster_name"), format_args!("{}", printable(&config.name)));
     emit(format_args!("node_id"), format_args!("{}", config.node_id));
     emit(format_args!("epoch"), format_args!("{}", view.epoch));
-    if let Some(awaits) = &view.awaits {
+    if let Some(awaits) = view.awaits.as_ref().filter(|_| view.epoch == 0) {
         emit(format_args!("awaits"), format_args!("{}", printable(awaits)));
     }
     if let Some(summary) = view.summary(replication) {

@@ -24,7 +24,7 @@ pub enum NodeStatus {
     Loading,
     /// The node belongs to no cluster yet.
     Forming,
-    /// Fewer members are alive than requests need.
+    /// Fewer members are alive than requests need, or the leader cannot serve.
     NoQuorum,
     /// The node is stopping, or handing over its keys first.
     Draining,
@@ -101,7 +101,10 @@ fn judge(
         let reason = format!("{alive} members are alive, requests need {needed}");
         return (NodeStatus::NoQuorum, Some(reason));
     }
-    (NodeStatus::Ok, None)
+    match &view.awaits {
+        Some(outage) => (NodeStatus::NoQuorum, Some(outage.clone())),
+        None => (NodeStatus::Ok, None),
+    }
 }
 
 /// Why no node of a serving cluster should be stopped now: a status, and a reason.
