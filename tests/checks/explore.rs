@@ -130,6 +130,9 @@ pub fn explore(check: &impl Check) -> Report {
         total.count("case");
         counts.into_iter().for_each(|(what, n)| *total.counts.entry(what).or_default() += n);
         for failure in failures {
+            if time.is_some() && !known.contains(&failure) {
+                println!("case {number}: {}", failure.kind);
+            }
             let key = (failure.kind.clone(), failure.subject.clone());
             findings.entry(key).or_insert(Finding { failure, case: number, count: 0 }).count += 1;
         }

@@ -17,6 +17,7 @@ use crate::explore::{Case, Check, Random, Report, explore};
 use group::Group;
 
 mod cases;
+mod departures;
 pub mod group;
 
 const CLIENTS: usize = 4;

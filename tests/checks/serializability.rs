@@ -33,6 +33,7 @@ const EXERCISED: &str = "GET SET SETNX GETDEL DEL INCR APPEND MGET MSET EXISTS R
 fn run<'e>(check: &impl Check, expected: impl IntoIterator<Item = &'e str>) {
     let report = explore(check);
     report.assert_covers(expected);
+    println!("{:?}", report.counts);
     let undecided = report.counts.get("undecided history").copied().unwrap_or(0);
     println!("{undecided} of {} histories are undecided", report.counts["history"]);
     assert!(20 * undecided <= report.counts["history"]);
@@ -56,7 +57,14 @@ fn strict_cluster() {
 fn replicated_log() {
     cpu::take_slot();
     let faults = "Stall Pause Reset Partition Cut Crash Disconnect Join Leave".split(' ');
-    run(&Simulated::Log, EXERCISED.split(' ').chain(faults).chain(["full copy", "partial copy"]));
+    let more = ["Restart", "ClockStep", "Promote", "full copy", "partial copy"];
+    run(&Simulated::Log, EXERCISED.split(' ').chain(faults).chain(more));
+}
+
+#[test]
+fn faults_of_the_replicated_log() {
+    cpu::take_slot();
+    run(&Simulated::LogFaults, ["SET", "EXEC", "Crash", "Restart", "Partition"]);
 }
 
 #[cfg(feature = "server")]
@@ -74,5 +82,5 @@ fn real_cluster() {
 #[cfg(feature = "server")]
 #[test]
 fn real_replicated_log() {
-    run(&processes::Real::Log, ["SET", "EXEC", "Crash"]);
+    processes::Hosts::with(|hosts| run(&processes::Real::Log(hosts), ["SET", "EXEC", "Crash"]));
 }

@@ -111,8 +111,18 @@ impl Network {
 
     /// From now on nothing that `from` sends arrives at `to`.
     pub fn drop_packets(&self, from: usize, to: usize) {
-        let rule = format!("add rule ip faults arriving ip saddr {} drop", Self::address(from));
-        self.rules(to, &rule).expect("the table is there");
+        self.rules(to, &drop_rule(from)).expect("the table is there");
+    }
+
+    /// From now on nothing travels between the two hosts of each pair, and all else arrives.
+    pub fn set_cuts(&self, pairs: &[[usize; 2]]) {
+        for host in 0..self.hosts {
+            let others = pairs.iter().filter(|it| it.contains(&host)).flatten();
+            let rules =
+                String::from_iter(others.filter(|it| **it != host).map(|it| drop_rule(*it)));
+            let rules = format!("flush chain ip faults arriving\n{rules}");
+            self.rules(host, &rules).expect("the table is there");
+        }
     }
 
     /// From now on this many of a hundred packets between hosts are lost at random.
@@ -126,10 +136,12 @@ impl Network {
 
     /// Everything arrives again.
     pub fn heal(&self) {
-        for host in 0..self.hosts {
-            self.rules(host, "flush chain ip faults arriving").expect("the table is there");
-        }
+        self.set_cuts(&[]);
     }
+}
+
+fn drop_rule(from: usize) -> String {
+    format!("add rule ip faults arriving ip saddr {} drop\n", Network::address(from))
 }
 
 impl Drop for Network {

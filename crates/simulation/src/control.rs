@@ -37,7 +37,14 @@ impl Control {
         let dialler = Dialler::new(NodeKey::of(&party.id), party.core_count, node.host.random());
         let mut manager = setup::manager(node, address);
         recovered.into_iter().for_each(|metadata| manager.restore(metadata));
-        Self { manager, dialler, party, facts: HashMap::new(), leaves_at: None, deadline: OnceCell::new() }
+        Self {
+            manager,
+            dialler,
+            party,
+            facts: HashMap::new(),
+            leaves_at: None,
+            deadline: OnceCell::new(),
+        }
     }
 
     /// The time until the manager or the dialler has work.

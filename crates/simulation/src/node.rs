@@ -28,6 +28,8 @@ pub(crate) struct Host {
     /// The error of its system clock when the node starts.
     pub(crate) millis_ahead: i64,
     pub(crate) disk: FaultyDisk,
+    /// Its last process has left the roster, and has handed its keys over.
+    pub(crate) is_drained: bool,
 }
 
 struct SimThread {
@@ -120,6 +122,11 @@ impl SimNode {
     /// Its cores, in no particular order.
     pub fn cores(&self) -> impl Iterator<Item = &Core> {
         self.threads.iter().flat_map(|it| it.group.cores().filter_map(|core| it.group.core(core)))
+    }
+
+    /// The first line of `ringlane cluster status`; `None` until it has a cluster.
+    pub fn summary(&self) -> Option<String> {
+        self.state.members()?.summary(self.state.config.cluster.as_ref()?.replication)
     }
 
     /// Its part in the replicated log, if it runs that.

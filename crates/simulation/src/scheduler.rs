@@ -106,7 +106,7 @@ impl Simulation {
     fn add_host(&mut self) -> usize {
         let at = self.hosts.len();
         let millis_ahead = self.random.random_range(0..50_u64).cast_signed();
-        self.hosts.push(Host { millis_ahead, disk: Default::default() });
+        self.hosts.push(Host { millis_ahead, disk: Default::default(), is_drained: false });
         self.nodes.push(None);
         self.member_count += usize::from(!self.shape.is_router(at));
         at
@@ -117,6 +117,7 @@ impl Simulation {
         assert!(self.nodes[at].is_none(), "n{at} runs already");
         // A boot is named by its start time in milliseconds.
         self.hosts[at].millis_ahead += 1;
+        self.hosts[at].is_drained = false;
         self.nodes[at] = Some(SimNode::start(at, &self.shape, &self.hosts[at], &self.net));
         if self.shape.is_cluster() {
             self.manage(at, ManagerEvent::Start);

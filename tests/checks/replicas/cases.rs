@@ -9,10 +9,10 @@ use ringlane_simulation::{Connection, Fault, Shape, Simulation};
 use super::group::Group;
 use crate::commands::{error_of, words};
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 /// A cluster that node 0 leads.
-fn form(shape: Shape) -> Group {
+pub(super) fn form(shape: Shape) -> Group {
     let mut group = Group::form(1, shape);
     group.promote(0);
     group

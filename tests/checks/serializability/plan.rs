@@ -78,9 +78,20 @@ pub struct ClientId {
 
 #[derive(Clone, Debug)]
 pub enum Disturbance {
-    Fault { fault: Fault, node: usize, length: Duration },
+    Fault {
+        fault: Fault,
+        node: usize,
+        length: Duration,
+    },
     Join,
-    Leave { node: usize },
+    Leave {
+        node: usize,
+    },
+    Promote {
+        node: usize,
+    },
+    /// Another client fills the memory, or frees it if it has filled it.
+    FillMemory,
 }
 
 #[derive(Clone, Debug)]
@@ -111,6 +122,8 @@ pub struct Planner {
     /// Without any, clients are not disconnected either.
     pub faults: Vec<Fault>,
     pub changes_size: bool,
+    /// Whether the leader is moved, and the memory filled.
+    pub has_log: bool,
 }
 
 impl Planner {
@@ -144,11 +157,21 @@ impl Planner {
         let node = random.random_range(0..self.nodes);
         let fault = match pick(&self.faults, random) {
             Fault::Cut(_) => Fault::Cut((node + 1) % self.nodes),
+            Fault::ClockStep(_) => Fault::ClockStep(pick(&[-3600, -20, -2, 2, 20, 3600], random)),
             fault => fault,
         };
-        match random.random_range(0..if self.changes_size { 8 } else { 1 }) {
+        let choices = if self.has_log {
+            14
+        } else if self.changes_size {
+            8
+        } else {
+            1
+        };
+        match random.random_range(0..choices) {
             6 => Disturbance::Join,
             7 => Disturbance::Leave { node },
+            8 => Disturbance::Promote { node },
+            9 => Disturbance::FillMemory,
             _ => Disturbance::Fault { fault, node, length: up_to(2 * self.wave_time, random) },
         }
     }

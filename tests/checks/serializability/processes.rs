@@ -1,35 +1,52 @@
-//! Plays plans on real processes with a write-ahead log, which are paused, killed and added.
+//! Plays plans on real processes with a write-ahead log, which are paused, killed and added. Those of
+//! the replicated log are also stopped, cut off, filled, and given wrong clocks.
+
+mod hosts;
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use ringlane_harness::cluster::{Cluster, Node, REPLICATED_LOG};
-use ringlane_harness::{Server, loopback, scratch_dir};
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::{Server, scratch_dir, wait_for};
 use ringlane_simulation::Fault;
 
 use super::plan::{Disturbance, Planner, Step};
 use super::player::{Player, Target};
 use crate::explore::{Case, Check, Random, Report};
+pub use hosts::Hosts;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Real {
+/// The nodes of a cluster after a join.
+const NODES_MAX: usize = 4;
+
+#[derive(Clone, Copy)]
+pub enum Real<'h> {
     Node,
     Cluster,
-    Log,
+    Log(&'h Hosts),
 }
 
-impl Check for Real {
+impl Real<'_> {
+    fn label(self) -> &'static str {
+        match self {
+            Self::Node => "Node",
+            Self::Cluster => "Cluster",
+            Self::Log(_) => "Log",
+        }
+    }
+}
+
+impl Check for Real<'_> {
     type Setup = ();
     type Step = Step;
 
     /// Real processes may fail in the ways that their simulation does.
     fn name(&self) -> String {
-        format!("serializability: {self:?}")
+        format!("serializability: {}", self.label())
     }
 
     fn case_count(&self) -> u64 {
-        if *self == Self::Node { 2 } else { 1 }
+        if matches!(self, Self::Node) { 2 } else { 1 }
     }
 
     fn is_repeatable(&self) -> bool {
@@ -37,8 +54,8 @@ impl Check for Real {
     }
 
     fn generate(&self, _: u64, random: &mut Random) -> Case<(), Step> {
-        let is_cluster = *self != Self::Node;
-        let planner = Planner {
+        let is_cluster = !matches!(self, Self::Node);
+        let mut planner = Planner {
             nodes: if is_cluster { 3 } else { 1 },
             waves: 12,
             wave_time: Duration::from_millis(if is_cluster { 500 } else { 100 }),
@@ -46,7 +63,17 @@ impl Check for Real {
             has_long_values: !is_cluster,
             faults: vec![Fault::Pause, Fault::Crash],
             changes_size: is_cluster,
+            has_log: matches!(self, Self::Log(_)),
         };
+        if planner.has_log {
+            planner.faults.extend([
+                Fault::Partition,
+                Fault::Cut(0),
+                Fault::Restart,
+                Fault::ClockStep(0),
+            ]);
+            (planner.waves, planner.wave_time) = (24, Duration::from_millis(1500));
+        }
         Case { setup: (), steps: planner.plan(random) }
     }
 
@@ -61,22 +88,30 @@ enum Servers {
     Many(Cluster),
 }
 
-struct Processes {
-    kind: Real,
+struct Processes<'h> {
+    kind: Real<'h>,
     servers: Servers,
     directory: String,
     begun: Instant,
     /// The faulty nodes, each with its fault and the end of that.
     faults: Vec<(usize, Fault, Duration)>,
+    is_full: bool,
 }
 
-impl Processes {
-    fn start(kind: Real) -> Self {
-        let directory = scratch_dir(&format!("serializability-{kind:?}")).display().to_string();
+impl<'h> Processes<'h> {
+    fn start(kind: Real<'h>) -> Self {
+        let directory =
+            scratch_dir(&format!("serializability-{}", kind.label())).display().to_string();
         let servers = Servers::One(None);
-        let mut processes =
-            Self { kind, servers, directory, begun: Instant::now(), faults: Vec::new() };
-        if kind == Real::Node {
+        let mut processes = Self {
+            kind,
+            servers,
+            directory,
+            begun: Instant::now(),
+            faults: Vec::new(),
+            is_full: false,
+        };
+        if matches!(kind, Real::Node) {
             processes.restart(0);
         } else {
             let mut nodes = Vec::new();
@@ -89,12 +124,18 @@ impl Processes {
     fn next_node(&self, nodes: &[Node]) -> Node {
         let (id, mut flags) = (format!("n{}", nodes.len()), self.flags(nodes.len()));
         flags += " --replicas 3 --write-quorum 2 --read-quorum 2 --cpus {cpu},{cpu}";
-        let prefix = if self.kind == Real::Log { &REPLICATED_LOG[..] } else { &[] };
-        Node::new_at(loopback(), prefix, &id, nodes.first(), &Vec::from_iter(flags.split(' ')))
+        match self.kind {
+            Real::Log(hosts) => hosts.node(nodes.len(), &id, &flags),
+            _ => Node::new(&id, nodes.first(), &Vec::from_iter(flags.split(' '))),
+        }
     }
 
     fn flags(&self, node: usize) -> String {
-        format!("-t 2 -m 64 --consolidate off --fsync always --log-dir {}/{node}", self.directory)
+        let memory = if matches!(self.kind, Real::Log(_)) { hosts::MEBIBYTES } else { 64 };
+        format!(
+            "-t 2 -m {memory} --consolidate off --fsync always --log-dir {}/{node}",
+            self.directory
+        )
     }
 
     fn restart(&mut self, node: usize) {
@@ -107,18 +148,63 @@ impl Processes {
         }
     }
 
+    fn begin_fault(&mut self, fault: Fault, node: usize, length: Duration) -> bool {
+        if self.faults.iter().any(|it| it.0 == node) {
+            return false;
+        }
+        self.faults.push((node, fault, self.now() + length));
+        match (fault, &mut self.servers) {
+            (Fault::Crash, Servers::One(server)) => *server = None,
+            (_, Servers::One(server)) => server.iter().for_each(|it| it.signal("STOP")),
+            (Fault::Crash, Servers::Many(cluster)) => cluster.nodes[node].kill(),
+            (Fault::Pause, Servers::Many(cluster)) => cluster.nodes[node].freeze(),
+            (Fault::Restart, Servers::Many(cluster)) => {
+                cluster.nodes[node].process().signal("TERM")
+            }
+            _ => self.apply_to_hosts(),
+        }
+        true
+    }
+
     fn end_faults(&mut self, now: Duration) {
-        for (node, fault, _) in Vec::from_iter(self.faults.extract_if(.., |it| it.2 <= now)) {
+        for (node, fault, end) in Vec::from_iter(self.faults.extract_if(.., |it| it.2 <= now)) {
             match (fault, &mut self.servers) {
                 (Fault::Crash, _) => self.restart(node),
                 (_, Servers::One(server)) => server.iter().for_each(|it| it.signal("CONT")),
-                (_, Servers::Many(cluster)) => cluster.nodes[node].resume(),
+                (Fault::Pause, Servers::Many(cluster)) => cluster.nodes[node].resume(),
+                (Fault::Restart, Servers::Many(cluster)) => match cluster.nodes[node].exit_code() {
+                    None => self.faults.push((node, fault, end)),
+                    Some(0) => self.restart(node),
+                    Some(code) => panic!("n{node} has stopped with exit code {code}"),
+                },
+                _ => self.apply_to_hosts(),
             }
         }
     }
+
+    fn hosts(&self) -> &Hosts {
+        let Real::Log(hosts) = self.kind else { unreachable!("the other plans need none") };
+        hosts
+    }
+
+    fn apply_to_hosts(&self) {
+        self.hosts().apply(self.faults.iter().map(|&(node, fault, _)| (node, fault)));
+    }
+
+    fn grow(&mut self) -> bool {
+        let Servers::Many(cluster) = &self.servers else { return false };
+        if cluster.nodes.len() == NODES_MAX {
+            return false;
+        }
+        let mut node = self.next_node(&cluster.nodes);
+        node.start();
+        let Servers::Many(cluster) = &mut self.servers else { unreachable!("matched above") };
+        cluster.nodes.push(node);
+        true
+    }
 }
 
-impl Target for Processes {
+impl Target for Processes<'_> {
     type Socket = TcpStream;
 
     const REPLY_TIME_MAX: Duration = Duration::from_secs(8);
@@ -135,7 +221,7 @@ impl Target for Processes {
     }
 
     fn needs_hash_tags(&self) -> bool {
-        self.kind == Real::Cluster
+        matches!(self.kind, Real::Cluster)
     }
 
     fn connect(&mut self, node: usize) -> Option<TcpStream> {
@@ -170,35 +256,46 @@ impl Target for Processes {
     }
 
     fn disturb(&mut self, disturbance: &Disturbance) -> bool {
-        let Disturbance::Fault { fault, node, length } = *disturbance else {
-            let Servers::Many(cluster) = &self.servers else { return false };
-            if !matches!(disturbance, Disturbance::Join) || cluster.nodes.len() > 3 {
-                return false;
+        let is_sound = |node: &usize| self.faults.iter().all(|it| it.0 != *node);
+        let has_begun = match (disturbance, &self.servers) {
+            // A node that starts with a wrong clock waits until the cluster has reached its time.
+            (Disturbance::Fault { fault: Fault::ClockStep(_), node, .. }, Servers::Many(it))
+                if !is_sound(node) || !it.nodes[*node].view().contains_key("summary") =>
+            {
+                false
             }
-            let mut node = self.next_node(&cluster.nodes);
-            node.start();
-            let Servers::Many(cluster) = &mut self.servers else { unreachable!("matched above") };
-            cluster.nodes.push(node);
-            return true;
+            (&Disturbance::Fault { fault, node, length }, _) => {
+                self.begin_fault(fault, node, length)
+            }
+            (Disturbance::Join, _) => self.grow(),
+            (Disturbance::Promote { node }, Servers::Many(cluster)) if is_sound(node) => {
+                self.hosts().promote(&cluster.nodes[*node]);
+                true
+            }
+            (Disturbance::FillMemory, Servers::Many(cluster)) => {
+                let node = (0..cluster.nodes.len()).find(is_sound);
+                self.is_full ^= node.is_some();
+                node.inspect(|it| hosts::set_ballast(cluster.nodes[*it].address(), self.is_full))
+                    .is_some()
+            }
+            _ => false,
         };
-        if self.faults.iter().any(|it| it.0 == node) {
-            return false;
+        if has_begun {
+            println!("{:.1?}: {disturbance:?}", self.now());
         }
-        match (fault, &mut self.servers) {
-            (Fault::Crash, Servers::One(server)) => *server = None,
-            (Fault::Crash, Servers::Many(cluster)) => cluster.nodes[node].kill(),
-            (_, Servers::One(server)) => server.iter().for_each(|it| it.signal("STOP")),
-            (_, Servers::Many(cluster)) => cluster.nodes[node].freeze(),
-        }
-        println!("{:.1?}: {disturbance:?}", self.now());
-        self.faults.push((node, fault, self.now() + length));
-        true
+        has_begun
     }
 
     fn recover(&mut self) -> Result<(), String> {
-        self.end_faults(Duration::MAX);
+        wait_for("the stopped nodes to exit", || {
+            self.end_faults(Duration::MAX);
+            self.faults.is_empty()
+        });
         if let Servers::Many(cluster) = &self.servers {
             cluster.wait_ready();
+            if let Real::Log(_) = self.kind {
+                hosts::await_service(cluster);
+            }
             // The test runner shows them if the check fails.
             cluster.nodes.iter().for_each(|node| println!("--- {}\n{}", node.id, node.log()));
         }

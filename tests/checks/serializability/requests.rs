@@ -23,10 +23,13 @@ const SCRIPT: &str = "
     end
     return replies";
 
-/// The errors with which Redis rejects the commands of a plan. Any other error leaves the outcome
-/// of its request open.
+/// The errors with which Redis rejects the commands of a plan. Any other error but [`OOM`] leaves the
+/// outcome of its request open.
 const REJECTIONS: [&str; 4] =
     ["WRONGTYPE", "ERR value is not an integer", "ERR no such key", "ERR increment or decrement"];
+
+/// A command with this error has had no effect, in any state.
+const OOM: &str = "OOM";
 
 impl Request {
     fn commands(&self) -> &[String] {
@@ -134,15 +137,20 @@ impl Exchange {
     /// Reply `index` with its time, unless it leaves the outcome open.
     fn outcome(&self, index: usize) -> Option<(&RedisReply, u64)> {
         let (reply, at) = self.replies.get(index)?;
-        cluster_error(reply).is_none().then_some((reply, *at))
+        let is_known = |it: &RedisReply| is_refusal(it) || cluster_error(it).is_none();
+        let has_outcome = match reply {
+            RedisReply::List(replies) => replies.iter().all(is_known),
+            _ => is_known(reply),
+        };
+        has_outcome.then_some((reply, *at))
     }
 
     /// What the replies so far say about the history. Counts the commands that have succeeded.
     pub fn events(&self, report: &mut Report) -> Vec<Event<Action>> {
         let plain = |index: usize, text: &str| {
             let (reply, ended) = self.outcome(index).unzip();
-            let action =
-                Action::plain(self.client, (self.began, index), vec![self.call(text, reply)]);
+            let calls = Vec::from_iter(self.call(text, reply));
+            let action = Action::plain(self.client, (self.began, index), calls);
             Event { action, began: self.began, ended }
         };
         let (form, mut events) = match self.request {
@@ -166,6 +174,7 @@ impl Exchange {
                 ("EVAL", Vec::from_iter(self.transaction(unless.map_or(Condition::None, absent))))
             }
         };
+        self.replies.iter().filter(|it| is_refusal(&it.0)).for_each(|_| report.count(OOM));
         events.retain(|event| event.ended.is_some() || !event.action.is_read());
         for Event { action, .. } in events.iter().filter(|event| event.ended.is_some()) {
             report.count(form);
@@ -185,6 +194,7 @@ impl Exchange {
         (action.condition, action.is_transaction) = (condition, true);
         match (reply, condition) {
             (Some(RedisReply::Nothing), _) if self.follows_watch => return None,
+            (Some(reply), _) if is_refusal(reply) => return None,
             (Some(RedisReply::Bytes(_)), Condition::Exists { key, .. }) => {
                 action.condition = Condition::Exists { key, exists: true };
             }
@@ -197,19 +207,23 @@ impl Exchange {
                 let call = |(index, text): (usize, &String)| {
                     self.call(text, reply.map(|it| &it.list()[index]))
                 };
-                action.calls = commands.iter().enumerate().map(call).collect();
+                action.calls = commands.iter().enumerate().filter_map(call).collect();
             }
         }
         Some(Event { action, began: self.began, ended })
     }
 
-    fn call(&self, text: &str, reply: Option<&RedisReply>) -> Call {
+    /// `None` for a command that was refused for lack of memory.
+    fn call(&self, text: &str, reply: Option<&RedisReply>) -> Option<Call> {
+        if reply.is_some_and(is_refusal) {
+            return None;
+        }
         // The model knows neither the number of subscribers, nor how Lua rounds large integers.
         let is_exact =
             |reply: &&RedisReply| reply.number().is_none_or(|it| it.unsigned_abs() < 1 << 53);
         let reply = reply.filter(|_| !text.starts_with("PUBLISH")).filter(is_exact);
         let reply = reply.map(|it| self.render(it));
-        Call { text: text.into(), reply, position: None }
+        Some(Call { text: text.into(), reply, position: None })
     }
 
     /// A reply in the model's notation.
@@ -225,6 +239,10 @@ impl Exchange {
             RedisReply::Bytes(_) => reply.text().replace(&self.prefix, "@"),
         }
     }
+}
+
+fn is_refusal(reply: &RedisReply) -> bool {
+    error_of(reply).is_some_and(|error| error.starts_with(OOM))
 }
 
 fn cluster_error(reply: &RedisReply) -> Option<&str> {

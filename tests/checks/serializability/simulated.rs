@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use ringlane_config::ClusterConfig;
-use ringlane_simulation::{Fault, OPERATION_TIMEOUT, Shape, Simulation};
+use ringlane_simulation::{Fault, OPERATION_TIMEOUT, Shape, SimNode, Simulation};
 
 use super::plan::{Deed, Disturbance, Planner, Step};
 use super::player::{Player, Target};
@@ -18,6 +18,44 @@ pub enum Simulated {
     Cluster,
     /// A cluster that runs the replicated log.
     Log,
+    /// The same with few clients and always with faults, so that a long run tries many more of those.
+    LogFaults,
+}
+
+impl Simulated {
+    fn has_log(self) -> bool {
+        matches!(self, Self::Log | Self::LogFaults)
+    }
+
+    fn planner(self, number: u64, nodes: usize, random: &mut Random) -> Planner {
+        use Fault::*;
+        let (is_cluster, has_log) = (self != Self::Node, self.has_log());
+        let mut faults = vec![Stall, Crash];
+        if is_cluster {
+            faults.extend([Pause, Reset, Partition, Partition, Cut(0)]);
+        }
+        if has_log {
+            faults.extend([Crash, Restart, ClockStep(0)]);
+        }
+        let planner = Planner {
+            nodes,
+            waves: 4,
+            wave_time: if is_cluster { OPERATION_TIMEOUT } else { Duration::from_millis(20) },
+            groups_per_wave: if is_cluster { 12 } else { 8 },
+            has_long_values: self != Self::Cluster && number.is_multiple_of(5),
+            faults,
+            changes_size: is_cluster,
+            has_log,
+        };
+        if self == Self::LogFaults {
+            let wave_time = OPERATION_TIMEOUT / pick(&[1, 1, 2, 8], random);
+            Planner { wave_time, groups_per_wave: 1, has_long_values: false, ..planner }
+        } else if number.is_multiple_of(4) {
+            Planner { faults: Vec::new(), ..planner }
+        } else {
+            planner
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -42,11 +80,11 @@ impl Check for Simulated {
     }
 
     fn case_count(&self) -> u64 {
-        if *self == Self::Node { 60 } else { 40 }
+        if matches!(self, Self::Node | Self::LogFaults) { 60 } else { 40 }
     }
 
     fn generate(&self, number: u64, random: &mut Random) -> Case<Setup, Step> {
-        let (is_cluster, has_log) = (*self != Self::Node, *self == Self::Log);
+        let (is_cluster, has_log) = (*self != Self::Node, self.has_log());
         let setup = Setup {
             seed: random.random(),
             nodes: if is_cluster { pick(&[3, 3, 4], random) } else { 1 },
@@ -64,26 +102,7 @@ impl Check for Simulated {
             turn_chance: pick(if is_cluster { &[0.9, 0.5] } else { &[0.9, 0.3, 0.2] }, random),
             has_disk: random.random(),
         };
-        let mut faults = vec![Fault::Stall, Fault::Crash];
-        if is_cluster {
-            faults.extend([
-                Fault::Pause,
-                Fault::Reset,
-                Fault::Partition,
-                Fault::Partition,
-                Fault::Cut(0),
-            ]);
-        }
-        let planner = Planner {
-            nodes: setup.nodes + setup.routers,
-            waves: 4,
-            wave_time: if is_cluster { OPERATION_TIMEOUT } else { Duration::from_millis(20) },
-            groups_per_wave: if is_cluster { 12 } else { 8 },
-            has_long_values: *self != Self::Cluster && number.is_multiple_of(5),
-            faults: if number.is_multiple_of(4) { Vec::new() } else { faults },
-            changes_size: is_cluster,
-        };
-        let mut steps = planner.plan(random);
+        let mut steps = self.planner(number, setup.nodes + setup.routers, random).plan(random);
         // Chance seldom deposes a leader that has uncommitted writes.
         if has_log
             && number % 4 == 1
@@ -104,7 +123,10 @@ impl Check for Simulated {
             let [replicas, write, read] = setup.quorums;
             cluster.replication = ClusterConfig::replication(replicas, write, read).expect("valid");
         }
-        if *self == Self::Log {
+        if *self == Self::LogFaults {
+            shape = shape.with_memory(setup.cores as u64 * (2 << 20));
+        }
+        if self.has_log() {
             shape = if setup.seed.is_multiple_of(2) {
                 shape.with_small_log()
             } else {
@@ -113,7 +135,7 @@ impl Check for Simulated {
         }
         let shape = if setup.has_disk { shape.with_disk() } else { shape };
         let mut simulation = Simulation::form(setup.seed, shape, tracer()).unwrap();
-        if *self == Self::Log {
+        if self.has_log() {
             // It leads if the ring has made it a member.
             simulation.promote(0);
             // The handover would close the subscribers of the case.
@@ -163,22 +185,44 @@ impl Target for Simulation {
 
     fn disturb(&mut self, disturbance: &Disturbance) -> bool {
         match *disturbance {
+            // A node that starts with a wrong clock waits until the cluster has reached its time.
+            Disturbance::Fault { fault: Fault::ClockStep(_), node, .. }
+                if self.nodes[node].as_ref().and_then(SimNode::summary).is_none() =>
+            {
+                false
+            }
             Disturbance::Fault { fault, node, length } => {
                 // Without a disk, a node may lose its data only while the others have all of theirs.
                 let keeps_data =
                     self.shape.has_disk() || self.shape.is_cluster() && self.is_healthy();
-                (fault != Fault::Crash || keeps_data) && self.inject(fault, node, length)
+                (!matches!(fault, Fault::Crash | Fault::Restart) || keeps_data)
+                    && self.inject(fault, node, length)
             }
             Disturbance::Join => {
                 self.grow();
                 true
             }
             Disturbance::Leave { node } => self.member_count() > 3 && self.leave(node),
+            Disturbance::Promote { node }
+                if self.nodes[node].is_some() && node < self.shape.nodes =>
+            {
+                self.promote(node);
+                true
+            }
+            // The check `limits` fills simulated nodes.
+            Disturbance::Promote { .. } | Disturbance::FillMemory => false,
         }
     }
 
     fn recover(&mut self) -> Result<(), String> {
-        self.wait_for("the cluster is whole", Simulation::is_healthy)?;
+        // The cluster rightly waits for a member that could not leave, since it may be only cut off.
+        if self.shape.replicated_log.is_some() && self.wait_for("", |it| !it.has_faults()).is_ok() {
+            self.recall_undrained();
+        }
+        self.wait_for("the cluster is whole", Simulation::is_healthy).map_err(|why| {
+            let summaries = self.nodes.iter().map(|node| node.as_ref().map(SimNode::summary));
+            summaries.enumerate().fold(why, |text, (at, it)| format!("{text}\n  n{at}: {it:?}"))
+        })?;
         // A timeout for links, circuit breakers and undecided transactions.
         self.pass(if self.shape.is_cluster() {
             3 * OPERATION_TIMEOUT

@@ -41,6 +41,18 @@ impl Simulation {
         leaves
     }
 
+    /// Starts the nodes again that were to leave, but have exited without handing their keys over.
+    /// No fault may be active.
+    pub fn recall_undrained(&mut self) {
+        for at in 0..self.nodes.len() {
+            if self.nodes[at].is_none() && !self.hosts[at].is_drained {
+                self.trace(|| format!("n{at} is started again"));
+                self.member_count += 1;
+                self.start(at);
+            }
+        }
+    }
+
     /// Like [`Self::leave`], for a node that will return.
     pub(super) fn stop(&mut self, at: usize) -> bool {
         let runs = |node: &SimNode| !node.is_leaving() && node.paused_until <= self.net.now();
@@ -57,6 +69,24 @@ impl Simulation {
     /// Asks for a node to be the first replica of its keys, as `ringlane cluster promote` does.
     pub fn promote(&mut self, at: usize) {
         self.manage(at, ManagerEvent::Promote);
+    }
+
+    /// Declares a dead node lost on all others, as `ringlane cluster forget --force` does. False if all
+    /// refuse that.
+    pub fn forget(&mut self, lost: usize) -> bool {
+        let mut is_accepted = false;
+        for at in 0..self.nodes.len() {
+            let control = self.nodes[at].as_ref().and_then(|node| node.control.as_ref());
+            if let Some(Ok(key)) =
+                control.map(|it| it.manager.forgettable(&format!("n{lost}"), true))
+                && !self.shape.is_router(at)
+            {
+                self.trace(|| format!("n{at} forgets n{lost}"));
+                self.manage(at, ManagerEvent::Forget(key));
+                is_accepted = true;
+            }
+        }
+        is_accepted
     }
 
     /// The newest epoch of the roster that any node knows; 0 without a cluster.
@@ -98,9 +128,10 @@ impl Simulation {
         while let Some(dial) = self.node(at).control().dialler.next(now) {
             self.dial(at, &dial);
         }
+        let is_stopping = self.node(at).state.is_stopping();
         let (now, control) = (self.net.now(), self.node(at).control());
         if control.leaves_at.is_some_and(|at| at <= now)
-            && !control.manager.is_needed()
+            && (is_stopping || !control.manager.is_needed())
             && self.has_closed_clients(at)
         {
             self.manage(at, ManagerEvent::Shutdown);
@@ -147,7 +178,15 @@ impl Simulation {
 
     fn execute(&mut self, at: usize, effect: ManagerEffect) {
         let now = self.node(at).state.clock.now();
-        if matches!(effect, ManagerEffect::Link { .. } | ManagerEffect::Notice(_)) {
+        if let ManagerEffect::Notice(ManagerNotice::ViewChanged(view)) = &effect {
+            self.trace(|| {
+                let term = format!("{:?}", view.roster().term().map(|it| &it.term));
+                let name = |text: String, it| {
+                    text.replace(&format!("NodeId({})", key(it).0), &format!("n{it}"))
+                };
+                format!("n{at} {}", (0..self.nodes.len()).fold(term, name))
+            });
+        } else if matches!(effect, ManagerEffect::Link { .. } | ManagerEffect::Notice(_)) {
             self.trace(|| format!("n{at} {:.160}", format!("{effect:?}")));
         }
         match effect {
@@ -187,6 +226,8 @@ impl Simulation {
                 self.trace(|| format!("n{at} drops its data: {why}"))
             }
             ManagerEffect::HandedOver => {
+                let roster = self.node(at).control().manager.roster();
+                self.hosts[at].is_drained = roster.is_some_and(|it| it.member(key(at)).is_none());
                 self.node(at).control().leaves_at.iter_mut().for_each(|at| *at = Duration::ZERO);
             }
             other @ ManagerEffect::Superseded { .. } => panic!("n{at} does not expect {other:?}"),

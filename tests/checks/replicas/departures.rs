@@ -1,0 +1,74 @@
+//! Scripted cases of members that are gone for good.
+
+use ringlane_config::ClusterConfig;
+use ringlane_simulation::Fault;
+
+use super::cases::{SECOND, form};
+use super::group::Group;
+
+fn drain(group: &mut Group, node: usize) {
+    assert!(group.simulation.leave(node));
+    group.simulation.wait_for("the node exits", |it| it.nodes[node].is_none()).unwrap();
+    group.simulation.pass(2 * SECOND);
+}
+
+fn summaries(group: &Group) -> Vec<String> {
+    group.simulation.nodes.iter().flatten().map(|node| node.summary().unwrap()).collect()
+}
+
+#[test]
+fn no_election_waits_for_a_drained_member() {
+    let mut group = form(Group::shape(3, 1));
+    group.call("SET key value");
+    drain(&mut group, 2);
+    group.simulation.inject(Fault::Crash, 0, SECOND);
+    group.await_health();
+    assert_eq!(group.call("GET key").text(), "value");
+}
+
+#[test]
+fn a_leader_names_the_departed_member_that_it_waits_for_until_that_is_forgotten() {
+    let mut shape = Group::shape(3, 1).with_disk();
+    shape.config.cluster.as_mut().unwrap().replication =
+        ClusterConfig::replication(3, 3, 1).unwrap();
+    let mut group = form(shape);
+    group.call("SET key value");
+    drain(&mut group, 2);
+    group.simulation.inject(Fault::Crash, 0, SECOND);
+    group.simulation.pass(5 * SECOND);
+    group.simulation.grow();
+    group.simulation.pass(10 * SECOND);
+    let shown = summaries(&group);
+    assert!(shown.iter().all(|it| it.starts_with("unavailable: 3 of 3 alive")), "{shown:?}");
+    assert!(shown.iter().any(|it| it.contains("forget --force")), "{shown:?}");
+
+    assert!(group.simulation.forget(2) && !group.simulation.forget(1));
+    assert_eq!(group.call("APPEND key s; GET key").text(), "values");
+    group.simulation.pass(2 * SECOND);
+    assert_eq!(summaries(&group), ["healthy: 3 of 3 alive"; 3]);
+}
+
+#[test]
+fn a_restarted_survivor_continues_with_new_nodes_once_the_others_are_forgotten() {
+    let mut group = form(Group::shape(3, 1).with_disk());
+    group.call("SET key value");
+    group.simulation.pass(2 * SECOND);
+    (0..3).for_each(|node| group.simulation.crash(node));
+    group.simulation.start(0);
+    group.simulation.pass(2 * SECOND);
+    assert!(group.simulation.forget(1) && group.simulation.forget(2));
+    group.simulation.pass(2 * SECOND);
+    group.simulation.grow();
+    assert_eq!(group.call("GET key").text(), "value");
+}
+
+#[test]
+fn a_node_that_dies_while_its_join_waits_for_a_majority_is_not_admitted() {
+    let mut group = form(Group::shape(3, 1));
+    assert!([1, 2].iter().all(|node| group.simulation.inject(Fault::Pause, *node, 6 * SECOND)));
+    let new = group.simulation.grow();
+    group.simulation.pass(3 * SECOND);
+    group.simulation.crash(new);
+    group.simulation.pass(10 * SECOND);
+    assert_eq!(summaries(&group), ["healthy: 3 of 3 alive"; 3]);
+}
