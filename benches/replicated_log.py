@@ -4,14 +4,13 @@
     benches/replicated_log.py --binary target/release/ringlane --valkey DIRECTORY
 
 DIRECTORY has valkey-server, valkey-cli and valkey-benchmark. The rounds alternate between Valkey, the
-replicated log, and the coordinators with all databases pinned. Requests go to the primary, the leader
+replicated log, and the coordinators with database 0 pinned. Requests go to the primary, the leader
 and the first replica, and then to another node. The CPU is that of all three processes. Further
 arguments go to each node.
 """
 
 import argparse
 import contextlib
-import os
 import socket
 import statistics
 import subprocess
@@ -64,8 +63,8 @@ class Bench:
     valkey: Path
     stack: contextlib.ExitStack
 
-    def spawn(self, words: list[str], variables: dict[str, str]) -> int:
-        process = subprocess.Popen(words, env=os.environ | variables, stdout=subprocess.DEVNULL)
+    def spawn(self, words: list[str]) -> int:
+        process = subprocess.Popen(words, stdout=subprocess.DEVNULL)
         self.stack.enter_context(process)
         self.stack.callback(process.kill)
         return process.pid
@@ -80,20 +79,20 @@ class Bench:
             directory = self.stack.enter_context(tempfile.TemporaryDirectory())
             flags = f"--bind 127.0.0.1 --port {port} --dir {directory} --repl-diskless-sync-delay 0"
             flags += "" if port == ports[0] else f" --replicaof 127.0.0.1 {ports[0]}"
-            pids.append(self.spawn([str(self.valkey / "valkey-server"), "--save", "", *flags.split()], {}))
+            pids.append(self.spawn([str(self.valkey / "valkey-server"), "--save", "", *flags.split()]))
         wait_until(lambda: self.call(ports[0], "INFO replication").count("state=online") == 2)
         return System(ports[0], pids)
 
-    def start_ringlane(self, variables: dict[str, str], more: list[str]) -> list[System]:
+    def start_ringlane(self, pinned: str, more: list[str]) -> list[System]:
         """One cluster, as the clients of its first node see it, and as those of its second."""
         ports, pids = free_ports(9), []
         for node in range(3):
             flags = (
                 f"-l 127.0.0.1 -p {ports[node]} --admin 127.0.0.1:{ports[3 + node]} --node-id n{node} -m 1024"
                 f" --cluster-listen 127.0.0.1:{ports[6 + node]} --join 127.0.0.1:{ports[6]} --log error"
-                " --replicas 3 --write-quorum 2 --read-quorum 2 --pinned-databases all"
+                f" --replicas 3 --write-quorum 2 --read-quorum 2 --pinned-databases {pinned}"
             )
-            pids.append(self.spawn([self.binary, *flags.split(), *more], variables))
+            pids.append(self.spawn([self.binary, *flags.split(), *more]))
         time.sleep(5)
         promote = [self.binary, "cluster", "promote", "n0", "--yes", "--admin", f"127.0.0.1:{ports[3]}"]
         subprocess.run(promote, check=True, stdout=subprocess.DEVNULL)
@@ -117,8 +116,8 @@ def main() -> None:
     options, flags = parser.parse_known_args()
     with contextlib.ExitStack() as stack:
         bench = Bench(options.binary, options.valkey, stack)
-        log = bench.start_ringlane({"RINGLANE_TEST_REPLICATED_LOG": "1"}, flags)
-        systems = [bench.start_valkey(), *log, *bench.start_ringlane({}, flags)]
+        log = bench.start_ringlane("all", flags)
+        systems = [bench.start_valkey(), *log, *bench.start_ringlane("0", flags)]
         print("| Command | Pipeline | Valkey, µs | Leader, x Valkey | Follower | First replica | Other replica |")
         for depth in (1, 16):
             for command in COMMANDS:

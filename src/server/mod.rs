@@ -45,7 +45,6 @@ mod process_stats;
 pub mod program;
 mod recovered;
 mod reloading;
-mod replicated_log;
 #[cfg(test)]
 mod scratch;
 mod scripts;

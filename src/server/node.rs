@@ -7,7 +7,6 @@ use std::sync::Arc;
 use super::consolidation::Consolidation;
 use super::linux::Linux;
 use super::recovered::Recovered;
-use super::replicated_log::{LOG_VARIABLE, runs_log};
 use super::scripts;
 use super::stored_data::StoredData;
 use ringlane_config::Config;
@@ -52,7 +51,7 @@ impl Node {
         #[cfg(test)]
         let layers = layers.or_else(|| Some(Arc::new(super::layer_tests::Scramblers)));
         let scripts = scripts::of(&config, host.system_time().as_micros() as u64);
-        let replicated_log = replicated_log(&config);
+        let replicated_log = config.has_leader().then(|| LogLimits::of(&config));
         let parts = NodeParts { host, layers, scripts, other_files, pools_memory, replicated_log };
         let state = SharedNode::new(config, parts);
         let (recovered, stored, log_sync) = Default::default();
@@ -107,11 +106,4 @@ impl Deref for Node {
     fn deref(&self) -> &SharedNode {
         &self.state
     }
-}
-
-/// The limits of the replicated log, if the node runs that.
-fn replicated_log(config: &Config) -> Option<LogLimits> {
-    runs_log(config).then_some(())?;
-    log::warn!(kind = "start"; "{LOG_VARIABLE} is set: this mode is unfinished, and only for tests");
-    Some(LogLimits::of(config))
 }

@@ -12,7 +12,6 @@ use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 use std::thread;
 use std::time::Instant;
 
-use super::replicated_log::runs_log;
 use ringlane_config::{Config, MemoryPlace, WarmConfig};
 use ringlane_scripts::{ScriptSettings, Scripts};
 use ringlane_sys::snapshot_directory;
@@ -26,7 +25,7 @@ pub(super) type LogSync = Arc<OnceLock<Box<dyn Fn() -> bool + Send + Sync>>>;
 /// The settings of a warm restart that must keep the libraries. A node with coordinators gets them from
 /// the other members.
 fn warm_restart(config: &Config) -> Option<&WarmConfig> {
-    config.warm.as_ref().filter(|_| config.cluster.is_none() || runs_log(config))
+    config.warm.as_ref().filter(|_| config.cluster.is_none() || config.has_leader())
 }
 
 /// The directory of the file with the newest libraries, if the node has one.

@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
 use super::linux;
-use super::replicated_log::{FOREIGN_DATA, runs_log};
 use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_config::{Config, WarmConfig};
 use ringlane_core::Checkpoint;
@@ -236,7 +235,7 @@ fn terms(config: &Config, is_pooled: bool) -> MemoryTerms {
     MemoryTerms {
         format: MEMORY_FORMAT,
         // Pinned databases decide which core has an item.
-        layout: memory_layout() ^ u64::from(config.pinned_databases.to_bits()),
+        layout: memory_layout() ^ u64::from(config.databases_on_one_core().to_bits()),
         node_id: cluster.map_or_else(String::new, |it| it.node_id.clone()),
         cores: config.core_count() as u32,
         memory_bytes,
@@ -307,10 +306,10 @@ fn adopt(
     let (file, refusal) = match divided {
         Ok(((header_space, cores), header)) => {
             let mut old = Mapped { file, header, header_space, cores };
-            if runs_log(config)
+            if config.has_leader()
                 && (old.recovery_metadata().is_some() || old.header.terms.node_id.is_empty())
             {
-                return Err(format!("{}: {FOREIGN_DATA}", holder.name()));
+                return Err(format!("{}: {}", holder.name(), Checkpoint::MISSING));
             }
             let prefers_disk =
                 is_on_disk && unusable::may_not_fit(config, &old.header.terms, terms);
@@ -336,7 +335,7 @@ fn judge(
     let places = old.cores[0].notes().places;
     // Any shard may lack a write of a pipeline that was on its way.
     let is_torn = old.cores.iter().any(PersistentMemory::was_amid_pipeline)
-        || runs_log(config) && !old.has_whole_replica();
+        || config.has_leader() && !old.has_whole_replica();
     old.cores
         .iter_mut()
         .filter(|it| is_torn || it.notes().places != places)
@@ -422,7 +421,7 @@ fn reinsert(
     let reinsertion = Reinsertion {
         places: old.cores[0].notes().places,
         databases: fresh.terms.databases,
-        pinned: config.pinned_databases,
+        pinned: config.databases_on_one_core(),
         hash_seed: fresh.hash_seed,
         now,
         outcome: outcome.clone(),

@@ -24,14 +24,14 @@ import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from unittest import mock
 
 from harness import Server, free_port
 from nodes import ask, until
 
 APPS = Path(__file__).resolve().parent / "apps"
 NODE_PATH = os.environ.get("NODE_PATH", str(APPS.parents[2] / "target/ci/node/node_modules"))
-CLUSTER_FLAGS = "--replicas 3 --write-quorum 2 --read-quorum 2 --split-transactions --pinned-databases 1".split()
+CLUSTER_FLAGS = "--replicas 3 --write-quorum 2 --read-quorum 2".split()
+PLACEMENT = {"three": ["--split-transactions", "--pinned-databases", "1"], "log": ["--pinned-databases", "all"]}
 INTERPRETERS = {".py": [sys.executable], ".js": ["node"], ".php": ["php"], ".rb": ["ruby", "-W0"]}
 SKIPPED = 77
 
@@ -136,9 +136,8 @@ def started(target: str, binary: str) -> Iterator[list[Node]]:
                     nodes.append(Node(binary))
                 else:
                     links = [f"127.0.0.1:{free_port()}" for _ in range(3)]
-                    flags = ["--join", ",".join(links), *CLUSTER_FLAGS]
-                    with mock.patch.dict(os.environ, {"RINGLANE_TEST_REPLICATED_LOG": "1"} if target == "log" else {}):
-                        nodes.extend(Node(binary, "--cluster-listen", link, *flags) for link in links)
+                    flags = ["--join", ",".join(links), *CLUSTER_FLAGS, *PLACEMENT[target]]
+                    nodes.extend(Node(binary, "--cluster-listen", link, *flags) for link in links)
                     until(lambda: is_formed(nodes) and are_serving(nodes), 30, "a cluster of all nodes")
             yield nodes
             is_expected = all(node.process.poll() in (None, -signal.SIGKILL) for node in nodes)
@@ -151,13 +150,13 @@ def started(target: str, binary: str) -> Iterator[list[Node]]:
                 print(f"The servers' log:\n{log.read()[-4000:]}", flush=True)
 
 
-def run(program: Program, nodes: list[Node], seconds: float) -> tuple[str, str]:
+def run(program: Program, target: str, nodes: list[Node], seconds: float) -> tuple[str, str]:
     """Returns the verdict and the program's output."""
     if missing := program.missing():
         return "SKIPPED", f"not installed: {', '.join(missing)}"
     if not (reply := ask(nodes[0].port, "FLUSHALL")).startswith("+OK"):
         return "FAILED", f"FLUSHALL: {reply}"
-    database = int(program.is_pinned and len(nodes) > 1)
+    database = int(program.is_pinned and target == "three")
     arguments = [f"redis://{nodes[number % len(nodes)].address}/{database}" for number in range(3)]
     if program.kills_a_node:
         arguments += [str(node.process.pid) for node in nodes]
@@ -185,12 +184,12 @@ def run(program: Program, nodes: list[Node], seconds: float) -> tuple[str, str]:
 
 def run_all(target: str, binary: str, names: list[str], options: argparse.Namespace) -> Iterator[str]:
     """Yields the verdicts. After a failure the servers are replaced, so that it causes no others."""
-    waiting = [name for name in names if target == "three" or not PROGRAMS[name].kills_a_node]
+    waiting = [name for name in names if target in PLACEMENT or not PROGRAMS[name].kills_a_node]
     while waiting:
         with started(target, binary) as nodes:
             while waiting:
                 name, begun = waiting.pop(0), time.monotonic()
-                verdict, output = run(PROGRAMS[name], nodes, options.timeout)
+                verdict, output = run(PROGRAMS[name], target, nodes, options.timeout)
                 print(f"{target:6} {name:13} {verdict:7} {time.monotonic() - begun:4.1f} s", flush=True)
                 if verdict != "ok" and options.lines:
                     for line in output.splitlines()[-options.lines :]:

@@ -173,7 +173,16 @@ fn a_pinned_database_is_on_one_node_and_takes_transactions_on_any_keys() {
 
 #[test]
 fn with_all_databases_pinned_every_protocol_and_script_uses_any_key_of_database_0() {
-    let flags = ["--pinned-databases", "all", "--cpus", "{cpu},{cpu}"];
+    use_any_key_of_database_0("all");
+}
+
+#[test]
+fn pinning_only_database_0_allows_the_same_without_a_leader() {
+    use_any_key_of_database_0("0");
+}
+
+fn use_any_key_of_database_0(pinned: &str) {
+    let flags = ["--pinned-databases", pinned, "--cpus", "{cpu},{cpu}"];
     let mut cluster = Cluster::form(4, &[&THREE_COPIES[..], &flags].concat());
     let long = vec![b'v'; 300_000];
     cluster.nodes[0].client().store("long", &long);
@@ -196,6 +205,8 @@ fn with_all_databases_pinned_every_protocol_and_script_uses_any_key_of_database_
     }
 
     let first = shown.split_whitespace().nth(2).expect("the first replica").to_owned();
+    let status = crate::admin::shown(&cluster.nodes[0], &["status"]);
+    assert_eq!(status.contains(&format!("leader: {first}")), pinned == "all", "{status}");
     cluster.nodes.iter_mut().find(|it| it.id == first).expect("a node").kill();
     for node in cluster.up() {
         wait_for("the failover", || ask(&mut node.client(), &["GET", "key1"]) == "5");

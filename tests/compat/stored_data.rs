@@ -45,6 +45,13 @@ const CLUSTER_LOGS: Fixture = Fixture {
             --fsync always --snapshot-strict --log-dir",
     signal: "KILL",
 };
+/// The data of a cluster with a leader has checkpoints of the replicated log.
+const WITH_LEADER: [Fixture; 3] = [
+    Fixture { name: "cluster-leader-snapshots", ..SNAPSHOT },
+    Fixture { name: "cluster-leader-snapshots-and-logs", ..LOG },
+    Fixture { name: "cluster-leader-memory", ..MEMORY },
+];
+const LEADER_FLAGS: &str = "--replicas 3 --write-quorum 2 --read-quorum 2 --pinned-databases all";
 
 /// A directory for a server's data, which is removed when it is dropped.
 pub struct DataDirectory(pub PathBuf);
@@ -80,6 +87,10 @@ impl Fixture {
         self.name.starts_with("cluster")
     }
 
+    fn has_leader(&self) -> bool {
+        self.name.starts_with("cluster-leader")
+    }
+
     fn is_memory(&self) -> bool {
         self.flags.ends_with("--memory-dir")
     }
@@ -96,7 +107,8 @@ impl Fixture {
         }
         let key = scratch().join("key");
         write_new(&key, release.text("input/cluster.key").as_bytes());
-        let cluster = format!("--cluster-key-file {} --leave-timeout 0", word(&key));
+        let leader = if self.has_leader() { LEADER_FLAGS } else { "" };
+        let cluster = format!("--cluster-key-file {} --leave-timeout 0 {leader}", word(&key));
         let nodes =
             Node::cluster(&clock, |id| format!("-m 10 --memory-max 10 {cluster} {flags}/{id}"));
         // This data uses link version 18, but is older than the field that records it.
@@ -126,7 +138,7 @@ impl Fixture {
             nodes.iter().for_each(|node| drop(call(&mut node.server.connect(), &["SAVE"])));
         }
         run("changes.txt");
-        if !self.is_cluster() {
+        if !self.is_cluster() || self.has_leader() {
             run("standalone.txt");
         }
         release.write_facts(&format!("replies/{}.txt", self.name), &self.contents(&nodes));
@@ -159,7 +171,10 @@ impl Fixture {
     }
 
     fn check(&self) {
-        for release in Release::all() {
+        let mut releases = Release::all();
+        releases.retain(|it| !self.has_leader() || it.path("stored").join(self.name).exists());
+        assert!(!releases.is_empty(), "{} has not been recorded", self.name);
+        for release in releases {
             self.open(&release, FIVE_MINUTES, 2);
             self.open(&release, TEN_YEARS, 2);
             if !self.is_cluster() {
@@ -174,7 +189,11 @@ impl Fixture {
 fn record() {
     let release = &ringlane_harness::skip_unless!(Release::to_record(), "RINGLANE_RECORD");
     let standalone = [SNAPSHOT, SNAPSHOT_LZ4, LOG, SNAPSHOT_AND_LOG, MEMORY, MEMORY_AFTER_CRASH];
-    for fixture in standalone.iter().chain(&[CLUSTER_SNAPSHOTS, CLUSTER_MEMORY, CLUSTER_LOGS]) {
+    for fixture in standalone
+        .iter()
+        .chain(&[CLUSTER_SNAPSHOTS, CLUSTER_MEMORY, CLUSTER_LOGS])
+        .chain(&WITH_LEADER)
+    {
         fixture.record(release);
     }
 }
@@ -213,6 +232,11 @@ fn the_snapshots_of_a_cluster_open_whole() {
 #[test]
 fn the_snapshots_and_logs_of_a_replicated_cluster_open_whole() {
     CLUSTER_LOGS.check();
+}
+
+#[test]
+fn the_data_of_a_cluster_with_a_leader_opens_whole() {
+    WITH_LEADER.iter().for_each(Fixture::check);
 }
 
 #[test]

@@ -183,6 +183,9 @@ impl Cluster {
             stat("write_quorum"),
             stat("read_quorum"),
         );
+        if !stat("leader").is_empty() {
+            let _ = writeln!(text, "leader: {}", stat("leader"));
+        }
         text.extend(self.upgrade_line());
         text.push('\n');
         if !stat("awaits").is_empty() {
@@ -315,7 +318,7 @@ impl Cluster {
 
 /// A statistic as JSON: numbers bare, everything else as a string.
 fn json_value(name: &str, value: &str) -> String {
-    let is_text = matches!(name, "cluster_name" | "node_id" | "zone");
+    let is_text = matches!(name, "cluster_name" | "node_id" | "zone" | "leader");
     let digits = value.strip_prefix('-').unwrap_or(value);
     if !is_text && is_number(digits) { value.into() } else { quoted(value) }
 }

@@ -280,6 +280,12 @@ impl ClusterConfig {
         Ok(made.expect("its preconditions were just checked"))
     }
 
+    /// Whether one node executes all commands and replicates its log: the cluster is strict, and all
+    /// databases are pinned.
+    pub fn has_leader(&self) -> bool {
+        self.replication.is_strict() && self.pinned_databases == Databases::ALL
+    }
+
     /// Whether this node only forwards requests.
     pub fn is_router(&self) -> bool {
         self.role == Role::Router

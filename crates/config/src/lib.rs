@@ -477,13 +477,14 @@ impl Config {
             let consistency = Consistency::from_code(code as u8).expect("codes count from 0");
             (replication.reads_for(consistency), replication.writes_for(consistency))
         });
-        let strict = self.cluster.as_ref().filter(|_| replication.is_strict());
+        let strict =
+            self.cluster.as_ref().filter(|_| replication.is_strict() && !self.has_leader());
         Limits {
             quorums,
             hosts: self.hosts_at(&self.listen),
             atomic_write_bytes_max: strict
                 .map_or(0, |it| it.transaction_bytes_max(self.value_bytes_max())),
-            isolates_multi_key: self.cluster.is_none(),
+            isolates_multi_key: self.cluster.is_none() || self.has_leader(),
             scan_tag: 0,
             item_bytes_max: self.item_bytes_max,
             redis_value_bytes_max: self.redis_limits.value_bytes_max,
@@ -495,8 +496,18 @@ impl Config {
             transaction_bytes_max: (self.core_connection_memory() / 4)
                 .max(self.redis_limits.transaction_bytes_max as usize),
             databases: self.databases,
-            pinned: self.pinned_databases,
+            pinned: self.databases_on_one_core(),
         }
+    }
+
+    /// Whether the node belongs to a [cluster with a leader](ClusterConfig::has_leader).
+    pub fn has_leader(&self) -> bool {
+        self.cluster.as_ref().is_some_and(ClusterConfig::has_leader)
+    }
+
+    /// The databases whose keys all belong to one core. A leader spreads all keys over its cores.
+    pub fn databases_on_one_core(&self) -> Databases {
+        if self.has_leader() { Databases::NONE } else { self.pinned_databases }
     }
 
     /// Bytes of the keys for whose elements clients of a core may wait. Beyond, a wait for many is refused.
@@ -598,10 +609,10 @@ impl Config {
             pinned == Databases::ALL || pinned.iter().all(|it| it.number() < self.databases),
             || format!("--pinned-databases: use numbers below {}, or all", self.databases),
         )?;
-        let has_slots = self.redis_cluster && self.cluster.is_some();
+        let has_slots = self.redis_cluster && self.cluster.is_some() && !self.has_leader();
         require(!(has_slots && pinned.contains(Database::FIRST)), || {
             "--pinned-databases cannot include 0 with --redis-cluster, whose clients expect each \
-             slot on its own node"
+             slot on its own node, unless it is `all` and the cluster is strict"
                 .into()
         })
     }

@@ -8,7 +8,7 @@ use ringlane_replication::{NodeId, Progress};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
-/// Distinguishes a checkpoint from the metadata of other nodes.
+/// Distinguishes a checkpoint from the metadata of other nodes, and ends with its format version.
 const SIGNATURE: &[u8] = b"rl-log-1";
 
 /// Where a replica's stored data stands.
@@ -47,6 +47,11 @@ impl Default for Checkpoint {
 }
 
 impl Checkpoint {
+    /// Why a node refuses to start with keys that have no checkpoint.
+    pub const MISSING: &str = "the stored data was not written by the replicated log, which a strict \
+        cluster runs with --pinned-databases all: serve it with its former settings, and copy the \
+        keys into a new cluster with `ringlane warm --peer`";
+
     /// The last checkpoint of a replayed log, or else that of its snapshot.
     pub fn of(replay: &JournalReplay) -> Option<Self> {
         Self::decode(replay.marks.get(&0)?)

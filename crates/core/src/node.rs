@@ -6,7 +6,6 @@
 use crate::manager_reports::{ManagerReport, ManagerReports};
 use crate::shared_replication::{LogLimits, SharedReplication};
 use ringlane_protocol::Limits;
-use ringlane_types::key::Databases;
 use ringlane_types::users::Users;
 use std::fmt;
 use std::hash::Hash;
@@ -181,6 +180,7 @@ impl SharedNode {
     /// The shared state of a node that is about to start.
     pub fn new(config: Config, parts: NodeParts) -> Self {
         let NodeParts { host, layers, scripts, other_files, pools_memory, replicated_log } = parts;
+        assert_eq!(replicated_log.is_some(), config.has_leader(), "only a leader replicates a log");
         let shard_capacity_bytes = config.shard_capacity_bytes(pools_memory);
         let page_pool = page_pool(&config, &host, pools_memory);
         let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();
@@ -252,25 +252,10 @@ impl SharedNode {
         }
     }
 
-    /// The limits of the decoders under `settings`. The leader of the replicated log has all keys, and
-    /// spreads them over its cores as a standalone node does.
+    /// The limits of the decoders under `settings`.
     pub(crate) fn limits(&self, settings: &Config) -> Limits {
-        match &self.replication {
-            None => settings.limits(),
-            Some(replication) => Limits {
-                atomic_write_bytes_max: 0,
-                isolates_multi_key: true,
-                scan_tag: replication.scan_tag,
-                pinned: Databases::NONE,
-                ..settings.limits()
-            },
-        }
-    }
-
-    /// The databases whose keys all belong to one core.
-    #[inline]
-    pub fn databases_on_one_core(&self) -> Databases {
-        if self.replication.is_some() { Databases::NONE } else { self.config.pinned_databases }
+        let scan_tag = self.replication.as_ref().map_or(0, |it| it.scan_tag);
+        Limits { scan_tag, ..settings.limits() }
     }
 
     /// Wakes the control executor.

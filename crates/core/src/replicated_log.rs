@@ -9,7 +9,7 @@
 //!
 //! Each core has a [`LogCore`], and a [`Forwarder`] for the commands of followers' clients. The first core
 //! also runs the [`Replicator`], which owns the other parts.
-//! `docs/internals/replicated-log.md` states the protocol, and what is missing for a release.
+//! `docs/internals/replicated-log.md` states the protocol.
 
 mod batch;
 mod checkpoints;

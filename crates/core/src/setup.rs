@@ -53,7 +53,7 @@ pub fn engine(
     engine.shard_mut().put_off_long_calls();
     // Stored data is loaded before the core takes its settings.
     engine.shard_mut().set_thresholds(config.thresholds);
-    engine.pin_databases(node.databases_on_one_core());
+    engine.pin_databases(node.config.databases_on_one_core());
     if !config.backed.is_empty() {
         engine.back_keys(config.backed.clone());
     }

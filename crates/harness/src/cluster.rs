@@ -23,8 +23,8 @@ const CLIENT_PORT: u16 = 11311;
 const ADMIN_PORT: u16 = 9310;
 /// Where every node takes other nodes.
 pub const CLUSTER_PORT: u16 = 7100;
-/// The prefix of a node that runs the replicated log.
-pub const REPLICATED_LOG: [&str; 2] = ["env", "RINGLANE_TEST_REPLICATED_LOG=1"];
+/// The prefix of a node that runs the replicated log, if its cluster is strict.
+pub const REPLICATED_LOG: [&str; 2] = ["env", "RINGLANE_PINNED_DATABASES=all"];
 /// The setting that shortens the waits of tests.
 const FAST_PROBES: [&str; 2] = ["--probe-period", "250ms"];
 

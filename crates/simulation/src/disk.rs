@@ -102,7 +102,7 @@ fn replay(
     recovery: &JournalRecovery,
     engines: &mut [Engine],
 ) -> JournalReplay {
-    let (pinned, hash_seed) = (node.databases_on_one_core(), engines[0].config().hash_seed);
+    let (pinned, hash_seed) = (node.config.databases_on_one_core(), engines[0].config().hash_seed);
     let (mut batches, count) = (vec![Vec::new(); engines.len()], engines.len() as u32);
     let replay = recovery.replay(
         disk,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ringlane_cluster::identity::Role;
 use ringlane_config::{ClusterConfig, Config, Fsync, JournalConfig, RedisLimits, SnapshotConfig};
 use ringlane_core::shared_replication::LogLimits;
+use ringlane_types::key::Databases;
 
 /// The time after which a cluster gives up on a request.
 pub const OPERATION_TIMEOUT: Duration = Duration::from_millis(800);
@@ -115,6 +116,10 @@ impl Shape {
             cluster.node_id = format!("n{node}");
             (cluster.listen, cluster.advertise) = (address(node), address(node).into());
             cluster.backed.clone_from(&config.backed);
+            if self.replicated_log.is_some() {
+                (config.pinned_databases, cluster.pinned_databases) =
+                    (Databases::ALL, Databases::ALL);
+            }
             if self.is_router(node) {
                 cluster.role = Role::Router;
             }

@@ -225,7 +225,7 @@ impl Reading<'_> {
                     record = SavedRecord::deletion(Key { database, ..record.key });
                 }
             }
-            let placed = record.key.placed_as(self.node.databases_on_one_core());
+            let placed = record.key.placed_as(self.node.config.databases_on_one_core());
             let core = core_of(placed, self.hash_seed, cores.len() as u32) as usize;
             record.put(&mut batches[core]);
             if batches[core].len() >= BATCH_BYTES {

@@ -234,7 +234,7 @@ impl SnapshotWriter {
             let concerned = match change {
                 JournalRecord::Key(key, _) => {
                     changes[key.database.index()] += 1;
-                    let placed = key.placed_as(node.databases_on_one_core());
+                    let placed = key.placed_as(node.config.databases_on_one_core());
                     &mut cores[core_of(placed, self.hash_seed, count) as usize..][..1]
                 }
                 _ => &mut cores[..],
@@ -326,7 +326,8 @@ impl From<Unsettled> for Unsaved {
 
 /// Rejects a pinned database that was swapped: the log names keys by their physical database.
 fn check_pinned(node: &Node, layout: &JournalLayout) -> Result<(), String> {
-    let swapped = node.databases_on_one_core().iter().find(|it| layout.shown[it.index()] != *it);
+    let swapped =
+        node.config.databases_on_one_core().iter().find(|it| layout.shown[it.index()] != *it);
     swapped.map_or(Ok(()), |database| {
         let number = database.number();
         Err(format!(

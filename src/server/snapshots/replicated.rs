@@ -12,7 +12,6 @@ use std::time::Duration;
 use super::unsaved::Unsaved;
 use super::{LOOK_EVERY, SnapshotWriter};
 use crate::server::node::Node;
-use crate::server::replicated_log::FOREIGN_DATA;
 use ringlane_config::Fsync;
 use ringlane_core::Checkpoint;
 use ringlane_core::shared_replication::{Pause, SharedReplication};
@@ -62,7 +61,7 @@ impl SnapshotWriter {
         let Loaded { manifest, replay, has_items, is_complete } = loaded;
         let checkpoint = replay.map_or_else(|| checkpoint_of(manifest?), Checkpoint::of);
         let Some(mut checkpoint) = checkpoint else {
-            return if has_items { Err(FOREIGN_DATA.into()) } else { Ok(()) };
+            return if has_items { Err(Checkpoint::MISSING.into()) } else { Ok(()) };
         };
         let is_latest = match checkpoint.definitions {
             None if self.config.directory.join(UNLOGGED).exists() => false,

@@ -132,6 +132,9 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     if let Some(summary) = view.summary(replication) {
         emit(format_args!("summary"), format_args!("{summary}"));
     }
+    if let Some(leader) = view.ring_nodes.iter().find(|it| it.rank > 0 && config.has_leader()) {
+        emit(format_args!("leader"), format_args!("{}", leader.id));
+    }
     if let Some(version) = view.link_version {
         let is_finalized = u8::from(version >= link::VERSION);
         emit(format_args!("link_version"), format_args!("{version}"));

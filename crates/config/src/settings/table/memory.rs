@@ -145,7 +145,8 @@ pub(super) static ROWS: &[Setting] = &[
     setting("pinned-databases", Keys, field!(pinned_databases, DATABASES))
         .help(
             "Databases, such as `0,2-4` or `all`, that each stay on one shard and replica set, so \
-             that transactions and scripts can use all their keys. Must match on all nodes",
+             that transactions and scripts can use all their keys. With `all`, a strict cluster \
+             has a leader, which uses all its cores. Must match on all nodes",
         )
         .line("pinned databases"),
     setting("backed", Keys, BACKED_PREFIXES)
