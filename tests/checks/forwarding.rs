@@ -20,6 +20,7 @@ mod quorums;
 mod replica_reads;
 mod requests;
 mod retries;
+mod table;
 
 struct Forwarding;
 

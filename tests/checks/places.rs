@@ -25,6 +25,8 @@ enum Deployment {
     TwoThreads,
     ThreeNodes,
     Router,
+    /// A node of a cluster whose leader is another node.
+    Follower,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,9 +56,14 @@ impl Deployment {
             Self::OneThread | Self::TwoThreads => Shape::new(1, 2),
             Self::ThreeNodes => Shape::new(3, 2),
             Self::Router => Shape { routers: 1, ..Shape::new(3, 2) },
+            Self::Follower => Shape::new(3, 2).with_replicated_log(),
         };
         let mut simulation = Simulation::form(seed, shape, tracer())?;
         simulation.node(0).state.set_thread_count(if self == Self::OneThread { 1 } else { 2 });
+        if self == Self::Follower {
+            simulation.promote(1);
+            simulation.wait_for("node 1 leads", |it| it.leaders() == [1] && it.is_healthy())?;
+        }
         Ok(simulation)
     }
 
@@ -225,4 +232,9 @@ fn three_nodes() {
 #[test]
 fn router() {
     explore(&Deployment::Router).assert_covers(["RENAME", "EVAL"]);
+}
+
+#[test]
+fn follower() {
+    explore(&Deployment::Follower).assert_covers(["RENAME", "EVAL"]);
 }

@@ -262,7 +262,7 @@ impl RespDecoder {
             Some(user) => Self::of_user(user),
             None if requires_login => {
                 let mut fresh = Self::guarded();
-                fresh.about.get_or_insert_default().has_logged_out = has_logged_out;
+                fresh.about_mut().has_logged_out = has_logged_out;
                 fresh
             }
             None => Self::default(),
@@ -290,7 +290,7 @@ impl RespDecoder {
         };
         if any {
             // A subscriber's steps may have to be undone, which needs `About::before`.
-            self.about.get_or_insert_default();
+            self.about_mut();
         }
     }
 
@@ -300,6 +300,15 @@ impl RespDecoder {
             let (facts, mode, keys) = (self.facts, self.mode, self.keys);
             about.before = Before { facts, mode, keys, client_flags: about.client_flags };
         }
+    }
+
+    /// The optional state. If the current step creates it, an undo returns to this moment.
+    fn about_mut(&mut self) -> &mut About {
+        if self.about.is_none() {
+            self.about = Some(Box::default());
+            self.save_for_undo();
+        }
+        self.about.as_mut().expect("it has been created")
     }
 
     /// Undoes the last step, which could not execute yet: the next call returns the same step.

@@ -97,7 +97,7 @@ impl RespDecoder {
 
     fn set_client_flags(&mut self, client_flags: ClientFlags) {
         self.facts.set(Facts::CLIENT_FLAGS, client_flags != ClientFlags::default());
-        self.about.get_or_insert_default().client_flags = client_flags;
+        self.about_mut().client_flags = client_flags;
     }
 
     pub(super) fn write_client_flags(&self, out: &mut Vec<u8>) {
