@@ -37,6 +37,8 @@ fn run<'e>(check: &impl Check, expected: impl IntoIterator<Item = &'e str>) {
     let undecided = report.counts.get("undecided history").copied().unwrap_or(0);
     println!("{undecided} of {} histories are undecided", report.counts["history"]);
     assert!(20 * undecided <= report.counts["history"]);
+    let recalls = report.counts.get("recall").copied().unwrap_or(0);
+    assert!(recalls <= 1 + report.counts["case"] / 100, "{recalls} departures had to be undone");
 }
 
 #[test]

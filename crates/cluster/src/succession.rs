@@ -138,6 +138,15 @@ impl Succession {
         self.members().iter().copied().filter(|node| self.reachable_boot(*node).is_some())
     }
 
+    /// The nodes to fence after a full restart, given those `before` the roster's term. A member that
+    /// has gone without a replacement stays among them: it may return while this node is down.
+    pub fn holders(&self, before: &[NodeId]) -> Vec<NodeId> {
+        let Some(term) = self.term() else { return before.to_vec() };
+        let is_short = term.members.nodes().len() < self.replication.replicas().into();
+        let absent = before.iter().copied().filter(|it| is_short && !term.forgotten.contains(it));
+        Vec::from_iter(BTreeSet::from_iter(absent.chain(term.nodes())))
+    }
+
     /// Whether the group may have had data: a term has been settled, or a node has brought some.
     pub fn has_history(&self) -> bool {
         self.has_history

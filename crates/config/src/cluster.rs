@@ -370,6 +370,7 @@ impl ClusterConfig {
     pub fn terms(&self) -> ClusterFingerprint {
         ClusterFingerprint::new(&self.name, self.ring(), self.replication)
             .pinning(self.pinned_databases)
+            .leading(self.has_leader())
             .backing(&self.backed)
     }
 

@@ -18,7 +18,7 @@ pub struct Checkpoint {
     pub(crate) lineage: u64,
     /// What the data holds of that log.
     pub progress: Progress,
-    /// The nodes of the last term that the replica knew.
+    /// The nodes that may hold entries, as far as the replica knew.
     pub(crate) holders: Vec<NodeId>,
     /// The time of the log. Loading must expire no key that was alive then.
     pub time: Instant,

@@ -32,7 +32,8 @@ pub fn publish(
         let leader = roster.term().map(|it| NodeKey::from(it.term.leader));
         rank_first(leader, &mut view.ring_nodes);
         let awaited = log.status().outage.clone();
-        view.awaits = awaited.map(|awaited| describe_outage(leader, &awaited, &view.members));
+        view.awaits =
+            awaited.map(|awaited| describe_outage(&me.id, leader, &awaited, &view.members));
         if let Some(why) = &view.awaits
             && node.members().is_some_and(|it| it.epoch > 0 && it.awaits != view.awaits)
         {
@@ -50,6 +51,7 @@ fn rank_first(leader: Option<NodeKey>, nodes: &mut [RingNodeView]) {
 
 /// Says why the replicated log serves no request.
 fn describe_outage(
+    own_id: &str,
     leader: Option<NodeKey>,
     awaited: &[NodeKey],
     members: &[MemberStatus],
@@ -61,6 +63,9 @@ fn describe_outage(
     let dead = Vec::from_iter(awaited.iter().copied().filter(is_dead));
     match leader.filter(|it| !is_dead(it)).map(name) {
         None => "too few members are alive to elect a leader".into(),
+        Some(leader) if leader != own_id => {
+            format!("the leader {leader} does not serve this node: ask {leader} for the reason")
+        }
         Some(leader) if !dead.is_empty() => format!(
             "the leader {leader} waits for {}: start each, or run `ringlane cluster forget --force` \
              for one that is lost for good",
@@ -69,7 +74,7 @@ fn describe_outage(
         Some(leader) if !awaited.is_empty() => {
             format!("the leader {leader} waits for {} to catch up", names(awaited))
         }
-        Some(leader) => format!("the leader {leader} has no quorum"),
+        Some(leader) => format!("the leader {leader} has no quorum: start a member, or add a node"),
     }
 }
 

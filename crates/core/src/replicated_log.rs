@@ -16,6 +16,7 @@ mod checkpoints;
 mod copies;
 mod cores;
 mod demands;
+mod event_setting;
 mod forwarder;
 mod full_members;
 mod group_state;

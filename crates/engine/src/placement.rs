@@ -41,6 +41,13 @@ pub(crate) fn place_of(step: &Step<'_>, session: &Session) -> Place {
         Step::Admin { command: AdminCommand::MoveToCore(_), .. } => session.listens_at_leader(),
         // A sidecar asks each core of each node, and a follower has no work for it.
         Step::Admin { command: AdminCommand::TakeWork(_), .. } => false,
+        // Only the leader has events, and it passes the setting on.
+        Step::Admin { command: AdminCommand::Resp(RespQuery::SetConfig(words)), .. } => {
+            names_only_events(words.step_by(2))
+        }
+        Step::Admin { command: AdminCommand::Resp(RespQuery::Config(names)), .. } => {
+            names_only_events(*names)
+        }
         Step::Admin { command, .. } => uses_leader(command),
         Step::Channel { command, .. } => match command {
             ChannelCommand::Forget => false,
@@ -115,6 +122,10 @@ pub(crate) fn is_report(request: &Request<'_>) -> bool {
 /// Whether the client starts over after the step, and so needs no remote client.
 pub(crate) fn ends_tunnel(step: &Step<'_>) -> bool {
     matches!(step, Step::Channel { command: ChannelCommand::Forget, .. })
+}
+
+fn names_only_events<'n>(mut names: impl Iterator<Item = &'n [u8]>) -> bool {
+    names.all(|name| name.eq_ignore_ascii_case(b"notify-keyspace-events"))
 }
 
 fn uses_leader(command: &AdminCommand<'_>) -> bool {

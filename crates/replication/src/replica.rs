@@ -152,12 +152,14 @@ impl Replica {
             && (node == self.node || self.source.has_sent(node, leader.committed()))
     }
 
-    /// If this node is to lead, the nodes that have yet to report their logs, or to store its own.
+    /// If this node is to lead, the nodes that have yet to report their logs, or are copying its own.
     pub fn awaited(&self) -> Vec<NodeId> {
         match &self.role {
             Role::Electing(election) => election.silent_voters().collect(),
             Role::Leading(leader) => {
-                leader.followers().filter(|it| !leader.has_entered(*it)).collect()
+                let needs =
+                    |it: &NodeId| !leader.has_entered(*it) && self.source.has_subscriber(*it);
+                leader.followers().filter(needs).collect()
             }
             Role::Idle | Role::Fenced { .. } | Role::Following(_) => Vec::new(),
         }

@@ -207,7 +207,7 @@ fn what_a_tunnel_cannot_carry_is_an_error() {
     let mut group = form();
     for commands in [
         "CLIENT UNBLOCK 256",
-        "CONFIG SET notify-keyspace-events KEA",
+        "CONFIG SET notify-keyspace-events KEA timeout 0",
         "CLIENT TRACKING ON REDIRECT 256",
         "SUBSCRIBE +sdown; SUBSCRIBE news",
     ] {
@@ -215,6 +215,27 @@ fn what_a_tunnel_cannot_carry_is_an_error() {
         let reply = group.ask(&mut client, commands);
         assert!(error_of(&reply).is_some_and(|it| it.contains(" need ")), "{commands}: {reply:?}");
     }
+}
+
+#[test]
+fn keyspace_events_that_a_followers_client_has_enabled_outlast_the_restart_of_each_node() {
+    let mut group = form();
+    let mut client = group.client(1, "CONFIG SET notify-keyspace-events K$");
+    assert_eq!(group.ask(&mut client, "CONFIG GET notify-keyspace-events").list()[1].text(), "$K");
+    for node in 0..3 {
+        group.simulation.inject(Fault::Crash, node, SECOND);
+        group.promote(node);
+        let mut subscriber = group.client(1, "SUBSCRIBE __keyspace@0__:key");
+        group.call("SET key value");
+        assert_eq!(group.output(&mut subscriber).unwrap()[0].list()[2].text(), "set");
+    }
+}
+
+#[test]
+fn the_handshake_of_redis_py_keeps_resp3_on_a_follower() {
+    let mut group = form();
+    let mut client = group.client(1, "HELLO 3; CLIENT MAINT_NOTIFICATIONS ON");
+    assert!(group.ask(&mut client, "CLIENT INFO").text().contains(" resp=3 "));
 }
 
 #[test]

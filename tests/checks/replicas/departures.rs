@@ -72,3 +72,19 @@ fn a_node_that_dies_while_its_join_waits_for_a_majority_is_not_admitted() {
     group.simulation.pass(10 * SECOND);
     assert_eq!(summaries(&group), ["healthy: 3 of 3 alive"; 3]);
 }
+
+#[test]
+fn a_full_restart_waits_for_a_member_that_has_returned_while_the_stale_one_was_down() {
+    let mut group = form(Group::shape(3, 1).with_disk());
+    drain(&mut group, 2);
+    drain(&mut group, 1);
+    group.simulation.start(2);
+    group.call("SET key value");
+    [0, 2].into_iter().for_each(|node| group.simulation.crash(node));
+    group.simulation.wipe(0);
+    [0, 1].into_iter().for_each(|node| group.simulation.start(node));
+    group.simulation.pass(40 * SECOND);
+    assert!(group.simulation.epoch() > 0 && group.simulation.leaders().is_empty());
+    group.simulation.start(2);
+    assert_eq!(group.call("GET key").text(), "value");
+}

@@ -35,7 +35,7 @@ pub trait Target {
     /// Begins a disturbance. Returns false if the cluster's guarantees would not cover it now.
     fn disturb(&mut self, disturbance: &Disturbance) -> bool;
     /// Waits until all faults have ended and the cluster is whole.
-    fn recover(&mut self) -> Result<(), String>;
+    fn recover(&mut self, report: &mut Report) -> Result<(), String>;
 
     /// Reports what the nodes know about the run.
     fn inspect(&self, _report: &mut Report) {}
@@ -89,7 +89,7 @@ impl<'r, T: Target> Player<'r, T> {
             player.begin(deed);
         }
         player.finish_requests();
-        match player.target.recover() {
+        match player.target.recover(player.report) {
             Ok(()) => player.audit(),
             Err(why) if player.target.lacks_majority() => {
                 player.report.fail("the cluster loses its majority", why);

@@ -111,6 +111,10 @@ impl<'h> Processes<'h> {
             faults: Vec::new(),
             is_full: false,
         };
+        if let Real::Log(_) = kind {
+            // A failed case leaves its faults behind.
+            processes.apply_to_hosts();
+        }
         if matches!(kind, Real::Node) {
             processes.restart(0);
         } else {
@@ -260,7 +264,7 @@ impl Target for Processes<'_> {
         let has_begun = match (disturbance, &self.servers) {
             // A node that starts with a wrong clock waits until the cluster has reached its time.
             (Disturbance::Fault { fault: Fault::ClockStep(_), node, .. }, Servers::Many(it))
-                if !is_sound(node) || !it.nodes[*node].view().contains_key("summary") =>
+                if !is_sound(node) || !it.nodes[*node].process().log().contains("; led by ") =>
             {
                 false
             }
@@ -286,16 +290,16 @@ impl Target for Processes<'_> {
         has_begun
     }
 
-    fn recover(&mut self) -> Result<(), String> {
+    fn recover(&mut self, _: &mut Report) -> Result<(), String> {
         wait_for("the stopped nodes to exit", || {
             self.end_faults(Duration::MAX);
             self.faults.is_empty()
         });
         if let Servers::Many(cluster) = &self.servers {
-            cluster.wait_ready();
             if let Real::Log(_) = self.kind {
                 hosts::await_service(cluster);
             }
+            cluster.wait_ready();
             // The test runner shows them if the check fails.
             cluster.nodes.iter().for_each(|node| println!("--- {}\n{}", node.id, node.log()));
         }

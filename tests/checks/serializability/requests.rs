@@ -23,13 +23,13 @@ const SCRIPT: &str = "
     end
     return replies";
 
-/// The errors with which Redis rejects the commands of a plan. Any other error but [`OOM`] leaves the
+/// The errors with which Redis rejects the commands of a plan. Any other error but a refusal leaves the
 /// outcome of its request open.
 const REJECTIONS: [&str; 4] =
     ["WRONGTYPE", "ERR value is not an integer", "ERR no such key", "ERR increment or decrement"];
 
-/// A command with this error has had no effect, in any state.
-const OOM: &str = "OOM";
+/// The errors of a command that has had no effect. Coordinators do not promise that.
+const REFUSALS: [&str; 3] = ["OOM", "NOREPLICAS", "EXECABORT"];
 
 impl Request {
     fn commands(&self) -> &[String] {
@@ -134,10 +134,17 @@ impl Exchange {
         })
     }
 
+    /// The code of a reply that is one of the [`REFUSALS`].
+    fn refusal(&self, reply: &RedisReply) -> Option<&'static str> {
+        let has_coordinators = self.prefix.starts_with('{');
+        let error = error_of(reply).filter(|_| !has_coordinators)?;
+        REFUSALS.into_iter().find(|code| error.starts_with(code))
+    }
+
     /// Reply `index` with its time, unless it leaves the outcome open.
     fn outcome(&self, index: usize) -> Option<(&RedisReply, u64)> {
         let (reply, at) = self.replies.get(index)?;
-        let is_known = |it: &RedisReply| is_refusal(it) || cluster_error(it).is_none();
+        let is_known = |it: &RedisReply| self.refusal(it).is_some() || cluster_error(it).is_none();
         let has_outcome = match reply {
             RedisReply::List(replies) => replies.iter().all(is_known),
             _ => is_known(reply),
@@ -174,7 +181,10 @@ impl Exchange {
                 ("EVAL", Vec::from_iter(self.transaction(unless.map_or(Condition::None, absent))))
             }
         };
-        self.replies.iter().filter(|it| is_refusal(&it.0)).for_each(|_| report.count(OOM));
+        self.replies
+            .iter()
+            .filter_map(|it| self.refusal(&it.0))
+            .for_each(|code| report.count(code));
         events.retain(|event| event.ended.is_some() || !event.action.is_read());
         for Event { action, .. } in events.iter().filter(|event| event.ended.is_some()) {
             report.count(form);
@@ -194,7 +204,7 @@ impl Exchange {
         (action.condition, action.is_transaction) = (condition, true);
         match (reply, condition) {
             (Some(RedisReply::Nothing), _) if self.follows_watch => return None,
-            (Some(reply), _) if is_refusal(reply) => return None,
+            (Some(reply), _) if self.refusal(reply).is_some() => return None,
             (Some(RedisReply::Bytes(_)), Condition::Exists { key, .. }) => {
                 action.condition = Condition::Exists { key, exists: true };
             }
@@ -213,9 +223,9 @@ impl Exchange {
         Some(Event { action, began: self.began, ended })
     }
 
-    /// `None` for a command that was refused for lack of memory.
+    /// `None` for a command that was refused.
     fn call(&self, text: &str, reply: Option<&RedisReply>) -> Option<Call> {
-        if reply.is_some_and(is_refusal) {
+        if reply.and_then(|it| self.refusal(it)).is_some() {
             return None;
         }
         // The model knows neither the number of subscribers, nor how Lua rounds large integers.
@@ -239,10 +249,6 @@ impl Exchange {
             RedisReply::Bytes(_) => reply.text().replace(&self.prefix, "@"),
         }
     }
-}
-
-fn is_refusal(reply: &RedisReply) -> bool {
-    error_of(reply).is_some_and(|error| error.starts_with(OOM))
 }
 
 fn cluster_error(reply: &RedisReply) -> Option<&str> {

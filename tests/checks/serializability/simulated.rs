@@ -4,7 +4,7 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use rand::RngExt;
-use ringlane_config::ClusterConfig;
+use ringlane_config::{ClusterConfig, Fsync};
 use ringlane_simulation::{Fault, OPERATION_TIMEOUT, Shape, SimNode, Simulation};
 
 use super::plan::{Deed, Disturbance, Planner, Step};
@@ -133,7 +133,10 @@ impl Check for Simulated {
                 shape.with_replicated_log()
             };
         }
-        let shape = if setup.has_disk { shape.with_disk() } else { shape };
+        let mut shape = if setup.has_disk { shape.with_disk() } else { shape };
+        if self.has_log() && setup.seed.is_multiple_of(3) {
+            shape.config.journal.iter_mut().for_each(|it| it.fsync = Fsync::EverySecond);
+        }
         let mut simulation = Simulation::form(setup.seed, shape, tracer()).unwrap();
         if self.has_log() {
             // It leads if the ring has made it a member.
@@ -192,9 +195,10 @@ impl Target for Simulation {
                 false
             }
             Disturbance::Fault { fault, node, length } => {
-                // Without a disk, a node may lose its data only while the others have all of theirs.
+                // A node may lose data only while the others have all of theirs.
+                let fsync = self.shape.config.journal.as_ref().map(|it| it.fsync);
                 let keeps_data =
-                    self.shape.has_disk() || self.shape.is_cluster() && self.is_healthy();
+                    fsync == Some(Fsync::Always) || self.shape.is_cluster() && self.is_healthy();
                 (!matches!(fault, Fault::Crash | Fault::Restart) || keeps_data)
                     && self.inject(fault, node, length)
             }
@@ -214,10 +218,14 @@ impl Target for Simulation {
         }
     }
 
-    fn recover(&mut self) -> Result<(), String> {
+    fn recover(&mut self, report: &mut Report) -> Result<(), String> {
         // The cluster rightly waits for a member that could not leave, since it may be only cut off.
-        if self.shape.replicated_log.is_some() && self.wait_for("", |it| !it.has_faults()).is_ok() {
+        if self.shape.replicated_log.is_some()
+            && self.wait_for("", Simulation::is_healthy).is_err()
+            && !self.has_faults()
+        {
             self.recall_undrained();
+            report.count("recall");
         }
         self.wait_for("the cluster is whole", Simulation::is_healthy).map_err(|why| {
             let summaries = self.nodes.iter().map(|node| node.as_ref().map(SimNode::summary));

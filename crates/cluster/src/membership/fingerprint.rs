@@ -13,6 +13,8 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 const POINTS_SEARCHED: u32 = 4096;
 /// The bit of the parameters that `--stand-ins` flips, above those of the pinned databases.
 const STAND_INS: u64 = 1 << 16;
+/// The bit of a cluster with a leader, whose nodes could not replicate with any others.
+const LEADER: u64 = 1 << 17;
 /// The bits of the parameters that the digest of `--backed` flips.
 const BACKED: u64 = 0xff_ffff << 20;
 
@@ -38,6 +40,12 @@ impl ClusterFingerprint {
     #[must_use]
     pub fn pinning(self, databases: Databases) -> Self {
         Self { parameters: self.parameters ^ u64::from(databases.to_bits()), ..self }
+    }
+
+    /// Adds whether the cluster has a leader.
+    #[must_use]
+    pub fn leading(self, has_leader: bool) -> Self {
+        Self { parameters: self.parameters ^ if has_leader { LEADER } else { 0 }, ..self }
     }
 
     /// Adds the prefixes of backed keys, in any order.
@@ -80,7 +88,7 @@ impl ClusterFingerprint {
             .map(|points_per_weight| (RingParameters { points_per_weight, ..ring }, own.1, own.2));
         let values = |terms: &ClusterFingerprint, (ring, write, read): (RingParameters, u8, u8)| {
             let rest = terms.parameters ^ digest(ring, write, read);
-            let pinned = u16::try_from(rest & !(STAND_INS | BACKED)).ok()?;
+            let pinned = u16::try_from(rest & !(STAND_INS | LEADER | BACKED)).ok()?;
             let backed = Some((rest & BACKED) >> BACKED.trailing_zeros()).filter(|it| *it != 0);
             let pinned = Some(Databases::from_bits(pinned)).filter(|it| *it != Databases::NONE);
             Some([
@@ -102,7 +110,7 @@ impl ClusterFingerprint {
         let sentences = pairs.map(|((flag, here), (_, there))| {
             format!("--{flag} is {here} here and {there} in the cluster")
         });
-        Some(Vec::from_iter(sentences).join("; "))
+        Some(Vec::from_iter(sentences).join("; ")).filter(|text| !text.is_empty())
     }
 
     /// Appends the fingerprint to a message.

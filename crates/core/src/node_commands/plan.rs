@@ -313,7 +313,7 @@ fn plan_change(node: &SharedNode, engine: &Engine, arguments: Arguments<'_>) -> 
     let is_about_events = |name: &&[u8]| name.eq_ignore_ascii_case(b"notify-keyspace-events");
     if let Some(name) = arguments.step_by(2).find(is_about_events).filter(|_| engine.is_follower())
     {
-        let why = "events need this setting on the leader: start all nodes with it";
+        let why = "events need this setting on the leader: change it in a command of its own";
         return CommandPlan::data(|data| data.error(&redis::refusal(name, why)));
     }
     if let [name, password] = arguments.take(3).collect::<Vec<_>>()[..]

@@ -63,7 +63,7 @@ impl LoadedScripts {
             Topic::ScriptProbe => _ = around.offer(from, Topic::AllScripts, &reply),
             Topic::AllScripts => self.merged = Scripts::checksum_in(message),
             Topic::Scripts => {}
-            Topic::Log | Topic::Full => unreachable!("they are not about scripts"),
+            Topic::Log | Topic::Full | Topic::Events => unreachable!("they are not about scripts"),
         }
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::checkpoints::Checkpoints;
 use super::cores::Cores;
+use super::event_setting::EventSetting;
 use super::full_members::FullMembers;
 use super::lag::Lag;
 use super::lease::GrantedLease;
@@ -73,6 +74,7 @@ pub(crate) struct Replicator {
     reads: ReplicaReads,
     lag: Lag,
     full_members: FullMembers,
+    event_setting: EventSetting,
     lease: GrantedLease,
     scripts: Option<LoadedScripts>,
     around: Surroundings,
@@ -118,6 +120,7 @@ impl Replicator {
             reads: ReplicaReads::default(),
             lag: Lag::default(),
             full_members: FullMembers::default(),
+            event_setting: EventSetting::new(node),
             lease: GrantedLease::new(shared.limits.lease, node.clock.uptime()),
             scripts: node.scripts.clone().map(LoadedScripts::new),
             around: Surroundings::new(Store::new(node, shared, hash_seed)),
@@ -215,6 +218,7 @@ impl Replicator {
         }
         self.needs_review = true;
         self.full_members.on_link(node);
+        self.event_setting.on_link(node);
         if let Some(replica) = self.replica.as_mut().filter(|_| !self.is_outdated) {
             replica.on_link(node, &mut self.around.with(cores));
         }
@@ -291,11 +295,13 @@ impl Replicator {
             let leader = self.leader.map(|it| it.node.into());
             scripts.send(term.members.nodes(), leader, view.now(), &mut self.around);
         }
+        if self.replica.is_some() {
+            self.event_setting.send(view.node(), view.now(), &mut self.around);
+        }
         loop {
             self.take_roster(view, uptime, cores);
-            let is_deposed = self.take_messages(view.now(), uptime, cores)
-                || self.is_outdated
-                || self.has_new_roster;
+            let is_deposed =
+                self.take_messages(view, uptime, cores) || self.is_outdated || self.has_new_roster;
             let was_full = self.around.store.is_full(self.limits.queued_bytes_max);
             let goal = if is_deposed { Goal::StepDown } else { self.goal };
             self.needs_review |= self.serve(goal, view, uptime, cores);
@@ -435,8 +441,9 @@ impl Replicator {
             if must_wait {
                 return;
             }
-            if self.around.store.checkpoint().holders != term.nodes() {
-                self.around.store.change_checkpoint(|it| it.holders = term.nodes());
+            let holders = self.succession.holders(&self.around.store.checkpoint().holders);
+            if self.around.store.checkpoint().holders != holders {
+                self.around.store.change_checkpoint(|it| it.holders = holders);
             }
             replica.on_term(term, &mut self.around.with(cores));
         }
@@ -458,7 +465,7 @@ impl Replicator {
     }
 
     /// Passes messages to the replica. True if one of a later term has to wait.
-    fn take_messages(&mut self, now: Instant, uptime: Duration, cores: &mut Cores<'_>) -> bool {
+    fn take_messages(&mut self, view: &NodeView, uptime: Duration, cores: &mut Cores<'_>) -> bool {
         let is_ready = !self.is_outdated && self.lease.wait(uptime).is_none();
         let Some(replica) = self.replica.as_mut().filter(|_| is_ready) else { return false };
         let lineage = self.around.store.checkpoint().lineage;
@@ -474,8 +481,11 @@ impl Replicator {
             let mut front = inbox.front().and_then(|it| Topic::of(it, lineage));
             match (front.take_if(|(topic, _)| *topic != Topic::Log), &mut self.scripts) {
                 (Some((Topic::Full, body)), _) => self.full_members.on_message(node, body),
+                (Some((Topic::Events, body)), _) => {
+                    self.event_setting.on_message(body, view.node())
+                }
                 (Some((topic, body)), Some(scripts)) => {
-                    scripts.on_message(node, topic, body, now, &mut self.around);
+                    scripts.on_message(node, topic, body, view.now(), &mut self.around);
                 }
                 _ => {}
             }

@@ -24,13 +24,22 @@ pub(super) enum Topic {
     AllScripts,
     /// Whether the sender is about to run out of memory.
     Full,
+    /// The setting `notify-keyspace-events`.
+    Events,
 }
 
 impl Topic {
     /// The topic and the body of a message, if it is from the cluster with this `lineage`.
     pub(super) fn of(message: &[u8], lineage: u64) -> Option<(Self, &[u8])> {
         let (topic, body) = message.strip_prefix(&lineage.to_le_bytes())?.split_first()?;
-        let topics = [Self::Log, Self::Scripts, Self::ScriptProbe, Self::AllScripts, Self::Full];
+        let topics = [
+            Self::Log,
+            Self::Scripts,
+            Self::ScriptProbe,
+            Self::AllScripts,
+            Self::Full,
+            Self::Events,
+        ];
         Some((*topics.get(usize::from(*topic))?, body))
     }
 }

@@ -47,6 +47,10 @@ impl Source {
         }
     }
 
+    pub(super) fn has_subscriber(&self, node: NodeId) -> bool {
+        self.feeds.contains_key(&node)
+    }
+
     pub(super) fn has_sent(&self, subscriber: NodeId, index: u64) -> bool {
         self.feeds.get(&subscriber).is_some_and(|feed| feed.has_sent(index))
     }

@@ -94,6 +94,12 @@ impl Simulation {
         host.disk = host.disk.after_power_cut(&mut Chance(self.random.random()));
     }
 
+    /// Erases the disk of a node that is down.
+    pub fn wipe(&mut self, at: usize) {
+        assert!(self.nodes[at].is_none(), "n{at} runs");
+        self.hosts[at].disk = Default::default();
+    }
+
     pub(super) fn end_due_faults(&mut self) {
         let now = self.net.now();
         let is_due = |it: &mut ActiveFault| it.end(&self.nodes).is_some_and(|end| end <= now);
