@@ -74,6 +74,7 @@ fn complete(
             config.pinning != Pinning::On || config.cpu_count() < config.core_count();
     }
     config.queues.mesh_ring_bytes = Queues::for_cores(config.core_count()).mesh_ring_bytes;
+    cluster::complete(settings, &inputs, &mut config)?;
     default_budgets(settings, &mut config, host);
     config.memory_bytes_max = memory_max(&config, host)?;
     if inputs.disable_evictions {
@@ -86,7 +87,6 @@ fn complete(
         config.log = log_level(inputs.verbose);
     }
     check_persistence(settings, &inputs, &config)?;
-    cluster::complete(settings, &inputs, &mut config)?;
     fit_links(&mut config, host, &mut notes);
     if !settings.has("max-connections") {
         fit_connections(&mut config, host, &mut notes);

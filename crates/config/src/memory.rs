@@ -23,13 +23,17 @@ impl Config {
     #[doc(hidden)]
     pub fn shard_capacity_bytes(&self, is_pooled: bool) -> u64 {
         let most = self.memory_bytes_max.unwrap_or(0).max(self.memory_bytes);
-        if is_pooled && self.can_pool_memory() { most } else { most / self.core_count() as u64 }
+        let parts = if is_pooled && self.can_pool_memory() { 1 } else { self.core_count() as u64 };
+        // A follower must store whatever fits on its leader, although its pages are used differently.
+        let overdraft =
+            if self.has_leader() && self.memory_bytes_max.is_none() { most / 4 } else { 0 };
+        ((most + overdraft) / parts).min(CORE_MEMORY_BYTES_MAX).max(most / parts)
     }
 
-    /// The number of parts of the memory, of which a value may take half of one. In a cluster, each
-    /// link between two cores needs space for a value, so the limit stays that of a core's share.
+    /// The number of parts of the memory, of which a value may take half of one. In a cluster without
+    /// a leader, each link between two cores needs space for a value, so the limit stays that of a core's share.
     pub(crate) fn value_divisor(&self) -> u64 {
-        let is_whole = self.can_pool_memory() && self.cluster.is_none();
+        let is_whole = self.can_pool_memory() && (self.cluster.is_none() || self.has_leader());
         if is_whole { 1 } else { self.core_count() as u64 }
     }
 

@@ -65,6 +65,16 @@ mod tests {
     }
 
     #[test]
+    fn a_cluster_with_a_leader_has_the_limit_of_one_node_and_addresses_for_an_overdraft() {
+        let mut cluster = crate::ClusterConfig::new(([127, 0, 0, 1], 7000).into());
+        cluster.replication = crate::ClusterConfig::replication(3, 2, 2).unwrap();
+        cluster.pinned_databases = ringlane_types::key::Databases::ALL;
+        let config = Config { cluster: Some(cluster), ..config(256 * MIB, 8) };
+        assert_eq!(RedisLimits::for_memory(&config, false, false).value_bytes_max >> 20, 128);
+        assert_eq!(config.shard_capacity_bytes(true), 320 * MIB);
+    }
+
+    #[test]
     fn given_limits_stay() {
         let mut config = config(1024 * MIB, 1);
         config.redis_limits = RedisLimits::for_memory(&config, true, true);

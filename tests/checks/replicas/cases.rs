@@ -172,6 +172,39 @@ fn full_followers_stop_the_writes_that_add_data_and_keep_their_keys() {
 }
 
 #[test]
+fn no_core_of_a_follower_runs_ahead_of_a_deletion_that_frees_its_memory() {
+    let mut group = form(three_nodes().with_memory(4 << 20));
+    let push = |list: usize| vec![words(&format!("RPUSH list{list} {}", "x".repeat(200))); 14_000];
+    group.call_all(&push(0));
+    // The lists and the stalled thread fall on either core.
+    for list in 0..10 {
+        group.simulation.inject(Fault::Pause, 2, SECOND / 4);
+        group.simulation.inject(Fault::Stall, 2, SECOND / 2);
+        group.call(&format!("DEL list{list}"));
+        group.simulation.pass(SECOND / 50);
+        group.call_all(&push(list + 1));
+        group.simulation.pass(SECOND);
+    }
+    assert_eq!([1, 2].map(|node| group.status(node).store_failures), [0, 0]);
+}
+
+#[test]
+fn the_refused_copy_of_a_sorted_set_does_not_reach_the_followers() {
+    let mut group = form(three_nodes().with_memory(4 << 20));
+    group.call_all(&Vec::from_iter((0..60).map(|it| words(&format!("ZADD set 1 {it:020000}")))));
+    group.call("SET target old");
+    group.simulation.pass(SECOND / 10);
+    let before = group.simulation.link_bytes();
+    for command in ["COPY set new", "RENAME set target"] {
+        let replies = group.call_at(0, &[words(command)]).unwrap();
+        assert!(error_of(&replies[0]).is_some_and(|it| it.starts_with("OOM")), "{replies:?}");
+    }
+    assert!(group.simulation.link_bytes() - before < 1 << 20);
+    assert_eq!([1, 2].map(|node| group.status(node).store_failures), [0, 0]);
+    group.compare_replicas().unwrap();
+}
+
+#[test]
 fn a_copy_keeps_to_the_rebalancing_rate() {
     let mut shape = three_nodes();
     shape.config.cluster.as_mut().unwrap().rebalance_bytes_per_second = 1 << 20;

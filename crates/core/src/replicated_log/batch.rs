@@ -1,12 +1,17 @@
 //! Merges the changes of a leader's cores into entries, each of which ends outside all transactions.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::group_state::put_header;
-use ringlane_journal::{FlushCounts, JournalLayout, JournalRecord, JournalRecords};
+use ringlane_journal::{FlushCounts, JournalLayout, JournalRecord, JournalRecords, KeyState};
+use ringlane_types::ValueType;
 use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
 /// Capacity that stays after a long entry.
 pub(super) const KEPT_BYTES: usize = 1 << 20;
+/// A shorter entry is not searched for abandoned copies.
+const SEARCHED_BYTES_MIN: usize = 128 << 10;
 /// After this many reports without an end of all transactions, no new ones begin.
 const OVERLAPPING_REPORTS_MAX: u32 = 32;
 
@@ -138,7 +143,10 @@ impl Batch {
         let Point { bytes, turns, time } = self.whole;
         if bytes > 0 {
             put_header(self.next_version, self.time, entry);
-            entry.extend_from_slice(self.whole_records());
+            match bytes < SEARCHED_BYTES_MIN {
+                true => entry.extend_from_slice(self.whole_records()),
+                false => put_without_abandoned_copies(self.whole_records(), entry),
+            }
             self.records.drain(..bytes);
             self.records.shrink_to(KEPT_BYTES);
         }
@@ -149,5 +157,29 @@ impl Batch {
     /// Drops the records and turns, of which no entry will be made.
     pub(super) fn discard(&mut self) {
         (self.records, self.turns, self.whole) = Default::default();
+    }
+}
+
+/// Appends `records`, except those that fill a collection which a later one removes or replaces.
+///
+/// The copy of a sorted set has logged all its elements when it has half of its blocks. If the leader then
+/// runs out of memory and rolls back, a follower would need more memory than the leader ever had.
+fn put_without_abandoned_copies(records: &[u8], out: &mut Vec<u8>) {
+    let (mut filling, mut abandoned) = (BTreeMap::<_, Vec<usize>>::new(), BTreeSet::new());
+    for (number, record) in JournalRecords::new(records).enumerate() {
+        let Ok(JournalRecord::Key(key, state)) = record else { continue };
+        if matches!(state, KeyState::Item(it, _) if !it.is_first && it.value_type != ValueType::String)
+        {
+            filling.entry(key).or_default().push(number);
+        } else if !filling.is_empty() && state.needs_base() {
+            filling.entry(key).and_modify(|numbers| numbers.push(number));
+        } else if !filling.is_empty() {
+            abandoned.extend(filling.remove(&key).unwrap_or_default());
+        }
+    }
+    for (number, (_, encoded)) in JournalRecords::new(records).with_encoding().enumerate() {
+        if !abandoned.contains(&number) {
+            out.extend_from_slice(encoded);
+        }
     }
 }

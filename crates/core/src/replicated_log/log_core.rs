@@ -179,7 +179,7 @@ impl LogCore {
                     self.commit(turn, u64::MAX, cores.shared);
                 }
                 // A long read can outlast its connection.
-                Order::Apply { .. } if cx.engine.has_locks() => {
+                Order::Apply { .. } if cx.engine.has_locks() || awaits_memory(cx) => {
                     self.deferred = Some(order);
                     return true;
                 }
@@ -368,6 +368,11 @@ impl LogCore {
         }
         cores.hold(&mut self.is_holding, !self.parts.is_empty());
     }
+}
+
+/// Whether the shard could soon store no more of the log, while other shards are giving up pages.
+fn awaits_memory(cx: &CoreContext<'_>) -> bool {
+    cx.engine.shard().is_overdrawn() && cx.node.page_pool.iter().any(|it| it.pauses_clients(cx.now))
 }
 
 /// Returns whether no connection `is_busy` any more. From the uptime `until` on, it closes those that are.

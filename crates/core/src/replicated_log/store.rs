@@ -2,7 +2,8 @@
 //! write-ahead log, with the progress.
 //!
 //! The cores apply one *round* of changes while the next is collected. Nothing reads a follower's keys,
-//! so a transaction needs no locks there.
+//! so a transaction needs no locks there. They take the *steps* of a long round together: a core that
+//! ran ahead could need memory that an earlier record has yet to free on another core.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -45,8 +46,9 @@ pub(super) struct Store {
     /// Grows with each change of what [`Self::describe`] writes.
     revision: u64,
     next: Option<Round>,
-    /// The records of the next round, by core and in slices.
-    slices: Vec<Vec<Vec<u8>>>,
+    /// The records of the next round.
+    steps: VecDeque<Step>,
+    core_count: usize,
     running: Option<Round>,
     /// The orders of the running round, until they are [sent](Self::send_orders).
     orders: Vec<(u32, Order)>,
@@ -66,6 +68,9 @@ pub(super) struct Store {
     slice_bytes: usize,
 }
 
+/// A part of the log, as one slice for each core.
+type Step = Vec<Vec<u8>>;
+
 struct Round {
     progress: Progress,
     /// The earliest time of its changes.
@@ -83,6 +88,8 @@ struct Round {
     has_libraries: bool,
     /// The snapshots that wait for the round to be written.
     snapshots: Vec<Sender<()>>,
+    /// Those after the current one, and the slices of that which the cores have yet to apply.
+    steps: VecDeque<Step>,
     slices_left: usize,
     has_failed: bool,
 }
@@ -107,7 +114,8 @@ impl Store {
             state,
             checkpoint,
             next: None,
-            slices: vec![Vec::new(); node.config.core_count()],
+            steps: VecDeque::new(),
+            core_count: node.config.core_count(),
             running: None,
             orders: Vec::new(),
             is_paused: false,
@@ -173,7 +181,7 @@ impl Store {
     pub(super) fn is_applied(&self) -> bool {
         self.running.is_none()
             && self.orders.is_empty()
-            && self.slices.iter().all(Vec::is_empty)
+            && self.steps.is_empty()
             && self.next.as_ref().is_none_or(|round| !round.has_layout && !round.has_libraries)
     }
 
@@ -208,11 +216,11 @@ impl Store {
                     if matches!(change, Change::Executed(_)) => {}
                 JournalRecord::Key(key, state) if self.lacks_base(key, &state) => {}
                 JournalRecord::Key(key, _) => {
-                    let core = core_of(key.bytes, self.hash_seed, self.slices.len() as u32);
+                    let core = core_of(key.bytes, self.hash_seed, self.core_count as u32);
                     self.stage(core as usize, encoded);
                 }
                 JournalRecord::Flush(..) | JournalRecord::Clear => {
-                    (0..self.slices.len()).for_each(|core| self.stage(core, encoded));
+                    (0..self.core_count).for_each(|core| self.stage(core, encoded));
                 }
                 other => {
                     has_libraries |= matches!(other, JournalRecord::Libraries { .. });
@@ -261,10 +269,10 @@ impl Store {
     }
 
     fn stage(&mut self, core: usize, record: &[u8]) {
-        match self.slices[core].last_mut().filter(|slice| slice.len() < self.slice_bytes) {
-            Some(slice) => slice.extend_from_slice(record),
-            None => self.slices[core].push(record.to_vec()),
+        if self.steps.back().is_none_or(|step| step[core].len() + record.len() > self.slice_bytes) {
+            self.steps.push_back(vec![Vec::new(); self.core_count]);
         }
+        self.steps.back_mut().expect("one has been added")[core].extend_from_slice(record);
     }
 
     /// Records that a core has applied a slice.
@@ -280,6 +288,9 @@ impl Store {
     /// If a record could not be applied. The store has then [given up](Self::give_up).
     pub(super) fn advance(&mut self, shared: &SharedReplication) -> Result<(), NotStored> {
         loop {
+            if let Some(round) = &mut self.running {
+                round.take_step(&mut self.orders);
+            }
             if let Some(round) = self.running.take_if(|round| round.slices_left == 0) {
                 if round.has_failed {
                     self.give_up(shared);
@@ -315,20 +326,14 @@ impl Store {
             if round.has_libraries {
                 self.state.load_libraries(self.scripts.as_ref());
             }
-            for (core, slices) in (0..).zip(&mut self.slices) {
-                round.slices_left += slices.len();
-                for records in slices.drain(..) {
-                    self.orders
-                        .push((core, Order::Apply { records, is_copying: round.is_copying }));
-                }
-            }
+            round.steps = std::mem::take(&mut self.steps);
             self.running = Some(round);
         }
     }
 
     fn rearrange(&mut self) {
         let order = Order::Rearrange(Box::new(self.state.layout));
-        self.orders.extend((0..self.slices.len() as u32).map(|core| (core, order.clone())));
+        self.orders.extend((0..self.core_count as u32).map(|core| (core, order.clone())));
     }
 
     /// Has the cores apply the round that has begun.
@@ -342,7 +347,7 @@ impl Store {
         shared.status().discontinuities += 1;
         shared.status().is_copying = true;
         self.next = None;
-        self.slices.iter_mut().for_each(Vec::clear);
+        self.steps.clear();
         self.change_checkpoint(|it| it.progress = it.progress.without_keys());
     }
 
@@ -374,6 +379,19 @@ impl Store {
 }
 
 impl Round {
+    /// Orders the next step, if the cores have applied the last.
+    fn take_step(&mut self, orders: &mut Vec<(u32, Order)>) {
+        if self.slices_left == 0
+            && !self.has_failed
+            && let Some(step) = self.steps.pop_front()
+        {
+            for (core, records) in (0..).zip(step).filter(|(_, records)| !records.is_empty()) {
+                self.slices_left += 1;
+                orders.push((core, Order::Apply { records, is_copying: self.is_copying }));
+            }
+        }
+    }
+
     fn new(progress: Progress, time: Instant) -> Self {
         Self {
             progress,
@@ -386,6 +404,7 @@ impl Round {
             has_layout: false,
             has_libraries: false,
             snapshots: Vec::new(),
+            steps: VecDeque::new(),
             slices_left: 0,
             has_failed: false,
         }
