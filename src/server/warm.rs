@@ -310,6 +310,8 @@ fn adopt(
                 && (old.recovery_metadata().is_some() || old.header.terms.node_id.is_empty())
             {
                 return Err(format!("{}: {}", holder.name(), Checkpoint::MISSING));
+            } else if config.cluster.is_some() && !config.has_leader() && old.has_whole_replica() {
+                return Err(format!("{}: {}", holder.name(), Checkpoint::UNEXPECTED));
             }
             let prefers_disk =
                 is_on_disk && unusable::may_not_fit(config, &old.header.terms, terms);

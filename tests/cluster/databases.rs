@@ -207,6 +207,10 @@ fn use_any_key_of_database_0(pinned: &str) {
     let first = shown.split_whitespace().nth(2).expect("the first replica").to_owned();
     let status = crate::admin::shown(&cluster.nodes[0], &["status"]);
     assert_eq!(status.contains(&format!("leader: {first}")), pinned == "all", "{status}");
+    for spare in cluster.up().filter(|it| pinned == "all" && !holders.contains(&&*it.id)) {
+        assert_eq!(spare.view()[&format!("member:{}:share", spare.id)], "0.0000");
+        assert!(crate::admin::refused(spare, &["promote", &spare.id]).contains("holds no keys"));
+    }
     cluster.nodes.iter_mut().find(|it| it.id == first).expect("a node").kill();
     for node in cluster.up() {
         wait_for("the failover", || ask(&mut node.client(), &["GET", "key1"]) == "5");

@@ -134,6 +134,39 @@ fn after_a_crash_of_all_nodes_the_newest_snapshot_wins_with_whole_transactions()
 }
 
 #[test]
+fn a_start_without_pinned_databases_is_refused_and_keeps_the_data() {
+    for flag in ["--snapshot-dir", "--log-dir", "--memory-dir"] {
+        let disks = Disks::in_memory("replica-unpinned");
+        let mut cluster = Cluster::of(nodes_at(&[loopback(), loopback()], &disks, &[flag]));
+        change(&cluster.nodes[0]);
+        stop_all(&mut cluster);
+        for id in ["n0", "n1"] {
+            let flags = strict(&[flag, "--cpus", "{cpu},{cpu}"]);
+            let mut node = disks.node_by(&[], id, loopback(), &[], &flags);
+            assert_eq!(node.spawn().wait().code(), Some(1));
+            assert!(node.log().contains("--pinned-databases all"), "{}", node.log());
+        }
+        cluster.nodes.iter_mut().for_each(Node::start);
+        expect_changed(&cluster);
+    }
+}
+
+#[test]
+fn a_node_that_waits_for_its_cluster_takes_a_snapshot() {
+    let disks = Disks::in_memory("replica-alone");
+    let mut cluster = Cluster::of(nodes_at(&[loopback(), loopback()], &disks, &["--log-dir"]));
+    change(&cluster.nodes[0]);
+    stop_all(&mut cluster);
+    for node in &mut cluster.nodes {
+        node.start();
+        wait_for("the snapshot", || node.client().ask("SAVE") == "+OK");
+        node.kill();
+    }
+    cluster.nodes.iter_mut().for_each(Node::start);
+    expect_changed(&cluster);
+}
+
+#[test]
 fn the_data_of_coordinators_is_refused_and_kept() {
     for flag in ["--snapshot-dir", "--memory-dir"] {
         let (disks, flags) =

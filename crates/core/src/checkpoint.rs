@@ -52,6 +52,10 @@ impl Checkpoint {
         cluster runs with --pinned-databases all: serve it with its former settings, and copy the \
         keys into a new cluster with `ringlane warm --peer`";
 
+    /// Why a node of another kind of cluster refuses to start with keys that have one.
+    pub const UNEXPECTED: &str = "the stored data belongs to a cluster with a leader: start the node \
+        with --pinned-databases all and its former quorums, or move the data away";
+
     /// The last checkpoint of a replayed log, or else that of its snapshot.
     pub fn of(replay: &JournalReplay) -> Option<Self> {
         Self::decode(replay.marks.get(&0)?)

@@ -31,9 +31,14 @@ pub fn publish(
     if let Some((log, roster)) = node.replication.as_ref().zip(manager.roster()) {
         let leader = roster.term().map(|it| NodeKey::from(it.term.leader));
         rank_first(leader, &mut view.ring_nodes);
+        let replicas = roster.term().map_or(&[][..], |it| it.term.members.nodes());
+        for (share, member) in view.shares.iter_mut().zip(&view.members) {
+            let has_keys = replicas.contains(&member.key.into());
+            *share = if has_keys { 1.0 / replicas.len() as f64 } else { 0.0 };
+        }
         let awaited = log.status().outage.clone();
         view.awaits =
-            awaited.map(|awaited| describe_outage(&me.id, leader, &awaited, &view.members));
+            awaited.map(|awaited| describe_outage(manager, leader, &awaited, &view.members));
         if let Some(why) = &view.awaits
             && node.members().is_some_and(|it| it.epoch > 0 && it.awaits != view.awaits)
         {
@@ -51,19 +56,19 @@ fn rank_first(leader: Option<NodeKey>, nodes: &mut [RingNodeView]) {
 
 /// Says why the replicated log serves no request.
 fn describe_outage(
-    own_id: &str,
+    manager: &ClusterManager,
     leader: Option<NodeKey>,
     awaited: &[NodeKey],
     members: &[MemberStatus],
 ) -> String {
     let member = |key: NodeKey| members.iter().find(|it| it.key == key);
-    let name = |key: NodeKey| member(key).map_or(format!("{:016x}", key.0), |it| it.id.to_string());
+    let name = |key: NodeKey| manager.name_of(key);
     let names = |keys: &[NodeKey]| Vec::from_iter(keys.iter().copied().map(name)).join(", ");
     let is_dead = |key: &NodeKey| member(*key).is_none_or(|it| it.health == Health::Dead);
     let dead = Vec::from_iter(awaited.iter().copied().filter(is_dead));
     match leader.filter(|it| !is_dead(it)).map(name) {
         None => "too few members are alive to elect a leader".into(),
-        Some(leader) if leader != own_id => {
+        Some(leader) if *leader != *manager.identity().id => {
             format!("the leader {leader} does not serve this node: ask {leader} for the reason")
         }
         Some(leader) if !dead.is_empty() => format!(

@@ -28,7 +28,7 @@ pub(crate) struct Host {
     /// The error of its system clock when the node starts.
     pub(crate) millis_ahead: i64,
     pub(crate) disk: FaultyDisk,
-    /// Its last process has left the roster, and has handed its keys over.
+    /// Its last process has left the roster, and has handed its keys over to enough nodes.
     pub(crate) is_drained: bool,
 }
 

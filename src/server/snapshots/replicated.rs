@@ -29,7 +29,7 @@ const UNLOGGED: &str = "unlogged";
 /// The pause before each attempt at a snapshot that the write-ahead log needs.
 const REPAIR_PAUSE: Duration = Duration::from_secs(2);
 
-/// What a replica has loaded from its disk.
+/// What a node has loaded from its disk.
 #[derive(Clone, Copy)]
 pub(super) struct Loaded<'l> {
     pub(super) manifest: Option<&'l SnapshotManifest>,
@@ -37,6 +37,13 @@ pub(super) struct Loaded<'l> {
     pub(super) has_items: bool,
     /// Whether the cores have all keys of the last checkpoint.
     pub(super) is_complete: bool,
+}
+
+impl Loaded<'_> {
+    /// `None` unless a replica has written the data.
+    pub(super) fn checkpoint(self) -> Option<Checkpoint> {
+        self.replay.map_or_else(|| checkpoint_of(self.manifest?), Checkpoint::of)
+    }
 }
 
 impl SnapshotWriter {
@@ -59,8 +66,7 @@ impl SnapshotWriter {
     /// A sentence that says why the node does not start.
     pub(super) fn restore_replica(&self, node: &Node, loaded: Loaded<'_>) -> Result<(), String> {
         let Loaded { manifest, replay, has_items, is_complete } = loaded;
-        let checkpoint = replay.map_or_else(|| checkpoint_of(manifest?), Checkpoint::of);
-        let Some(mut checkpoint) = checkpoint else {
+        let Some(mut checkpoint) = loaded.checkpoint() else {
             return if has_items { Err(Checkpoint::MISSING.into()) } else { Ok(()) };
         };
         let is_latest = match checkpoint.definitions {

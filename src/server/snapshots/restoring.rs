@@ -10,6 +10,7 @@ use super::replicated::Loaded;
 use super::verdict::{Cause, Omission};
 use crate::server::node::Node;
 use crate::server::scripts;
+use ringlane_core::Checkpoint;
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_snapshot::SnapshotManifest;
 
@@ -48,12 +49,15 @@ impl SnapshotWriter {
         let has_gap = replayed.is_some() && omissions.iter().any(|it| it.cause != Cause::Skipped);
         let is_complete = misfit.is_none() && !has_gap;
         omissions.extend(misfit);
+        let (replay, has_items) =
+            (replayed.as_ref().map(|it| &it.replay), log.unwrap_or(tally).items > 0);
+        let loaded = Loaded { manifest: manifest.as_ref(), replay, has_items, is_complete };
         if node.replication.is_some() {
-            let (manifest, replay) = (manifest.as_ref(), replayed.as_ref().map(|it| &it.replay));
-            let has_items = log.unwrap_or(tally).items > 0;
-            self.restore_replica(node, Loaded { manifest, replay, has_items, is_complete })?;
+            self.restore_replica(node, loaded)?;
+        } else if config.cluster.is_some() && has_items && loaded.checkpoint().is_some() {
+            return Err(Checkpoint::UNEXPECTED.into());
         } else if config.cluster.is_some()
-            && log.unwrap_or(tally).items > 0
+            && has_items
             && let Some(why) = node.recovered.rejection()
         {
             let text = format!("a cluster node cannot use the stored data ({why})");

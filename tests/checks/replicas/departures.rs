@@ -40,7 +40,10 @@ fn a_leader_names_the_departed_member_that_it_waits_for_until_that_is_forgotten(
     group.simulation.pass(10 * SECOND);
     let shown = summaries(&group);
     assert!(shown.iter().all(|it| it.starts_with("unavailable: 3 of 3 alive")), "{shown:?}");
-    assert!(shown.iter().any(|it| it.contains("forget --force")), "{shown:?}");
+    assert!(
+        shown.iter().any(|it| it.contains("waits for") && it.contains("forget --force")),
+        "{shown:?}"
+    );
 
     assert!(group.simulation.forget(2) && !group.simulation.forget(1));
     assert_eq!(group.call("APPEND key s; GET key").text(), "values");

@@ -220,9 +220,7 @@ impl Target for Simulation {
 
     fn recover(&mut self, report: &mut Report) -> Result<(), String> {
         // The cluster rightly waits for a member that could not leave, since it may be only cut off.
-        if self.shape.replicated_log.is_some()
-            && self.wait_for("", Simulation::is_healthy).is_err()
-            && !self.has_faults()
+        if self.shape.replicated_log.is_some() && self.wait_for("", Simulation::is_healthy).is_err()
         {
             self.recall_undrained();
             report.count("recall");

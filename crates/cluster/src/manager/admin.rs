@@ -59,6 +59,8 @@ pub enum SteeringRefusal {
     NotUpgraded(Arc<str>),
     /// Members are still copying their items.
     Rebalancing,
+    /// The cluster has a leader, and the node is none of its replicas.
+    IsSpare,
 }
 
 impl SteeringRefusal {
@@ -85,6 +87,9 @@ impl fmt::Display for SteeringRefusal {
             SteeringRefusal::IsRouter => {
                 f.write_str("it is a router, which has no keys and no vote")
             }
+            SteeringRefusal::IsSpare => f.write_str(
+                "it holds no keys: choose a node that has a share in `ringlane cluster status`",
+            ),
             SteeringRefusal::IsAlive => f.write_str("it is alive: drain it instead"),
             SteeringRefusal::MayHoldOnlyCopies => f.write_str(
                 "it may hold the only copy of some items, which are lost unless it returns first",
@@ -137,7 +142,7 @@ impl ClusterManager {
     pub fn forgettable(&self, id: &str, is_forced: bool) -> Result<NodeKey, SteeringRefusal> {
         let key = NodeKey::of(id);
         let Some(roster) = self.roster() else { return self.abandonable(key, is_forced) };
-        // After a full restart, the log knows such a node only by its key.
+        // After a full restart, the log may know such a node only by its key.
         let keys = [Some(key), u64::from_str_radix(id, 16).ok().map(NodeKey)];
         if let Some(key) = keys.into_iter().flatten().find(|it| self.is_departed_holder(*it)) {
             return is_forced.then_some(key).ok_or(SteeringRefusal::MayHoldOnlyCopies);
@@ -301,6 +306,27 @@ impl ClusterManager {
         self.departures.forgetting.insert(node, identity.boot);
         self.remember(node, Known { identity, alive: false, since: Instant::default() });
         self.round(now, effects);
+    }
+
+    /// The name by which [`Self::forgettable`] finds a node: its id if that is known, or else its key.
+    pub fn name_of(&self, node: NodeKey) -> String {
+        let stored = self.returning.brought.iter().flat_map(|it| it.members());
+        let known = self.known.get(&node).map(|it| &it.identity.id);
+        let mut ids = known.into_iter().chain([&self.identity().id]).chain(stored);
+        ids.find(|id| NodeKey::of(id) == node)
+            .map_or(format!("{:016x}", node.0), |id| id.to_string())
+    }
+
+    /// Checks that a promotion would have an effect.
+    ///
+    /// # Errors
+    /// The reason for the refusal.
+    pub fn check_promotion(&self) -> Result<(), SteeringRefusal> {
+        let term = self.roster().ok_or(SteeringRefusal::NoCluster)?.term();
+        match term.is_none_or(|it| it.term.members.nodes().contains(&self.identity().key.into())) {
+            true => Ok(()),
+            false => Err(SteeringRefusal::IsSpare),
+        }
     }
 
     /// Whether `node` is dead and off the roster, but the replicated log still counts on it.

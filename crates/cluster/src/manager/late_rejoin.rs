@@ -10,6 +10,8 @@
 //! copies by then. A strict cluster needs none of this, since the nodes that restart it know of
 //! every deletion.
 
+use std::sync::Arc;
+
 use super::log_lines::log;
 use super::{ClusterManager, ManagerEffect};
 use crate::flushed::Flushed;
@@ -29,6 +31,11 @@ pub(super) struct Brought {
 impl Brought {
     pub(super) fn new(recovery_metadata: RecoveryMetadata) -> Self {
         Self { recovery_metadata, compared_until: None }
+    }
+
+    /// The members of the cluster that has written the data.
+    pub(super) fn members(&self) -> &[Arc<str>] {
+        &self.recovery_metadata.members
     }
 
     pub(super) fn record_comparing(&mut self, now: Instant) {

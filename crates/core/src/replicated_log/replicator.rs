@@ -515,7 +515,14 @@ impl Replicator {
         uptime: Duration,
         cores: &mut Cores<'_>,
     ) -> bool {
-        let Some(replica) = &mut self.replica else { return false };
+        let Some(replica) = &mut self.replica else {
+            // A node that waits for its cluster can still take a snapshot.
+            let store = &mut self.around.store;
+            self.snapshot.take().into_iter().for_each(|(_, it)| store.add_snapshot(it));
+            store.advance(cores.shared).expect("only a replica adds records");
+            store.take_durable();
+            return false;
+        };
         let config = cluster_config(view);
         // Clients wait for a copy without which no quorum exists.
         let rate = self.service.is_open().then_some(config.rebalance_bytes_per_second);
@@ -637,9 +644,11 @@ impl Replicator {
 
         let epoch = self.succession.roster().map_or(0, |roster| roster.epoch);
         // A member that copies again must not look like one on which a stop can rely.
-        let epoch = match self.succession.is_settled(replica) {
+        let [received, applied] = [replica.progress(), self.around.store.checkpoint().progress]
+            .map(|progress| progress.data.map(|position| position.term));
+        let epoch = match self.succession.is_settled(replica) && received == applied {
             true => epoch,
-            false if replica.progress().data.is_some() => self.settled_epoch,
+            false if received.and(applied).is_some() => self.settled_epoch,
             false => self.settled_epoch.min(epoch.saturating_sub(1)),
         };
         if std::mem::replace(&mut self.settled_epoch, epoch) != epoch {

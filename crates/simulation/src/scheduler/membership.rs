@@ -42,7 +42,7 @@ impl Simulation {
     }
 
     /// Starts the nodes again that were to leave, but have exited without handing their keys over.
-    /// No fault may be active.
+    /// No other node may be down.
     pub fn recall_undrained(&mut self) {
         for at in 0..self.nodes.len() {
             if self.nodes[at].is_none() && !self.hosts[at].is_drained {
@@ -226,7 +226,15 @@ impl Simulation {
                 self.trace(|| format!("n{at} drops its data: {why}"))
             }
             ManagerEffect::HandedOver => {
-                let roster = self.node(at).control().manager.roster();
+                // `ringlane cluster drain` refuses to leave fewer nodes than a quorum.
+                let cluster = self.shape.config.cluster.as_ref().expect("it has members");
+                let quorum = cluster.replication.larger_quorum().into();
+                let roster = self
+                    .node(at)
+                    .control()
+                    .manager
+                    .roster()
+                    .filter(|it| it.members().len() >= quorum);
                 self.hosts[at].is_drained = roster.is_some_and(|it| it.member(key(at)).is_none());
                 self.node(at).control().leaves_at.iter_mut().for_each(|at| *at = Duration::ZERO);
             }

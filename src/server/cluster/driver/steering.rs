@@ -133,9 +133,8 @@ impl ClusterDriver {
     }
 
     async fn promote(self: &Rc<Self>, node: &str) -> Result<String, String> {
-        if self.state.borrow().manager.roster().is_none() {
-            return Err(refused(node, "promoted", &SteeringRefusal::NoCluster));
-        }
+        let checked = self.state.borrow().manager.check_promotion();
+        checked.map_err(|refusal| refused(node, "promoted", &refusal))?;
         self.event(ManagerEvent::Promote);
         let is_promoted = || self.state.borrow().manager.is_promoted();
         or(self.mesh.until(is_promoted), tasks::sleep(DECISION_WAIT)).await;
