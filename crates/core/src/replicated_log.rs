@@ -31,6 +31,7 @@ mod replicator;
 mod service;
 mod store;
 mod stream;
+mod streams;
 mod surroundings;
 
 pub(crate) use cores::Cores;

@@ -1,7 +1,6 @@
 //! Runs a node's replica of the log: passes it the roster's terms, the messages of other nodes and the
 //! reports of the cores, and reports to the cluster manager.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::{Receiver, Sender};
@@ -14,11 +13,10 @@ use super::full_members::FullMembers;
 use super::lag::Lag;
 use super::lease::GrantedLease;
 use super::loaded_scripts::LoadedScripts;
-use super::pacing::{BATCH_BYTES, Pacing};
 use super::replica_reads::ReplicaReads;
 use super::service::{Goal, Service, ServiceContext, grace_of};
 use super::store::{Activity, Store};
-use super::stream::{Inbox, Outbox, put_keep_alive};
+use super::streams::{Streams, replicator_of};
 use super::surroundings::{Surroundings, Topic};
 use crate::context::CoreContext;
 use crate::core_message::{CoreEvent, CoreMessage};
@@ -26,12 +24,9 @@ use crate::links::LinkTable;
 use crate::manager_reports::ManagerReport;
 use crate::node::SharedNode;
 use crate::node_view::NodeView;
-use crate::shared_replication::{
-    Leader, LogLimits, Order, REPLICATOR_CORE, Report, SharedReplication,
-};
-use ringlane_cluster::flow::Class;
+use crate::shared_replication::{Leader, LogLimits, Order, Report, SharedReplication};
 use ringlane_cluster::identity::NodeKey;
-use ringlane_cluster::link::{LinkEvent, Peer, PeerBuffer};
+use ringlane_cluster::link::{LinkEvent, Peer};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::succession::{OwnState, Succession};
 use ringlane_config::ClusterConfig;
@@ -78,12 +73,7 @@ pub(crate) struct Replicator {
     lease: GrantedLease,
     scripts: Option<LoadedScripts>,
     around: Surroundings,
-    inboxes: BTreeMap<NodeId, Inbox>,
-    pacing: Pacing,
-    /// When the output that waits for its batch is due.
-    flush_at: Option<Instant>,
-    /// The nodes whose link has to be closed.
-    broken: Vec<NodeId>,
+    streams: Streams,
     reports: Receiver<(u32, Report)>,
     /// A snapshot that waits until the service has logged this many bytes.
     snapshot: Option<(u64, Sender<()>)>,
@@ -124,10 +114,7 @@ impl Replicator {
             lease: GrantedLease::new(shared.limits.lease, node.clock.uptime()),
             scripts: node.scripts.clone().map(LoadedScripts::new),
             around: Surroundings::new(Store::new(node, shared, hash_seed)),
-            inboxes: BTreeMap::new(),
-            pacing: Pacing::default(),
-            flush_at: None,
-            broken: Vec::new(),
+            streams: Streams::default(),
             reports: shared.reports.take_receiver(),
             snapshot: None,
             checkpoints: Checkpoints::default(),
@@ -143,7 +130,7 @@ impl Replicator {
 
     /// When [`Self::advance`] has work without any event, apart from heartbeats.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        [self.review_at, self.lease_ends_at, self.flush_at, self.copy_at]
+        [self.review_at, self.lease_ends_at, self.streams.flush_at(), self.copy_at]
             .into_iter()
             .flatten()
             .min()
@@ -164,15 +151,10 @@ impl Replicator {
         shared.status().lags_since = self.lag.observe(leader, self.succession.members().len(), now);
         self.succession.on_heartbeat(silent_max);
         self.scripts.iter_mut().for_each(LoadedScripts::on_heartbeat);
-        for node in self.inboxes.keys().filter(|_| self.succession.is_leader(self.me)) {
-            if let PeerBuffer::Open(out) =
-                links.request_buffer(replicator_of(*node), Class::Request, 0)
-            {
-                put_keep_alive(self.service.is_open(), out);
-            }
+        if self.succession.is_leader(self.me) {
+            self.streams.keep_alive(self.service.is_open(), links);
         }
-        let served = self.inboxes.values_mut().map(|inbox| std::mem::take(&mut inbox.has_served));
-        let is_served = served.fold(self.service.is_open(), |any, one| any | one);
+        let is_served = self.streams.take_served() || self.service.is_open();
         self.unserved_for = if is_served { 0 } else { self.unserved_for.saturating_add(1) };
         let awaited =
             || self.replica.iter().flat_map(Replica::awaited).map(NodeKey::from).collect();
@@ -205,14 +187,11 @@ impl Replicator {
         match event {
             _ if peer != replicator_of(node) => return,
             LinkEvent::Up { facts, .. } => {
-                self.inboxes.insert(node, Inbox::default());
-                self.around.outboxes.insert(node, Outbox::default());
+                self.streams.open(node, &mut self.around.outboxes);
                 self.succession.on_link(node, Some(facts.boot));
             }
             LinkEvent::Down { .. } => {
-                self.inboxes.remove(&node);
-                self.around.outboxes.remove(&node);
-                self.pacing.forget(node);
+                self.streams.close(node, &mut self.around.outboxes);
                 self.succession.on_link(node, None);
             }
         }
@@ -230,13 +209,9 @@ impl Replicator {
         if self.leader.is_some_and(|leader| leader.node == from.node) {
             self.reads.on_leader();
         }
-        if from == replicator_of(node)
-            && let Some((inbox, outbox)) =
-                self.inboxes.get_mut(&node).zip(self.around.outboxes.get_mut(&node))
-            && inbox.receive(frame, outbox, self.limits.entry_bytes_max).is_err()
-        {
-            self.inboxes.remove(&node);
-            self.broken.push(node);
+        if from == replicator_of(node) {
+            let bytes_max = self.limits.entry_bytes_max;
+            self.streams.receive(node, frame, &mut self.around.outboxes, bytes_max);
         }
     }
 
@@ -251,34 +226,7 @@ impl Replicator {
         let members = self.replica.iter().filter(|_| is_paced).flat_map(Replica::acknowledged);
         let followers = members.filter(|it| it.node != self.me);
         let needed = self.quorums.map_or(0, |it| usize::from(it.replication.larger_quorum()) - 1);
-        let mut has_gained = false;
-        self.flush_at = None;
-        for (node, inbox) in &mut self.inboxes {
-            let outbox = self.around.outboxes.get_mut(node).expect("a link has both halves");
-            self.broken.extend(outbox.check().is_err().then_some(*node));
-            if std::mem::take(&mut inbox.has_forwarded) {
-                self.pacing.record_forwarding(*node, now);
-            }
-            if (1..BATCH_BYTES).contains(&outbox.waiting_bytes())
-                && let Some(until) = self.pacing.delay(*node, followers.clone(), needed, now)
-            {
-                self.flush_at = Some(self.flush_at.map_or(until, |at| at.min(until)));
-            } else if (outbox.has_output() || inbox.owes_credit())
-                && let Some(out) = links.buffer_for(replicator_of(*node))
-            {
-                let was_full = !outbox.has_capacity();
-                outbox.flush(out);
-                inbox.flush(out);
-                self.pacing.record_sent(*node, now);
-                has_gained |= was_full && outbox.has_capacity();
-            }
-        }
-        for node in self.broken.drain(..) {
-            log::warn!(kind = "members";
-                "closing the link to node {:016x}: it does not read the log, or garbles it", node.0);
-            links.end_peer(replicator_of(node));
-        }
-        has_gained
+        self.streams.flush(followers, needed, now, &mut self.around.outboxes, links)
     }
 
     /// Does all work that is possible now. [`Self::dispatch`] has to follow.
@@ -470,15 +418,14 @@ impl Replicator {
         let Some(replica) = self.replica.as_mut().filter(|_| is_ready) else { return false };
         let lineage = self.around.store.checkpoint().lineage;
         // The highest term comes first, so that a deposed leader cannot renew its lease.
-        let term_of = |inbox: &Inbox| match Topic::of(inbox.front()?, lineage)? {
+        let term_of = |message: &[u8]| match Topic::of(message, lineage)? {
             (Topic::Log, body) => Some(Message::read(body).ok()?.term),
             _ => Some(u64::MAX),
         };
         while !self.around.store.is_full(self.limits.queued_bytes_max)
-            && let waiting = self.inboxes.iter_mut().filter(|(_, inbox)| inbox.front().is_some())
-            && let Some((&node, inbox)) = waiting.max_by_key(|(_, inbox)| term_of(inbox))
+            && let Some((node, message)) = self.streams.fronts().max_by_key(|it| term_of(it.1))
         {
-            let mut front = inbox.front().and_then(|it| Topic::of(it, lineage));
+            let mut front = Topic::of(message, lineage);
             match (front.take_if(|(topic, _)| *topic != Topic::Log), &mut self.scripts) {
                 (Some((Topic::Full, body)), _) => self.full_members.on_message(node, body),
                 (Some((Topic::Events, body)), _) => {
@@ -499,10 +446,10 @@ impl Replicator {
                     self.lease.on_message(node, &message.body, uptime);
                     replica.on_message(node, &message, &mut self.around.with(cores));
                 }
-                Some(Err(_)) if !self.broken.contains(&node) => self.broken.push(node),
+                Some(Err(_)) => self.streams.reject(node),
                 _ => {}
             }
-            inbox.pop();
+            self.streams.pop(node);
         }
         false
     }
@@ -662,9 +609,4 @@ impl Replicator {
 
 fn cluster_config(view: &NodeView) -> &ClusterConfig {
     view.settings().cluster.as_ref().expect("it replicates")
-}
-
-/// The core of `node` that runs its replicator.
-fn replicator_of(node: NodeId) -> Peer {
-    Peer { node: node.into(), core: REPLICATOR_CORE as u16 }
 }

@@ -1,12 +1,11 @@
 //! Gives a replica its links, its store and the parts of copies.
 
-use std::collections::BTreeMap;
-
 use super::copies::Copies;
 use super::cores::Cores;
 use super::group_state::put_header;
 use super::store::Store;
 use super::stream::Outbox;
+use super::streams::Outboxes;
 use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
 use ringlane_replication::{
     Change, Effects, Event, Message, NodeId, NotStored, PartOutcome, PartQuery, Progress,
@@ -48,7 +47,7 @@ impl Topic {
 pub(super) struct Surroundings {
     pub(super) store: Store,
     pub(super) copies: Copies,
-    pub(super) outboxes: BTreeMap<NodeId, Outbox>,
+    pub(super) outboxes: Outboxes,
     /// What the replica has reported since the replicator last looked.
     pub(super) events: Vec<Event>,
 }
@@ -61,7 +60,7 @@ pub(super) struct ReplicaEffects<'e, 'c> {
 
 impl Surroundings {
     pub(super) fn new(store: Store) -> Self {
-        Self { store, copies: Copies::default(), outboxes: BTreeMap::new(), events: Vec::new() }
+        Self { store, copies: Copies::default(), outboxes: Outboxes::new(), events: Vec::new() }
     }
 
     /// Sends a message. False if the stream is full, or there is none.

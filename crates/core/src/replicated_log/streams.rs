@@ -1,0 +1,135 @@
+//! Connects the [streams](super::stream) to the other nodes with the links of the replicator's core.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::pacing::{BATCH_BYTES, Pacing};
+use super::stream::{Inbox, Outbox, put_keep_alive};
+use crate::links::LinkTable;
+use crate::shared_replication::REPLICATOR_CORE;
+use ringlane_cluster::flow::Class;
+use ringlane_cluster::link::{Peer, PeerBuffer};
+use ringlane_replication::{Acknowledged, NodeId};
+use ringlane_types::time::Instant;
+
+/// The sending halves. They are apart, because a replica fills them while it reads a message.
+pub(super) type Outboxes = BTreeMap<NodeId, Outbox>;
+
+/// The streams of all linked nodes.
+#[derive(Default)]
+pub(super) struct Streams {
+    inboxes: BTreeMap<NodeId, Inbox>,
+    pacing: Pacing,
+    flush_at: Option<Instant>,
+    /// The nodes whose link has to be closed.
+    broken: BTreeSet<NodeId>,
+}
+
+impl Streams {
+    /// When the output that waits for its batch is due.
+    pub(super) fn flush_at(&self) -> Option<Instant> {
+        self.flush_at
+    }
+
+    pub(super) fn open(&mut self, node: NodeId, outboxes: &mut Outboxes) {
+        self.inboxes.insert(node, Inbox::default());
+        outboxes.insert(node, Outbox::default());
+    }
+
+    pub(super) fn close(&mut self, node: NodeId, outboxes: &mut Outboxes) {
+        self.inboxes.remove(&node);
+        outboxes.remove(&node);
+        self.pacing.forget(node);
+    }
+
+    /// Takes a frame of `node`, whose messages may have `bytes_max`.
+    pub(super) fn receive(
+        &mut self,
+        node: NodeId,
+        frame: &[u8],
+        outboxes: &mut Outboxes,
+        bytes_max: usize,
+    ) {
+        if let Some((inbox, outbox)) = self.inboxes.get_mut(&node).zip(outboxes.get_mut(&node))
+            && inbox.receive(frame, outbox, bytes_max).is_err()
+        {
+            self.inboxes.remove(&node);
+            self.broken.insert(node);
+        }
+    }
+
+    /// The oldest message of each node.
+    pub(super) fn fronts(&self) -> impl Iterator<Item = (NodeId, &[u8])> {
+        self.inboxes.iter().filter_map(|(node, inbox)| Some((*node, inbox.front()?)))
+    }
+
+    /// Removes the oldest message of `node`.
+    pub(super) fn pop(&mut self, node: NodeId) {
+        self.inboxes.get_mut(&node).expect("it has a message").pop();
+    }
+
+    /// Has the link to `node` closed, because a message was malformed.
+    pub(super) fn reject(&mut self, node: NodeId) {
+        self.broken.insert(node);
+    }
+
+    /// Shows all nodes that this leader runs, and whether it `is_serving`.
+    pub(super) fn keep_alive(&self, is_serving: bool, links: &mut LinkTable) {
+        for node in self.inboxes.keys() {
+            if let PeerBuffer::Open(out) =
+                links.request_buffer(replicator_of(*node), Class::Request, 0)
+            {
+                put_keep_alive(is_serving, out);
+            }
+        }
+    }
+
+    /// Whether another node has shown that it serves, since the last call.
+    pub(super) fn take_served(&mut self) -> bool {
+        self.inboxes.values_mut().fold(false, |any, it| any | std::mem::take(&mut it.has_served))
+    }
+
+    /// Passes the output to the links. Beyond the `needed` number, the `followers` get theirs in batches.
+    /// True if a stream has gained capacity.
+    pub(super) fn flush(
+        &mut self,
+        followers: impl Iterator<Item = Acknowledged> + Clone,
+        needed: usize,
+        now: Instant,
+        outboxes: &mut Outboxes,
+        links: &mut LinkTable,
+    ) -> bool {
+        let mut has_gained = false;
+        self.flush_at = None;
+        for (node, inbox) in &mut self.inboxes {
+            let outbox = outboxes.get_mut(node).expect("a link has both halves");
+            self.broken.extend(outbox.check().is_err().then_some(*node));
+            if std::mem::take(&mut inbox.has_forwarded) {
+                self.pacing.record_forwarding(*node, now);
+            }
+            if (1..BATCH_BYTES).contains(&outbox.waiting_bytes())
+                && let Some(until) = self.pacing.delay(*node, followers.clone(), needed, now)
+            {
+                self.flush_at = Some(self.flush_at.map_or(until, |at| at.min(until)));
+            } else if (outbox.has_output() || inbox.owes_credit())
+                && let Some(out) = links.buffer_for(replicator_of(*node))
+            {
+                let was_full = !outbox.has_capacity();
+                outbox.flush(out);
+                inbox.flush(out);
+                self.pacing.record_sent(*node, now);
+                has_gained |= was_full && outbox.has_capacity();
+            }
+        }
+        for node in std::mem::take(&mut self.broken) {
+            log::warn!(kind = "members";
+                "closing the link to node {:016x}: it does not read the log, or garbles it", node.0);
+            links.end_peer(replicator_of(node));
+        }
+        has_gained
+    }
+}
+
+/// The core of `node` that runs its replicator.
+pub(super) fn replicator_of(node: NodeId) -> Peer {
+    Peer { node: node.into(), core: REPLICATOR_CORE as u16 }
+}
