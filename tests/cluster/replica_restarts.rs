@@ -137,7 +137,7 @@ fn after_a_crash_of_all_nodes_the_newest_snapshot_wins_with_whole_transactions()
 fn a_start_without_pinned_databases_is_refused_and_keeps_the_data() {
     for flag in ["--snapshot-dir", "--log-dir", "--memory-dir"] {
         let disks = Disks::in_memory("replica-unpinned");
-        let mut cluster = Cluster::of(nodes_at(&[loopback(), loopback()], &disks, &[flag]));
+        let mut cluster = form(&disks, &[flag]);
         change(&cluster.nodes[0]);
         stop_all(&mut cluster);
         for id in ["n0", "n1"] {
@@ -154,7 +154,7 @@ fn a_start_without_pinned_databases_is_refused_and_keeps_the_data() {
 #[test]
 fn a_node_that_waits_for_its_cluster_takes_a_snapshot() {
     let disks = Disks::in_memory("replica-alone");
-    let mut cluster = Cluster::of(nodes_at(&[loopback(), loopback()], &disks, &["--log-dir"]));
+    let mut cluster = form(&disks, &["--log-dir"]);
     change(&cluster.nodes[0]);
     stop_all(&mut cluster);
     for node in &mut cluster.nodes {
