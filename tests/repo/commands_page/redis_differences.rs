@@ -29,26 +29,32 @@ pub fn difference(command: RespCommand) -> &'static str {
         }
         IncrEx => "From Redis 8.8.",
         IncrByFloat => "Exact; refuses hexadecimal numbers and those above 1.8e308.",
-        MSet => "In a cluster, atomic only on one tag with strict quorums.",
+        MSet => "In a cluster without a leader, atomic only on one tag with strict quorums.",
         BitCount => "`START` without `END` is from Valkey 8.",
         Save => "Needs `--snapshot-dir`. Blocks only its client.",
         BgSave => {
-            "Needs `--snapshot-dir`. In a cluster it is [not point-in-time](../persistence.md#snapshots)."
+            "Needs `--snapshot-dir`. In a cluster without a leader it is [not point-in-time](../persistence.md#snapshots)."
         }
         BgRewriteAof => "Needs `--snapshot-dir`.",
-        Rename | RenameNx | Move => "Needs memory for a copy. A cluster needs one tag.",
-        BitOp => "Also has `DIFF`, `DIFF1`, `ANDOR` and `ONE` of Redis 8. A cluster needs one tag.",
-        Copy | MSetNx => "A cluster needs one tag.",
+        Rename | RenameNx | Move => {
+            "Needs memory for a copy. A cluster without a leader needs one tag."
+        }
+        BitOp => {
+            "Also has `DIFF`, `DIFF1`, `ANDOR` and `ONE` of Redis 8. A cluster without a leader needs one tag."
+        }
+        Copy | MSetNx => "A cluster without a leader needs one tag.",
         Dump => "Ringlane's own format.",
         Restore | RestoreAsking => {
-            "Also Redis' format. `IDLETIME` counts up to 180 days and `FREQ` up to 31; a cluster ignores both."
+            "Also Redis' format. `IDLETIME` counts up to 180 days and `FREQ` up to 31; a cluster without a leader ignores both."
         }
         ObjectFreq => "0 to 31 with `--eviction lfu`, 0 to 3 with `s3fifo`, otherwise an error.",
         MemoryStats | ConfigGet | Info => "A subset of Redis' fields.",
         MemoryUsage => "`SAMPLES` is ignored.",
-        DbSize => "Can be [an estimate](redis.md#commands-about-the-whole-cluster) in a cluster.",
+        DbSize => {
+            "Can be [an estimate](redis.md#commands-about-the-whole-cluster) in a cluster without a leader."
+        }
         FlushDb | FlushAll => "Other clients can briefly see some keys.",
-        SwapDb => "Not in a cluster.",
+        SwapDb => "A cluster needs a [leader](../leader.md).",
         BLPop | BRPop | BZPopMin | BZPopMax => "Tries its keys one at a time.",
         XAdd | XTrim => {
             "`~` trims exactly, up to `LIMIT`. [`KEEPREF`, `DELREF` and `ACKED`](redis.md#streams) \
@@ -57,7 +63,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         XDelEx | XAckDel => "From Redis 8.2.",
         XInfoStream => "`radix-tree-*` count blocks.",
         Multi => "A nested `MULTI` discards the transaction.",
-        Exec => "A cluster [needs one tag](redis.md#transactions).",
+        Exec => "A cluster without a leader [needs one tag](redis.md#transactions).",
         Watch => "Missing keys are tracked [within limits](redis.md#transactions).",
         Auth | Hello => "Not inside `MULTI`.",
         ClientList | ClientKill => "Covers all protocols.",
@@ -84,7 +90,9 @@ pub fn difference(command: RespCommand) -> &'static str {
             "From Valkey 9.1. Needs [`--redis-cluster`](../cluster.md#cluster-aware-clients-of-redis). \
              `SLOT` looks at all keys. Not in scripts."
         }
-        ClusterSlots | ClusterShards | ClusterNodes => "Every node appears as a master.",
+        ClusterSlots | ClusterShards | ClusterNodes => {
+            "Every node appears as a master, unless the cluster has a leader."
+        }
         ClusterCountKeysInSlot | ClusterGetKeysInSlot => "Scans the node, including replicas.",
         AclSetUser | AclDelUser => "This node only, until a restart or reload, unless saved.",
         AclLoad => "Reads this node's `--auth-file`.",
@@ -101,7 +109,9 @@ pub fn difference(command: RespCommand) -> &'static str {
         ModuleList => "Always empty.",
         LatencyLatest | LatencyHistory => "Reports [stalls](../monitoring.md#stalls) above 2 ms.",
         LatencyHistogram => "Measures from arrival to reply.",
-        ConfigSet => "Only this node's [live settings](../configuration.md#live-settings).",
+        ConfigSet => {
+            "Only this node's [live settings](../configuration.md#live-settings). A cluster with a leader shares `notify-keyspace-events`."
+        }
         Time => "Millisecond resolution.",
         _ => "",
     }
