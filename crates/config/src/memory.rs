@@ -25,8 +25,12 @@ impl Config {
         let most = self.memory_bytes_max.unwrap_or(0).max(self.memory_bytes);
         let parts = if is_pooled && self.can_pool_memory() { 1 } else { self.core_count() as u64 };
         // A follower must store whatever fits on its leader, although its pages are used differently.
-        let overdraft =
-            if self.has_leader() && self.memory_bytes_max.is_none() { most / 4 } else { 0 };
+        let overdraft = if self.has_leader() && self.memory_bytes_max.is_none() && !self.lock_memory
+        {
+            most / 4
+        } else {
+            0
+        };
         ((most + overdraft) / parts).min(CORE_MEMORY_BYTES_MAX).max(most / parts)
     }
 
