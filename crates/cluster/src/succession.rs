@@ -142,8 +142,10 @@ impl Succession {
     /// has gone without a replacement stays among them: it may return while this node is down.
     pub fn holders(&self, before: &[NodeId]) -> Vec<NodeId> {
         let Some(term) = self.term() else { return before.to_vec() };
-        let is_short = term.members.nodes().len() < self.replication.replicas().into();
-        let absent = before.iter().copied().filter(|it| is_short && !term.forgotten.contains(it));
+        let nodes = term.nodes();
+        let vacancies = usize::from(self.replication.replicas()).saturating_sub(nodes.len());
+        let is_absent = |it: &NodeId| !nodes.contains(it) && !term.forgotten.contains(it);
+        let absent = before.iter().copied().filter(is_absent).take(vacancies);
         Vec::from_iter(BTreeSet::from_iter(absent.chain(term.nodes())))
     }
 
@@ -321,8 +323,14 @@ impl Succession {
         let holders = roster.members().iter().map(node_of).chain(own.holders.iter().copied());
         let holders = Vec::from_iter(BTreeSet::from_iter(holders));
         let least = self.replication.with_quorums(0, 0);
-        let former =
-            Members::superset(holders, least.write_quorum().into(), least.read_quorum().into())?;
+        // A node that this one has never heard of may have filled each vacancy.
+        let vacancies = usize::from(least.replicas()).saturating_sub(holders.len());
+        let [write, read] = [least.write_quorum(), least.read_quorum()]
+            .map(|quorum| usize::from(quorum).saturating_sub(vacancies).max(1));
+        // Stored holders can be outdated, so no node that is present may be passed over.
+        let absent = holders.len() - roster.members().len();
+        let read = if self.has_history { read.min(absent + 1) } else { read };
+        let former = Members::superset(holders, write, read)?;
         let number = own.replica.promised().max(now.as_millis() * TERMS_PER_MILLISECOND);
         let (leader, former, forgotten) = (self.me, Some(former), Vec::new());
         Some(self.led_by(leader, &Term { number, leader, members, former, forgotten }))

@@ -544,7 +544,6 @@ fn stage(replies_out: &mut Sender, to: ReplyTo, response: &Response<'_>) -> usiz
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
 
     use ringlane_testing::network::MemoryNet;
 

@@ -180,7 +180,6 @@ impl SharedNode {
     /// The shared state of a node that is about to start.
     pub fn new(config: Config, parts: NodeParts) -> Self {
         let NodeParts { host, layers, scripts, other_files, pools_memory, replicated_log } = parts;
-        assert_eq!(replicated_log.is_some(), config.has_leader(), "only a leader replicates a log");
         let shard_capacity_bytes = config.shard_capacity_bytes(pools_memory);
         let page_pool = page_pool(&config, &host, pools_memory);
         let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();

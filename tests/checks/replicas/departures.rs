@@ -91,3 +91,19 @@ fn a_full_restart_waits_for_a_member_that_has_returned_while_the_stale_one_was_d
     group.simulation.start(2);
     assert_eq!(group.call("GET key").text(), "value");
 }
+
+#[test]
+fn a_stale_node_of_a_short_group_does_not_win_a_full_restart() {
+    let mut shape = Group::shape(2, 1).with_disk();
+    shape.config.cluster.as_mut().unwrap().leave_timeout = SECOND;
+    let mut group = Group::form(1, shape);
+    group.promote(1);
+    drain(&mut group, 0);
+    let new = group.simulation.grow();
+    group.call("SET key value");
+    drain(&mut group, new);
+    group.simulation.crash(1);
+    [0, 1].into_iter().for_each(|node| group.simulation.start(node));
+    group.simulation.pass(30 * SECOND);
+    assert_eq!(group.call("GET key").text(), "value");
+}

@@ -219,23 +219,14 @@ impl Target for Simulation {
     }
 
     fn recover(&mut self, report: &mut Report) -> Result<(), String> {
-        // The cluster rightly waits for a member that could not leave, since it may be only cut off.
-        if self.shape.replicated_log.is_some() && self.wait_for("", Simulation::is_healthy).is_err()
-        {
-            self.recall_undrained();
-            report.count("recall");
-        }
-        self.wait_for("the cluster is whole", Simulation::is_healthy).map_err(|why| {
-            let summaries = self.nodes.iter().map(|node| node.as_ref().map(SimNode::summary));
-            summaries.enumerate().fold(why, |text, (at, it)| format!("{text}\n  n{at}: {it:?}"))
-        })?;
+        await_health(self, report)?;
         // A timeout for links, circuit breakers and undecided transactions.
         self.pass(if self.shape.is_cluster() {
             3 * OPERATION_TIMEOUT
         } else {
             Duration::from_millis(5)
         });
-        self.wait_for("the cluster is whole", Simulation::is_healthy)
+        await_health(self, report)
     }
 
     fn inspect(&self, report: &mut Report) {
@@ -245,4 +236,18 @@ impl Target for Simulation {
     fn lacks_majority(&self) -> bool {
         Simulation::lacks_majority(self)
     }
+}
+
+fn await_health(simulation: &mut Simulation, report: &mut Report) -> Result<(), String> {
+    // The cluster rightly waits for a member that could not leave, since it may be only cut off.
+    if simulation.shape.replicated_log.is_some()
+        && simulation.wait_for("", Simulation::is_healthy).is_err()
+    {
+        simulation.recall_undrained();
+        report.count("recall");
+    }
+    simulation.wait_for("the cluster is whole", Simulation::is_healthy).map_err(|why| {
+        let summaries = simulation.nodes.iter().map(|node| node.as_ref().map(SimNode::summary));
+        summaries.enumerate().fold(why, |text, (at, it)| format!("{text}\n  n{at}: {it:?}"))
+    })
 }
