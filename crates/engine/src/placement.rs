@@ -42,12 +42,7 @@ pub(crate) fn place_of(step: &Step<'_>, session: &Session) -> Place {
         // A sidecar asks each core of each node, and a follower has no work for it.
         Step::Admin { command: AdminCommand::TakeWork(_), .. } => false,
         // Only the leader has events, and it passes the setting on.
-        Step::Admin { command: AdminCommand::Resp(RespQuery::SetConfig(words)), .. } => {
-            names_only_events(words.step_by(2))
-        }
-        Step::Admin { command: AdminCommand::Resp(RespQuery::Config(names)), .. } => {
-            names_only_events(*names)
-        }
+        Step::Admin { command: AdminCommand::Resp(query), .. } if names_only_events(query) => true,
         Step::Admin { command, .. } => uses_leader(command),
         Step::Channel { command, .. } => match command {
             ChannelCommand::Forget => false,
@@ -124,8 +119,16 @@ pub(crate) fn ends_tunnel(step: &Step<'_>) -> bool {
     matches!(step, Step::Channel { command: ChannelCommand::Forget, .. })
 }
 
-fn names_only_events<'n>(mut names: impl Iterator<Item = &'n [u8]>) -> bool {
-    names.all(|name| name.eq_ignore_ascii_case(b"notify-keyspace-events"))
+/// Whether the query reads or sets `notify-keyspace-events`, and nothing else.
+#[cold]
+#[inline(never)]
+fn names_only_events(query: &RespQuery<'_>) -> bool {
+    let (words, step) = match *query {
+        RespQuery::Config(names) => (names, 1),
+        RespQuery::SetConfig(pairs) => (pairs, 2),
+        _ => return false,
+    };
+    words.step_by(step).all(|name| name.eq_ignore_ascii_case(b"notify-keyspace-events"))
 }
 
 fn uses_leader(command: &AdminCommand<'_>) -> bool {

@@ -303,12 +303,13 @@ impl RespDecoder {
     }
 
     /// The optional state. If the current step creates it, an undo returns to this moment.
+    #[inline(always)]
     fn about_mut(&mut self) -> &mut About {
-        if self.about.is_none() {
-            self.about = Some(Box::default());
-            self.save_for_undo();
-        }
-        self.about.as_mut().expect("it has been created")
+        self.about.get_or_insert_with(|| {
+            let (facts, mode, keys) = (self.facts, self.mode, self.keys);
+            let before = Before { facts, mode, keys, client_flags: ClientFlags::default() };
+            Box::new(About { before, ..About::default() })
+        })
     }
 
     /// Undoes the last step, which could not execute yet: the next call returns the same step.
