@@ -149,8 +149,8 @@ pub struct About {
     /// The authenticated user.
     user: Option<Arc<User>>,
     client_flags: ClientFlags,
-    /// The state that [`RespDecoder::undo_step`] restores.
-    before: Before,
+    /// The state that [`RespDecoder::undo_step`] restores; `None` during the step that has created this.
+    before: Option<Before>,
     /// The key prefixes that the client tracks.
     prefixes: Vec<Box<[u8]>>,
     /// The id of the connection that receives the invalidations instead; 0 for none.
@@ -262,7 +262,7 @@ impl RespDecoder {
             Some(user) => Self::of_user(user),
             None if requires_login => {
                 let mut fresh = Self::guarded();
-                fresh.about_mut().has_logged_out = has_logged_out;
+                fresh.about.get_or_insert_default().has_logged_out = has_logged_out;
                 fresh
             }
             None => Self::default(),
@@ -290,7 +290,7 @@ impl RespDecoder {
         };
         if any {
             // A subscriber's steps may have to be undone, which needs `About::before`.
-            self.about_mut();
+            self.about.get_or_insert_default();
         }
     }
 
@@ -298,28 +298,19 @@ impl RespDecoder {
     pub(crate) fn save_for_undo(&mut self) {
         if let Some(about) = &mut self.about {
             let (facts, mode, keys) = (self.facts, self.mode, self.keys);
-            about.before = Before { facts, mode, keys, client_flags: about.client_flags };
+            about.before = Some(Before { facts, mode, keys, client_flags: about.client_flags });
         }
-    }
-
-    /// The optional state. If the current step creates it, an undo returns to this moment.
-    #[inline(always)]
-    fn about_mut(&mut self) -> &mut About {
-        self.about.get_or_insert_with(|| {
-            let (facts, mode, keys) = (self.facts, self.mode, self.keys);
-            let before = Before { facts, mode, keys, client_flags: ClientFlags::default() };
-            Box::new(About { before, ..About::default() })
-        })
     }
 
     /// Undoes the last step, which could not execute yet: the next call returns the same step.
     #[cold]
     pub fn undo_step(&mut self) {
         self.facts.set_words_behind(0);
-        if let Some(about) = &mut self.about {
-            (self.facts, self.mode, self.keys) =
-                (about.before.facts, about.before.mode, about.before.keys);
-            about.client_flags = about.before.client_flags;
+        if let Some(about) = &mut self.about
+            && let Some(before) = &about.before
+        {
+            (self.facts, self.mode, self.keys) = (before.facts, before.mode, before.keys);
+            about.client_flags = before.client_flags;
         }
     }
 

@@ -55,7 +55,7 @@ impl RespDecoder {
                 return Ok(call.channel(ChannelCommand::UnsubscribeAll(kind)));
             }
             // Each name is a step that may have to be undone, which needs `About::before`.
-            self.about_mut();
+            self.about.get_or_insert_default();
             self.save_for_undo();
             return self.first_key(&call, input);
         }

@@ -96,8 +96,8 @@ impl RespDecoder {
     }
 
     fn set_client_flags(&mut self, client_flags: ClientFlags) {
-        self.about_mut().client_flags = client_flags;
         self.facts.set(Facts::CLIENT_FLAGS, client_flags != ClientFlags::default());
+        self.about.get_or_insert_default().client_flags = client_flags;
     }
 
     pub(super) fn write_client_flags(&self, out: &mut Vec<u8>) {

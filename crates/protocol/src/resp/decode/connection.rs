@@ -79,7 +79,7 @@ impl RespDecoder {
             // No reply depends on a capability, and unknown ones are ignored as in Valkey.
             ClientCapa => {
                 if arguments.any(|it| it.eq_ignore_ascii_case(b"redirect")) {
-                    self.about_mut().can_redirect = true;
+                    self.about.get_or_insert_default().can_redirect = true;
                 }
                 Ok(call.word("OK"))
             }
@@ -196,7 +196,9 @@ impl RespDecoder {
             ClientUnpause => {
                 return Ok(call.ask(RespQuery::Pause { millis: 0, is_for_writes: false }));
             }
-            ClientNoEvict => self.about_mut().is_no_evict = is_on(call.argument()?)?,
+            ClientNoEvict => {
+                self.about.get_or_insert_default().is_no_evict = is_on(call.argument()?)?
+            }
             ClientTracking => return self.choose_tracking(call),
             ClientCaching => self.choose_caching(call.argument()?)?,
             ClientGetRedir => return Ok(call.data(|reply| reply.integer(self.redirect()))),
@@ -204,7 +206,7 @@ impl RespDecoder {
             ClientTrackingInfo => return Ok(self.describe_tracking(&call)),
             ClientSetName => {
                 let name = checked_name("Client", call.argument()?)?.to_vec();
-                self.about_mut().name = name;
+                self.about.get_or_insert_default().name = name;
             }
             _ => self.set_library(call.argument()?, call.argument()?)?,
         }
@@ -215,11 +217,12 @@ impl RespDecoder {
     fn set_library(&mut self, attribute: &[u8], value: &[u8]) -> Result<(), Refusal> {
         match &attribute.to_ascii_uppercase()[..] {
             b"LIB-NAME" => {
-                self.about_mut().library = checked_name("lib-name", value)?.to_vec();
+                self.about.get_or_insert_default().library =
+                    checked_name("lib-name", value)?.to_vec();
             }
             b"LIB-VER" => {
                 let version = checked_name("lib-ver", value)?.to_vec();
-                self.about_mut().library_version = version;
+                self.about.get_or_insert_default().library_version = version;
             }
             _ => return Err(format!("ERR Unrecognized option '{}'", shown(attribute)).into()),
         }

@@ -48,7 +48,7 @@ impl RespDecoder {
     ) -> Result<(), CodecError> {
         self.read_choices(reader)?;
         if user.is_some() || self.about.is_some() {
-            self.about_mut().user = user.cloned();
+            self.about.get_or_insert_default().user = user.cloned();
         }
         let [watches, is_refused, is_collecting] = reader.array()?;
         self.keep_only_watches(*Watches::ALL.get(usize::from(watches)).ok_or(CodecError::Unknown)?);
@@ -116,7 +116,7 @@ impl RespDecoder {
         self.read_client_flags(reader)?;
         let name = reader.short()?;
         if !name.is_empty() || self.about.is_some() {
-            name.clone_into(&mut self.about_mut().name);
+            name.clone_into(&mut self.about.get_or_insert_default().name);
         }
         Ok(())
     }

@@ -56,7 +56,7 @@ impl RespDecoder {
         if self.mode == Mode::Unauthenticated {
             self.mode = Mode::Any;
         }
-        self.about_mut().user = Some(user);
+        self.about.get_or_insert_default().user = Some(user);
         if form.command == RespCommand::Hello {
             self.greet(form.version3, client_name);
         }
@@ -93,7 +93,7 @@ impl RespDecoder {
         self.facts.set(Facts::VERSION3, version3);
         self.record_subscriptions(self.mode != Mode::Any);
         if let Some(name) = client_name {
-            self.about_mut().name = name.to_vec();
+            self.about.get_or_insert_default().name = name.to_vec();
         }
     }
 }

@@ -33,7 +33,7 @@ impl RespDecoder {
         if is_wanted && !self.is_version3() {
             return Err("ERR maintenance notifications are pushes, which need HELLO 3".into());
         }
-        self.about_mut().moving_endpoint = is_wanted.then_some(endpoint);
+        self.about.get_or_insert_default().moving_endpoint = is_wanted.then_some(endpoint);
         Ok(call.ask(RespQuery::Maintenance))
     }
 
@@ -57,6 +57,6 @@ impl RespDecoder {
     /// The client's most recently written keys. The caller records them.
     #[inline]
     pub fn written_keys(&mut self) -> &mut WrittenKeys {
-        &mut self.about_mut().written
+        &mut self.about.get_or_insert_default().written
     }
 }

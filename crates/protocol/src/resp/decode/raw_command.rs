@@ -107,7 +107,7 @@ impl<'b> RawCommand<'b> {
 impl RespDecoder {
     /// Records that the client has sent MONITOR, which lasts until RESET.
     pub fn begin_monitor(&mut self) {
-        self.about_mut().is_monitor = true;
+        self.about.get_or_insert_default().is_monitor = true;
     }
 
     /// Whether the client has sent MONITOR.

@@ -66,7 +66,7 @@ impl RespDecoder {
     /// Records that connection `id`, if it is the one that receives the invalidations, is gone.
     pub fn record_broken_redirect(&mut self, id: i64) {
         if self.redirect() == id {
-            self.about_mut().is_redirect_broken = true;
+            self.about.get_or_insert_default().is_redirect_broken = true;
         }
     }
 
@@ -171,7 +171,7 @@ impl RespDecoder {
     pub fn record_tracking(&mut self, tracking: &Tracking<'_>) {
         let Tracking { mode, no_loop, prefixes, redirect } = *tracking;
         self.set_tracked(Tracked { mode, no_loop, is_exception: false });
-        let about = self.about_mut();
+        let about = self.about.get_or_insert_default();
         (about.redirect, about.is_redirect_broken) = (redirect, false);
         if mode == TrackingMode::Broadcast {
             about.prefixes.extend(prefixes.map(Into::into));
