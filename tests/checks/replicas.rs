@@ -19,6 +19,7 @@ use group::Group;
 mod cases;
 mod departures;
 pub mod group;
+mod large_keys;
 
 const CLIENTS: usize = 4;
 /// A TTL that ends during a case, unless a later command extends it.

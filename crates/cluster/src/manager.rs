@@ -287,6 +287,7 @@ impl ClusterManager {
             ManagerEvent::Propose(change) => {
                 self.agree(ConsensusEvent::RequestChange(change.clone()), now, effects)
             }
+            ManagerEvent::CheckHealth(node) => self.check_health(node, now, effects),
             ManagerEvent::Promote => self.promote(now, effects),
             ManagerEvent::Finalize => self.finalize(now, effects),
             ManagerEvent::Hot(point) => {

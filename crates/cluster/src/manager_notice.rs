@@ -49,7 +49,7 @@ pub enum ManagerNotice {
         /// Whether the node is alive.
         alive: bool,
     },
-    /// A node fails its health checks, or passes them again.
+    /// A node fails its health checks, passes them again, or has passed one that a core has asked for.
     Excluded {
         /// The node.
         node: NodeKey,

@@ -24,6 +24,9 @@ const DEPARTURE_DELAY: Duration = Duration::from_secs(2);
 /// The heartbeats for which a former leader's rank does not win it the lead again. It may be stopping,
 /// which the roster shows only later.
 const HEARTBEATS_BEFORE_RETURN: u32 = 8;
+/// A leader that passes its health checks may be silent this many times as long. It is probably busy with
+/// a long value. A failover would take that write back, and the client's next try would cause another.
+const BUSY_TIMES: u32 = 6;
 /// A restarted cluster numbers its terms from the time, so that they follow all earlier ones.
 const TERMS_PER_MILLISECOND: u64 = 1 << 10;
 
@@ -57,6 +60,8 @@ struct TermFacts {
     /// The heartbeats of this node since the leader's last frame; `None` before its first. Unlike
     /// time, they do not pass while this node itself is paused.
     silent_heartbeats: Option<u32>,
+    /// How many of those had passed when the leader last passed a health check.
+    busy_heartbeats: u32,
     is_leader_silent: bool,
     predecessor: Option<Predecessor>,
     /// When this node proposes to lead.
@@ -146,7 +151,7 @@ impl Succession {
         let vacancies = usize::from(self.replication.replicas()).saturating_sub(nodes.len());
         let is_absent = |it: &NodeId| !nodes.contains(it) && !term.forgotten.contains(it);
         let absent = before.iter().copied().filter(is_absent).take(vacancies);
-        Vec::from_iter(BTreeSet::from_iter(absent.chain(term.nodes())))
+        Vec::from_iter(BTreeSet::from_iter(absent.chain(nodes.iter().copied())))
     }
 
     /// Whether the group may have had data: a term has been settled, or a node has brought some.
@@ -189,7 +194,12 @@ impl Succession {
             ManagerNotice::Excluded { node, is_excluded: true } => {
                 self.excluded.insert(node.into());
             }
-            ManagerNotice::Excluded { node, .. } => _ = self.excluded.remove(&node.into()),
+            ManagerNotice::Excluded { node, .. } => {
+                self.excluded.remove(&node.into());
+                if self.is_leader(node.into()) && !self.current.is_leader_silent {
+                    self.current.busy_heartbeats = self.current.silent_heartbeats.unwrap_or(0);
+                }
+            }
             ManagerNotice::Forgotten(it) if !self.alive.contains_key(&it.node.into()) => {
                 self.forgotten.insert(it.node.into());
             }
@@ -217,23 +227,26 @@ impl Succession {
         if !self.is_leader(node) {
             return false;
         }
-        self.current.silent_heartbeats = Some(0);
+        (self.current.silent_heartbeats, self.current.busy_heartbeats) = (Some(0), 0);
         std::mem::take(&mut self.current.is_leader_silent)
     }
 
-    /// Counts a heartbeat. A leader that has sent nothing for `silent_max` of them is unreachable.
-    pub fn on_heartbeat(&mut self, silent_max: u32) {
+    /// Counts a heartbeat. A leader that has sent nothing for `silent_max` of them is unreachable, unless it
+    /// is only busy. Returns the leader if a health check has to show that.
+    pub fn on_heartbeat(&mut self, silent_max: u32) -> Option<NodeId> {
         self.current.predecessor.take_if(|it| {
             it.heartbeats += 1;
             it.heartbeats >= HEARTBEATS_BEFORE_RETURN
         });
-        if let Some(count) = &mut self.current.silent_heartbeats {
-            *count = count.saturating_add(1);
-            self.current.is_leader_silent = *count >= silent_max;
-            if *count > silent_max / 2 {
-                self.hung = self.term().map(|term| term.leader);
-            }
+        let (leader, count) =
+            (self.term()?.leader, self.current.silent_heartbeats?.saturating_add(1));
+        let missed = (count - self.current.busy_heartbeats).max(count / BUSY_TIMES);
+        (self.current.silent_heartbeats, self.current.is_leader_silent) =
+            (Some(count), missed >= silent_max);
+        if missed > silent_max / 2 {
+            self.hung = Some(leader);
         }
+        (count > 1 && missed < silent_max).then_some(leader)
     }
 
     /// Whether `node` stopped sending while it led. Another node may have found that out first.

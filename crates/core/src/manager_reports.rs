@@ -4,6 +4,7 @@
 use std::sync::Mutex;
 
 use crate::shared_journal::POISON;
+use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::roster::RosterChange;
 
@@ -14,6 +15,8 @@ pub enum ManagerReport {
     Drained(usize),
     /// The replicated log wants this term, instead of any that it has proposed before.
     Proposal(RosterChange),
+    /// This leader has fallen silent, and may be busy or hung.
+    Silent(NodeKey),
 }
 
 /// The reports that wait for the control executor. None is there twice.
@@ -26,6 +29,7 @@ impl ManagerReport {
         match self {
             Self::Drained(core) => ManagerEvent::Drained(*core),
             Self::Proposal(change) => ManagerEvent::Propose(change),
+            Self::Silent(node) => ManagerEvent::CheckHealth(*node),
         }
     }
 }

@@ -25,6 +25,7 @@ mod lease;
 mod loaded_scripts;
 mod log_core;
 mod pacing;
+mod part_reader;
 mod remote_clients;
 mod replica_reads;
 mod replicator;

@@ -17,7 +17,8 @@ use ringlane_config::Config;
 use ringlane_engine::Quorums;
 use ringlane_io::Host;
 use ringlane_journal::{JournalLayout, JournalReplay};
-use ringlane_replication::{Limits, Position};
+use ringlane_replication::{Limits, NodeId, Position};
+use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Instant;
 
 /// The core that runs the replicator.
@@ -48,7 +49,7 @@ impl LogLimits {
                 uncommitted_bytes_max: 32 << 20,
             },
             queued_bytes_max: 8 << 20,
-            entry_bytes_max: (2 * config.memory_bytes).clamp(64 << 20, 1 << 30) as usize,
+            entry_bytes_max: (2 * config.memory_bytes).clamp(64 << 20, 3 << 30) as usize,
             slice_bytes: 128 << 10,
             lease: Duration::from_millis(40),
         }
@@ -150,6 +151,8 @@ pub(crate) enum Order {
     Rearrange(Box<JournalLayout>),
     /// Read a part of a copy.
     ReadPart(PartRequest),
+    /// Read no more of the copy for this node.
+    EndCopy(NodeId),
 }
 
 /// The replies that may still leave a former leader.
@@ -165,9 +168,32 @@ pub(crate) enum Confirmed {
 #[derive(Clone, Debug)]
 pub(crate) struct PartRequest {
     pub(crate) number: u64,
-    /// The deletion records of the keys to copy; `None` for all keys.
-    pub(crate) keys: Option<Vec<u8>>,
-    pub(crate) cursor: u64,
+    pub(crate) subscriber: NodeId,
+    pub(crate) selection: Selection,
+}
+
+/// What a part of a copy holds.
+#[derive(Clone, Debug)]
+pub(crate) enum Selection {
+    /// The keys from the core's `cursor` on, of all or of those that these deletion records name.
+    Keys { named: Option<Vec<u8>>, cursor: u64 },
+    /// One of the [large keys](PartReply::large_keys), or its beginning.
+    LargeKey(KeyBuf),
+    /// More of that key, as it was then.
+    Rest,
+}
+
+/// The reply to a [`PartRequest`].
+#[derive(Debug, Default)]
+pub(crate) struct PartReply {
+    pub(crate) number: u64,
+    pub(crate) records: Vec<u8>,
+    /// The next cursor of [`Selection::Keys`], unless the core has no more keys.
+    pub(crate) next: Option<u64>,
+    /// The keys that were passed over, because each needs parts of its own.
+    pub(crate) large_keys: Vec<KeyBuf>,
+    /// The records end within a large key.
+    pub(crate) has_rest: bool,
 }
 
 /// A message of a core to the replicator.
@@ -196,12 +222,8 @@ pub(crate) enum Report {
     Applied {
         is_stored: bool,
     },
-    /// The reply to an [`Order::ReadPart`], with the next cursor unless the core has no more keys.
-    Part {
-        number: u64,
-        records: Vec<u8>,
-        next: Option<u64>,
-    },
+    /// The reply to an [`Order::ReadPart`].
+    Part(Box<PartReply>),
 }
 
 /// The state of the replicated log that all cores of a node share.

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
+
 use crate::Position;
 
 /// What an entry is counted as, besides its records.
@@ -12,7 +14,21 @@ struct Entry {
     term: u64,
     /// The counted bytes of all entries before this one.
     offset: u64,
-    records: Box<[u8]>,
+    records: Bytes,
+}
+
+/// What the subscribers that are being served still need of a backlog.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Demand {
+    /// The index of the last entry that all have been sent.
+    pub(crate) sent: u64,
+    /// The bytes of a copy that entries have had to wait for. As many may gather meanwhile.
+    pub(crate) awaited_bytes: u64,
+}
+
+impl Demand {
+    /// That of a replica without subscribers.
+    pub(crate) const NONE: Self = Self { sent: u64::MAX, awaited_bytes: 0 };
 }
 
 /// The entries after a base position.
@@ -21,12 +37,14 @@ pub(crate) struct Backlog {
     base: Position,
     entries: VecDeque<Entry>,
     end_offset: u64,
+    /// The bytes of the longest entry since the backlog was last within its limit.
+    longest: u64,
 }
 
 impl Backlog {
     /// An empty backlog of a log that ends at `base`.
     pub(crate) fn new(base: Position) -> Self {
-        Self { base, entries: VecDeque::new(), end_offset: 0 }
+        Self { base, entries: VecDeque::new(), end_offset: 0, longest: 0 }
     }
 
     pub(crate) fn end(&self) -> Position {
@@ -35,17 +53,19 @@ impl Backlog {
     }
 
     /// Appends an entry, and returns its position.
-    pub(crate) fn push(&mut self, term: u64, records: &[u8]) -> Position {
+    pub(crate) fn push(&mut self, term: u64, records: Bytes) -> Position {
         assert!(term >= self.end().term, "the terms of a log only grow");
-        self.entries.push_back(Entry { term, offset: self.end_offset, records: records.into() });
-        self.end_offset += ENTRY_BYTES + records.len() as u64;
+        let bytes = records.len() as u64;
+        self.entries.push_back(Entry { term, offset: self.end_offset, records });
+        self.end_offset += ENTRY_BYTES + bytes;
+        self.longest = self.longest.max(bytes);
         self.end()
     }
 
     /// The position and the records of an entry, unless it is dropped or yet to come.
-    pub(crate) fn get(&self, index: u64) -> Option<(Position, &[u8])> {
+    pub(crate) fn get(&self, index: u64) -> Option<(Position, &Bytes)> {
         let at = usize::try_from(index.checked_sub(self.base.index + 1)?).ok()?;
-        self.entries.get(at).map(|entry| (Position { term: entry.term, index }, &*entry.records))
+        self.entries.get(at).map(|entry| (Position { term: entry.term, index }, &entry.records))
     }
 
     /// The last position whose term and index are both at most those of `limit`, unless the entries
@@ -70,10 +90,18 @@ impl Backlog {
     }
 
     /// Drops the oldest entries, up to `index` at most, until the rest has `bytes_max`.
-    pub(crate) fn trim(&mut self, index: u64, bytes_max: u64) {
-        while self.base.index < index && self.bytes_after(0) > bytes_max {
+    ///
+    /// Entries in `demand` may exceed that. One long value can be larger than the whole limit, and would
+    /// otherwise make the slower of two healthy followers copy all keys.
+    pub(crate) fn trim(&mut self, index: u64, bytes_max: u64, demand: Demand) {
+        let excess = 2 * self.longest + demand.awaited_bytes;
+        let limit = |base: Position| bytes_max + if base.index < demand.sent { 0 } else { excess };
+        while self.base.index < index && self.bytes_after(0) > limit(self.base) {
             let entry = self.entries.pop_front().expect("only entries have bytes");
             self.base = Position { term: entry.term, index: self.base.index + 1 };
+        }
+        if self.bytes_after(0) <= bytes_max {
+            self.longest = 0;
         }
     }
 }
@@ -89,7 +117,7 @@ mod tests {
     /// Entries 11 to 14, of the terms 2, 2, 4 and 4.
     fn backlog() -> Backlog {
         let mut backlog = Backlog::new(at(2, 10));
-        [2, 2, 4, 4].into_iter().for_each(|term| _ = backlog.push(term, b"12"));
+        [2, 2, 4, 4].into_iter().for_each(|term| _ = backlog.push(term, "12".into()));
         backlog
     }
 
@@ -111,11 +139,23 @@ mod tests {
     #[test]
     fn trimming_keeps_the_limit_but_no_entry_after_the_given_one_is_dropped() {
         let mut backlog = backlog();
-        backlog.trim(11, 0);
+        backlog.trim(11, 0, Demand::NONE);
         assert_eq!((backlog.get(11), backlog.bytes_after(0)), (None, 150));
-        backlog.trim(14, 100);
-        assert_eq!((backlog.get(12), backlog.get(13)), (None, Some((at(4, 13), &b"12"[..]))));
+        backlog.trim(14, 100, Demand::NONE);
+        assert_eq!((backlog.get(12), backlog.get(13)), (None, Some((at(4, 13), &"12".into()))));
         backlog.truncate(13);
         assert_eq!((backlog.end(), backlog.bytes_after(0)), (at(4, 13), 50));
+    }
+
+    #[test]
+    fn entries_in_demand_exceed_the_limit_by_two_long_ones_and_the_awaited_bytes() {
+        for (awaited_bytes, kept) in [(0, 2), (1000, 3)] {
+            let mut backlog = backlog();
+            (0..4).for_each(|_| _ = backlog.push(4, vec![0; 1000].into()));
+            backlog.trim(18, 200, Demand { sent: 14, awaited_bytes });
+            assert_eq!(backlog.entries.len(), kept);
+            backlog.trim(18, 200, Demand { sent: 18, awaited_bytes });
+            assert_eq!((backlog.entries.len(), backlog.longest), (0, 0));
+        }
     }
 }

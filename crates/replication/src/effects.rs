@@ -1,5 +1,7 @@
 //! What a replica needs from its node: links, the store, and a way to reach the roster.
 
+use bytes::Bytes;
+
 use crate::{Message, NodeId, Progress};
 
 /// A change of the replica's store. Every record enters a follower as [`Change::Apply`].
@@ -44,6 +46,8 @@ pub enum PartOutcome {
     Pending,
     /// The next part begins at this cursor.
     More(u64),
+    /// The next part continues the last key of this one, as of the same entry. The cursor stays.
+    AmidKey,
     /// No part follows.
     Last,
 }
@@ -78,6 +82,11 @@ pub trait Effects {
     /// Sends a message. A link keeps the order of its messages. It may lose some, if
     /// [`Replica::on_link`](crate::Replica::on_link) is called at both ends before the next one arrives.
     fn send(&mut self, to: NodeId, message: &Message<'_>);
+
+    /// Sends an entry or a part. A link may share its `records` instead of copying them.
+    fn send_records(&mut self, to: NodeId, message: &Message<'_>, _records: &Bytes) {
+        self.send(to, message);
+    }
 
     /// Whether there is a link to `node`. A node that is silent for long must lose its link.
     fn is_linked(&self, node: NodeId) -> bool;

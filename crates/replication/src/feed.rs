@@ -2,12 +2,14 @@
 //!
 //! A part of a copy is read only when all entries so far have been sent, so the subscriber gets
 //! parts and entries in the order of their time. The store keeps changing meanwhile, and no entry
-//! has to be kept for the length of the copy.
+//! has to be kept for the length of the copy. Entries wait only while one key takes several parts.
 //!
 //! Rejected alternative: a snapshot that the log follows. The backlog would have to hold all
 //! writes during the transfer.
 
-use crate::backlog::Backlog;
+use bytes::Bytes;
+
+use crate::backlog::{Backlog, Demand};
 use crate::{Body, CopyScope, Effects, Message, NodeId, PartOutcome, PartQuery, Position};
 
 /// A request for a replica's log.
@@ -34,12 +36,14 @@ pub(crate) struct Feed {
     copy: CopyScope,
     /// The index of the last entry that the subscriber has, or has been sent.
     sent: u64,
+    /// The bytes of the parts that have passed waiting entries, since none was waiting.
+    awaited_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Waiting,
-    Copying { cursor: u64, number: u64 },
+    Copying { cursor: u64, number: u64, is_amid_key: bool },
     Following,
 }
 
@@ -58,7 +62,18 @@ impl Feed {
             return Err(shared);
         }
         let (keys, stage, copy, sent) = (keys.to_vec(), Stage::Waiting, CopyScope::Nothing, 0);
-        Ok(Self { subscriber, term, session, held, from, keys, stage, copy, sent })
+        Ok(Self {
+            subscriber,
+            term,
+            session,
+            held,
+            from,
+            keys,
+            stage,
+            copy,
+            sent,
+            awaited_bytes: 0,
+        })
     }
 
     pub(crate) fn session(&self) -> u64 {
@@ -73,6 +88,15 @@ impl Feed {
     /// Whether the subscriber has been sent all of the log up to `index`.
     pub(crate) fn has_sent(&self, index: u64) -> bool {
         self.stage == Stage::Following && self.sent >= index
+    }
+
+    pub(crate) fn demand(&self) -> Option<Demand> {
+        (!self.is_waiting())
+            .then_some(Demand { sent: self.sent, awaited_bytes: self.awaited_bytes })
+    }
+
+    pub(crate) fn is_copying(&self) -> bool {
+        matches!(self.stage, Stage::Copying { .. })
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
@@ -99,9 +123,13 @@ impl Feed {
         let (end, copy) = (backlog.end(), self.needs(backlog));
         self.sent = self.from.filter(|_| copy != CopyScope::All).unwrap_or(end).index;
         self.copy = copy;
-        self.stage =
-            if self.is_copy() { Stage::Copying { cursor: 0, number: 0 } } else { Stage::Following };
-        self.send(Body::Accept { session: self.session, end, copy }, effects);
+        self.stage = if self.is_copy() {
+            Stage::Copying { cursor: 0, number: 0, is_amid_key: false }
+        } else {
+            Stage::Following
+        };
+        let body = Body::Accept { session: self.session, end, copy };
+        effects.send(self.subscriber, &Message { term: self.term, body });
     }
 
     /// Sends entries and parts while the link has capacity.
@@ -113,18 +141,22 @@ impl Feed {
         let session = self.session;
         while !self.is_waiting() {
             let is_current = self.sent == backlog.end().index;
+            if is_current {
+                self.awaited_bytes = 0;
+            }
             let next = (!is_current).then(|| backlog.get(self.sent + 1).ok_or(FellBehind));
             match (next.transpose()?, self.stage) {
                 (None, Stage::Following) => break,
                 _ if !effects.has_capacity(self.subscriber) => break,
-                (Some((position, records)), _) => {
-                    self.send(Body::Entry { session, position, records }, effects);
-                    self.sent = position.index;
-                }
-                (None, Stage::Copying { cursor, number }) => {
+                (None, Stage::Copying { cursor, number, .. })
+                | (_, Stage::Copying { cursor, number, is_amid_key: true }) => {
                     if !self.send_part(cursor, number, effects) {
                         break;
                     }
+                }
+                (Some((position, records)), _) => {
+                    self.send(Body::Entry { session, position, records }, records, effects);
+                    self.sent = position.index;
                 }
                 (None, Stage::Waiting) => unreachable!("the session has begun"),
             }
@@ -139,15 +171,21 @@ impl Feed {
         self.stage =
             match effects.read_part(PartQuery { subscriber, session, keys, cursor }, &mut part) {
                 PartOutcome::Pending => return false,
-                PartOutcome::More(cursor) => Stage::Copying { cursor, number: number + 1 },
+                PartOutcome::More(cursor) => {
+                    Stage::Copying { cursor, number: number + 1, is_amid_key: false }
+                }
+                PartOutcome::AmidKey => {
+                    Stage::Copying { cursor, number: number + 1, is_amid_key: true }
+                }
                 PartOutcome::Last => Stage::Following,
             };
-        let is_last = self.stage == Stage::Following;
-        self.send(Body::Part { session, number, index, is_last, records: &part }, effects);
+        let (is_last, records) = (self.stage == Stage::Following, &Bytes::from(part));
+        self.awaited_bytes += records.len() as u64;
+        self.send(Body::Part { session, number, index, is_last, records }, records, effects);
         true
     }
 
-    fn send(&self, body: Body<'_>, effects: &mut impl Effects) {
-        effects.send(self.subscriber, &Message { term: self.term, body });
+    fn send(&self, body: Body<'_>, records: &Bytes, effects: &mut impl Effects) {
+        effects.send_records(self.subscriber, &Message { term: self.term, body }, records);
     }
 }

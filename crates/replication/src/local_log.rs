@@ -1,6 +1,8 @@
 //! A replica's own log: keeps its backlog, its store and the progress that is persisted in step.
 
-use crate::backlog::Backlog;
+use bytes::Bytes;
+
+use crate::backlog::{Backlog, Demand};
 use crate::{Change, Effects, NotStored, Position, Progress};
 
 /// The log of one replica.
@@ -84,11 +86,11 @@ impl LocalLog {
     pub(crate) fn append_own(
         &mut self,
         term: u64,
-        records: &[u8],
+        records: &Bytes,
         effects: &mut impl Effects,
     ) -> Position {
         assert!(self.has_data, "a leader has the whole log");
-        let position = self.backlog.push(term, records);
+        let position = self.backlog.push(term, records.clone());
         self.target.get_or_insert(position);
         self.store(Change::Executed(records), effects).expect("the store has these records");
         position
@@ -101,14 +103,19 @@ impl LocalLog {
         records: &[u8],
         effects: &mut impl Effects,
     ) -> Result<(), NotStored> {
-        let position = self.backlog.push(term, records);
-        self.trim(position.index);
+        let index = self.end().index + 1;
+        if records.len() as u64 > self.backlog_bytes_max {
+            self.backlog = Backlog::new(Position { term, index });
+        } else {
+            self.backlog.push(term, Bytes::copy_from_slice(records));
+            self.trim(index, Demand::NONE);
+        }
         self.store(Change::Apply(records), effects)
     }
 
     /// Brings the backlog within its limit, as far as the entries up to `index` allow.
-    pub(crate) fn trim(&mut self, index: u64) {
-        self.backlog.trim(index, self.backlog_bytes_max);
+    pub(crate) fn trim(&mut self, index: u64, demand: Demand) {
+        self.backlog.trim(index, self.backlog_bytes_max, demand);
     }
 
     /// Takes back the entries after `position`. Their `keys` are missing until they have been copied.

@@ -77,6 +77,12 @@ const INDEX_MAX: u64 = 1 << 62;
 impl<'m> Message<'m> {
     /// Appends the encoded message.
     pub fn write(&self, out: &mut Vec<u8>) {
+        let records = self.write_head(out);
+        out.put(records);
+    }
+
+    /// Appends the encoded message, except for the records at its end, which it returns.
+    pub fn write_head(&self, out: &mut Vec<u8>) -> &'m [u8] {
         out.put_u64(self.term);
         let mut begin = |kind: u8, number: u64| {
             out.put_u8(kind);
@@ -103,17 +109,15 @@ impl<'m> Message<'m> {
                 put_position(end, out);
                 out.put_u8(copy as u8);
             }
-            Body::Entry { session, position, records } => {
+            Body::Entry { session, position, .. } => {
                 begin(ENTRY, session);
                 put_position(position, out);
-                out.put_long(records);
             }
-            Body::Part { session, number, index, is_last, records } => {
+            Body::Part { session, number, index, is_last, .. } => {
                 begin(PART, session);
                 out.put_u64(number);
                 out.put_u64(index);
                 out.put_u8(is_last.into());
-                out.put_long(records);
             }
             Body::Stored(position) => {
                 out.put_u8(STORED);
@@ -123,6 +127,11 @@ impl<'m> Message<'m> {
             Body::Confirm(round) => begin(CONFIRM, round),
             Body::Confirmed(round) => begin(CONFIRMED, round),
         }
+        let (Body::Entry { records, .. } | Body::Part { records, .. }) = self.body else {
+            return &[];
+        };
+        out.put_u32(records.len().try_into().expect("the caller limits its records"));
+        records
     }
 
     /// Decodes a message.

@@ -2,6 +2,8 @@
 
 mod source;
 
+use bytes::Bytes;
+
 use crate::election::{Choice, Election};
 use crate::feed::Subscription;
 use crate::intake::Intake;
@@ -170,6 +172,11 @@ impl Replica {
         self.serving().is_some() && self.source.has_failed(node)
     }
 
+    /// Whether this node is sending `node` a copy in this `session`.
+    pub fn is_copying_to(&self, node: NodeId, session: u64) -> bool {
+        self.source.is_copying(node, session)
+    }
+
     /// If this node leads, its own progress and that of each member that is following the log.
     pub fn acknowledged(&self) -> impl Iterator<Item = Acknowledged> + Clone {
         let members = self.serving().into_iter().flat_map(Leader::acknowledged);
@@ -202,10 +209,11 @@ impl Replica {
     ///
     /// # Panics
     /// Unless [`Self::may_execute`] has been true since this replica was last deposed.
-    pub fn append(&mut self, records: &[u8], effects: &mut impl Effects) -> Barrier {
+    pub fn append(&mut self, records: Vec<u8>, effects: &mut impl Effects) -> Barrier {
         assert!(self.is_author, "only a leader executes");
         // During its next election, a leader continues the log of its last term.
-        let position = self.log.append_own(self.log.end().term, records, effects);
+        let position =
+            self.log.append_own(self.log.end().term, &records.into_boxed_slice().into(), effects);
         self.feed(effects);
         Barrier { reign: self.reign, index: position.index, round: 0 }
     }
@@ -457,7 +465,7 @@ impl Replica {
         }
         (self.role, self.intake, self.is_author) = (Role::Leading(leader), None, true);
         // This entry gives the adopted log the new term, and commits it.
-        self.log.append_own(self.promised, &[], effects);
+        self.log.append_own(self.promised, &Bytes::new(), effects);
         self.greet_all(effects);
     }
 
@@ -517,7 +525,7 @@ impl Replica {
         if before == 0 && leader.committed() > 0 && !leader.is_settled() {
             effects.report(Event::CanSettle { term: self.promised });
         }
-        self.log.trim(leader.committed());
+        self.log.trim(leader.committed(), self.source.demand());
         self.feed(effects);
     }
 

@@ -51,7 +51,7 @@ impl Shard {
 
     /// Passes the records and the next CAS token to `take`, and clears the records. They are held
     /// back while a checkpoint may undo some.
-    pub fn take_journal_records(&mut self, take: impl FnOnce(&[u8], u64)) {
+    pub fn take_journal_records(&mut self, take: impl FnOnce(&mut Vec<u8>, u64)) {
         self.observers.hand_over_records(
             !self.checkpoints.are_none(),
             &mut self.items,

@@ -147,12 +147,6 @@ impl Shard {
         left_out
     }
 
-    /// Appends the records from which [`Shard::replay_changes`] rebuilds a key, with its version, or
-    /// removes it if it is missing here.
-    pub fn copy_as_changes(&self, key: Key<'_>, now: Instant, out: &mut Vec<u8>) {
-        self.observers.put_state(key, now, &self.items, &self.versions, out);
-    }
-
     fn replay(&mut self, change: &JournalRecord<'_>, now: Instant) -> LoadOutcome {
         match *change {
             JournalRecord::Key(key, KeyState::Item(item, content)) => {

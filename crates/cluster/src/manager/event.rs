@@ -78,6 +78,8 @@ pub enum ManagerEvent<'b> {
     SetQuorums(u8, u8),
     /// The replicated log wants this term. Repeated while it does.
     Propose(&'b RosterChange),
+    /// The replicated log wants a health check of this node now, and a notice if it passes.
+    CheckHealth(NodeKey),
     /// This node's weight has changed.
     SetWeight(u32),
     /// This node is to be the first replica of all its keys, until it is restarted or another one is promoted.

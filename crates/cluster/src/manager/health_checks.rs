@@ -27,6 +27,8 @@ struct Check {
     sent: Option<Instant>,
     failures: u32,
     is_excluded: bool,
+    /// The cores get a notice of the next reply.
+    is_awaited: bool,
 }
 
 impl HealthChecks {
@@ -54,9 +56,25 @@ impl ClusterManager {
             && version > Some(VERSION_MIN)
         {
             let due = now.after(settings.interval);
-            self.health_checks
-                .0
-                .insert(node, Check { due, sent: None, failures: 0, is_excluded: false });
+            self.health_checks.0.insert(
+                node,
+                Check { due, sent: None, failures: 0, is_excluded: false, is_awaited: false },
+            );
+        }
+    }
+
+    /// Checks `node` now, unless a check is running. The cores learn if it passes.
+    pub(super) fn check_health(
+        &mut self,
+        node: NodeKey,
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        let Some(check) = self.health_checks.0.get_mut(&node) else { return };
+        check.is_awaited = true;
+        if check.sent.is_none() {
+            check.due = now;
+            self.run_health_checks(now, effects);
         }
     }
 
@@ -94,9 +112,11 @@ impl ClusterManager {
         let Some(check) = self.health_checks.0.get_mut(&node) else { return };
         let Some(sent) = check.sent.take_if(|sent| sent.as_millis() == ticket) else { return };
         (check.failures, check.due) = (0, sent.after(settings.interval));
-        if std::mem::take(&mut check.is_excluded) {
+        if check.is_excluded {
             let id = &self.known[&node].identity.id;
             log(effects, false, node.0, format!("node {id} passes its health checks again"));
+        }
+        if std::mem::take(&mut check.is_excluded) | std::mem::take(&mut check.is_awaited) {
             effects.push(exclusion(node, false));
         }
     }

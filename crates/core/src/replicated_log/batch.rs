@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::group_state::put_header;
+use super::group_state::{HEADER_BYTES, put_header};
 use ringlane_journal::{FlushCounts, JournalLayout, JournalRecord, JournalRecords, KeyState};
 use ringlane_types::ValueType;
 use ringlane_types::key::Databases;
@@ -78,7 +78,25 @@ impl Batch {
     }
 
     /// Adds a core's records in a form that a node with any number of cores can apply.
-    pub(super) fn add_changes(&mut self, core: u32, bytes: &[u8], next_version: u64, opened: i32) {
+    pub(super) fn add_changes(
+        &mut self,
+        core: u32,
+        bytes: Vec<u8>,
+        next_version: u64,
+        opened: i32,
+    ) {
+        let stays = |record| matches!(record, Ok(JournalRecord::Key(key, _)) if !self.flushes.is_pending(core as usize, key.database));
+        match JournalRecords::new(&bytes).all(stays) {
+            true => append(&mut self.records, bytes),
+            false => self.add_converted(core, &bytes),
+        }
+        self.next_version = self.next_version.max(next_version);
+        self.open += opened;
+        assert!(self.open >= 0, "a transaction is reported before it goes on to another core");
+        self.end_report();
+    }
+
+    fn add_converted(&mut self, core: u32, bytes: &[u8]) {
         for (record, encoded) in JournalRecords::new(bytes).with_encoding() {
             match record.expect("a core has written it") {
                 JournalRecord::Key(key, _) => {
@@ -109,10 +127,6 @@ impl Batch {
                 }
             }
         }
-        self.next_version = self.next_version.max(next_version);
-        self.open += opened;
-        assert!(self.open >= 0, "a transaction is reported before it goes on to another core");
-        self.end_report();
     }
 
     pub(super) fn add_turn(&mut self, turn: Turn) {
@@ -141,14 +155,15 @@ impl Batch {
     /// Moves the whole records to `entry`, which stays empty without any. Returns their turns.
     pub(super) fn cut(&mut self, entry: &mut Vec<u8>) -> std::vec::Drain<'_, Turn> {
         let Point { bytes, turns, time } = self.whole;
-        if bytes > 0 {
+        if bytes >= SEARCHED_BYTES_MIN {
+            let rest = self.records.split_off(bytes);
             put_header(self.next_version, self.time, entry);
-            match bytes < SEARCHED_BYTES_MIN {
-                true => entry.extend_from_slice(self.whole_records()),
-                false => put_without_abandoned_copies(self.whole_records(), entry),
-            }
+            append(entry, without_abandoned_copies(std::mem::replace(&mut self.records, rest)));
+        } else if bytes > 0 {
+            entry.reserve_exact(HEADER_BYTES + bytes);
+            put_header(self.next_version, self.time, entry);
+            entry.extend_from_slice(self.whole_records());
             self.records.drain(..bytes);
-            self.records.shrink_to(KEPT_BYTES);
         }
         (self.time, self.whole) = (time, Point { bytes: 0, turns: 0, time });
         self.turns.drain(..turns)
@@ -160,13 +175,25 @@ impl Batch {
     }
 }
 
-/// Appends `records`, except those that fill a collection which a later one removes or replaces.
+/// Appends `bytes` to `out`. Long ones stay in their buffer: fresh memory for a long value takes far longer
+/// than moving the value within it.
+pub(super) fn append(out: &mut Vec<u8>, mut bytes: Vec<u8>) {
+    if bytes.len() > out.len().max(KEPT_BYTES) {
+        bytes.reserve_exact(out.len());
+        bytes.splice(..0, out.drain(..));
+        *out = bytes;
+    } else {
+        out.extend_from_slice(&bytes);
+    }
+}
+
+/// Returns `records`, except those that fill a collection which a later one removes or replaces.
 ///
 /// The copy of a sorted set has logged all its elements when it has half of its blocks. If the leader then
 /// runs out of memory and rolls back, a follower would need more memory than the leader ever had.
-fn put_without_abandoned_copies(records: &[u8], out: &mut Vec<u8>) {
+fn without_abandoned_copies(records: Vec<u8>) -> Vec<u8> {
     let (mut filling, mut abandoned) = (BTreeMap::<_, Vec<usize>>::new(), BTreeSet::new());
-    for (number, record) in JournalRecords::new(records).enumerate() {
+    for (number, record) in JournalRecords::new(&records).enumerate() {
         let Ok(JournalRecord::Key(key, state)) = record else { continue };
         if matches!(state, KeyState::Item(it, _) if !it.is_first && it.value_type != ValueType::String)
         {
@@ -177,9 +204,14 @@ fn put_without_abandoned_copies(records: &[u8], out: &mut Vec<u8>) {
             abandoned.extend(filling.remove(&key).unwrap_or_default());
         }
     }
-    for (number, (_, encoded)) in JournalRecords::new(records).with_encoding().enumerate() {
+    if abandoned.is_empty() {
+        return records;
+    }
+    let mut kept = Vec::new();
+    for (number, (_, encoded)) in JournalRecords::new(&records).with_encoding().enumerate() {
         if !abandoned.contains(&number) {
-            out.extend_from_slice(encoded);
+            kept.extend_from_slice(encoded);
         }
     }
+    kept
 }

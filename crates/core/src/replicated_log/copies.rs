@@ -2,30 +2,29 @@
 //!
 //! A part must show its keys as of the end of an entry, but a core reads it in the middle of one. So
 //! the later records of that entry for the same keys are appended to the part.
+//!
+//! A large key has parts of its own. Those of a collection all show it as the first one does, and the
+//! later records follow the last.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::batch::append;
 use super::cores::Cores;
-use crate::shared_replication::{Order, PartRequest};
-use ringlane_engine::Engine;
+use crate::shared_replication::{Order, PartReply, PartRequest, Selection};
 use ringlane_journal::{JournalRecord, JournalRecords};
 use ringlane_replication::{NodeId, PartOutcome, PartQuery};
-use ringlane_types::key::Key;
-use ringlane_types::time::Instant;
+use ringlane_types::key::{Key, KeyBuf};
 
 /// A copy's cursor has the core above this many bits, and the core's own cursor below.
 const CORE_SHIFT: u32 = 40;
-/// Keys per step of a scan, and steps per part.
-const KEYS_PER_STEP: usize = 4;
-const STEPS_MAX: usize = 512;
 /// The most delay that copies make up by running faster than their rate.
 const BURST: Duration = Duration::from_millis(20);
 
-/// The parts in preparation, at most one for each subscriber.
+/// The running copies, at most one for each subscriber.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
-    parts: BTreeMap<NodeId, Part>,
+    transfers: BTreeMap<NodeId, Transfer>,
     last_number: u64,
     /// The current uptime, and the bytes per second of all copies together, if they are limited.
     uptime: Duration,
@@ -34,18 +33,31 @@ pub(super) struct Copies {
     resume_at: Duration,
 }
 
+/// The copy for one subscriber.
+#[derive(Debug, Default)]
+struct Transfer {
+    session: u64,
+    /// The core that was last asked for a part.
+    core: u32,
+    /// The large keys of that core whose parts are due, the next one last.
+    large_keys: Vec<KeyBuf>,
+    /// While a key is partly sent, the records that follow its last part.
+    after_key: Option<Vec<u8>>,
+    part: Option<Part>,
+}
+
+/// A part in preparation.
 #[derive(Debug)]
 struct Part {
     number: u64,
-    session: u64,
-    cursor: u64,
     content: Option<Content>,
 }
 
 #[derive(Debug)]
 struct Content {
-    records: Vec<u8>,
-    next: Option<u64>,
+    reply: PartReply,
+    /// The changes to its keys since the core has read them.
+    later: Vec<u8>,
     /// The bytes of the batch that precede the part. It can be sent once that is 0.
     offset: usize,
 }
@@ -60,74 +72,144 @@ impl Copies {
         self.rate.and(self.resume_at.checked_sub(self.uptime))
     }
 
-    /// Appends the records of a part to `out` if they are ready, and otherwise has them read.
+    /// Whether the next part for this query continues a key.
+    pub(super) fn is_amid_key(&self, query: PartQuery<'_>) -> bool {
+        let transfer = self.transfers.get(&query.subscriber);
+        transfer.is_some_and(|it| it.session == query.session && it.after_key.is_some())
+    }
+
+    /// Appends the records of a part to `out` if they are ready, and otherwise has them read. The last
+    /// part has none.
     pub(super) fn read(
         &mut self,
         query: PartQuery<'_>,
         out: &mut Vec<u8>,
         cores: &mut Cores<'_>,
     ) -> PartOutcome {
-        let PartQuery { subscriber, session, keys, cursor } = query;
-        let (core, is_paused) = (cursor >> CORE_SHIFT, self.pause().is_some());
-        let known = self.parts.get_mut(&subscriber);
-        let Some(part) = known.filter(|it| (it.session, it.cursor) == (session, cursor)) else {
-            if is_paused {
-                return PartOutcome::Pending;
-            }
+        let PartQuery { subscriber, session, cursor, .. } = query;
+        self.retain(|node, known| node != subscriber || known == session, cores);
+        let is_paused = self.pause().is_some();
+        let transfer = self
+            .transfers
+            .entry(subscriber)
+            .or_insert_with(|| Transfer { session, ..Transfer::default() });
+        if transfer.large_keys.is_empty() && cursor >> CORE_SHIFT == u64::from(cores.count()) {
+            return PartOutcome::Last;
+        } else if transfer.part.is_none() && !is_paused {
             self.last_number += 1;
-            let number = self.last_number;
-            self.parts.insert(subscriber, Part { number, session, cursor, content: None });
-            let (keys, cursor) = (keys.map(<[u8]>::to_vec), cursor % (1 << CORE_SHIFT));
-            cores.order(core as u32, Order::ReadPart(PartRequest { number, keys, cursor }));
+            transfer.request(self.last_number, query, cores);
+        }
+        let Some(content) = transfer.part.take_if(|it| it.is_ready()).and_then(|it| it.content)
+        else {
             return PartOutcome::Pending;
         };
-        let Some(content) = part.content.take_if(|it| it.offset == 0) else {
-            return PartOutcome::Pending;
-        };
-        self.parts.remove(&subscriber);
-        out.extend_from_slice(&content.records);
         if let Some(rate) = self.rate {
-            let time = Duration::from_secs_f64(content.records.len() as f64 / rate as f64);
+            let time = Duration::from_secs_f64(content.reply.records.len() as f64 / rate as f64);
             self.resume_at = self.resume_at.max(self.uptime.saturating_sub(BURST)) + time;
         }
-        match content.next {
-            Some(next) => PartOutcome::More(core << CORE_SHIFT | next),
-            None if core + 1 < cores.count().into() => PartOutcome::More((core + 1) << CORE_SHIFT),
-            None => PartOutcome::Last,
-        }
+        transfer.send(content, cursor, out)
     }
 
     /// Takes a part that a core has read after the first `offset` bytes of the batch.
-    pub(super) fn on_part(
-        &mut self,
-        number: u64,
-        records: Vec<u8>,
-        next: Option<u64>,
-        offset: usize,
-    ) {
-        if let Some(part) = self.parts.values_mut().find(|part| part.number == number) {
-            part.content = Some(Content { records, next, offset });
+    pub(super) fn on_part(&mut self, reply: PartReply, offset: usize) {
+        for Transfer { part, after_key, .. } in self.transfers.values_mut() {
+            if let Some(part) = part.as_mut().filter(|it| it.number == reply.number) {
+                let offset = if after_key.is_some() { 0 } else { offset };
+                return part.content = Some(Content { reply, later: Vec::new(), offset });
+            }
         }
     }
 
-    /// Brings the parts up to date with the records that are about to become an entry. A part that
-    /// a flush has overtaken is read again.
-    pub(super) fn on_entry(&mut self, entry: &[u8]) {
-        self.parts.retain(|_, part| {
-            let Some(Content { records, offset, .. }) = &mut part.content else { return true };
-            let later = entry.get(*offset..).unwrap_or_default();
-            *offset = offset.saturating_sub(entry.len());
-            changes_to(records, later).map(|changes| records.extend(changes)).is_some()
-        });
+    /// Brings the parts up to date with the records that are about to become an entry. A part is read
+    /// again if a flush has overtaken it, or if it would exceed `bytes_max`.
+    pub(super) fn on_entry(&mut self, entry: &[u8], bytes_max: usize) {
+        for part in self.current_parts() {
+            part.take_if(|part| {
+                let Some(Content { reply, later, offset }) = &mut part.content else {
+                    return false;
+                };
+                let rest = entry.get(*offset..).unwrap_or_default();
+                *offset = offset.saturating_sub(entry.len());
+                !put_changes_to(&reply.records, rest, later)
+                    || reply.records.len() + later.len() > bytes_max
+            });
+        }
     }
 
     /// Drops the ready parts that no feed has taken, instead of keeping them up to date.
     pub(super) fn drop_unclaimed(&mut self) {
-        self.parts.retain(|_, part| part.content.as_ref().is_none_or(|it| it.offset > 0));
+        self.current_parts().for_each(|part| drop(part.take_if(|it| it.is_ready())));
     }
 
-    pub(super) fn clear(&mut self) {
-        self.parts.clear();
+    /// Drops the parts that show changes of which no entry will be made.
+    pub(super) fn drop_current(&mut self) {
+        self.current_parts().for_each(|part| *part = None);
+    }
+
+    /// The parts that have to show their keys as of the latest entry.
+    fn current_parts(&mut self) -> impl Iterator<Item = &mut Option<Part>> {
+        self.transfers.values_mut().filter(|it| it.after_key.is_none()).map(|it| &mut it.part)
+    }
+
+    /// Ends each copy unless it `goes_on` for its subscriber and session.
+    pub(super) fn retain(&mut self, goes_on: impl Fn(NodeId, u64) -> bool, cores: &mut Cores<'_>) {
+        self.transfers.retain(|&subscriber, transfer| {
+            let stays = goes_on(subscriber, transfer.session);
+            if !stays {
+                cores.order(transfer.core, Order::EndCopy(subscriber));
+            }
+            stays
+        });
+    }
+}
+
+impl Transfer {
+    /// Asks a core for the next part.
+    fn request(&mut self, number: u64, query: PartQuery<'_>, cores: &mut Cores<'_>) {
+        let PartQuery { subscriber, keys, cursor, .. } = query;
+        let selection = match self.large_keys.last() {
+            Some(_) if self.after_key.is_some() => Selection::Rest,
+            Some(key) => Selection::LargeKey(key.clone()),
+            None => {
+                self.core = (cursor >> CORE_SHIFT) as u32;
+                Selection::Keys {
+                    named: keys.map(<[u8]>::to_vec),
+                    cursor: cursor % (1 << CORE_SHIFT),
+                }
+            }
+        };
+        self.part = Some(Part { number, content: None });
+        cores.order(self.core, Order::ReadPart(PartRequest { number, subscriber, selection }));
+    }
+
+    /// Appends the part for this `cursor` to `out`, and moves on.
+    fn send(
+        &mut self,
+        Content { reply, later, .. }: Content,
+        cursor: u64,
+        out: &mut Vec<u8>,
+    ) -> PartOutcome {
+        append(out, reply.records);
+        let later = self.after_key.take().unwrap_or(later);
+        if reply.has_rest {
+            self.after_key = Some(later);
+            return PartOutcome::AmidKey;
+        }
+        append(out, later);
+        if self.large_keys.pop().is_some() {
+            return PartOutcome::More(cursor);
+        }
+        self.large_keys = reply.large_keys;
+        let core = u64::from(self.core);
+        PartOutcome::More(
+            reply.next.map_or((core + 1) << CORE_SHIFT, |next| core << CORE_SHIFT | next),
+        )
+    }
+}
+
+impl Part {
+    fn is_ready(&self) -> bool {
+        self.content.as_ref().is_some_and(|it| it.offset == 0)
     }
 }
 
@@ -139,48 +221,16 @@ pub(super) fn keys_of(records: &[u8]) -> impl Iterator<Item = Key<'_>> {
     })
 }
 
-/// Those of the `later` records that change keys of `part`; `None` if there is a flush.
-fn changes_to(part: &[u8], later: &[u8]) -> Option<Vec<u8>> {
-    let (mut keys, mut changes) = (None, Vec::new());
+/// Appends those of the `later` records that change keys of `part`. False if there is a flush.
+fn put_changes_to(part: &[u8], later: &[u8], out: &mut Vec<u8>) -> bool {
+    let mut keys = None;
     for (record, encoded) in JournalRecords::new(later).with_encoding() {
         let keys = keys.get_or_insert_with(|| BTreeSet::from_iter(keys_of(part)));
         match record.expect("a core has written it") {
-            JournalRecord::Key(key, _) if keys.contains(&key) => changes.extend_from_slice(encoded),
-            JournalRecord::Flush(..) => return None,
+            JournalRecord::Key(key, _) if keys.contains(&key) => out.extend_from_slice(encoded),
+            JournalRecord::Flush(..) => return false,
             _ => {}
         }
     }
-    Some(changes)
-}
-
-/// Appends about `bytes` of a core's keys to `out`. Returns the next cursor, unless no key is left.
-pub(super) fn read_on_core(
-    engine: &Engine,
-    request: &PartRequest,
-    bytes: usize,
-    now: Instant,
-    out: &mut Vec<u8>,
-) -> Option<u64> {
-    let (shard, mut cursor) = (engine.shard(), request.cursor);
-    let Some(keys) = &request.keys else {
-        for _ in 0..STEPS_MAX {
-            let copy = |key: Key<'_>, _: ringlane_shard::StoredRecord<'_>| {
-                shard.copy_as_changes(key, now, out);
-            };
-            cursor = shard.scan_records(cursor, KEYS_PER_STEP, now, copy)?;
-            if out.len() >= bytes {
-                break;
-            }
-        }
-        return Some(cursor);
-    };
-    let own = keys_of(keys).filter(|key| engine.core_of(*key) == engine.config().core);
-    for key in BTreeSet::from_iter(own).into_iter().skip(cursor as usize) {
-        if out.len() >= bytes {
-            return Some(cursor);
-        }
-        shard.copy_as_changes(key, now, out);
-        cursor += 1;
-    }
-    None
+    true
 }

@@ -13,6 +13,8 @@ use ringlane_journal::{JournalLayout, JournalRecord, JournalReplay};
 use ringlane_scripts::Scripts;
 use ringlane_types::time::Instant;
 
+/// The length of a header.
+pub(super) const HEADER_BYTES: usize = 24;
 /// No leader issues this many CAS tokens, and counting on from here does not overflow.
 const VERSION_MAX: u64 = u64::MAX / 2;
 

@@ -1,22 +1,22 @@
 //! A core's side of the replicated log. On the leader it reports its changes and holds its replies until
 //! they are committed. On a follower it applies records.
 
-use std::collections::VecDeque;
 use std::mem;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use super::copies::read_on_core;
+use super::batch::KEPT_BYTES;
 use super::cores::Cores;
 use super::demands::Demands;
 use super::forwarder::wake_stranded;
+use super::part_reader::PartReader;
 use crate::commits::Commits;
 use crate::connection::Connection;
 use crate::context::CoreContext;
 use crate::node_view::review_memory;
 use crate::sending::{SendContext, Sending};
-use crate::shared_replication::{Confirmed, Leader, Order, PartRequest, Report, SharedReplication};
+use crate::shared_replication::{Confirmed, Leader, Order, Report, SharedReplication};
 use ringlane_engine::{Engine, Leadership};
 use ringlane_io::IoQueue;
 use ringlane_journal::{JournalLayout, JournalRecord, JournalReplay};
@@ -58,9 +58,7 @@ pub(crate) struct LogCore {
     grace_ends_at: Duration,
     /// The uptime until which the last reads of the replica may go on.
     reads_end_at: Option<Duration>,
-    /// The parts of copies that wait until no transaction has changed a key here.
-    parts: VecDeque<PartRequest>,
-    is_holding: bool,
+    parts: PartReader,
     is_overdrawn: bool,
 }
 
@@ -84,8 +82,7 @@ impl LogCore {
             paused_until: Instant::default(),
             grace_ends_at: Duration::ZERO,
             reads_end_at: None,
-            parts: VecDeque::new(),
-            is_holding: false,
+            parts: PartReader::default(),
             is_overdrawn: false,
         };
         log_core.instruct(engine, shared);
@@ -195,7 +192,8 @@ impl LogCore {
                     });
                     cx.engine.cancel_delayed_flushes();
                 }
-                Order::ReadPart(request) => self.parts.push_back(request),
+                Order::ReadPart(request) => self.parts.add(request, cx.engine.shard_mut()),
+                Order::EndCopy(subscriber) => self.parts.forget(subscriber, cx.engine.shard_mut()),
             }
         }
         true
@@ -264,19 +262,25 @@ impl LogCore {
 
     /// Reports the changes so far. This must precede any output to clients or other cores.
     pub(crate) fn hand_over(&mut self, cx: &mut CoreContext<'_>, shared: &SharedReplication) {
-        cx.engine.end_journal_turn(cx.now, |turn| {
-            if self.role == Role::Following {
-                return;
-            }
-            let mut records = turn.records.to_vec();
-            turn.layout.into_iter().for_each(|it| JournalRecord::Layout(*it).put(&mut records));
-            shared.queued_bytes.fetch_add(records.len() as u64, SeqCst);
-            let (next_version, opened) = (turn.next_version, turn.opened);
-            shared.reports.send((self.core, Report::Changes { records, next_version, opened }));
-            if self.changed_in.replace(self.commits.turn()).is_none() {
-                shared.uncommitted_cores.fetch_add(1, SeqCst);
-            }
+        let (mut records, mut next_version, mut opened) = (Vec::new(), 0, None);
+        cx.engine.shard_mut().take_journal_records(|taken, version| {
+            records = if taken.len() > KEPT_BYTES { mem::take(taken) } else { taken.clone() };
+            next_version = version;
         });
+        cx.engine.end_journal_turn(cx.now, |turn| {
+            assert!(turn.records.is_empty(), "the records have been taken");
+            turn.layout.into_iter().for_each(|it| JournalRecord::Layout(*it).put(&mut records));
+            opened = Some(turn.opened);
+        });
+        if self.role == Role::Following || records.is_empty() && opened.is_none() {
+            return;
+        }
+        shared.queued_bytes.fetch_add(records.len() as u64, SeqCst);
+        let opened = opened.unwrap_or(0);
+        shared.reports.send((self.core, Report::Changes { records, next_version, opened }));
+        if self.changed_in.replace(self.commits.turn()).is_none() {
+            shared.uncommitted_cores.fetch_add(1, SeqCst);
+        }
     }
 
     /// Sends the committed replies. Those of this turn wait, unless the lease covers them.
@@ -313,7 +317,7 @@ impl LogCore {
             self.time = time;
             cores.shared.reports.send((self.core, Report::Time(time)));
         }
-        self.read_parts(cx.engine, time, cores);
+        self.parts.advance(cx.engine, time, cores);
         let is_overdrawn = self.role == Role::Following && cx.engine.shard().is_overdrawn();
         cores.count_overdrawn(&mut self.is_overdrawn, is_overdrawn);
         self.demands.review(&mut self.commits, sending, cx);
@@ -353,20 +357,6 @@ impl LogCore {
             self.instruct(cx.engine, cores.shared);
         }
         cores.report(self.core, Report::Done);
-    }
-
-    fn read_parts(&mut self, engine: &Engine, time: Instant, cores: &mut Cores<'_>) {
-        while !self.parts.is_empty()
-            && !engine.has_locks()
-            && !engine.shard().has_uncommitted()
-            && engine.unfinished_keys().next().is_none()
-        {
-            let (request, mut records) = (self.parts.pop_front().expect("one waits"), Vec::new());
-            let bytes = cores.shared.limits.slice_bytes;
-            let next = read_on_core(engine, &request, bytes, time, &mut records);
-            cores.report(self.core, Report::Part { number: request.number, records, next });
-        }
-        cores.hold(&mut self.is_holding, !self.parts.is_empty());
     }
 }
 

@@ -140,7 +140,7 @@ impl Replicator {
     pub(crate) fn on_heartbeat(
         &mut self,
         silent_max: u32,
-        now: Instant,
+        cx: &CoreContext<'_>,
         shared: &SharedReplication,
         links: &mut LinkTable,
     ) {
@@ -148,8 +148,11 @@ impl Replicator {
         self.cut_off_for = self.cut_off_for.map(|count| count.saturating_add(1));
         self.reads.on_heartbeat();
         let leader = self.replica.as_ref().filter(|_| self.service.is_open());
-        shared.status().lags_since = self.lag.observe(leader, self.succession.members().len(), now);
-        self.succession.on_heartbeat(silent_max);
+        shared.status().lags_since =
+            self.lag.observe(leader, self.succession.members().len(), cx.now);
+        if let Some(leader) = self.succession.on_heartbeat(silent_max) {
+            cx.node.report_to_manager(ManagerReport::Silent(leader.into()));
+        }
         self.scripts.iter_mut().for_each(LoadedScripts::on_heartbeat);
         if self.succession.is_leader(self.me) {
             self.streams.keep_alive(self.service.is_open(), links);
@@ -267,6 +270,8 @@ impl Replicator {
         self.lease_ends_at = wait.map(|wait| view.now().after(wait + Duration::from_millis(1)));
         self.offer_reads(view, cores);
         self.limit_growth(cores);
+        let goes_on = |node, session| self.replica.iter().any(|it| it.is_copying_to(node, session));
+        self.around.copies.retain(goes_on, cores);
         self.copy_at =
             self.around.copies.pause().map(|it| view.now().after(it + Duration::from_millis(1)));
         let is_full = self.service.is_open()
@@ -340,9 +345,9 @@ impl Replicator {
             }
             match report {
                 Report::Applied { is_stored } => self.around.store.on_applied(is_stored),
-                Report::Part { number, records, next } => {
+                Report::Part(reply) => {
                     if let Some(offset) = self.service.unlogged_bytes() {
-                        self.around.copies.on_part(number, records, next, offset);
+                        self.around.copies.on_part(*reply, offset);
                     }
                 }
                 Report::Checkpoint(sender) => {
@@ -357,7 +362,7 @@ impl Replicator {
                     self.reads.on_ended();
                     self.around.store.has_readers = self.reads.may_be_running();
                 }
-                report => self.service.on_report(core, &report),
+                report => self.service.on_report(core, report),
             }
         }
         let queued = &cores.shared.queued_bytes;

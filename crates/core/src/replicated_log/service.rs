@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use super::batch::{Batch, KEPT_BYTES, Turn};
+use super::batch::{Batch, Turn};
 use super::cores::Cores;
 use super::surroundings::Surroundings;
 use crate::commits::StoredIndexes;
@@ -21,6 +21,8 @@ use ringlane_replication::{Barrier, Outcome, Replica};
 
 /// How long an uncommitted entry delays the next. Meanwhile turns gather, and share its system calls.
 const GATHER_MAX: Duration = Duration::from_millis(1);
+/// A long entry has one second more for its commit for each of these.
+const BYTES_PER_SECOND_MIN: usize = 8 << 20;
 
 /// How long a change of role waits for a slow client, given the operation `timeout`.
 pub(super) fn grace_of(timeout: Duration) -> Duration {
@@ -59,6 +61,8 @@ struct Waiting {
     barrier: Barrier,
     /// The uptime before the barrier was sent.
     since: Duration,
+    /// The uptime after which its commit has failed.
+    until: Duration,
 }
 
 /// The leader's side of the replicator.
@@ -68,9 +72,10 @@ pub(super) struct Service {
     /// For each core, whether it has completed the order of this phase.
     done: Vec<bool>,
     batch: Batch,
-    entry: Vec<u8>,
     logged_bytes: u64,
     waiting: VecDeque<Waiting>,
+    /// The latest deadline so far. Followers can be writing a long entry to disk even after its commit.
+    commit_by: Duration,
     /// What was last reported to the cores.
     stored: StoredIndexes,
     is_holding: bool,
@@ -139,22 +144,22 @@ impl Service {
 
     /// Handles a report about execution. Those from before a core was prepared, or from after the last
     /// entry, hold only evictions, which each replica decides for itself.
-    pub(super) fn on_report(&mut self, core: u32, report: &Report) {
+    pub(super) fn on_report(&mut self, core: u32, report: Report) {
         let is_logged = match self.phase {
             Phase::Following | Phase::Probing(_) | Phase::Confirming => false,
             Phase::Preparing => self.done[core as usize],
             Phase::Open | Phase::Closing | Phase::Sealing => true,
         };
-        match *report {
+        match report {
             Report::Done => self.done[core as usize] = true,
             _ if !is_logged => {}
-            Report::Changes { ref records, next_version, opened } => {
+            Report::Changes { records, next_version, opened } => {
                 self.batch.add_changes(core, records, next_version, opened);
             }
             Report::EndOfTurn(number) => self.batch.add_turn(Turn { core, number }),
             Report::Time(time) => self.batch.set_time(core, time),
             Report::Applied { .. }
-            | Report::Part { .. }
+            | Report::Part(_)
             | Report::Checkpoint(_)
             | Report::Pause(_)
             | Report::Resume
@@ -170,7 +175,7 @@ impl Service {
         if self.batch.len() > bytes_max && !std::mem::replace(&mut self.has_diverged, true) {
             log::error!(kind = "members";
                 "a transaction has logged more than {bytes_max} bytes, and cannot be replicated");
-            cx.around.copies.clear();
+            cx.around.copies.drop_current();
         }
         if self.has_diverged {
             self.batch.discard();
@@ -186,15 +191,17 @@ impl Service {
             return;
         }
         self.logged_bytes += self.batch.whole_records().len() as u64;
-        cx.around.copies.on_entry(self.batch.whole_records());
-        let (turns, effects) = (self.batch.cut(&mut self.entry), &mut cx.around.with(cx.cores));
-        let barrier = match self.entry.is_empty() {
+        cx.around.copies.on_entry(self.batch.whole_records(), bytes_max);
+        let mut entry = Vec::new();
+        let (turns, effects) = (self.batch.cut(&mut entry), &mut cx.around.with(cx.cores));
+        let transfer = Duration::from_secs((entry.len() / BYTES_PER_SECOND_MIN) as u64);
+        self.commit_by = self.commit_by.max(cx.uptime + cx.timeout + transfer);
+        let until = self.commit_by;
+        let barrier = match entry.is_empty() {
             true => cx.replica.confirm_reads(effects),
-            false => cx.replica.append(&self.entry, effects),
+            false => cx.replica.append(entry, effects),
         };
-        self.waiting.extend(turns.map(|turn| Waiting { turn, barrier, since: cx.uptime }));
-        self.entry.clear();
-        self.entry.shrink_to(KEPT_BYTES);
+        self.waiting.extend(turns.map(|turn| Waiting { turn, barrier, since: cx.uptime, until }));
     }
 
     /// Releases the committed replies, and goes on to the next phase if that is due. True if it was.
@@ -267,12 +274,12 @@ impl Service {
 
     /// Releases the committed turns. False if the next one will not be committed, or not in time.
     fn commit(&mut self, cx: &mut ServiceContext<'_, '_>) -> bool {
-        while let Some(&Waiting { turn, barrier, since }) = self.waiting.front() {
+        while let Some(&Waiting { turn, barrier, since, until }) = self.waiting.front() {
             match cx.replica.outcome(barrier) {
                 Outcome::Confirmed => cx
                     .cores
                     .order(turn.core, Order::Commit { turn: turn.number, index: barrier.index() }),
-                Outcome::Pending => return cx.uptime - since <= cx.timeout,
+                Outcome::Pending => return cx.uptime <= until,
                 Outcome::Unknown => return false,
             }
             self.waiting.pop_front();

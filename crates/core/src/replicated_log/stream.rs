@@ -12,6 +12,8 @@
 
 use std::collections::VecDeque;
 
+use bytes::{Buf, Bytes};
+
 use super::batch::KEPT_BYTES;
 use ringlane_cluster::flow::LONG_BYTES;
 use ringlane_cluster::message::{Messages, behind_length};
@@ -34,6 +36,9 @@ pub(super) struct BrokenStream;
 /// The sending half of a stream.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
+    /// The oldest bytes. Long records among them are shared with the backlog and the other streams.
+    shared: VecDeque<Bytes>,
+    /// The bytes that follow those.
     waiting: VecDeque<u8>,
     encoded: Vec<u8>,
     in_flight: usize,
@@ -61,14 +66,21 @@ pub(super) fn put_keep_alive(is_serving: bool, out: &mut Vec<u8>) {
 
 impl Outbox {
     pub(super) fn has_capacity(&self) -> bool {
-        self.waiting.len() < WINDOW_BYTES
+        self.waiting_bytes() < WINDOW_BYTES
     }
 
-    /// Queues the message that `write` encodes.
-    pub(super) fn push(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+    /// Queues a message: what `write` encodes, and then the `tail`.
+    pub(super) fn push_with(&mut self, tail: &Bytes, write: impl FnOnce(&mut Vec<u8>)) {
         self.excess_messages = if self.has_capacity() { 0 } else { self.excess_messages + 1 };
-        behind_length(&mut self.encoded, write);
+        write(&mut self.encoded);
+        let length = u32::try_from(self.encoded.len() + tail.len()).expect("entries are limited");
+        self.waiting.extend(&length.to_le_bytes());
         self.waiting.extend(&self.encoded);
+        if tail.len() < WINDOW_BYTES {
+            self.waiting.extend(&tail[..]);
+        } else {
+            self.shared.extend([Vec::from(std::mem::take(&mut self.waiting)).into(), tail.clone()]);
+        }
         self.encoded.clear();
         self.encoded.shrink_to(KEPT_BYTES);
     }
@@ -79,23 +91,27 @@ impl Outbox {
 
     /// Bytes that have yet to be passed to the link.
     pub(super) fn waiting_bytes(&self) -> usize {
-        self.waiting.len()
+        self.shared.iter().map(Bytes::len).sum::<usize>() + self.waiting.len()
     }
 
     pub(super) fn has_output(&self) -> bool {
-        !self.waiting.is_empty() && self.in_flight < WINDOW_BYTES
+        self.waiting_bytes() > 0 && self.in_flight < WINDOW_BYTES
     }
 
     /// Appends the pieces that the window allows to a link's buffer.
     pub(super) fn flush(&mut self, out: &mut Vec<u8>) {
         while self.has_output() {
-            let (front, _) = self.waiting.as_slices();
+            let front = self.shared.front().map_or(self.waiting.as_slices().0, |it| it);
             let bytes = front.len().min(PIECE_BYTES).min(WINDOW_BYTES - self.in_flight);
             behind_length(out, |out| {
                 out.put_u8(PIECE);
                 out.put(&front[..bytes]);
             });
-            self.waiting.drain(..bytes);
+            match self.shared.front_mut() {
+                Some(front) if front.len() > bytes => front.advance(bytes),
+                Some(_) => drop(self.shared.pop_front()),
+                None => drop(self.waiting.drain(..bytes)),
+            }
             self.in_flight += bytes;
         }
         if self.waiting.is_empty() {
@@ -165,6 +181,13 @@ impl Inbox {
 mod tests {
     use super::*;
 
+    impl Outbox {
+        fn push(&mut self, message: &[u8]) {
+            let (head, tail) = message.split_at(message.len().min(5));
+            self.push_with(&Bytes::copy_from_slice(tail), |out| out.put(head));
+        }
+    }
+
     /// Carries pieces to the receiver, and credit back.
     fn exchange(outbox: &mut Outbox, inbox: &mut Inbox, max: usize) -> Result<(), BrokenStream> {
         let (mut pieces, mut credit) = (Vec::new(), Vec::new());
@@ -179,7 +202,7 @@ mod tests {
     fn messages_longer_than_the_window_keep_their_place() {
         let (mut outbox, mut inbox, mut received) = (Outbox::default(), Inbox::default(), vec![]);
         let sent = [vec![1; 10], vec![2; 3 * WINDOW_BYTES], vec![], vec![3; LONG_BYTES]];
-        sent.iter().for_each(|message| outbox.push(|out| out.put(message)));
+        sent.iter().for_each(|message| outbox.push(message));
         for _ in 0..8 {
             exchange(&mut outbox, &mut inbox, 3 * WINDOW_BYTES).unwrap();
             while let Some(message) = inbox.front() {
@@ -194,18 +217,18 @@ mod tests {
     fn a_receiver_that_handles_nothing_gets_one_window_and_then_loses_its_link() {
         let (mut outbox, mut inbox) = (Outbox::default(), Inbox::default());
         while outbox.has_capacity() {
-            outbox.push(|out| out.put(&[0; 1000]));
+            outbox.push(&[0; 1000]);
             exchange(&mut outbox, &mut inbox, 1000).unwrap();
         }
         assert_eq!((inbox.bytes.len(), outbox.check()), (WINDOW_BYTES, Ok(())));
-        (0..=EXCESS_MESSAGES_MAX).for_each(|_| outbox.push(|_| ()));
+        (0..=EXCESS_MESSAGES_MAX).for_each(|_| outbox.push(&[]));
         assert_eq!(outbox.check(), Err(BrokenStream));
     }
 
     #[test]
     fn an_overlong_message_and_credit_for_nothing_break_the_stream() {
         let (mut outbox, mut inbox) = (Outbox::default(), Inbox::default());
-        outbox.push(|out| out.put(&vec![0; 4 * WINDOW_BYTES]));
+        outbox.push(&vec![0; 4 * WINDOW_BYTES]);
         assert!((0..4).any(|_| exchange(&mut outbox, &mut inbox, 1000).is_err()));
         let credit = [5, 0, 0, 0, CREDIT, 1, 0, 0, 0];
         assert!(Inbox::default().receive(&credit, &mut Outbox::default(), 1000).is_err());

@@ -1,5 +1,7 @@
 //! Gives a replica its links, its store and the parts of copies.
 
+use bytes::Bytes;
+
 use super::copies::Copies;
 use super::cores::Cores;
 use super::group_state::put_header;
@@ -67,15 +69,15 @@ impl Surroundings {
     pub(super) fn offer(&mut self, to: NodeId, topic: Topic, body: &[u8]) -> bool {
         let has_capacity = self.outboxes.get(&to).is_some_and(Outbox::has_capacity);
         if has_capacity {
-            self.send(to, topic, |out| out.put(body));
+            self.send(to, topic, |out| out.put(body), &Bytes::new());
         }
         has_capacity
     }
 
     /// A message follows the id of its cluster: nodes of two clusters can have links until one yields.
-    fn send(&mut self, to: NodeId, topic: Topic, write: impl FnOnce(&mut Vec<u8>)) {
+    fn send(&mut self, to: NodeId, topic: Topic, write: impl FnOnce(&mut Vec<u8>), tail: &Bytes) {
         if let Some(outbox) = self.outboxes.get_mut(&to) {
-            outbox.push(|out| {
+            outbox.push_with(tail, |out| {
                 out.put_u64(self.store.checkpoint().lineage);
                 out.put_u8(topic as u8);
                 write(out);
@@ -90,7 +92,11 @@ impl Surroundings {
 
 impl Effects for ReplicaEffects<'_, '_> {
     fn send(&mut self, to: NodeId, message: &Message<'_>) {
-        self.around.send(to, Topic::Log, |out| message.write(out));
+        self.around.send(to, Topic::Log, |out| message.write(out), &Bytes::new());
+    }
+
+    fn send_records(&mut self, to: NodeId, message: &Message<'_>, records: &Bytes) {
+        self.around.send(to, Topic::Log, |out| _ = message.write_head(out), records);
     }
 
     fn is_linked(&self, node: NodeId) -> bool {
@@ -135,7 +141,10 @@ impl Effects for ReplicaEffects<'_, '_> {
         if !store.is_applied() {
             return PartOutcome::Pending;
         }
-        put_header(store.state().next_version, store.state().time, part);
+        // The log's time has moved on with entries that the subscriber has yet to get.
+        if !copies.is_amid_key(query) {
+            put_header(store.state().next_version, store.state().time, part);
+        }
         let outcome = copies.read(query, part, self.cores);
         if outcome == PartOutcome::Last {
             store.state().put_definitions(part);

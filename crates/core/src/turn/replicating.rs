@@ -70,7 +70,7 @@ impl Replicating {
         let silence = cx.node.config.cluster.as_ref().expect("it replicates").dead_after / 2;
         let silent_max = (silence.as_millis() as u32 / HEARTBEAT_MILLIS).max(SILENT_HEARTBEATS_MIN);
         if let Some(replicator) = &mut self.replicator {
-            replicator.on_heartbeat(silent_max, cx.now, &self.shared, &mut self.links);
+            replicator.on_heartbeat(silent_max, cx, &self.shared, &mut self.links);
         }
         apply_timeout(cx.engine, cx.node);
         cx.engine.record_tunnels();

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::backlog::Backlog;
+use crate::backlog::{Backlog, Demand};
 use crate::feed::{Feed, Subscription};
 use crate::leader::Leader;
 use crate::{Body, CopyScope, Effects, Message, NodeId, Position};
@@ -53,6 +53,18 @@ impl Source {
 
     pub(super) fn has_sent(&self, subscriber: NodeId, index: u64) -> bool {
         self.feeds.get(&subscriber).is_some_and(|feed| feed.has_sent(index))
+    }
+
+    pub(super) fn is_copying(&self, subscriber: NodeId, session: u64) -> bool {
+        self.feeds.get(&subscriber).is_some_and(|it| it.session() == session && it.is_copying())
+    }
+
+    /// What the sessions that have begun still need of the backlog.
+    pub(super) fn demand(&self) -> Demand {
+        self.feeds.values().filter_map(Feed::demand).fold(Demand::NONE, |all, one| Demand {
+            sent: all.sent.min(one.sent),
+            awaited_bytes: all.awaited_bytes.max(one.awaited_bytes),
+        })
     }
 
     /// Whether the subscriber's store has failed in this term, and it is not following again yet.

@@ -128,7 +128,7 @@ impl World {
                 [] => replica.confirm_reads(effects),
                 _ => {
                     let records = effects.host.store.execute(writes);
-                    replica.append(&records, effects)
+                    replica.append(records, effects)
                 }
             };
             Some(Request { barrier, seen: replica.progress().data?, expected })

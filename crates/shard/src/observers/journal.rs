@@ -128,15 +128,15 @@ impl Observers {
         are_held: bool,
         items: &mut Items,
         versions: &Versions,
-        take: impl FnOnce(&[u8], u64),
+        take: impl FnOnce(&mut Vec<u8>, u64),
     ) {
         self.journal_last_change(items, versions);
         self.prepare_handover(items, versions);
         let Some(journal) = &mut self.journal else { return };
         if are_held {
-            return take(&[], versions.next_version());
+            return take(&mut Vec::new(), versions.next_version());
         }
-        take(&journal.records, versions.next_version());
+        take(&mut journal.records, versions.next_version());
         journal.records.clear();
         journal.records.shrink_to(KEPT_BYTES);
     }
@@ -440,7 +440,7 @@ impl Pending {
 }
 
 #[inline]
-fn journal_item(record: &StoredRecord<'_>, live: &LiveRecord<'_>) -> JournalItem {
+pub(crate) fn journal_item(record: &StoredRecord<'_>, live: &LiveRecord<'_>) -> JournalItem {
     let (&StoredRecord { version, value_type, .. }, &LiveRecord { marks, flags, .. }) =
         (record, live);
     let (deadline, token) = (live.deadline, live.token);
