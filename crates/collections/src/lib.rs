@@ -96,6 +96,8 @@ pub struct Collection {
 pub struct CollectionContext {
     /// The seed for hashing elements: constant for the life of the memory, and unknown to clients.
     pub seed: u64,
+    /// Marks the cursors of this process. If it is 0, a hash of the seed does.
+    pub scan_tag: u16,
     /// An unpredictable random number.
     pub random: u64,
     /// Maximum element size in bytes.

@@ -134,8 +134,10 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let cursor = std::str::from_utf8(self.argument()?).ok().and_then(|text| text.parse().ok());
         let cursor: u64 = cursor.ok_or("ERR invalid cursor")?;
         // The cursor of a process that hashes differently means nothing here, so the scan begins again.
-        let signature =
-            crate::sequence::hash(b"", self.context.seed) % CURSOR_SIGNATURES * POSITIONS;
+        let signature = match self.context.scan_tag {
+            0 => crate::sequence::hash(b"", self.context.seed) % CURSOR_SIGNATURES * POSITIONS,
+            tag => u64::from(tag) * POSITIONS,
+        };
         let cursor = cursor.checked_sub(signature).and_then(|it| it.try_into().ok()).unwrap_or(0);
         let value_type = self.collection.value_type;
         let (mut pattern, mut count, mut with_more) = (None, 10, value_type != ValueType::Set);

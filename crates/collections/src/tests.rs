@@ -55,6 +55,7 @@ impl Bench {
         let mut context = CollectionContext {
             pace: self.pace,
             seed: self.seed,
+            scan_tag: 0,
             random: self.random,
             element_bytes_max: 100_000,
             reply_bytes_max: 1 << 20,

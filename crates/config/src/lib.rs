@@ -485,7 +485,6 @@ impl Config {
             atomic_write_bytes_max: strict
                 .map_or(0, |it| it.transaction_bytes_max(self.value_bytes_max())),
             isolates_multi_key: self.cluster.is_none() || self.has_leader(),
-            scan_tag: 0,
             item_bytes_max: self.item_bytes_max,
             redis_value_bytes_max: self.redis_limits.value_bytes_max,
             redis_command_bytes_max: self.redis_limits.command_bytes_max as usize,

@@ -5,7 +5,6 @@
 
 use crate::manager_reports::{ManagerReport, ManagerReports};
 use crate::shared_replication::{LogLimits, SharedReplication};
-use ringlane_protocol::Limits;
 use ringlane_types::users::Users;
 use std::fmt;
 use std::hash::Hash;
@@ -204,7 +203,7 @@ impl SharedNode {
                 .as_ref()
                 .map(|it| Arc::new(SharedJournal::new(it, config.core_count()))),
             replication: replicated_log
-                .map(|it| Arc::new(SharedReplication::new(it, &host, config.core_count()))),
+                .map(|it| Arc::new(SharedReplication::new(it, config.core_count()))),
             logs_changes: replicated_log.is_some() || config.journal.is_some(),
             manager_reports: ManagerReports::default(),
             user_news: AtomicU64::new(0),
@@ -249,12 +248,6 @@ impl SharedNode {
             ended: AtomicBool::new(false),
             superseded_by: OnceLock::new(),
         }
-    }
-
-    /// The limits of the decoders under `settings`.
-    pub(crate) fn limits(&self, settings: &Config) -> Limits {
-        let scan_tag = self.replication.as_ref().map_or(0, |it| it.scan_tag);
-        Limits { scan_tag, ..settings.limits() }
     }
 
     /// Wakes the control executor.

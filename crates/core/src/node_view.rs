@@ -28,8 +28,7 @@ pub(crate) struct NodeView {
 impl NodeView {
     /// Reads the node's clock, and applies its settings to `engine`.
     pub(crate) fn new(node: Arc<SharedNode>, engine: &mut Engine) -> Self {
-        let (settings, limits, now) =
-            (node.settings(), node.limits(&node.config), node.clock.now());
+        let (settings, limits, now) = (node.settings(), node.config.limits(), node.clock.now());
         let mut view = Self {
             node,
             settings,
@@ -115,7 +114,7 @@ impl NodeView {
             scripts.set_busy_after(new.scripts.busy_after);
         }
         let (Some(old), Some(cluster)) = (&old.cluster, &new.cluster) else { return };
-        self.limits = Rc::new(self.node.limits(new));
+        self.limits = Rc::new(new.limits());
         let secret = Rc::new(HashSecret::clone(&engine.config().hash_secret));
         if cluster.hot_keys.window != old.hot_keys.window {
             *engine.asked_keys_mut() = HotKeySampler::new(cluster.hot_keys.window, &secret);

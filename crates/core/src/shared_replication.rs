@@ -4,7 +4,7 @@
 //! All cores report through one queue. A core reports its changes before any output of the turn
 //! leaves it, so that queue has every change before its consequences.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -230,8 +230,8 @@ pub(crate) enum Report {
 #[derive(Debug)]
 pub struct SharedReplication {
     pub(crate) limits: LogLimits,
-    /// See [`Limits::scan_tag`](ringlane_protocol::Limits::scan_tag).
-    pub(crate) scan_tag: u16,
+    /// Marks the cursors of scans with the term in which this node has last begun to serve.
+    pub(crate) scan_tag: AtomicU16,
     pub(crate) reports: Mailbox<(u32, Report)>,
     pub(crate) orders: Box<[Mailbox<Order>]>,
     /// Bytes of changes that the replicator has yet to take.
@@ -288,10 +288,10 @@ impl<M> Mailbox<M> {
 }
 
 impl SharedReplication {
-    pub(crate) fn new(limits: LogLimits, host: &Host, cores: usize) -> Self {
+    pub(crate) fn new(limits: LogLimits, cores: usize) -> Self {
         Self {
             limits,
-            scan_tag: (host.random() as u16).max(1),
+            scan_tag: AtomicU16::new(0),
             reports: Mailbox::new(),
             orders: (0..cores).map(|_| Mailbox::new()).collect(),
             queued_bytes: AtomicU64::new(0),

@@ -35,9 +35,6 @@ pub struct Limits {
     /// Whether `MGET`, `MSET`, `DEL` and similar commands are atomic for any keys: on a standalone
     /// node.
     pub isolates_multi_key: bool,
-    /// Marks this process in the cursors of `SCAN`, if the next call may reach another one, whose keys
-    /// are in a different order. Otherwise 0.
-    pub scan_tag: u16,
     /// Number of databases that can be selected, 1 to
     /// [`Database::COUNT_MAX`].
     pub databases: u8,
@@ -62,7 +59,6 @@ impl Default for Limits {
             transaction_bytes_max: 8 << 20,
             atomic_write_bytes_max: 0,
             isolates_multi_key: false,
-            scan_tag: 0,
             databases: Database::COUNT_MAX as u8,
             pinned: Databases::NONE,
             hosts: AllowedHosts::default(),

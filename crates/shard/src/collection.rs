@@ -64,6 +64,8 @@ pub(super) struct Collections {
     packed: Option<Box<Collection>>,
     /// Seed for hashing elements.
     seed: u64,
+    /// See [`Shard::scan_tag`].
+    pub(super) scan_tag: u16,
     /// Reads are steps of a command on several keys, and count as neither hits nor misses.
     hides_reads: bool,
     /// Commands so far.
@@ -114,6 +116,7 @@ impl Collections {
             packed: None,
 
             seed,
+            scan_tag: 0,
             hides_reads: false,
             commands: 0,
             read_bytes: Cell::new(0),

@@ -754,6 +754,17 @@ impl Shard {
         self.collections.raise_reply_limit(bytes);
     }
 
+    /// The [tag](ringlane_types::scan_cursor::KeyCursor::tag_of) in the cursors of scans; 0 unless the node
+    /// has been a leader.
+    pub fn scan_tag(&self) -> u16 {
+        self.collections.scan_tag
+    }
+
+    /// Sets that tag. Scans with another one begin again.
+    pub fn set_scan_tag(&mut self, tag: u16) {
+        self.collections.scan_tag = tag;
+    }
+
     /// Sets the size limits for packed collections. They apply when a collection next grows.
     pub fn set_thresholds(&mut self, thresholds: Thresholds) {
         self.collections.set_thresholds(thresholds);

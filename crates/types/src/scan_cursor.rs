@@ -31,11 +31,17 @@ impl KeyCursor {
         }
     }
 
-    /// Returns a client's cursor if it has this `tag` as its node, or if the tag is 0. Otherwise the scan
-    /// begins again.
-    pub fn resumed(number: u64, tag: u16) -> u64 {
+    /// The tag of the leader of a term. Each node has its keys in another order, so a leader must recognise
+    /// the cursors of earlier ones. No two of 65,535 consecutive terms have the same tag, and none has 0.
+    pub fn tag_of(term: u64) -> u16 {
+        (term % u64::from(u16::MAX)) as u16 + 1
+    }
+
+    /// This cursor, if it has this `tag` as its node, or if the tag is 0. Otherwise that of a new scan.
+    #[must_use]
+    pub fn resumed(self, tag: u16) -> Self {
         let first = Self { node: tag.into(), ..Self::default() };
-        if tag == 0 || Self::of(number).node == first.node { number } else { first.number() }
+        if tag == 0 || self.node == first.node { self } else { first }
     }
 
     /// The number that the client gets.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use ringlane_protocol::resp::RedisReply::{self, Nothing, Number};
 use ringlane_shard::Eviction;
 use ringlane_simulation::{Connection, Fault, Shape, Simulation};
+use ringlane_types::scan_cursor::KeyCursor;
 
 use super::group::Group;
 use crate::commands::{error_of, words};
@@ -511,5 +512,20 @@ fn a_scan_misses_no_key_across_a_change_of_leader() {
         }
         let distinct = std::collections::BTreeSet::from_iter(&keys).len();
         assert!(cursor == "0" && distinct == 200 && keys.len() > 200, "{scan}: {distinct}");
+    }
+}
+
+#[test]
+fn cursors_carry_the_term_so_that_no_two_leaders_draw_the_same_tag() {
+    let mut group = form(three_nodes());
+    fill(&mut group, "key", 200);
+    group.call_all(&Vec::from_iter((0..600).map(|it| words(&format!("SADD set m{it:0100}")))));
+    for leader in [1, 2, 0] {
+        group.promote(leader);
+        group.simulation.pass(SECOND);
+        let tag = u64::from(KeyCursor::tag_of(group.status(leader).position.unwrap().term));
+        let [keys, members] = ["SCAN 0", "SSCAN set 0"]
+            .map(|it| group.call(it).list()[0].text().parse::<u64>().unwrap());
+        assert_eq!([KeyCursor::of(keys).node.into(), members >> 32], [tag; 2]);
     }
 }

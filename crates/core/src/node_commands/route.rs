@@ -53,14 +53,16 @@ impl Route {
             Some((key, cores)) => (Some(key), cores.into()),
             None => (None, cores),
         };
+        let tag = cx.engine.shard().scan_tag();
+        let start = cursor.resumed(tag);
         let mut route = Self {
             nodes: vec![(None, cores)],
             at: 0,
-            core: cursor.core,
-            first_number: cx.node.replication.as_ref().map_or(0, |it| it.scan_tag.into()),
+            core: start.core,
+            first_number: tag.into(),
             listers: None,
             copies: Some(1),
-            is_resumed: true,
+            is_resumed: start == cursor,
         };
         let Some(coordinator) = cx.engine.coordinator().filter(|_| scope != Scope::Node) else {
             return Some(route);

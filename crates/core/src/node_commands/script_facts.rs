@@ -1,6 +1,7 @@
 //! Replies to the commands about the node that a Lua script calls, such as INFO and SLOWLOG.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::task::Poll;
 
 use super::command_plan::CommandPlan;
@@ -75,6 +76,10 @@ impl NodeFacts for ScriptFacts {
             },
             _ => return None,
         }))
+    }
+
+    fn scan_tag(&self) -> u16 {
+        self.node.replication.as_ref().map_or(0, |it| it.scan_tag.load(SeqCst))
     }
 
     fn may_subscribe(&self, core: u32, channel: &[u8]) -> bool {

@@ -228,6 +228,7 @@ impl LogCore {
         cx.engine.take_replayed_layout(&JournalReplay { layout, ..JournalReplay::default() });
         cx.engine.begin_journal(true, Databases::NONE);
         cx.engine.shard_mut().raise_versions(next_version, cx.now);
+        cx.engine.shard_mut().set_scan_tag(cores.shared.scan_tag.load(SeqCst));
         cx.engine.set_log_time(None);
         self.instruct(cx.engine, cores.shared);
         cores.report(self.core, Report::Done);

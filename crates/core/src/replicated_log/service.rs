@@ -18,6 +18,7 @@ use crate::commits::StoredIndexes;
 use crate::node::SharedNode;
 use crate::shared_replication::{Confirmed, Order, Report};
 use ringlane_replication::{Barrier, Outcome, Replica};
+use ringlane_types::scan_cursor::KeyCursor;
 
 /// How long an uncommitted entry delays the next. Meanwhile turns gather, and share its system calls.
 const GATHER_MAX: Duration = Duration::from_millis(1);
@@ -293,6 +294,7 @@ impl Service {
         let state = cx.around.store.state();
         state.load_libraries(cx.node.scripts.as_ref());
         cx.cores.shared.lease_micros.store(0, SeqCst);
+        cx.cores.shared.scan_tag.store(KeyCursor::tag_of(cx.replica.promised()), SeqCst);
         self.batch = Batch::new(cx.cores.count(), state.layout);
         let (layout, next_version) = (Box::new(state.layout), state.next_version);
         self.begin(Phase::Preparing, &Order::Prepare { layout, next_version }, cx)

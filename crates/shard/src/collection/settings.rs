@@ -21,6 +21,7 @@ impl Collections {
     ) -> CollectionContext {
         CollectionContext {
             seed: self.seed,
+            scan_tag: self.scan_tag,
             random: self.seed ^ self.commands.rotate_left(32) ^ versions.next_version(),
             element_bytes_max: items.item_bytes_max() as usize,
             reply_bytes_max: self.reply_bytes_max(items),

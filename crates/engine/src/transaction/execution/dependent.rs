@@ -134,7 +134,9 @@ impl Planner<'_> {
                 let step = transaction.begin_stage().steps.len() as u64;
                 let seed = (context.now.as_millis() << 20 ^ step).to_le_bytes();
                 let random = self.router.hash(Key::from(&seed)).to_bits();
-                let tour = Tour::of(&AdminCommand::Resp(query), cores, random).expect("it is one");
+                let tour =
+                    Tour::of(&AdminCommand::Resp(query), cores, self.shard.scan_tag(), random)
+                        .expect("it is one");
                 let needs = ProgramNeeds { reach: LockScope::Node, ..ProgramNeeds::default() };
                 self.plan_program(transaction, (Box::new(tour), needs), [].into_iter(), database);
             }

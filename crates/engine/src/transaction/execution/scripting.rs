@@ -52,6 +52,8 @@ pub struct ScriptHost {
 pub trait NodeFacts: Send + Sync {
     /// The encoded reply to a command, or its refusal; `None` if the node leaves it to the script.
     fn reply(&self, command: &AdminCommand<'_>, now: Instant) -> Option<Poll<Vec<u8>>>;
+    /// The [tag](ringlane_shard::Shard::scan_tag) of all shards.
+    fn scan_tag(&self) -> u16;
     /// Whether `core` may have receivers for a message on `channel`.
     fn may_subscribe(&self, core: u32, channel: &[u8]) -> bool;
 }

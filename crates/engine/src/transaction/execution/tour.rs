@@ -73,7 +73,12 @@ impl Tour {
     }
 
     /// The tour of a command on a node with this many `cores`, if the command is one.
-    pub(super) fn of(command: &AdminCommand<'_>, cores: u32, random: u64) -> Option<Self> {
+    pub(super) fn of(
+        command: &AdminCommand<'_>,
+        cores: u32,
+        scan_tag: u16,
+        random: u64,
+    ) -> Option<Self> {
         let query = match *command {
             AdminCommand::FlushAll { databases, .. } => {
                 return Some(Self::new(Task::Flush(databases), None, 0..cores));
@@ -83,7 +88,8 @@ impl Tour {
         };
         let (task, pattern) = match query {
             RespQuery::Scan(database, scan) => {
-                let KeyCursor { node, core, position } = KeyCursor::of(scan.cursor);
+                let KeyCursor { node, core, position } =
+                    KeyCursor::of(scan.cursor).resumed(scan_tag);
                 let task = Task::Keys(database, scan.value_type, Some(scan.count as usize));
                 return Some(Self { node, position, ..Self::new(task, scan.pattern, core..cores) });
             }

@@ -10,7 +10,7 @@ use super::node::read_scan_options;
 use crate::resp::options::{Refusal, SYNTAX, integer};
 use crate::resp::{ClusterQuery, RespCommand, RespQuery, Scan};
 use ringlane_types::call;
-use ringlane_types::scan_cursor::{ClusterCursor, KeyCursor};
+use ringlane_types::scan_cursor::ClusterCursor;
 
 /// Number of slots, numbered from 0.
 const SLOTS: i64 = 1 << 14;
@@ -64,8 +64,7 @@ impl<'b> Invocation<'b, '_> {
         if cursor.number != 0 && only.is_some_and(|only| only != cursor.slot) {
             return Err("ERR Cursor slot mismatch with SLOT argument".into());
         }
-        let cursor = KeyCursor::resumed(cursor.number, self.context.limits.scan_tag);
-        Ok(ClusterQuery::Scan(self.database, Scan { cursor, ..scan }, only))
+        Ok(ClusterQuery::Scan(self.database, Scan { cursor: cursor.number, ..scan }, only))
     }
 }
 

@@ -15,7 +15,6 @@ use ringlane_types::call::{self, Arguments};
 use ringlane_types::data::DataWriter;
 use ringlane_types::glob::{PATTERN_BYTES_MAX, PLACES_MAX, Pattern, is_too_deep};
 use ringlane_types::key::{Database, Databases};
-use ringlane_types::scan_cursor::KeyCursor;
 
 /// Writes the reply to ROLE: a primary without replicas.
 fn write_role(reply: &mut DataWriter<'_>) {
@@ -39,7 +38,7 @@ impl<'b> Invocation<'b, '_> {
                 self.ask(RespQuery::Keys(self.database, checked_pattern(pattern)?))
             }
             Scan => {
-                let scan = read_scan(self.arguments, self.context.limits.scan_tag)?;
+                let scan = read_scan(self.arguments)?;
                 self.ask(RespQuery::Scan(self.database, scan))
             }
             Info => self.ask(RespQuery::Info(self.few_arguments()?)),
@@ -272,10 +271,10 @@ fn checked_pattern(pattern: &[u8]) -> Result<&[u8], Refusal> {
 }
 
 /// `cursor [MATCH pattern] [COUNT number] [TYPE type]`
-fn read_scan(mut words: Arguments<'_>, tag: u16) -> Result<Scan<'_>, Refusal> {
+fn read_scan(mut words: Arguments<'_>) -> Result<Scan<'_>, Refusal> {
     let cursor = std::str::from_utf8(words.next().ok_or(SYNTAX)?).ok();
     let cursor = cursor.and_then(|cursor| cursor.parse().ok()).ok_or("ERR invalid cursor")?;
-    read_scan_options(KeyCursor::resumed(cursor, tag), words, |_, _| Err(SYNTAX))
+    read_scan_options(cursor, words, |_, _| Err(SYNTAX))
 }
 
 /// Parses the options of SCAN. `other` receives any further option with its value.

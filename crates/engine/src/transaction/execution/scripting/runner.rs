@@ -555,7 +555,8 @@ fn nested_of(
     // In a cluster, the core that runs a script of a pinned database has all of its keys.
     let is_pinned = scope == LockScope::Keys && host.limits.pinned.contains(home);
     let cores = if is_pinned { 1 } else { host.pools.len() as u32 };
-    let tour = Tour::of(command, cores, host.scripts.next_seed());
+    let scan_tag = host.node.as_ref().map_or(0, |node| node.scan_tag());
+    let tour = Tour::of(command, cores, scan_tag, host.scripts.next_seed());
     Poll::Ready(match (tour, scope) {
         (None, _) => error(NOT_ALLOWED),
         (Some(tour), _) if is_pinned && tour.lists(home) => Ok(Box::new(tour)),
