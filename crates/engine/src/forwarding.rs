@@ -26,6 +26,7 @@ mod message;
 mod tunnel;
 mod tunnels;
 
+pub use crate::placement::is_event_setting;
 pub use message::{PIECE_BYTES, TUNNEL, ToLeader, ToOrigin, TunnelId, TunnelMessage, WINDOW_BYTES};
 pub use tunnel::InputEnd;
 pub use tunnels::{ClientFacts, ReturnedCommand, Route, TunnelCounters, Tunnels, Verdict};

@@ -128,7 +128,12 @@ fn names_only_events(query: &RespQuery<'_>) -> bool {
         RespQuery::SetConfig(pairs) => (pairs, 2),
         _ => return false,
     };
-    words.step_by(step).all(|name| name.eq_ignore_ascii_case(b"notify-keyspace-events"))
+    words.step_by(step).all(is_event_setting)
+}
+
+/// Whether this is the one parameter of `CONFIG` that the leader keeps for all nodes.
+pub fn is_event_setting(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"notify-keyspace-events")
 }
 
 fn uses_leader(command: &AdminCommand<'_>) -> bool {

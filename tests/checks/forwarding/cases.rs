@@ -232,6 +232,20 @@ fn keyspace_events_that_a_followers_client_has_enabled_outlast_the_restart_of_ea
 }
 
 #[test]
+fn keyspace_events_reach_all_nodes_even_if_the_leader_was_started_with_them() {
+    let mut group = form();
+    group.simulation.shape.config.notifications.keyspace_events = "K$".parse().unwrap();
+    group.simulation.inject(Fault::Crash, 1, SECOND);
+    let events_at = |group: &mut Group, leader| {
+        group.promote(leader);
+        group.call("CONFIG GET notify-keyspace-events").list()[1].text()
+    };
+    assert_eq!([2, 1].map(|leader| events_at(&mut group, leader)), ["", "$K"]);
+    group.call("CONFIG SET notify-keyspace-events K$");
+    assert_eq!(events_at(&mut group, 2), "$K");
+}
+
+#[test]
 fn the_handshake_of_redis_py_keeps_resp3_on_a_follower() {
     let mut group = form();
     let mut client = group.client(1, "HELLO 3; CLIENT MAINT_NOTIFICATIONS ON");

@@ -9,6 +9,7 @@ use super::saves::{plan_shutdown, plan_sync};
 use super::sentinel::plan_sentinel;
 use ringlane_protocol::resp::ClientAction;
 use ringlane_types::users::DEFAULT_USER;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::acl::plan_acl;
@@ -32,6 +33,7 @@ use crate::node::SharedNode;
 use crate::tracking::redirects::Redirect;
 use ringlane_config::live::redis;
 use ringlane_engine::Engine;
+use ringlane_engine::forwarding::is_event_setting;
 use ringlane_metrics::stats::keyspace::KeysTopic;
 use ringlane_metrics::stats::{Snapshot, Topic, memory, stalls};
 use ringlane_protocol::ReplyForm;
@@ -310,9 +312,8 @@ fn plan_memory_limit(node: &SharedNode, mebibytes: u64) -> CommandPlan {
 
 /// CONFIG SET.
 fn plan_change(node: &SharedNode, engine: &Engine, arguments: Arguments<'_>) -> CommandPlan {
-    let is_about_events = |name: &&[u8]| name.eq_ignore_ascii_case(b"notify-keyspace-events");
-    if let Some(name) = arguments.step_by(2).find(is_about_events).filter(|_| engine.is_follower())
-    {
+    let events = arguments.step_by(2).find(|name| is_event_setting(name));
+    if let Some(name) = events.filter(|_| engine.is_follower()) {
         let why = "events need this setting on the leader: change it in a command of its own";
         return CommandPlan::data(|data| data.error(&redis::refusal(name, why)));
     }
@@ -334,6 +335,9 @@ fn plan_change(node: &SharedNode, engine: &Engine, arguments: Arguments<'_>) -> 
     });
     if let Err(refusal) = outcome {
         return CommandPlan::data(|data| data.error(&refusal));
+    }
+    if let Some(shared) = node.replication.as_ref().filter(|_| events.is_some()) {
+        shared.has_set_events.store(true, SeqCst);
     }
     if let Some(limit) = redis::soft_limit(arguments) {
         *node.soft_limit() = limit;

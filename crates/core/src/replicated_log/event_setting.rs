@@ -4,6 +4,7 @@
 //! would otherwise end in silence at the next failover. The latest change wins.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::SeqCst;
 
 use super::surroundings::{Surroundings, Topic};
 use crate::node::SharedNode;
@@ -49,9 +50,12 @@ impl EventSetting {
     /// Sends a changed value to the nodes that have not got it.
     pub(super) fn send(&mut self, node: &SharedNode, now: Instant, around: &mut Surroundings) {
         let changes = node.settings_news();
-        if std::mem::replace(&mut self.seen_changes, changes) != changes
+        let flag = &node.replication.as_ref().expect("it runs the log").has_set_events;
+        // The other nodes may have been started with another value.
+        let is_set = flag.load(SeqCst) && flag.swap(false, SeqCst);
+        if (std::mem::replace(&mut self.seen_changes, changes) != changes || is_set)
             && let letters = node.keyspace_events().to_string()
-            && letters != self.letters
+            && (letters != self.letters || is_set)
         {
             (self.version, self.letters) =
                 (now.as_millis().max(self.version.saturating_add(1)), letters);
