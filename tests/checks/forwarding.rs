@@ -16,6 +16,7 @@ use crate::replicas::group::Group;
 use requests::{Protocol, Request};
 
 mod cases;
+mod client_ids;
 mod quorums;
 mod replica_reads;
 mod requests;
@@ -121,7 +122,20 @@ fn converse(simulation: &mut Simulation, steps: &[Step], report: &mut Report) ->
         report.fail("the connection stays open", "");
     }
     simulation.net.close(socket);
-    received
+    without_id(received)
+}
+
+/// Removes the client ID of the first reply to `HELLO` from all such replies.
+fn without_id(mut replies: Vec<u8>) -> Vec<u8> {
+    const FIELD: &[u8] = b"$2\r\nid\r\n:";
+    let find = |all: &[u8], part: &[u8]| all.windows(part.len()).position(|it| it == part);
+    let Some(start) = find(&replies, FIELD) else { return replies };
+    let digits = replies[start + FIELD.len()..].iter().take_while(|it| it.is_ascii_digit());
+    let field = Vec::from_iter(FIELD.iter().chain(digits).copied());
+    while let Some(at) = find(&replies, &field) {
+        replies.drain(at..at + field.len());
+    }
+    replies
 }
 
 /// Lets `time` pass, unless the server closes the connection. False if it has.

@@ -80,15 +80,23 @@ impl Clients {
         connection
     }
 
-    /// Adds a connection for a client of another node, unless the node has too many.
-    pub(crate) fn open_remote(&mut self, node: &SharedNode, now: Instant) -> Option<Token> {
+    /// Adds a connection for the client with this `id` on another node, unless this node has too many.
+    pub(crate) fn open_remote(
+        &mut self,
+        id: i64,
+        node: &SharedNode,
+        now: Instant,
+    ) -> Option<Token> {
         let (kind, host, memory) = (ListenerKind::PLAIN, node.host.clone(), self.memory.clone());
         if !node.admit(kind) {
             self.counters.rejected_connections += 1;
             return None;
         }
         node.cores[self.core as usize].connections.fetch_add(1, Ordering::Relaxed);
-        Some(self.table.open(|it| Connection::new(None, kind, host, None, it, memory, now)).token)
+        let token =
+            self.table.open(|it| Connection::new(None, kind, host, None, it, memory, now)).token;
+        self.table.adopt_id(token.index, id);
+        Some(token)
     }
 
     /// The slot of a remote client that has been removed.

@@ -3,6 +3,7 @@
 //! Nothing here is on the request path. Each counter has one writer, the core it belongs to, except
 //! those touched once per connection.
 
+use crate::connection::table::FIRST_NUMBERS;
 use crate::manager_reports::{ManagerReport, ManagerReports};
 use crate::shared_replication::{LogLimits, SharedReplication};
 use ringlane_types::users::Users;
@@ -184,6 +185,7 @@ impl SharedNode {
         let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();
         let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());
         let detail = config.prefix_delimiter.is_some();
+        let first_number = replicated_log.map_or(0, |_| host.random() % FIRST_NUMBERS);
         let clock = Clock::start(host.clone());
         let users = config.auth_file.as_ref().map(|file| file.users.clone());
         Self {
@@ -225,7 +227,7 @@ impl SharedNode {
             redis_connections: AtomicU32::new(0),
             quotas: Quotas::default(),
             watchers: Watchers::default(),
-            connections_numbered: AtomicU64::new(0),
+            connections_numbered: AtomicU64::new(first_number),
             silences: Silences::default(),
             script_stats: Default::default(),
             knobs: Mutex::new(MemcachedKnobs { detail, ..MemcachedKnobs::default() }),
@@ -590,7 +592,7 @@ impl SharedNode {
         self.stopping.load(Ordering::Relaxed)
     }
 
-    /// Numbers a new connection, from 1.
+    /// Numbers a new connection, never with 0.
     pub(crate) fn next_connection(&self) -> u64 {
         self.connections_numbered.fetch_add(1, Ordering::Relaxed) + 1
     }

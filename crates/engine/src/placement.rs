@@ -68,6 +68,7 @@ pub(crate) fn place_of(step: &Step<'_>, session: &Session) -> Place {
 /// Whether the step changes the messages or invalidations that the client gets.
 pub(crate) fn changes_listening(step: &Step<'_>) -> bool {
     matches!(step, Step::Channel { command, .. } if !matches!(command, ChannelCommand::Publish { .. }))
+        || matches!(step, Step::Admin { command: AdminCommand::Resp(RespQuery::Redirect(_)), .. })
 }
 
 /// Whether the command may wait for other clients or for replicas, without any effect so far.

@@ -9,9 +9,14 @@ use ringlane_io::Token;
 const CORE_BITS: u32 = 8;
 const _: () = assert!(ringlane_config::CORES_MAX <= 1 << CORE_BITS);
 
-/// The core whose connection has, or had, this `CLIENT ID`.
-pub(crate) fn core_of(id: i64) -> u32 {
-    id as u32 & ((1 << CORE_BITS) - 1)
+/// With a leader, each node counts from a random number below this, so that an ID names one client of the
+/// whole cluster. IDs stay exact in a double.
+pub(crate) const FIRST_NUMBERS: u64 = 1 << (52 - CORE_BITS);
+
+/// The core whose connection has, or had, this `CLIENT ID`. That of a remote client comes from a node that
+/// may have more than `core_count` cores.
+pub(crate) fn core_of(id: i64, core_count: u32) -> u32 {
+    (id as u32 & ((1 << CORE_BITS) - 1)) % core_count
 }
 
 /// The connections. A slot is reused, with another generation.
@@ -57,7 +62,9 @@ impl ConnectionTable {
     /// If there is none.
     pub(crate) fn remove(&mut self, index: u32) -> Box<Connection> {
         let connection = self.slots[index as usize].connection.take().expect("removed once");
-        self.by_id.remove(&self.id_of(index));
+        if self.by_id.get(&self.id_of(index)) == Some(&index) {
+            self.by_id.remove(&self.id_of(index));
+        }
         self.free.push(index);
         self.open -= 1;
         connection
@@ -70,6 +77,15 @@ impl ConnectionTable {
         if slot.id == 0 && slot.connection.is_some() {
             slot.id = (next() << CORE_BITS | u64::from(self.core)) as i64;
             self.by_id.insert(slot.id, index);
+        }
+    }
+
+    /// Gives a remote client the `id` that it has on its own node. That can be this one, if a former leader
+    /// forwards its commands back.
+    pub(crate) fn adopt_id(&mut self, index: u32, id: i64) {
+        self.slots[index as usize].id = id;
+        if id != 0 && self.find(id).is_none_or(Connection::is_remote) {
+            self.by_id.insert(id, index);
         }
     }
 
@@ -146,7 +162,7 @@ mod tests {
             });
             table.number(0, || number);
             let id = table.id_of(0);
-            assert!(id > last && core_of(id) == table.core && table.find(id).is_some());
+            assert!(id > last && core_of(id, 256) == table.core && table.find(id).is_some());
             table.remove(0);
             assert!(table.find(id).is_none());
             last = id;

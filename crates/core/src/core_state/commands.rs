@@ -17,7 +17,7 @@ use crate::node_commands::listings::{list_connections, list_items};
 use crate::node_commands::plan::plan_command;
 use crate::node_commands::{Gather, channel_queries};
 use crate::stats::StatsSources;
-use crate::tracking::redirects::find_recipient;
+use crate::tracking::redirects::has_recipient;
 use crate::transactions;
 use ringlane_cluster::version::Version;
 use ringlane_engine::Transaction;
@@ -198,9 +198,7 @@ impl CoreState {
                 CoreReply::Slice(channel_queries::list(cx.engine.pubsub(), &query))
             }
             CoreQuery::Clients(query) => CoreReply::Slice(visit_clients(cx, &query)),
-            CoreQuery::HasClient(wanted) => {
-                CoreReply::Found(find_recipient(cx.clients, &wanted).is_some())
-            }
+            CoreQuery::HasClient(wanted) => CoreReply::Found(has_recipient(cx.clients, &wanted)),
             CoreQuery::Unblock(id, is_error) => CoreReply::Found(self.unblock_client(id, is_error)),
             CoreQuery::Keys(query) => {
                 list_keys(cx.engine, now, &query).map_or(CoreReply::Unlisted, CoreReply::Slice)

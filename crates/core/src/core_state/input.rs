@@ -166,6 +166,9 @@ impl CoreState {
     fn process(&mut self, index: u32, input: &[u8], outbound: &mut Outbound<'_>) -> usize {
         let (limits, scratch, now) = (self.view.limits(), self.scratch.clone(), self.view.now());
         let secret = self.hash_secret.clone();
+        if self.engine.is_follower() {
+            self.engine.tunnels().record_id(index, self.clients.table().id_of(index));
+        }
         let mut connection = self.clients.writable(index);
         let mut at = 0;
         connection.session.quantum = self.scheduler.quantum();

@@ -220,9 +220,6 @@ fn plan_query(
             let zone = settings.zone();
             CommandPlan::Data(resp_queries::reply_to_hello(id, zone, version3, redis_cluster))
         }
-        RespQuery::Redirect(_) | RespQuery::Unblock { .. } if connection.is_remote() => {
-            CommandPlan::data(|data| data.error("ERR client IDs need connections to the leader"))
-        }
         RespQuery::Redirect(tracking) => {
             let (redirect, recipient) = Redirect::new(tracking, cx.clients, index);
             CommandPlan::ask(Gather::Redirect(redirect), CoreQuery::HasClient(recipient))

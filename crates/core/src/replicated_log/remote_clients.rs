@@ -71,15 +71,15 @@ impl RemoteClients {
     ) -> Result<Option<u32>, CodecError> {
         let Some(&index) = self.slots.get(&origin) else {
             // Any other message has crossed the `Closed` of its remote client.
-            if let ToLeader::Open(term) = message {
-                self.open(origin, term, cx, links);
+            if let ToLeader::Open { term, client_id } = message {
+                self.open(origin, term, client_id, cx, links);
             }
             return Ok(None);
         };
         let client = self.clients[index as usize].as_mut().expect("a listed slot is in use");
         let connection = cx.clients.named(client.token).expect("closed clients are removed");
         match message {
-            ToLeader::Open(_) => return Err(CodecError::Unknown),
+            ToLeader::Open { .. } => return Err(CodecError::Unknown),
             ToLeader::State(piece) => client.add_state(piece, context)?,
             ToLeader::Begin(piece) => {
                 client.add_state(piece, context)?;
@@ -106,8 +106,15 @@ impl RemoteClients {
         Ok(None)
     }
 
-    fn open(&mut self, origin: Origin, term: u64, cx: &mut CoreContext<'_>, links: &mut LinkTable) {
-        let Some(token) = cx.clients.open_remote(cx.node, cx.now) else {
+    fn open(
+        &mut self,
+        origin: Origin,
+        term: u64,
+        client_id: i64,
+        cx: &mut CoreContext<'_>,
+        links: &mut LinkTable,
+    ) {
+        let Some(token) = cx.clients.open_remote(client_id, cx.node, cx.now) else {
             return origin.send(ToOrigin::Closed, links);
         };
         let index = token.index as usize;

@@ -52,6 +52,7 @@ pub(crate) fn begin_redirect(
     let tracking =
         Tracking { mode, no_loop, prefixes: Arguments(&redirect.prefixes), redirect: to };
     let requester = client.requester(cx.engine.config().core);
+    let exists = exists || to == cx.clients.table().id_of(client.token.index);
     let Some(connection) = cx.clients.named(client.token) else { return };
     let reply = match exists {
         true => cx.engine.choose_tracking(&mut connection.session, &tracking, requester),
@@ -66,8 +67,16 @@ fn recipient(clients: &Clients, id: i64, index: u32) -> Recipient {
     Recipient { id, user: user.map(|user| user.name[..].into()) }
 }
 
+/// Whether this core has the recipient. A remote client must be listening already: otherwise its node
+/// could drop or replace it, and leave the connection open.
+pub(crate) fn has_recipient(clients: &Clients, recipient: &Recipient) -> bool {
+    let connection =
+        find_recipient(clients, recipient).and_then(|it| clients.table().get(it.index));
+    connection.is_some_and(|it| !it.is_remote() || it.session.decoder.is_listening())
+}
+
 /// Returns the recipient's token, if this core has that connection.
-pub(crate) fn find_recipient(clients: &Clients, recipient: &Recipient) -> Option<Token> {
+fn find_recipient(clients: &Clients, recipient: &Recipient) -> Option<Token> {
     let connection = clients.table().find(recipient.id)?;
     let user = connection.session.user().map(|user| &user.name[..]);
     (user == recipient.user.as_deref()).then_some(connection.token)
@@ -82,7 +91,10 @@ pub(crate) fn send_redirected(engine: &mut Engine, clients: &mut Clients, mesh: 
         bytes += MESSAGE_BYTES + push.len();
         let to = recipient(clients, to, from);
         let from = Some(clients.table().id_of(from));
-        mesh.send(core_of(to.id), CoreMessage::Redirected { from, to, push: push[..].into() });
+        mesh.send(
+            core_of(to.id, engine.config().core_count),
+            CoreMessage::Redirected { from, to, push: push[..].into() },
+        );
     }
 }
 
@@ -108,6 +120,9 @@ pub(crate) fn take_redirected(
     } else if let Some(id) = from {
         let broken = format!("{BROKEN}{}\r\n", to.id);
         let (to, push) = (Recipient { id, ..to }, broken.as_bytes().into());
-        mesh.send(core_of(id), CoreMessage::Redirected { from: None, to, push });
+        mesh.send(
+            core_of(id, engine.config().core_count),
+            CoreMessage::Redirected { from: None, to, push },
+        );
     }
 }

@@ -26,8 +26,13 @@ pub struct TunnelId {
 /// A message of the client's node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ToLeader<'b> {
-    /// Creates a remote client, for the leader of this term.
-    Open(u64),
+    /// Creates a remote client.
+    Open {
+        /// The term whose leader it is for.
+        term: u64,
+        /// The `CLIENT ID` that it takes over.
+        client_id: i64,
+    },
     /// A piece of the session's state. [`ToLeader::Begin`] has the last.
     State(&'b [u8]),
     /// Continues from the session's state. The remote client has executed all earlier input.
@@ -82,7 +87,9 @@ impl ToLeader<'_> {
     /// Appends the message to a link's buffer.
     pub fn write(self, id: TunnelId, out: &mut Vec<u8>) {
         match self {
-            Self::Open(term) => put(id, 0, &[&term.to_le_bytes()], out),
+            Self::Open { term, client_id } => {
+                put(id, 0, &[&term.to_le_bytes(), &client_id.to_le_bytes()], out)
+            }
             Self::State(bytes) => put(id, 1, &[bytes], out),
             Self::Begin(bytes) => put(id, 2, &[bytes], out),
             Self::Input(bytes) => put(id, 3, &[bytes], out),
@@ -113,7 +120,10 @@ impl<'b> TunnelMessage<'b> {
         let mut reader = Reader::new(bytes);
         let id = TunnelId { connection: reader.u32()?, serial: reader.u32()? };
         let message = match reader.u8()? {
-            0 => Self::ToLeader(id, ToLeader::Open(reader.u64()?)),
+            0 => Self::ToLeader(
+                id,
+                ToLeader::Open { term: reader.u64()?, client_id: reader.u64()? as i64 },
+            ),
             1 => Self::ToLeader(id, ToLeader::State(reader.rest())),
             2 => Self::ToLeader(id, ToLeader::Begin(reader.rest())),
             3 => Self::ToLeader(id, ToLeader::Input(reader.rest())),

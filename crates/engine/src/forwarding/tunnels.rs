@@ -65,6 +65,8 @@ pub(super) struct Client {
     /// Since when it waits for a leader, or for the next message of a former one.
     pub(super) waits_since: Option<Instant>,
     is_remote: bool,
+    /// Its `CLIENT ID`.
+    id: i64,
     /// The earliest term whose leader may get its commands. For a remote client, that follows the term
     /// for which it was opened, so no command runs in a circle.
     term_min: u64,
@@ -125,6 +127,11 @@ impl Tunnels {
     /// Sets that time.
     pub fn set_timeout(&mut self, timeout: Duration) {
         self.timeout = timeout;
+    }
+
+    /// Records the `CLIENT ID` of a connection, for its next tunnel.
+    pub fn record_id(&mut self, connection: u32, id: i64) {
+        self.client(connection).id = id;
     }
 
     /// Records the term for which another node has opened a remote client.
@@ -335,7 +342,8 @@ impl Tunnels {
         {
             self.last_serial = self.last_serial.wrapping_add(1);
             let id = TunnelId { connection, serial: self.last_serial };
-            ToLeader::Open(term).write(id, self.queues.entry(peer).or_default());
+            ToLeader::Open { term, client_id: client.id }
+                .write(id, self.queues.entry(peer).or_default());
             (client.tunnel, client.waits_since) = (Some(Box::new(Tunnel::new(id, peer))), None);
             (session.tunnel, self.count) = (TunnelUse::Open, self.count + 1);
             session.decoder.lose_watches();

@@ -3,7 +3,7 @@
 //! ```text
 //! choices   database u8 | RESP3 u8 | client flags | name
 //! state     choices | watches u8 | refused u8 | in MULTI u8 | queued commands
-//! outcome   choices | subscribed u8 | refused u8
+//! outcome   choices | subscribed u8 | refused u8 | redirect i64, while tracking
 //! ```
 
 use std::sync::Arc;
@@ -84,6 +84,9 @@ impl RespDecoder {
     pub(crate) fn write_outcome(&self, out: &mut Vec<u8>) {
         self.write_choices(out);
         out.put(&[self.is_subscribed().into(), self.is_refused().into()]);
+        if self.is_tracking() {
+            out.put_u64(self.redirect() as u64);
+        }
     }
 
     pub(crate) fn adopt(
@@ -93,6 +96,9 @@ impl RespDecoder {
     ) -> Result<(), CodecError> {
         self.read_choices(reader)?;
         let [is_subscribed, is_refused] = reader.array()?;
+        if self.is_tracking() {
+            self.about.get_or_insert_default().redirect = reader.u64()? as i64;
+        }
         let is_collecting = self.mode == Mode::Collecting;
         self.record_subscriptions(is_subscribed != 0 || has_own_channels);
         if is_collecting {
