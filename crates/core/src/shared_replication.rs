@@ -9,6 +9,8 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::checkpoint::Checkpoint;
 use crate::commits::StoredIndexes;
 use crate::shared_journal::POISON;
@@ -176,7 +178,7 @@ pub(crate) struct PartRequest {
 #[derive(Clone, Debug)]
 pub(crate) enum Selection {
     /// The keys from the core's `cursor` on, of all or of those that these deletion records name.
-    Keys { named: Option<Vec<u8>>, cursor: u64 },
+    Keys { named: Option<Bytes>, cursor: u64 },
     /// One of the [large keys](PartReply::large_keys), or its beginning.
     LargeKey(KeyBuf),
     /// More of that key, as it was then.

@@ -36,7 +36,8 @@ pub(crate) struct Feed {
     copy: CopyScope,
     /// The index of the last entry that the subscriber has, or has been sent.
     sent: u64,
-    /// The bytes of the parts that have passed waiting entries, since none was waiting.
+    /// The bytes of the parts since the subscriber last had all entries and whole keys, and its link
+    /// had capacity.
     awaited_bytes: u64,
 }
 
@@ -141,7 +142,12 @@ impl Feed {
         let session = self.session;
         while !self.is_waiting() {
             let is_current = self.sent == backlog.end().index;
-            if is_current {
+            let is_amid_key = matches!(self.stage, Stage::Copying { is_amid_key: true, .. });
+            if is_current
+                && !is_amid_key
+                && self.awaited_bytes > 0
+                && effects.has_capacity(self.subscriber)
+            {
                 self.awaited_bytes = 0;
             }
             let next = (!is_current).then(|| backlog.get(self.sent + 1).ok_or(FellBehind));

@@ -23,8 +23,9 @@ impl Shard {
         if self.items.try_flush(databases, condemns) {
             return;
         }
-        // Flushes have used up all epochs within one sweep.
-        if self.items.flush().live(databases.others()) == 0 {
+        // Flushes have used up all epochs within one sweep. A clear would end the copy of a large key.
+        let is_copied = !self.versions.has_tombstones() && self.observers.has_exports();
+        if self.items.flush().live(databases.others()) == 0 && !is_copied {
             return self.clear();
         }
         let epoch = keyspace!(self).finish_sweep();

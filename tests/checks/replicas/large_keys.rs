@@ -7,13 +7,14 @@ use super::cases::{SECOND, form};
 use super::group::Group;
 use crate::commands::words;
 
-const KILOBYTES: usize = 3000;
+const KILOBYTES: usize = 4000;
 
-/// Nodes that copy 1 MiB a second, and whose messages hold less than a large key.
+/// Nodes whose messages hold less than a large key, and that can pause without losing their links.
 fn shape() -> Shape {
     let mut shape = Group::shape(3, 1);
     shape.config.memory_bytes = 64 << 20;
     shape.config.cluster.as_mut().unwrap().rebalance_bytes_per_second = 1 << 20;
+    shape.config.cluster.as_mut().unwrap().dead_after = 12 * SECOND;
     let limits = shape.replicated_log.as_mut().unwrap();
     (limits.entry_bytes_max, limits.replica.backlog_bytes_max) = (900_000, 300_000);
     shape
@@ -27,13 +28,14 @@ fn grow(group: &mut Group, command: &str, numbers: std::ops::Range<usize>) {
     Vec::from_iter(numbers.map(add)).chunks(50).for_each(|it| _ = group.call_all(it));
 }
 
-/// Restarts node 1, and returns when it has a part of the large key.
+/// Restarts node 1, and pauses it when it has a part of the large key.
 fn begin_copy(group: &mut Group) {
     group.simulation.crash(1);
     group.simulation.start(1);
     let copied = |it: &Simulation| it.nodes[1].as_ref().unwrap().log_status().unwrap().copied_bytes;
     group.simulation.wait_for("the copy begins", |it| copied(it) > 100_000).unwrap();
-    assert!(copied(&group.simulation) < 500_000);
+    assert!(copied(&group.simulation) < 1_000_000);
+    group.simulation.inject(Fault::Pause, 1, 4 * SECOND);
 }
 
 #[track_caller]
@@ -45,7 +47,9 @@ fn assert_one_exact_copy(group: &mut Group) {
 
 #[test]
 fn a_collection_is_copied_in_parts_while_clients_change_it() {
+    let flushes = format!("MULTI; {}EXEC", "SET other x; FLUSHALL; ".repeat(40));
     for (add, changes) in [
+        ("RPUSH key TEXT", &flushes[..]),
         ("RPUSH key TEXT", "RPOP key 20; LPOP key; LSET key 2000 x; EXPIRE key 1000"),
         ("RPUSH key TEXT", "LTRIM key 0 1; RPUSH key x"),
         ("RPUSH key TEXT", "RPOP key; DEL key; RPUSH key x"),
@@ -78,11 +82,24 @@ fn writes_beyond_the_backlog_wait_for_a_collection_if_they_are_slower_than_its_c
 }
 
 #[test]
+fn the_rebalancing_rate_does_not_keep_entries_waiting_behind_a_collection() {
+    let mut group = form(shape());
+    grow(&mut group, "RPUSH key TEXT", 0..KILOBYTES);
+    begin_copy(&mut group);
+    group.simulation.pass(4 * SECOND);
+    for _ in 0..20 {
+        grow(&mut group, "SET other TEXT", 0..400);
+        group.simulation.pass(SECOND / 20);
+    }
+    assert_one_exact_copy(&mut group);
+}
+
+#[test]
 fn faster_writes_make_the_copy_begin_again() {
     let mut group = form(shape());
     grow(&mut group, "RPUSH key TEXT", 0..KILOBYTES);
     begin_copy(&mut group);
-    grow(&mut group, "RPUSH key TEXT", 0..1000);
+    grow(&mut group, "RPUSH key TEXT", 0..KILOBYTES);
     group.await_health();
     assert!(group.status(1).full_copies > 1);
     group.compare_replicas().unwrap();
@@ -151,7 +168,6 @@ fn a_long_value_has_more_time_for_its_commit() {
     let mut shape = shape();
     shape.replicated_log.as_mut().unwrap().entry_bytes_max = 32 << 20;
     shape.config.redis_limits.value_bytes_max = 16 << 20;
-    shape.config.cluster.as_mut().unwrap().dead_after = 20 * SECOND;
     let mut group = form(shape);
     let mut client = Connection::open(&mut group.simulation, 0, 0).unwrap();
     (1..3).for_each(|it| {
@@ -164,7 +180,7 @@ fn a_long_value_has_more_time_for_its_commit() {
 #[test]
 fn a_busy_leader_is_replaced_only_if_its_core_stays_silent_for_six_times_as_long() {
     for (seconds, stays) in [(5, true), (7, false)] {
-        let mut group = form(shape());
+        let mut group = form(Group::shape(3, 1));
         let epoch = group.simulation.epoch();
         group.simulation.inject(Fault::Stall, 0, seconds * SECOND);
         let reply = group.call_at(1, &[words("INCR count")]);

@@ -9,10 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::batch::append;
 use super::cores::Cores;
 use crate::shared_replication::{Order, PartReply, PartRequest, Selection};
-use ringlane_journal::{JournalRecord, JournalRecords};
+use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
 use ringlane_replication::{NodeId, PartOutcome, PartQuery};
 use ringlane_types::key::{Key, KeyBuf};
 
@@ -37,6 +39,8 @@ pub(super) struct Copies {
 #[derive(Debug, Default)]
 struct Transfer {
     session: u64,
+    /// The deletion records of the keys to copy, each once; `None` for all keys.
+    named: Option<Bytes>,
     /// The core that was last asked for a part.
     core: u32,
     /// The large keys of that core whose parts are due, the next one last.
@@ -89,13 +93,15 @@ impl Copies {
         let PartQuery { subscriber, session, cursor, .. } = query;
         self.retain(|node, known| node != subscriber || known == session, cores);
         let is_paused = self.pause().is_some();
-        let transfer = self
-            .transfers
-            .entry(subscriber)
-            .or_insert_with(|| Transfer { session, ..Transfer::default() });
+        let transfer = self.transfers.entry(subscriber).or_insert_with(|| Transfer {
+            session,
+            named: query.keys.map(distinct),
+            ..Transfer::default()
+        });
         if transfer.large_keys.is_empty() && cursor >> CORE_SHIFT == u64::from(cores.count()) {
             return PartOutcome::Last;
-        } else if transfer.part.is_none() && !is_paused {
+        } else if transfer.part.is_none() && (!is_paused || transfer.after_key.is_some()) {
+            // Entries wait for the rest of a key, so its pause comes afterwards.
             self.last_number += 1;
             transfer.request(self.last_number, query, cores);
         }
@@ -136,9 +142,12 @@ impl Copies {
         }
     }
 
-    /// Drops the ready parts that no feed has taken, instead of keeping them up to date.
+    /// Drops the ready parts that no feed has taken, instead of keeping them up to date. A large key
+    /// costs too much to read again.
     pub(super) fn drop_unclaimed(&mut self) {
-        self.current_parts().for_each(|part| drop(part.take_if(|it| it.is_ready())));
+        for transfer in self.transfers.values_mut().filter(|it| it.large_keys.is_empty()) {
+            transfer.part.take_if(|it| it.is_ready());
+        }
     }
 
     /// Drops the parts that show changes of which no entry will be made.
@@ -166,16 +175,13 @@ impl Copies {
 impl Transfer {
     /// Asks a core for the next part.
     fn request(&mut self, number: u64, query: PartQuery<'_>, cores: &mut Cores<'_>) {
-        let PartQuery { subscriber, keys, cursor, .. } = query;
+        let PartQuery { subscriber, cursor, .. } = query;
         let selection = match self.large_keys.last() {
             Some(_) if self.after_key.is_some() => Selection::Rest,
             Some(key) => Selection::LargeKey(key.clone()),
             None => {
                 self.core = (cursor >> CORE_SHIFT) as u32;
-                Selection::Keys {
-                    named: keys.map(<[u8]>::to_vec),
-                    cursor: cursor % (1 << CORE_SHIFT),
-                }
+                Selection::Keys { named: self.named.clone(), cursor: cursor % (1 << CORE_SHIFT) }
             }
         };
         self.part = Some(Part { number, content: None });
@@ -219,6 +225,15 @@ pub(super) fn keys_of(records: &[u8]) -> impl Iterator<Item = Key<'_>> {
         Ok(JournalRecord::Key(key, _)) => Some(key),
         _ => None,
     })
+}
+
+/// The deletion records of the keys of `records`, without repetitions.
+fn distinct(records: &[u8]) -> Bytes {
+    let mut out = Vec::new();
+    for key in BTreeSet::from_iter(keys_of(records)) {
+        JournalRecord::Key(key, KeyState::Gone(None)).put(&mut out);
+    }
+    out.into()
 }
 
 /// Appends those of the `later` records that change keys of `part`. False if there is a flush.

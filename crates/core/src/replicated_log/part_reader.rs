@@ -1,11 +1,11 @@
 //! Reads the parts of [copies](super::copies) from the shard of one core.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
-use super::copies::keys_of;
 use super::cores::Cores;
 use crate::shared_replication::{PartReply, PartRequest, Report, Selection};
 use ringlane_engine::Engine;
+use ringlane_journal::{JournalRecord, JournalRecords};
 use ringlane_replication::NodeId;
 use ringlane_shard::{KeyCopy, Shard};
 use ringlane_types::key::Key;
@@ -124,15 +124,17 @@ impl SmallKeys<'_> {
         Some(cursor)
     }
 
-    /// Like [`Self::scan`], for the keys that the records in `named` delete.
-    fn read_named(&mut self, named: &[u8], cursor: u64) -> Option<u64> {
-        let engine = self.engine;
-        let own = keys_of(named).filter(|key| engine.core_of(*key) == engine.config().core);
-        for (cursor, key) in (0..).zip(BTreeSet::from_iter(own)).skip(cursor as usize) {
+    /// Like [`Self::scan`], for the keys that the records in `named` delete. The cursor is an offset there.
+    fn read_named(&mut self, named: &[u8], mut cursor: u64) -> Option<u64> {
+        for (record, encoded) in JournalRecords::new(&named[cursor as usize..]).with_encoding() {
             if self.is_full() {
                 return Some(cursor);
+            } else if let Ok(JournalRecord::Key(key, _)) = record
+                && self.engine.core_of(key) == self.engine.config().core
+            {
+                self.add(key);
             }
-            self.add(key);
+            cursor += encoded.len() as u64;
         }
         None
     }

@@ -48,6 +48,10 @@ impl Observers {
         Some(())
     }
 
+    pub(crate) fn has_exports(&self) -> bool {
+        !self.exports.is_empty()
+    }
+
     /// Ends the export with this `number`, if it has not ended.
     pub(crate) fn abandon_export(&mut self, number: u64, items: &mut Items) {
         if let Some(at) = self.exports.iter().position(|it| it.number == number) {
