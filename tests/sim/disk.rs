@@ -50,7 +50,7 @@ impl Disk {
     pub fn end_turn(&mut self, shard: &mut Shard, now: Instant) -> Vec<Saved> {
         let mut saved = Vec::new();
         shard.take_journal_records(|records, _| {
-            saved.extend((!records.is_empty()).then(|| Saved::Log(records.into())));
+            saved.extend((!records.is_empty()).then(|| Saved::Log(records[..].into())));
         });
         self.turns += saved.len() as u32;
         if let Some(records) = &mut self.snapshot {

@@ -3,7 +3,7 @@
 //! Nothing here is on the request path. Each counter has one writer, the core it belongs to, except
 //! those touched once per connection.
 
-use crate::connection::table::FIRST_NUMBERS;
+use crate::connection::table::FIRST_IDS;
 use crate::manager_reports::{ManagerReport, ManagerReports};
 use crate::shared_replication::{LogLimits, SharedReplication};
 use ringlane_types::users::Users;
@@ -185,7 +185,6 @@ impl SharedNode {
         let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();
         let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());
         let detail = config.prefix_delimiter.is_some();
-        let first_number = replicated_log.map_or(0, |_| host.random() % FIRST_NUMBERS);
         let clock = Clock::start(host.clone());
         let users = config.auth_file.as_ref().map(|file| file.users.clone());
         Self {
@@ -206,6 +205,7 @@ impl SharedNode {
                 .map(|it| Arc::new(SharedJournal::new(it, config.core_count()))),
             replication: replicated_log
                 .map(|it| Arc::new(SharedReplication::new(it, config.core_count()))),
+            connections_numbered: replicated_log.map_or(0, |_| host.random() % FIRST_IDS).into(),
             logs_changes: replicated_log.is_some() || config.journal.is_some(),
             manager_reports: ManagerReports::default(),
             user_news: AtomicU64::new(0),
@@ -227,7 +227,6 @@ impl SharedNode {
             redis_connections: AtomicU32::new(0),
             quotas: Quotas::default(),
             watchers: Watchers::default(),
-            connections_numbered: AtomicU64::new(first_number),
             silences: Silences::default(),
             script_stats: Default::default(),
             knobs: Mutex::new(MemcachedKnobs { detail, ..MemcachedKnobs::default() }),

@@ -11,7 +11,7 @@ const _: () = assert!(ringlane_config::CORES_MAX <= 1 << CORE_BITS);
 
 /// With a leader, each node counts from a random number below this, so that an ID names one client of the
 /// whole cluster. IDs stay exact in a double.
-pub(crate) const FIRST_NUMBERS: u64 = 1 << (52 - CORE_BITS);
+pub(crate) const FIRST_IDS: u64 = 1 << (52 - CORE_BITS);
 
 /// The core whose connection has, or had, this `CLIENT ID`. That of a remote client comes from a node that
 /// may have more than `core_count` cores.
@@ -70,7 +70,7 @@ impl ConnectionTable {
         connection
     }
 
-    /// Gives the connection in slot `index` a `CLIENT ID`, unless it has one. `next` counts from 1.
+    /// Gives the connection in slot `index` a `CLIENT ID`, unless it has one. `next` is never 0.
     #[inline]
     pub(crate) fn number(&mut self, index: u32, next: impl FnOnce() -> u64) {
         let slot = &mut self.slots[index as usize];

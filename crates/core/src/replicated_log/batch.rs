@@ -85,7 +85,10 @@ impl Batch {
         next_version: u64,
         opened: i32,
     ) {
-        let stays = |record| matches!(record, Ok(JournalRecord::Key(key, _)) if !self.flushes.is_pending(core as usize, key.database));
+        let stays = |record| match record {
+            Ok(JournalRecord::Key(key, _)) => !self.flushes.is_pending(core as usize, key.database),
+            _ => false,
+        };
         match JournalRecords::new(&bytes).all(stays) {
             true => append(&mut self.records, bytes),
             false => self.add_converted(core, &bytes),

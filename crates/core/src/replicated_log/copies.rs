@@ -121,7 +121,8 @@ impl Copies {
         for Transfer { part, after_key, .. } in self.transfers.values_mut() {
             if let Some(part) = part.as_mut().filter(|it| it.number == reply.number) {
                 let offset = if after_key.is_some() { 0 } else { offset };
-                return part.content = Some(Content { reply, later: Vec::new(), offset });
+                part.content = Some(Content { reply, later: Vec::new(), offset });
+                return;
             }
         }
     }
@@ -142,12 +143,10 @@ impl Copies {
         }
     }
 
-    /// Drops the ready parts that no feed has taken, instead of keeping them up to date. A large key
-    /// costs too much to read again.
+    /// Drops the ready parts that no feed has taken. Sent after further entries, they would be applied at a
+    /// later time, and lose a key that one of those entries has prolonged.
     pub(super) fn drop_unclaimed(&mut self) {
-        for transfer in self.transfers.values_mut().filter(|it| it.large_keys.is_empty()) {
-            transfer.part.take_if(|it| it.is_ready());
-        }
+        self.current_parts().for_each(|part| drop(part.take_if(|it| it.is_ready())));
     }
 
     /// Drops the parts that show changes of which no entry will be made.
@@ -169,6 +168,10 @@ impl Copies {
             }
             stays
         });
+        if self.transfers.is_empty() {
+            // The next copy does not pay for the last key of an earlier one.
+            self.resume_at = Duration::ZERO;
+        }
     }
 }
 
