@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringlane_protocol::resp::RedisReply;
 use ringlane_simulation::{Connection, Fault, Shape, Simulation};
 
 use crate::commands::words;
@@ -24,4 +25,31 @@ fn writes_wait_for_a_hung_coordinator_once_and_within_their_timeout() {
         });
         assert_eq!(long_waits.count(), 1, "with a timeout of {timeout:?}");
     }
+}
+
+#[test]
+fn a_conditional_write_that_a_partition_interrupts_does_not_take_effect_later() {
+    let simulation = &mut Simulation::form(1, Shape::new(3, 1), tracer()).unwrap();
+    simulation.promote(0);
+    simulation.pass(Duration::from_secs(2));
+    let set_unless = |tag: usize, key: &str, rival: &str| {
+        let script = "return(redis.call('GET',KEYS[2]))or(redis.call('SET',KEYS[1],1))";
+        words(&format!("EVAL {script} 2 {{{tag}}}{key} {{{tag}}}{rival}"))
+    };
+    let clients = [(); 40].map(|()| Connection::open(simulation, 0, 0).unwrap());
+    for (tag, client) in clients.iter().enumerate() {
+        client.send(simulation, &[set_unless(tag, "a", "b")]);
+        simulation.pass(Duration::from_micros(100));
+    }
+    simulation.inject(Fault::Partition, 0, Duration::from_secs(6));
+    simulation.pass(Duration::from_secs(4));
+    let mut client = Connection::open(simulation, 1, 0).unwrap();
+    client.call(simulation, &Vec::from_iter((0..40).map(|tag| set_unless(tag, "b", "a")))).unwrap();
+    simulation.pass(Duration::from_secs(15));
+    for tag in 0..40 {
+        let exists = words(&format!("EXISTS {{{tag}}}a {{{tag}}}b"));
+        assert_eq!(client.call(simulation, &[exists]).unwrap(), [RedisReply::Number(1)]);
+    }
+    let coordinator = simulation.node(0).core_mut(0).engine().coordinator().unwrap();
+    assert!(coordinator.counters().transactions_rolled_back > 0);
 }

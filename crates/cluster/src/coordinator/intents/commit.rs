@@ -159,8 +159,10 @@ impl Intents {
     ) {
         transaction.decision = Decision::Unneeded;
         let predecessors = self.predecessors(task.asked.point, transaction);
-        let keys_min = if predecessors.is_empty() { 2 } else { 1 };
-        let is_needed = transaction.keys(true).count() >= keys_min && self.can_be_intent(task);
+        // A hint carries no condition, so it must not deliver an undecided write that depends on another key.
+        let is_dependent = transaction.keys.len() > 1 || !predecessors.is_empty();
+        let is_needed =
+            is_dependent && transaction.keys(true).next().is_some() && self.can_be_intent(task);
         let mut undo = Vec::new();
         for state in &mut transaction.keys {
             match state.undo.take() {
