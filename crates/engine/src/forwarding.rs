@@ -116,7 +116,8 @@ impl Engine {
             return Next::Stop(Stop::QuantumUsed);
         } else if !session.pipeline.is_empty()
             || out.is_full()
-            || self.admission.is_paused_write(session, &input[*at..]) == Some(true)
+            // The node of a remote client waits only briefly for a former leader.
+ || !self.tunnels.is_remote(connection) && self.admission.is_paused_write(session, &input[*at..]) == Some(true)
         {
             return Next::Stop(Stop::HeldBack);
         }
@@ -244,7 +245,10 @@ impl Engine {
                 break Next::Stop(Stop::HeldBack);
             } else if session.quantum.is_spent() {
                 break Next::Stop(Stop::QuantumUsed);
-            } else if is_first && self.admission.is_paused_write(session, rest) == Some(true) {
+            } else if is_first
+                && !is_remote
+                && self.admission.is_paused_write(session, rest) == Some(true)
+            {
                 break Next::Stop(Stop::HeldBack);
             }
             let step = session.decoder.next_restartable(rest, context);

@@ -310,3 +310,14 @@ fn a_router_follows_the_leader_and_holds_no_key() {
     assert_eq!(group.ask(&mut client, "INCR count"), Number(3));
     assert!(group.simulation.node(3).cores().all(|it| it.engine().shard().record_count() == 0));
 }
+
+#[test]
+fn a_write_that_the_leader_has_paused_executes_on_its_successor() {
+    let mut group = form();
+    group.call("CLIENT PAUSE 60000 WRITE");
+    let mut client = group.client(1, "PING");
+    client.send(&group.simulation, &[words("INCR n")]);
+    assert_eq!(group.output(&mut client), Some(vec![]));
+    group.promote(2);
+    assert_eq!(group.output(&mut client), Some(vec![RedisReply::Number(1)]));
+}

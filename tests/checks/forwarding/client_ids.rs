@@ -58,3 +58,12 @@ fn a_followers_client_that_does_not_listen_gets_only_its_own_invalidations() {
     group.call("SET key new");
     assert_eq!(group.output(&mut client).unwrap()[0].list()[2].list()[0].text(), "key");
 }
+
+#[test]
+fn the_leader_kills_the_idle_client_of_a_follower() {
+    let mut group = form();
+    let (mut client, id) = named(&mut group, 1);
+    group.ask(&mut client, "GET key");
+    assert_eq!(group.call(&format!("CLIENT KILL ID {id}")), Number(1));
+    assert_eq!(group.output(&mut client), None);
+}

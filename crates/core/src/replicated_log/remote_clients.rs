@@ -208,7 +208,8 @@ impl RemoteClients {
             let client = self.clients[index as usize].take().expect("it was a remote client");
             if let Some(origin) = client.origin {
                 self.slots.remove(&origin);
-                origin.send(ToOrigin::Closed, links);
+                let serves = !cx.engine.is_follower() && !cx.node.is_stopping();
+                origin.send(if serves { ToOrigin::Killed } else { ToOrigin::Closed }, links);
             }
         }
     }

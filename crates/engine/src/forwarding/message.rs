@@ -72,6 +72,8 @@ pub enum ToOrigin<'b> {
     Credit(u32),
     /// The remote client is gone. The outcome of input since the last `Idle` is unknown.
     Closed,
+    /// A leader that serves has closed the remote client, as for `CLIENT KILL`. The connection closes too.
+    Killed,
 }
 
 /// A message in either direction.
@@ -108,6 +110,7 @@ impl ToOrigin<'_> {
             Self::Output(bytes) => put(id, 8, &[bytes], out),
             Self::Idle { inputs, outcome } => put(id, 9, &[&inputs.to_le_bytes(), outcome], out),
             Self::Credit(bytes) => put(id, 10, &[&bytes.to_le_bytes()], out),
+            Self::Killed => put(id, 13, &[], out),
             Self::Closed => put(id, 11, &[], out),
             Self::Returned { term, piece } => put(id, 12, &[&term.to_le_bytes(), piece], out),
         }
@@ -140,6 +143,7 @@ impl<'b> TunnelMessage<'b> {
             12 => {
                 Self::ToOrigin(id, ToOrigin::Returned { term: reader.u64()?, piece: reader.rest() })
             }
+            13 => Self::ToOrigin(id, ToOrigin::Killed),
             _ => return Err(CodecError::Unknown),
         };
         reader.end().map(|()| message)

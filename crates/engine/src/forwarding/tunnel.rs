@@ -90,6 +90,8 @@ pub(super) struct Tunnel {
     pub(super) needs_leader: bool,
     /// The remote client or the link is gone.
     pub(super) is_lost: bool,
+    /// The connection ends with the tunnel, even if it is idle.
+    pub(super) is_killed: bool,
     inputs: u64,
     retry: Retry,
     /// The input for a retry.
@@ -118,6 +120,7 @@ impl Tunnel {
             has_new_state: false,
             needs_leader: false,
             is_lost: false,
+            is_killed: false,
             inputs: 0,
             retry: Retry::Never,
             kept: Vec::new(),
@@ -273,6 +276,7 @@ impl Tunnel {
                 self.input_in_flight = rest.ok_or(CodecError::Unknown)?;
             }
             ToOrigin::Closed => self.is_lost = true,
+            ToOrigin::Killed => (self.is_lost, self.is_killed) = (true, true),
         }
         Ok(())
     }

@@ -290,8 +290,9 @@ impl Tunnels {
         }
         self.counters.interrupted += u64::from(is_busy);
         let has_lost_output = is_busy || session.listens_at_leader();
-        self.close(connection, session).expect("it is open").leave_place(session, now, out);
-        if has_lost_output { Verdict::Close } else { Verdict::Keep }
+        let mut tunnel = self.close(connection, session).expect("it is open");
+        tunnel.leave_place(session, now, out);
+        if has_lost_output || tunnel.is_killed { Verdict::Close } else { Verdict::Keep }
     }
 
     pub(super) fn leads_to_leader(&self, connection: u32) -> bool {
