@@ -13,6 +13,7 @@ use super::{SharedNode, level_filter};
 use ringlane_cluster::quorum::AgreedQuorums;
 use ringlane_config::Config;
 use ringlane_config::live::{self, Assignment, SettingChange};
+use ringlane_engine::forwarding::is_event_setting;
 use ringlane_pubsub::SoftLimit;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::Users;
@@ -50,7 +51,11 @@ impl SharedNode {
         }
         let settings = self.settings.lock().expect("a panic ends the process");
         let new = self.checked(&settings, wanted)?;
-        Ok(self.publish(settings, new, by))
+        let changes = self.publish(settings, new, by);
+        if wanted.iter().any(|(name, _)| is_event_setting(name.as_bytes())) {
+            self.replication.iter().for_each(|it| it.has_set_events.store(true, Ordering::SeqCst));
+        }
+        Ok(changes)
     }
 
     /// Copies the quorums of a new roster into the settings, for display. The coordinators take

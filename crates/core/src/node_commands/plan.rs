@@ -9,7 +9,6 @@ use super::saves::{plan_shutdown, plan_sync};
 use super::sentinel::plan_sentinel;
 use ringlane_protocol::resp::ClientAction;
 use ringlane_types::users::DEFAULT_USER;
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::acl::plan_acl;
@@ -332,9 +331,6 @@ fn plan_change(node: &SharedNode, engine: &Engine, arguments: Arguments<'_>) -> 
     });
     if let Err(refusal) = outcome {
         return CommandPlan::data(|data| data.error(&refusal));
-    }
-    if let Some(shared) = node.replication.as_ref().filter(|_| events.is_some()) {
-        shared.has_set_events.store(true, SeqCst);
     }
     if let Some(limit) = redis::soft_limit(arguments) {
         *node.soft_limit() = limit;

@@ -42,6 +42,8 @@ impl EventSetting {
         if (version, &*letters) > (self.version, &*self.letters)
             && node.change_settings(&wanted, "another node").is_ok()
         {
+            // It is not a new change, which would be passed on for ever.
+            node.replication.iter().for_each(|it| it.has_set_events.store(false, SeqCst));
             (self.version, self.letters) = (version, letters.into());
             self.notified.clear();
         }
