@@ -4,8 +4,9 @@
     benches/replicated_log.py --binary target/release/ringlane --valkey DIRECTORY
 
 DIRECTORY has valkey-server, valkey-cli and valkey-benchmark. The rounds alternate between Valkey, the
-replicated log, and the coordinators with database 0 pinned. Requests go to the primary, the leader
-and the first replica, and then to another node. The CPU is that of all three processes. Further
+replicated log, and the coordinators with database 1 pinned. Requests go to that database, at the primary,
+the leader and the first replica, and then at another node.
+The CPU is that of all three processes. Further
 arguments go to each node.
 """
 
@@ -101,7 +102,7 @@ class Bench:
 
     def micros_per_request(self, system: System, command: str, depth: int) -> float:
         count = 50_000 if depth == 1 else 300_000
-        flags = f"-p {system.port} -c 50 -P {depth} -n {count} -r 100000 -q {command}"
+        flags = f"-p {system.port} --dbnum 1 -c 50 -P {depth} -n {count} -r 100000 -q {command}"
         before = system.cpu_seconds()
         words = [str(self.valkey / "valkey-benchmark"), *flags.split()]
         subprocess.run(words, check=True, capture_output=True, timeout=120)
@@ -117,7 +118,7 @@ def main() -> None:
     with contextlib.ExitStack() as stack:
         bench = Bench(options.binary, options.valkey, stack)
         log = bench.start_ringlane("all", flags)
-        systems = [bench.start_valkey(), *log, *bench.start_ringlane("0", flags)]
+        systems = [bench.start_valkey(), *log, *bench.start_ringlane("1", flags)]
         print("| Command | Pipeline | Valkey, µs | Leader, x Valkey | Follower | First replica | Other replica |")
         for depth in (1, 16):
             for command in COMMANDS:

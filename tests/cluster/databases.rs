@@ -173,16 +173,22 @@ fn a_pinned_database_is_on_one_node_and_takes_transactions_on_any_keys() {
 
 #[test]
 fn with_all_databases_pinned_every_protocol_and_script_uses_any_key_of_database_0() {
-    use_any_key_of_database_0("all");
+    use_any_key_of_database_0("all", true);
+}
+
+#[test]
+fn pinning_only_database_0_gives_a_strict_cluster_a_leader_too() {
+    use_any_key_of_database_0("0", true);
 }
 
 #[test]
 fn pinning_only_database_0_allows_the_same_without_a_leader() {
-    use_any_key_of_database_0("0");
+    use_any_key_of_database_0("0", false);
 }
 
-fn use_any_key_of_database_0(pinned: &str) {
-    let flags = ["--pinned-databases", pinned, "--cpus", "{cpu},{cpu}"];
+fn use_any_key_of_database_0(pinned: &str, is_strict: bool) {
+    let mut flags = vec!["--pinned-databases", pinned, "--cpus", "{cpu},{cpu}"];
+    flags.extend((!is_strict).then_some("--stand-ins"));
     let mut cluster = Cluster::form(4, &[&THREE_COPIES[..], &flags].concat());
     let long = vec![b'v'; 300_000];
     cluster.nodes[0].client().store("long", &long);
@@ -206,8 +212,8 @@ fn use_any_key_of_database_0(pinned: &str) {
 
     let first = shown.split_whitespace().nth(2).expect("the first replica").to_owned();
     let status = crate::admin::shown(&cluster.nodes[0], &["status"]);
-    assert_eq!(status.contains(&format!("leader: {first}")), pinned == "all", "{status}");
-    for spare in cluster.up().filter(|it| pinned == "all" && !holders.contains(&&*it.id)) {
+    assert_eq!(status.contains(&format!("leader: {first}")), is_strict, "{status}");
+    for spare in cluster.up().filter(|it| is_strict && !holders.contains(&&*it.id)) {
         assert_eq!(spare.view()[&format!("member:{}:share", spare.id)], "0.0000");
         assert!(crate::admin::refused(spare, &["promote", &spare.id]).contains("holds no keys"));
     }

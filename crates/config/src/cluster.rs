@@ -28,7 +28,7 @@ use ringlane_ring::{
     NODE_ID_BYTES_MAX, NODES_MAX, POINTS_PER_WEIGHT, REPLICAS_MAX, RingHash, RingParameters,
     WEIGHT_MAX, ZONE_BYTES_MAX,
 };
-use ringlane_types::key::Databases;
+use ringlane_types::key::{Database, Databases};
 
 /// Default name of a cluster.
 pub const CLUSTER_NAME: &str = "ringlane";
@@ -280,10 +280,10 @@ impl ClusterConfig {
         Ok(made.expect("its preconditions were just checked"))
     }
 
-    /// Whether one node executes all commands and replicates its log: the cluster is strict, and all
-    /// databases are pinned.
+    /// Whether one node executes all commands and replicates its log: the cluster is strict, and
+    /// database 0 is pinned.
     pub fn has_leader(&self) -> bool {
-        self.replication.is_strict() && self.pinned_databases == Databases::ALL
+        self.replication.is_strict() && self.pinned_databases.contains(Database::FIRST)
     }
 
     /// Whether this node only forwards requests.
@@ -369,7 +369,7 @@ impl ClusterConfig {
     /// The settings that all nodes of the cluster must share.
     pub fn terms(&self) -> ClusterFingerprint {
         ClusterFingerprint::new(&self.name, self.ring(), self.replication)
-            .pinning(self.pinned_databases)
+            .pinning(if self.has_leader() { Databases::ALL } else { self.pinned_databases })
             .leading(self.has_leader())
             .backing(&self.backed)
     }

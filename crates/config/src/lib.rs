@@ -611,7 +611,7 @@ impl Config {
         let has_slots = self.redis_cluster && self.cluster.is_some() && !self.has_leader();
         require(!(has_slots && pinned.contains(Database::FIRST)), || {
             "--pinned-databases cannot include 0 with --redis-cluster, whose clients expect each \
-             slot on its own node, unless it is `all` and the cluster is strict"
+             slot on its own node, unless the cluster is strict"
                 .into()
         })
     }

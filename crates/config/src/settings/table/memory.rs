@@ -145,8 +145,9 @@ pub(super) static ROWS: &[Setting] = &[
     setting("pinned-databases", Keys, field!(pinned_databases, DATABASES))
         .help(
             "Databases, such as `0,2-4` or `all`, that each stay on one shard and replica set, so \
-             that transactions and scripts can use all their keys. With `all`, a strict cluster \
-             has a leader, which uses all its cores. Must match on all nodes",
+             that transactions and scripts can use all their keys. If database 0 is among them, a \
+             strict cluster has a leader, which serves all databases on all its cores. Must match on \
+             all nodes",
         )
         .line("pinned databases"),
     setting("backed", Keys, BACKED_PREFIXES)
