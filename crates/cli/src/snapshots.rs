@@ -18,6 +18,7 @@ use super::transfer::{SourceArguments, importing};
 
 mod exporting;
 mod merging;
+mod sources;
 
 /// What can be done with snapshots.
 #[derive(Debug, Subcommand)]

@@ -13,11 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::flushed::Flushed;
-use super::link::VERSION_MIN;
+use super::link::{VERSION, VERSION_MIN};
 use super::quorum::Replication;
 use super::version::{CLOCKS_DIFFER_MAX, Version};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
+
+/// Begins what a replica of the log stores instead, and ends with the version of that format.
+pub const CHECKPOINT_SIGNATURE: &[u8] = b"rl-log-1";
 
 /// Data may hold versions that were issued this long after its recovery metadata was last written.
 const UNRECORDED_MAX: Duration = Duration::from_secs(2);
@@ -53,6 +56,30 @@ pub struct TombstoneGap {
 }
 
 impl RecoveryMetadata {
+    /// The metadata of keys as of `time`, with which `node` begins the cluster `lineage`.
+    pub fn of_founder(lineage: u64, node: &str, time: Instant) -> Self {
+        Self {
+            lineage,
+            node: node.into(),
+            members: vec![node.into()],
+            current_until: time,
+            horizon: Instant::default(),
+            flushed: Flushed::NOTHING,
+            newest: Version::NONE,
+            link_version: VERSION,
+        }
+    }
+
+    /// Whether this data may hold keys that are deleted in `other`, and have no tombstones there.
+    pub fn is_outdated_by(&self, other: &Self) -> bool {
+        self.current_until < other.lost_tombstones_until()
+    }
+
+    /// A node that was cut off never had the tombstones of that period, so it lost none.
+    pub(crate) fn lost_tombstones_until(&self) -> Instant {
+        self.horizon.min(self.current_until)
+    }
+
     /// Marks the data as incomplete, so that it does not count as its node's data in a full
     /// restart.
     pub fn mark_partial(&mut self) {

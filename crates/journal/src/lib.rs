@@ -37,7 +37,7 @@ pub use fault::JournalFault;
 pub use flushes::FlushCounts;
 pub use queue::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
 pub use record::{Delta, JournalItem, JournalLayout, JournalRecord, JournalRecords, KeyState};
-pub use recovery::{JournalBase, JournalRecovery};
+pub use recovery::{JournalBase, JournalRecovery, ends_at_snapshot};
 pub use replay::JournalReplay;
 pub use segment::OPENING_BYTES;
 pub use writer::{JournalWriter, SegmentOrigin};

@@ -27,8 +27,9 @@ pub struct JournalBase {
 pub struct JournalRecovery {
     /// If set, the snapshot must be dropped, and only what follows the fault is replayed.
     pub fault: Option<JournalFault>,
-    /// All processes have used the same database numbers in their records, as replicas of one log do.
-    pub keeps_numbers: bool,
+    /// The log is read as that of a replica, whose processes all use the same database numbers, and end
+    /// each change with a mark. If another kind of node has written the last change, no mark is recovered.
+    pub is_of_replica: bool,
     /// The segments to replay, each with the length up to which it is whole.
     pub(crate) segments: Vec<(Opening, u64)>,
     /// The newest segment's number, and the length that the next segment's header records for it.
@@ -134,6 +135,25 @@ impl JournalRecovery {
         // The next startup must find the same fault, even if it is at the very end.
         (self.fault, self.last_bytes) = (Some(fault), u64::MAX);
     }
+}
+
+/// Whether the segment with this `number` was begun for `snapshot`, and holds no change of keys since then.
+pub fn ends_at_snapshot(
+    mut segment: impl io::Read + io::Seek,
+    number: u64,
+    snapshot: u64,
+) -> io::Result<bool> {
+    let opening = Opening::read(&mut segment, number)?.ok().filter(|it| it.snapshot == snapshot);
+    let Some(opening) = opening else { return Ok(false) };
+    segment.rewind()?;
+    let (mut batches, mut indexes) = (Batches::new(segment, opening)?, 0..);
+    while let Some((records, _)) = batches.next_batch()? {
+        let mut records = JournalRecords::new(records).zip(&mut indexes);
+        if !records.all(|(record, index)| record.is_ok_and(|it| !opening.is_change(index, &it))) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// The number of the newest segment, if that segment has disappeared.

@@ -79,18 +79,23 @@ impl JournalRecovery {
         for &(opening, bytes) in &self.segments {
             if opening.is_start {
                 (replaying.awaits_layout, replaying.marked) =
-                    (!self.keeps_numbers, Some(Vec::new()));
+                    (!self.is_of_replica, Some(Vec::new()));
                 replaying.edition = 0;
             }
             replaying.flushes = FlushCounts::default();
             replaying.core = 0;
             let mut batches = Batches::new(disk.open(opening.number)?, opening)?;
+            let mut indexes = 0..;
             while batches.offset < bytes {
                 let changed = || io::Error::other("it has changed while it was read");
                 let before = batches.offset;
                 let (records, _) = batches.next_batch()?.ok_or_else(changed)?;
-                for record in JournalRecords::new(records) {
-                    if let Some(change) = replaying.take(record.map_err(|_| changed())?) {
+                for (record, index) in JournalRecords::new(records).zip(&mut indexes) {
+                    let record = record.map_err(|_| changed())?;
+                    if self.is_of_replica && opening.is_change(index, &record) {
+                        replaying.outcome.marks.remove(&0);
+                    }
+                    if let Some(change) = replaying.take(record) {
                         replaying.outcome.changes += 1;
                         visit(&change);
                     }

@@ -18,7 +18,7 @@ use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, SliceWriter, Writer};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::{FORMAT_VERSION, FORMAT_VERSION_MIN, JournalFault};
+use crate::{FORMAT_VERSION, FORMAT_VERSION_MIN, JournalFault, JournalRecord};
 
 const MAGIC: &[u8; 8] = b"RLJOURNL";
 const BATCH_MAGIC: &[u8; 4] = b"RLJB";
@@ -53,6 +53,17 @@ struct Head {
 }
 
 impl Opening {
+    /// Whether the segment's record with this `index` can change the keys that clients see. After a
+    /// rotation, the writer begins with a turn that only repeats the layout.
+    pub(crate) fn is_change(self, index: u64, record: &JournalRecord<'_>) -> bool {
+        use JournalRecord::{Clear, Flush, Key, Layout, Libraries, Mark, Turn};
+        match record {
+            Key(..) | Flush(..) | Clear => true,
+            Layout(_) => self.is_start || index > 1,
+            Turn { .. } | Mark(_) | Libraries { .. } => false,
+        }
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         out.put_u32(self.format);

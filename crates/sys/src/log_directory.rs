@@ -22,7 +22,7 @@ use std::sync::Arc;
 use crate::direct_io::{ALIGNMENT, Aligned, is_refusal, set_direct};
 use crate::directory_lock::{lock, probe};
 use crate::snapshot_directory::SnapshotDirectory;
-use ringlane_journal::{JournalDisk, OPENING_BYTES};
+use ringlane_journal::{JournalDisk, OPENING_BYTES, ends_at_snapshot};
 
 const LOCK: &str = "log-lock";
 const PREFIX: &str = "log-";
@@ -36,6 +36,13 @@ const DIRECT_BYTES_MAX: usize = 1 << 20;
 /// Whether a directory holds a log.
 pub fn has_log(path: &Path) -> bool {
     segments_in(path).is_ok_and(|segments| !segments.is_empty()) || path.join(FLUSHED).exists()
+}
+
+/// Whether a directory holds a log that may have changes from after the start of this `snapshot`.
+pub fn has_log_beyond(path: &Path, snapshot: u64) -> bool {
+    let ends = |last| ends_at_snapshot(File::open(path.join(name_of(last)))?, last, snapshot);
+    let last = segments_in(path).ok().and_then(|mut segments| segments.pop());
+    has_log(path) && !last.is_some_and(|last| ends(last).unwrap_or(false))
 }
 
 /// The segments in a directory, oldest first. A last one without records is omitted, because the

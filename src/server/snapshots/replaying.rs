@@ -63,7 +63,7 @@ impl SnapshotWriter {
         let unreadable = |error| directory.refusal(&error);
         let base = restored.manifest.as_ref().map(|it| JournalBase { id: it.id, begun: it.begun });
         let mut recovery = JournalRecovery::plan(directory, base).map_err(unreadable)?;
-        recovery.keeps_numbers = node.replication.is_some();
+        recovery.is_of_replica = node.replication.is_some();
         let (cause, problem) = match (recovery.fault, &restored.manifest) {
             (Some(fault @ JournalFault::OtherFormat { .. }), _) => {
                 (Cause::Format, fault.to_string())

@@ -1,18 +1,17 @@
 //! `ringlane snapshot export`: writes the items and functions of snapshots as an RDB file.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
 use clap::ValueEnum;
 
-use super::merging::Sources;
+use super::sources::Sources;
 use crate::transfer::new_file::NewFile;
 use crate::transfer::tally::{Fate, Tally};
-use crate::transfer::{libraries, wall_time};
+use crate::transfer::wall_time;
 use ringlane_rdb::{FileWriter, RdbFault, RdbVersion, Value, needs_exact_version};
 use ringlane_snapshot::{SavedRecord, saved_elements};
-use ringlane_sys::log_directory::has_log;
 use ringlane_sys::snapshot_directory::Generation;
 use ringlane_types::ValueType;
 use ringlane_types::key::KeyBuf;
@@ -55,14 +54,6 @@ pub(super) fn export(
 ) -> Result<String, String> {
     let unwritable =
         |why: &dyn std::fmt::Display| format!("cannot write {}: {why}", path.display());
-    let (mut functions, mut notes) = (BTreeMap::new(), String::new());
-    for directory in generations.iter().filter_map(|it| it.path.parent()) {
-        functions.extend(libraries::read(directory)?);
-        if has_log(directory) {
-            let directory = directory.display();
-            notes += &format!("writes that are only in the log of {directory} are not exported\n");
-        }
-    }
     let version = match format {
         RdbFormat::Redis70 => RdbVersion::Redis70,
         RdbFormat::Redis74 => RdbVersion::Redis74,
@@ -76,11 +67,12 @@ pub(super) fn export(
     let (writer, begun) = (writer.map_err(|error| unwritable(&error))?, HashMap::new());
     let mut export =
         Export { writer, version, begun, tally: Tally::default(), flagged: 0, disputed: 0 };
-    for (name, code) in &functions {
+    for (name, code) in &sources.libraries()? {
         export.writer.library(code).map_err(|error| unwritable(&error))?;
         export.tally.count_library(name, Fate::Stored);
     }
-    sources.visit_newest(now, |record| export.add(record).map_err(|fault| unwritable(&fault)))?;
+    let mut notes = sources
+        .visit_newest(now, |record| export.add(record).map_err(|fault| unwritable(&fault)))?;
     let Export { writer, tally, flagged, disputed, .. } = export;
     writer.finish().map(drop).map_err(|error| unwritable(&error))?;
     new.commit().map_err(|error| unwritable(&error))?;

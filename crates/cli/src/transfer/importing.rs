@@ -3,10 +3,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher;
-use std::io::{self, Write};
 use std::path::Path;
 
-use super::new_file::NewFile;
 use super::{Destination, Fate, Item, SourceArguments, libraries, wall_time};
 use ringlane_rdb::Value;
 use ringlane_snapshot::{SavedItem, SavedRecord, put_element};
@@ -36,9 +34,8 @@ pub(crate) fn import(directory: &Path, source: &SourceArguments) -> Result<Strin
     let (keys, libraries) = Default::default();
     let mut import = Import { builder, version: 0, keys, libraries, longest: 0 };
     let (tally, as_of) = source.transfer(&mut import, None)?;
-    let functions = write_libraries(directory, import.libraries)?;
-    let (path, _) = import.builder.finish(as_of, wall_time())?;
-    functions.map(NewFile::commit).transpose().map_err(|error| unwritable(directory, &error))?;
+    let finish = || import.builder.finish(as_of, wall_time());
+    let (path, _) = libraries::add_with(directory, import.libraries, finish)?;
     let mut text = format!("{}: {tally}\n", path.display());
     if import.longest > USUAL_BYTES_MAX {
         let mebibytes = import.longest.div_ceil(1 << 20);
@@ -49,26 +46,6 @@ pub(crate) fn import(directory: &Path, source: &SourceArguments) -> Result<Strin
         );
     }
     Ok(text)
-}
-
-/// Writes the imported libraries, if there are any, with the directory's others.
-fn write_libraries(
-    directory: &Path,
-    imported: BTreeMap<String, Vec<u8>>,
-) -> Result<Option<NewFile>, String> {
-    if imported.is_empty() {
-        return Ok(None);
-    }
-    let all: BTreeMap<_, _> = libraries::read(directory)?.into_iter().chain(imported).collect();
-    let written = NewFile::create(&libraries::file(directory)).and_then(|mut new| {
-        new.file.write_all(&libraries::dump(all.values()))?;
-        Ok(Some(new))
-    });
-    written.map_err(|error| unwritable(directory, &error))
-}
-
-fn unwritable(directory: &Path, error: &io::Error) -> String {
-    format!("cannot write {}: {error}", libraries::file(directory).display())
 }
 
 impl Destination for Import {

@@ -1,9 +1,11 @@
 //! Libraries of functions, as a node keeps them beside its snapshots: a file with the payload of
 //! FUNCTION DUMP.
 
-use std::io::ErrorKind;
+use std::collections::BTreeMap;
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use super::new_file::NewFile;
 use ringlane_types::call::Arguments;
 use ringlane_types::dump::{dumped, restored};
 
@@ -28,6 +30,24 @@ pub(crate) fn dump<'c>(libraries: impl IntoIterator<Item = &'c Vec<u8>>) -> Vec<
     let mut texts = Vec::new();
     libraries.into_iter().for_each(|code| Arguments::push(&mut texts, code));
     dumped(&texts, DUMP_FLAGS)
+}
+
+/// Adds libraries, by their names, to those of a directory if its new snapshot can `finish`.
+pub(crate) fn add_with<T>(
+    directory: &Path,
+    added: BTreeMap<String, Vec<u8>>,
+    finish: impl FnOnce() -> Result<T, String>,
+) -> Result<T, String> {
+    if added.is_empty() {
+        return finish();
+    }
+    let all = BTreeMap::from_iter(read(directory)?.into_iter().chain(added));
+    let unwritable = |error| format!("cannot write {}: {error}", file(directory).display());
+    let mut new = NewFile::create(&file(directory)).map_err(unwritable)?;
+    new.file.write_all(&dump(all.values())).map_err(unwritable)?;
+    let finished = finish()?;
+    new.commit().map_err(unwritable)?;
+    Ok(finished)
 }
 
 /// The name and the code of each library in a directory of snapshots.

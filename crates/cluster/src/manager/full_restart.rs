@@ -55,8 +55,7 @@ impl Heritage {
         let mut memberships = Vec::from_iter(brought.iter().map(|(_, data)| data.members.clone()));
         memberships.dedup();
         memberships.retain(|ids| ids.iter().all(|id| newest.members.binary_search(id).is_ok()));
-        // A node that was cut off never had the tombstones of that period, so it lost none.
-        let horizons = brought.iter().map(|(_, data)| data.horizon.min(data.current_until));
+        let horizons = brought.iter().map(|(_, data)| data.lost_tombstones_until());
         let (horizon, mut flushed) = (horizons.max()?, Flushed::NOTHING);
         for (_, data) in &brought {
             flushed.add(&data.flushed);

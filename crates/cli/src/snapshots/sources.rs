@@ -1,0 +1,173 @@
+//! Reads several snapshots as one set of keys, for a merge or an export, and finds the reasons for which
+//! that set may differ from what their nodes have served.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::transfer::libraries;
+use ringlane_cluster::flushed::Flushed;
+use ringlane_cluster::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
+use ringlane_snapshot::{
+    LoadSelection, LoadVerdict, MergeChoice, SavedItem, SavedRecord, SnapshotManifest,
+    SnapshotOrigin,
+};
+use ringlane_sys::log_directory::has_log_beyond;
+use ringlane_sys::snapshot_directory::Generation;
+use ringlane_types::key::{Database, is_intent};
+use ringlane_types::time::Instant;
+use ringlane_types::wire::Reader;
+
+/// Snapshots, oldest first.
+pub(super) struct Sources(Vec<Source>);
+
+struct Source {
+    generation: Generation,
+    manifest: SnapshotManifest,
+    /// `Some` for a member of a cluster with coordinators.
+    metadata: Option<RecoveryMetadata>,
+}
+
+impl Sources {
+    pub(super) fn open(generations: Vec<Generation>) -> Result<Self, String> {
+        let mut all = generations.into_iter().map(Source::open).collect::<Result<Vec<_>, _>>()?;
+        all.sort_by_key(|source| source.manifest.ended);
+        Ok(Self(all))
+    }
+
+    /// When the first of them was begun.
+    pub(super) fn begun(&self, now: Instant) -> Instant {
+        self.0.iter().map(|source| source.manifest.begun).min().unwrap_or(now)
+    }
+
+    /// The newest code of each function library, by its name.
+    pub(super) fn libraries(&self) -> Result<BTreeMap<String, Vec<u8>>, String> {
+        let mut all = BTreeMap::new();
+        for Source { generation, .. } in &self.0 {
+            // Imports, merges and earlier releases have the file only beside their snapshots.
+            let mut places = generation.path.ancestors().take(2);
+            if let Some(directory) = places.find(|it| libraries::file(it).exists()) {
+                all.extend(libraries::read(directory)?);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Visits the records of the newest version of each key that has not expired. Returns a line for
+    /// each warning.
+    pub(super) fn visit_newest(
+        &self,
+        now: Instant,
+        mut visit: impl FnMut(&SavedRecord<'_>) -> Result<(), String>,
+    ) -> Result<String, String> {
+        let are_members = self.0.iter().all(|source| !source.manifest.origin.node.is_empty());
+        let (mut choice, mut has_intents) = (MergeChoice::new(are_members), false);
+        for (from, source) in self.0.iter().enumerate() {
+            let mut flushed = Flushed::NOTHING;
+            self.cluster_of(source).for_each(|member| _ = flushed.add(&member.flushed));
+            source.read(now, |number, record| {
+                let versions = 1..=flushed.upto(record.key.database).0;
+                let is_flushed = |item: SavedItem| versions.contains(&item.version);
+                if source.metadata.is_some() && is_intent(record.key.bytes) {
+                    has_intents |= record.item.is_some();
+                } else if !record.item.is_some_and(is_flushed) {
+                    choice.record((from, number), record);
+                }
+                Ok(())
+            })?;
+        }
+        for (from, source) in self.0.iter().enumerate() {
+            source.read(now, |number, record| match choice.keeps((from, number), record, now) {
+                true => visit(record),
+                false => Ok(()),
+            })?;
+        }
+        let mut warnings = BTreeSet::from_iter(self.0.iter().flat_map(|it| self.warnings_of(it)));
+        if has_intents {
+            warnings.insert("some transactions were undecided, and may be applied in part".into());
+        }
+        if self.0.iter().filter(|source| is_of_replica(&source.manifest)).count() > 1 {
+            let text = "the snapshots of a cluster with a leader record no deletions, so deleted keys \
+                        may return: use only the newest";
+            warnings.insert(text.into());
+        }
+        Ok(warnings.into_iter().map(|text| format!("warning: {text}\n")).collect())
+    }
+
+    /// The metadata of all snapshots from the same cluster as `source`.
+    fn cluster_of(&self, source: &Source) -> impl Iterator<Item = &RecoveryMetadata> {
+        let lineage = source.metadata.as_ref().map(|it| it.lineage);
+        self.0.iter().flat_map(|it| &it.metadata).filter(move |it| Some(it.lineage) == lineage)
+    }
+
+    fn warnings_of(&self, source: &Source) -> Vec<String> {
+        let (path, mut warnings) = (&source.generation.path, Vec::new());
+        if let Some(home) = path.parent().filter(|it| has_log_beyond(it, source.manifest.id)) {
+            let home = home.display();
+            warnings.push(format!("writes that are only in the log of {home} are left out"));
+        } else if !source.manifest.is_final && source.manifest.origin != SnapshotOrigin::default() {
+            let path = path.display();
+            warnings
+                .push(format!("{path} was taken while its node served, and lacks later writes"));
+        }
+        let Some(metadata) = &source.metadata else { return warnings };
+        if self.cluster_of(source).any(|other| metadata.is_outdated_by(other)) {
+            warnings.push(format!(
+                "{} is older than the tombstones of another snapshot, so deleted keys may return",
+                path.display()
+            ));
+        }
+        for id in &metadata.members {
+            if self.cluster_of(source).all(|other| other.node != *id) {
+                warnings.push(format!(
+                    "no snapshot has all data of the member {id}, so writes may be missing"
+                ));
+            }
+        }
+        warnings
+    }
+}
+
+impl Source {
+    fn open(generation: Generation) -> Result<Self, String> {
+        let manifest = generation.manifest()?;
+        let cores = manifest.files.iter().filter(|_| !is_of_replica(&manifest)).map(|file| {
+            RecoveryMetadata::read(&mut Reader::new(&file.summary.recovery_metadata)).ok()
+        });
+        let metadata = cores.reduce(|all, core| all?.and(&core?)).flatten();
+        Ok(Self { generation, manifest, metadata })
+    }
+
+    /// Visits the records that a node would load, in the databases where clients would find them. Each
+    /// comes with its number in its file.
+    fn read(
+        &self,
+        now: Instant,
+        mut visit: impl FnMut(u64, &SavedRecord<'_>) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let Self { generation, manifest, .. } = self;
+        let selection = LoadSelection::new(manifest, u64::MAX, Database::COUNT_MAX as u8, now);
+        let flush_due = manifest.files[0].summary.flush_due;
+        for file in 0..manifest.files.len() {
+            let mut outcome = Ok(());
+            let take = |number, mut record: SavedRecord<'_>| {
+                if let LoadVerdict::Take(database) = selection.judge(file, number, &record)
+                    && outcome.is_ok()
+                {
+                    record.key.database = database;
+                    // A flush that is still to come concerns only the items of its own node.
+                    if let Some(item) = &mut record.item {
+                        item.deadline = item.deadline.min(flush_due[database.index()]);
+                    }
+                    outcome = visit(number, &record);
+                }
+            };
+            generation.read(manifest, file, |_| true, take)?;
+            outcome?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether a node of a cluster with a leader has written the snapshot.
+fn is_of_replica(manifest: &SnapshotManifest) -> bool {
+    manifest.files[0].summary.recovery_metadata.starts_with(CHECKPOINT_SIGNATURE)
+}
