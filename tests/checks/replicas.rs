@@ -20,6 +20,7 @@ mod cases;
 mod departures;
 pub mod group;
 mod large_keys;
+mod learners;
 
 const CLIENTS: usize = 4;
 /// A TTL that ends during a case, unless a later command extends it.

@@ -280,6 +280,7 @@ impl Succession {
         let must_go = self.is_leaving || !wanted.contains(&self.me);
         wanted.into_iter().find(|&node| {
             node != self.me
+                && self.members().contains(&node)
                 && self.is_current(node, replica)
                 && (must_go || rank(node) > rank(self.me) && !has_just_led(node))
         })
@@ -293,8 +294,10 @@ impl Succession {
             && replica.progress().data.is_some_and(|it| it.term == term.number);
         term.former.is_none()
             && roster.member(term.leader.into()).is_some()
-            && self.wanted_members().iter().all(|node| members.contains(node))
-            && (has_entered || !members.contains(&self.me))
+            && match members.contains(&self.me) {
+                true => has_entered,
+                false => !self.wanted_members().contains(&self.me),
+            }
     }
 
     /// The roster's term, if the log has moved away from this node for good. A node that leaves, or
@@ -302,7 +305,10 @@ impl Succession {
     pub fn term_without_me(&self, replica: &Replica) -> Option<&Term> {
         let is_on_ring = self.roster()?.member(self.me.into()).is_some_and(|it| !it.is_replaced());
         let stays = self.is_admitted() && is_on_ring && !self.is_leaving;
+        let is_placed =
+            |term: &&Term| self.wanted_members().iter().all(|it| term.members.nodes().contains(it));
         self.term()
+            .filter(is_placed)
             .filter(|term| stays && !term.nodes().contains(&self.me) && self.is_settled(replica))
     }
 
@@ -346,7 +352,12 @@ impl Succession {
         let former = Members::superset(holders, write, read)?;
         let number = own.replica.promised().max(now.as_millis() * TERMS_PER_MILLISECOND);
         let (leader, former, forgotten) = (self.me, Some(former), Vec::new());
-        Some(self.led_by(leader, &Term { number, leader, members, former, forgotten }))
+        Some(
+            self.led_by(
+                leader,
+                &Term { number, leader, members, former, forgotten, learner: None },
+            ),
+        )
     }
 
     fn as_leader(&self, term: &Term, own: OwnState<'_>) -> Option<Term> {
@@ -359,24 +370,48 @@ impl Succession {
         } else if let Some(successor) = self.successor(own.replica).filter(|_| is_established) {
             (!own.is_executing).then(|| self.led_by(successor, term))
         } else {
-            let next = self.next_term(self.me, self.next_members(term, own.replica)?, term);
+            let mut next = self.next_term(self.me, self.next_members(term, own.replica)?, term);
+            // A new term restarts all copies, so a learner stays while it is only unreachable.
+            let learner = term.learner.filter(|it| self.wanted_members().contains(it));
+            next.learner = self.newcomer(term).or(learner).filter(|_| next.former.is_none());
             let has_forgotten = !is_established && next.forgotten != term.forgotten;
-            (next.members != term.members || has_forgotten).then_some(next)
+            (next.members != term.members || next.learner != term.learner || has_forgotten)
+                .then_some(next)
         }
     }
 
-    /// The members one step closer to those of the ring. A member that has the log goes only while all
-    /// others have it too. One that has left the roster and exited goes even without a replacement, if
-    /// the quorums allow that, so that no later election waits for it.
+    /// The next reachable node that the ring names, and that is no member yet.
+    fn newcomer(&self, term: &Term) -> Option<NodeId> {
+        let mut missing = self.wanted_members();
+        missing
+            .retain(|it| !term.members.nodes().contains(it) && self.reachable_boot(*it).is_some());
+        term.learner.filter(|it| missing.contains(it)).or(missing.first().copied())
+    }
+
+    /// The members one step closer to those of the ring. A node comes only once it has the log, because
+    /// no election can count it before. It comes at once in place of a dead member, or to complete a quorum.
+    ///
+    /// A member that is reachable goes only while all others have the log. One that has left the roster
+    /// and exited goes even without a replacement, if the quorums allow that, so that no later election
+    /// waits for it.
     fn next_members(&self, term: &Term, replica: &Replica) -> Option<Members> {
         let (wanted, mut nodes) = (self.wanted_members(), term.members.nodes().to_vec());
         let is_reachable = |node: &NodeId| self.reachable_boot(*node).is_some();
-        let is_calm = term.former.is_none() && nodes.iter().all(|it| self.is_current(*it, replica));
+        let is_redundant = |node: &NodeId| {
+            term.former.is_none()
+                && nodes.iter().all(|it| it == node || self.is_current(*it, replica))
+        };
         let surplus = nodes.iter().position(|node| {
-            *node != self.me && !wanted.contains(node) && (is_calm || !is_reachable(node))
+            *node != self.me
+                && !wanted.contains(node)
+                && (is_redundant(node) || !is_reachable(node))
         });
-        let missing = wanted.iter().find(|node| !nodes.contains(node) && is_reachable(node));
-        match (missing, surplus) {
+        let storing = self.reachable_members().filter(|it| !replica.has_dropped_out(*it)).count();
+        let quorum = self.replication.as_agreed(self.roster()?.quorums).larger_quorum();
+        let can_wait =
+            storing >= quorum.into() && surplus.is_none_or(|at| is_reachable(&nodes[at]));
+        match (&self.newcomer(term), surplus) {
+            (Some(node), _) if can_wait && !self.is_current(*node, replica) => {}
             (Some(node), _) if nodes.len() < self.replication.replicas().into() => {
                 nodes.push(*node)
             }
@@ -442,7 +477,7 @@ impl Succession {
                 && self.roster().is_some_and(|roster| roster.member((*node).into()).is_none())
         };
         let forgotten = nodes.into_iter().filter(is_forgotten).collect();
-        Term { number: term.number + 1, leader, members, former, forgotten }
+        Term { number: term.number + 1, leader, members, former, forgotten, learner: None }
     }
 
     /// The nodes on which the ring places the group, the preferred one first.

@@ -2,14 +2,14 @@
 //! and in its warm-restart memory.
 
 use ringlane_cluster::message::behind_length;
-use ringlane_cluster::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
 use ringlane_journal::{JournalLayout, JournalRecord, JournalRecords, JournalReplay};
-use ringlane_replication::{NodeId, Progress};
+use ringlane_replication::{NodeId, Position, Progress};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
-/// Distinguishes a checkpoint from the metadata of other nodes, and ends with its format version.
-const SIGNATURE: &[u8] = b"rl-log-1";
+/// Where the keys of a standalone node stand: below every entry, and above keys that are incomplete.
+pub(crate) const ADOPTED: Position = Position { term: 0, index: 1 };
 
 /// Where a replica's stored data stands.
 #[derive(Clone, Debug)]
@@ -48,13 +48,31 @@ impl Default for Checkpoint {
 
 impl Checkpoint {
     /// Why a node refuses to start with keys that have no checkpoint.
-    pub const MISSING: &str = "the stored data was not written by the replicated log, which a strict \
-        cluster runs with --pinned-databases all: serve it with its former settings, and copy the \
-        keys into a new cluster with `ringlane warm --peer`";
+    pub const MISSING: &str = "the stored data was not written by the replicated log, which a cluster \
+        with a leader runs: start it with its former settings and snapshots, stop it with SIGTERM, and \
+        remove its warm-restart memory; then use the snapshot of a standalone node as it is, or \
+        combine those of a cluster with `ringlane snapshot merge`";
 
     /// Why a node of another kind of cluster refuses to start with keys that have one.
     pub const UNEXPECTED: &str = "the stored data belongs to a cluster with a leader: start the node \
         with --pinned-databases all and its former quorums, or move the data away";
+
+    /// The checkpoint with which a new cluster adopts the keys of a standalone node.
+    pub fn adopting(metadata: RecoveryMetadata, layout: JournalLayout, next_version: u64) -> Self {
+        Self {
+            lineage: metadata.lineage,
+            progress: Progress { fallback: Some(ADOPTED), ..Progress::LOST },
+            holders: Vec::new(),
+            time: metadata.current_until,
+            definitions: Some(Definitions { layout, next_version, library_digest: 0 }),
+            metadata: Some(metadata),
+        }
+    }
+
+    /// Whether the keys are still those that were [adopted](Self::adopting).
+    pub fn is_adopted(&self) -> bool {
+        self.progress.fallback == Some(ADOPTED)
+    }
 
     /// The last checkpoint of a replayed log, or else that of its snapshot.
     pub fn of(replay: &JournalReplay) -> Option<Self> {
@@ -63,12 +81,12 @@ impl Checkpoint {
 
     /// Whether stored metadata is that of a node without the replicated log.
     pub fn is_foreign(metadata: &[u8]) -> bool {
-        !metadata.is_empty() && !metadata.starts_with(SIGNATURE)
+        !metadata.is_empty() && !metadata.starts_with(CHECKPOINT_SIGNATURE)
     }
 
     /// Decodes stored metadata, if it is a checkpoint.
     pub fn decode(metadata: &[u8]) -> Option<Self> {
-        Self::read(&mut Reader::new(metadata.strip_prefix(SIGNATURE)?)).ok()
+        Self::read(&mut Reader::new(metadata.strip_prefix(CHECKPOINT_SIGNATURE)?)).ok()
     }
 
     /// The bytes to store.
@@ -85,7 +103,7 @@ impl Checkpoint {
         definitions: Option<&Definitions>,
         out: &mut Vec<u8>,
     ) {
-        out.put(SIGNATURE);
+        out.put(CHECKPOINT_SIGNATURE);
         out.put_u64(self.lineage);
         progress.write(out);
         NodeId::write_list(&self.holders, out);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{Message, NodeId, Progress};
+use crate::{Message, NodeId, Position, Progress};
 
 /// A change of the replica's store. Every record enters a follower as [`Change::Apply`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +71,10 @@ pub enum Event {
     },
     /// Too many replicas have lost data. The group continues with the most advanced log that is
     /// left, which may lack acknowledged writes. The caller records this before its next change.
-    DataLost,
+    DataLost {
+        /// The fallback from which the group begins again, if it does.
+        fallback: Option<Position>,
+    },
     /// This replica could not store a change. It acknowledges nothing until
     /// [`Replica::catch_up`](crate::Replica::catch_up) has succeeded.
     StoreFailed,

@@ -94,10 +94,12 @@ impl Election {
             report => report.copied(),
         };
         let promises = Vec::from_iter(fenced.nodes().iter().filter_map(report_of));
+        // A leader that has led without a gap has every committed entry.
+        if self.has_no_rival && own.data.is_some() {
+            return Some(Choice { source: Some(leader), is_lossy: false, is_fallback: false });
+        }
         // The new members' quorums need not meet those of a former leader's reads.
-        if self.term.former.is_some()
-            && !self.has_no_rival
-            && promises.len() < fenced.intersecting(fenced.read_quorum())
+        if self.term.former.is_some() && promises.len() < fenced.intersecting(fenced.read_quorum())
         {
             return None;
         }
@@ -139,7 +141,8 @@ mod tests {
     ) -> Option<(Option<u64>, bool)> {
         let members = Members::new((0..3).map(NodeId).collect(), 2, 2).unwrap();
         let forgotten = forgotten.iter().copied().map(NodeId).collect();
-        let term = Term { number: 2, leader: NodeId(0), members, former: None, forgotten };
+        let term =
+            Term { number: 2, leader: NodeId(0), members, former: None, forgotten, learner: None };
         let mut election = Election::new(term, false);
         for (node, report) in (1..).map(NodeId).zip(others) {
             let request = election.next_request(node).unwrap();
@@ -178,7 +181,7 @@ mod tests {
         let members = |last| Members::new([0, 1, last].map(NodeId).into(), 2, 2);
         let (leader, former, members) = (NodeId(0), members(2), members(3).unwrap());
         let mut election = Election::new(
-            Term { number: 2, leader, members, former, forgotten: Vec::new() },
+            Term { number: 2, leader, members, former, forgotten: Vec::new(), learner: None },
             false,
         );
         let reports = [(None, Some(5)), (Some(2), Some(2)), (Some(5), Some(5))];

@@ -30,12 +30,14 @@ pub(crate) struct Leader {
     replies: Vec<Replies>,
     /// The last round before this term. The commit of the term's first entry confirms it.
     inherited_round: u64,
+    /// The learner has stored an entry of this term.
+    has_learner_entered: bool,
 }
 
 impl Leader {
     pub(crate) fn new(term: Term, inherited_round: u64) -> Self {
         let replies = vec![Replies::default(); term.members.nodes().len()];
-        Self { term, replies, inherited_round }
+        Self { term, replies, inherited_round, has_learner_entered: false }
     }
 
     pub(crate) fn term(&self) -> &Term {
@@ -45,6 +47,11 @@ impl Leader {
     /// The other members.
     pub(crate) fn followers(&self) -> impl Iterator<Item = NodeId> {
         self.term.members.nodes().iter().copied().filter(|node| *node != self.term.leader)
+    }
+
+    /// The nodes that get the log: the followers and the learner.
+    pub(crate) fn subscribers(&self) -> impl Iterator<Item = NodeId> {
+        self.followers().chain(self.term.learner)
     }
 
     /// Records that the roster has settled this term.
@@ -63,7 +70,11 @@ impl Leader {
     /// Only an entry of this term counts. One of an earlier term can be on W members and still lose
     /// against a log of a term in between.
     pub(crate) fn on_stored(&mut self, node: NodeId, position: Position) {
-        if let Some(place) = self.place_of(node).filter(|_| position.term == self.term.number) {
+        if position.term != self.term.number {
+            return;
+        }
+        self.has_learner_entered |= self.term.learner == Some(node);
+        if let Some(place) = self.place_of(node) {
             self.replies[place].stored = self.replies[place].stored.max(position.index);
         }
     }
@@ -74,9 +85,10 @@ impl Leader {
         }
     }
 
-    /// Whether a member has stored the whole log that this term began with.
+    /// Whether a member or the learner has stored the whole log that this term began with.
     pub(crate) fn has_entered(&self, node: NodeId) -> bool {
         self.place_of(node).is_some_and(|place| self.replies[place].stored > 0)
+            || self.has_learner_entered && self.term.learner == Some(node)
     }
 
     pub(crate) fn acknowledged(&self) -> impl Iterator<Item = Acknowledged> + Clone {

@@ -378,8 +378,7 @@ impl Replica {
     /// Drops the keys of a node that is no member of the settled `term`, unless it has heard of a later one.
     pub fn retire(&mut self, term: &Term, effects: &mut impl Effects) {
         assert!(!term.nodes().contains(&self.node), "no election needs the keys");
-        if term.number == self.promised && self.intake.is_none() && self.progress().keys().is_some()
-        {
+        if term.number == self.promised && self.intake.is_none() && self.log.has_keys() {
             self.source = Source::default();
             self.log.discard(effects);
         }
@@ -414,7 +413,7 @@ impl Replica {
     fn greet_all(&mut self, effects: &mut impl Effects) {
         let nodes = match &self.role {
             Role::Electing(election) => Vec::from_iter(election.voters()),
-            Role::Leading(leader) => leader.followers().collect(),
+            Role::Leading(leader) => leader.subscribers().collect(),
             _ => unreachable!("only a term's leader greets"),
         };
         nodes.into_iter().for_each(|node| self.greet(node, effects));
@@ -428,7 +427,7 @@ impl Replica {
                     self.send(node, Body::Fence(request), effects);
                 }
             }
-            Role::Leading(leader) if leader.followers().any(|it| it == node) => {
+            Role::Leading(leader) if leader.subscribers().any(|it| it == node) => {
                 let has_reads = leader.confirmed() < self.round;
                 self.send(node, Body::Lead, effects);
                 if has_reads {
@@ -456,7 +455,7 @@ impl Replica {
         let leader = Leader::new(election.term().clone(), self.round);
         if is_lossy {
             self.reign += 1;
-            effects.report(Event::DataLost);
+            effects.report(Event::DataLost { fallback: own.fallback.filter(|_| is_fallback) });
         }
         if source.is_none() {
             self.log.start_again(effects);
@@ -531,7 +530,7 @@ impl Replica {
 
     fn on_subscription(&mut self, asked: Subscription<'_>, effects: &mut impl Effects) {
         match &self.role {
-            Role::Leading(leader) if leader.followers().any(|it| it == asked.subscriber) => {
+            Role::Leading(leader) if leader.subscribers().any(|it| it == asked.subscriber) => {
                 self.source.add(asked, true, self.log.backlog(), effects);
             }
             // A restarted leader serves nobody: its log may lack what its followers have acknowledged.

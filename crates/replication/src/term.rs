@@ -83,6 +83,9 @@ pub struct Term {
     pub former: Option<Members>,
     /// Nodes that are known to have stopped for good. An election does not wait for them.
     pub forgotten: Vec<NodeId>,
+    /// A node that copies and follows the log, to become a member once it has all of it. It is none of
+    /// the [nodes](Self::nodes), and counts for no quorum and no election.
+    pub learner: Option<NodeId>,
 }
 
 impl Term {

@@ -210,7 +210,8 @@ impl ClusterManager {
         let (Some(before), Some(own)) = (self.view(), self.usage.get(&key)) else { return Ok(()) };
         let rest = before.roster().with([&RosterChange::Remove { key, boot }]);
         let after = rest.and_then(|rest| View::new(Arc::new(rest), self.settings.ring).ok());
-        let Some(after) = after.map(Arc::new) else { return Ok(()) };
+        // A node that is being drained has left the roster already.
+        let after = after.map_or_else(|| before.clone(), Arc::new);
         let own_share = RangeTransfer::new(after.clone(), before.clone()).share(key, boot);
         let transfer = RangeTransfer::new(before.clone(), after.clone());
         let has_log = before.roster().term().is_some();
@@ -219,7 +220,13 @@ impl ClusterManager {
             let Some(usage) = self.usage.get(&member.key) else { continue };
             let gains_database = pinned.iter().any(|database| {
                 let point = after.ring().point_of(Key { database, bytes: b"" }.placed_as(pinned));
-                transfer.concerns(member.key, member.boot, point)
+                match before.roster().term().map(|it| it.term.members.nodes()) {
+                    Some(replicas) => {
+                        after.holds(member.key, member.boot, point)
+                            && !replicas.contains(&member.key.into())
+                    }
+                    None => transfer.concerns(member.key, member.boot, point),
+                }
             });
             let gained = match gains_database {
                 true => own.bytes as f64,

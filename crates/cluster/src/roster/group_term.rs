@@ -30,8 +30,9 @@ impl From<NodeId> for NodeKey {
 
 impl GroupTerm {
     pub(super) fn write(&self, out: &mut impl Writer) {
-        let Term { number, leader, members, former, forgotten } = &self.term;
+        let Term { number, leader, members, former, forgotten, learner } = &self.term;
         [*number, leader.0, self.leader_boot.0].into_iter().for_each(|it| out.put_u64(it));
+        NodeId::write_list(learner.as_slice(), out);
         NodeId::write_list(forgotten, out);
         out.put_u8(former.is_some().into());
         for set in [members].into_iter().chain(former) {
@@ -44,6 +45,7 @@ impl GroupTerm {
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         let (number, leader, leader_boot) =
             (reader.u64()?, NodeId(reader.u64()?), Boot(reader.u64()?));
+        let learner = NodeId::read_list(reader)?.pop();
         let (forgotten, has_former) = (NodeId::read_list(reader)?, reader.u8()? != 0);
         let mut read_set = |build: fn(Vec<NodeId>, usize, usize) -> Option<Members>| {
             build(NodeId::read_list(reader)?, reader.u8()?.into(), reader.u8()?.into())
@@ -51,9 +53,12 @@ impl GroupTerm {
         };
         let members = read_set(Members::new)?;
         let former = has_former.then(|| read_set(Members::superset)).transpose()?;
-        if !(1..=NUMBER_MAX).contains(&number) || !members.nodes().contains(&leader) {
+        if !(1..=NUMBER_MAX).contains(&number)
+            || !members.nodes().contains(&leader)
+            || learner.is_some_and(|it| has_former || members.nodes().contains(&it))
+        {
             return Err(CodecError::Unknown);
         }
-        Ok(Self { term: Term { number, leader, members, former, forgotten }, leader_boot })
+        Ok(Self { term: Term { number, leader, members, former, forgotten, learner }, leader_boot })
     }
 }

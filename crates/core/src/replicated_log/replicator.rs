@@ -18,6 +18,7 @@ use super::service::{Goal, Service, ServiceContext, grace_of};
 use super::store::{Activity, Store};
 use super::streams::{Streams, replicator_of};
 use super::surroundings::{Surroundings, Topic};
+use crate::checkpoint::ADOPTED;
 use crate::context::CoreContext;
 use crate::core_message::{CoreEvent, CoreMessage};
 use crate::links::LinkTable;
@@ -516,10 +517,15 @@ impl Replicator {
             match event {
                 Event::NeedsTerm { term, leader } => self.succession.request_leader(term, leader),
                 Event::CanSettle { .. } => {}
-                Event::DataLost if !self.succession.has_history() => {
+                Event::DataLost { fallback: Some(ADOPTED) } => {
+                    log::warn!(kind = "members";
+                        "the cluster starts from a snapshot that it has not written itself: it has no \
+                         write from after that snapshot");
+                }
+                Event::DataLost { .. } if !self.succession.has_history() => {
                     log::info!(kind = "members"; "no node has data: the cluster starts empty");
                 }
-                Event::DataLost => {
+                Event::DataLost { .. } => {
                     log::warn!(kind = "members";
                         "too few replicas have all their data: acknowledged writes may be lost");
                 }

@@ -80,6 +80,8 @@ struct Round {
     begins_copy: bool,
     /// It removes keys that no entry has deleted.
     drops_keys: bool,
+    /// It leaves no keys, and no copy follows.
+    ends_empty: bool,
     bytes: usize,
     /// For the write-ahead log, if there is one.
     records: Vec<u8>,
@@ -233,7 +235,8 @@ impl Store {
         round.time = round.time.min(self.state.time);
         round.is_copying |= self.is_copying;
         round.begins_copy |= matches!(change, Change::Clear | Change::Remove(_));
-        round.drops_keys |= round.begins_copy || change == Change::Discard;
+        round.ends_empty = change == Change::Discard;
+        round.drops_keys |= round.begins_copy || round.ends_empty;
         if !matches!(change, Change::Executed(_)) {
             round.has_layout |= self.state.layout.shown != layout;
             round.has_libraries |= has_libraries;
@@ -297,9 +300,9 @@ impl Store {
                     return Err(NotStored);
                 }
                 if self.checkpoint.progress.data.is_none() && round.progress.data.is_some()
-                    || round.begins_copy
+                    || round.drops_keys
                 {
-                    shared.status().is_copying = round.progress.data.is_none();
+                    shared.status().is_copying = round.progress.data.is_none() && !round.ends_empty;
                 }
                 (self.checkpoint.progress, self.checkpoint.time) = (round.progress, round.time);
                 let position = self.persist(round.records);
@@ -399,6 +402,7 @@ impl Round {
             is_copying: false,
             begins_copy: false,
             drops_keys: false,
+            ends_empty: false,
             bytes: 0,
             records: Vec::new(),
             has_layout: false,

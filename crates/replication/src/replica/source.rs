@@ -98,8 +98,9 @@ impl Source {
         let waiting = self.feeds.iter_mut().filter(|(_, feed)| feed.is_waiting());
         if is_committed {
             waiting.for_each(|(_, feed)| feed.start(backlog, effects));
-        } else if let Some((_, feed)) =
-            waiting.min_by_key(|(node, feed)| (self.failed.contains(node), feed.held()))
+        } else if let Some((_, feed)) = waiting
+            .filter(|(node, _)| leader.term().learner != Some(**node))
+            .min_by_key(|(node, feed)| (self.failed.contains(node), feed.held()))
         {
             feed.start(backlog, effects);
         }

@@ -311,3 +311,47 @@ fn the_late_promise_of_an_earlier_process_does_not_stall_an_election() {
     world.run();
     assert!(world.request(1, &[]));
 }
+
+#[test]
+fn a_learner_gets_the_log_but_counts_for_no_quorum() {
+    let mut world = group(2, 2, AMPLE);
+    world.add_learner(3);
+    world.run();
+    (1..3).for_each(|node| world.isolate(node));
+    write_and_run(&mut world, &[]);
+    write_and_run(&mut world, &[Write::Add("n0", 1)]);
+    assert_eq!((progress(&world, 3), world.waiting_requests()), (progress(&world, 0), 2));
+    world.decide(0, members([0, 1, 3], 2, 2));
+    assert!(bytes_to_heal(&mut world, 3) < 600);
+}
+
+#[test]
+fn a_leader_that_stays_needs_no_bound_of_another_member() {
+    let mut world = group(2, 2, AMPLE);
+    world.isolate(2);
+    world.wipe(1);
+    world.start(1);
+    world.add_learner(3);
+    world.announce(0, &world.term().clone());
+    world.run();
+    write_and_run(&mut world, &[Write::Add("n0", 1)]);
+    assert_eq!((world.waiting_requests(), world.history.count_of("loss")), (0, 0));
+}
+
+#[test]
+fn a_learner_that_is_no_longer_wanted_drops_its_unfinished_copy() {
+    let mut world = group(2, 2, AMPLE);
+    world.wipe(3);
+    world.start(3);
+    let empty = world.nodes[3].host.store.digest();
+    world.add_learner(3);
+    while world.nodes[3].host.store.digest() == empty {
+        assert!(world.step());
+    }
+    world.elect(0);
+    world.run();
+    assert_eq!(progress(&world, 3).data, None);
+    let term = world.term().clone();
+    world.call(3, |replica, effects| replica.retire(&term, effects));
+    assert_eq!(world.nodes[3].host.store.digest(), empty);
+}

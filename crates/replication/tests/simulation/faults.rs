@@ -95,7 +95,7 @@ impl Run {
 
     fn disturb(&mut self) {
         let (node, other) = (self.node(), self.node());
-        match self.random.random_range(0..24) {
+        match self.random.random_range(0..26) {
             0..=2 => {
                 let leader = self.pick(&self.world.member_nodes()).expect("a group has members");
                 self.world.elect(leader);
@@ -116,7 +116,8 @@ impl Run {
             18 if self.may_lose(node) => self.world.wipe(node),
             19 if self.may_lose(node) => self.world.nodes[node].host.is_full = true,
             20 => self.free_memory(),
-            21.. => {
+            21 | 22 => self.world.add_learner(node),
+            23.. => {
                 let strays = &self.world.network.strays;
                 let recent = strays[strays.len().saturating_sub(8)..].to_vec();
                 self.pick(&recent).iter().for_each(|packet| self.world.deliver(packet));

@@ -156,10 +156,10 @@ impl Effects for Surroundings<'_> {
             Event::NeedsTerm { leader, .. } if leader.0 == self.node as u64 => "restarted leader",
             Event::NeedsTerm { .. } => "leader gives way",
             Event::CanSettle { .. } => "change of members",
-            Event::DataLost => "loss",
+            Event::DataLost { .. } => "loss",
             Event::StoreFailed => "full store",
         });
-        self.is_lossy |= event == Event::DataLost;
+        self.is_lossy |= matches!(event, Event::DataLost { .. });
         self.events.push((self.node, event));
     }
 }

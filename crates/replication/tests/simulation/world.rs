@@ -71,7 +71,14 @@ impl World {
         };
         (0..NODES).for_each(|node| world.start(node));
         let leader = NodeId(0);
-        world.terms.push(Term { number: 1, leader, members, former: None, forgotten: vec![] });
+        world.terms.push(Term {
+            number: 1,
+            leader,
+            members,
+            former: None,
+            forgotten: vec![],
+            learner: None,
+        });
         world.run();
         world
     }
@@ -246,11 +253,26 @@ impl World {
         let last = self.term().clone();
         let former = last.former.or((members != last.members).then_some(last.members));
         let (number, leader) = (last.number + 1, NodeId(leader as u64));
-        self.terms.push(Term { number, leader, members, former, forgotten: last.forgotten });
+        self.terms.push(Term {
+            number,
+            leader,
+            members,
+            former,
+            forgotten: last.forgotten,
+            learner: None,
+        });
     }
 
     pub fn elect(&mut self, leader: usize) {
         self.decide(leader, self.term().members.clone());
+    }
+
+    /// Has the roster begin a term in which `node` learns, unless it is a member or a change is unsettled.
+    pub fn add_learner(&mut self, node: usize) {
+        let (last, node) = (self.term().clone(), NodeId(node as u64));
+        if last.former.is_none() && !last.nodes().contains(&node) {
+            self.terms.push(Term { number: last.number + 1, learner: Some(node), ..last });
+        }
     }
 
     pub fn handle_event(&mut self, at: usize) {

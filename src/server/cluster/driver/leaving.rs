@@ -68,7 +68,10 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
         }
         if begun.elapsed() >= report_at {
             report_at += REPORT_EVERY;
-            log::info!(kind = "stop"; "leaving: {}", copied(before, now));
+            match driver.check_memory_for_drain() {
+                Ok(()) => log::info!(kind = "stop"; "leaving: {}", copied(before, now)),
+                Err(why) => log::warn!(kind = "stop"; "leaving: {why}"),
+            }
         }
         let pause = async {
             tasks::sleep(limit.saturating_sub(limited_since.elapsed()).min(COUNT_EVERY)).await;

@@ -67,21 +67,22 @@ impl ClusterDriver {
         if self.node.is_leaving() {
             return Ok(format!("{node} is already leaving the cluster"));
         }
-        let checked = {
-            let manager = &self.state.borrow().manager;
-            let evicts = self.node.settings().eviction != Eviction::None;
-            manager.check_drain().and_then(|()| match evicts {
-                true => Ok(()),
-                false => manager.check_memory_for_drain(self.node.config.pinned_databases),
-            })
-        };
-        match checked {
+        let checked = self.state.borrow().manager.check_drain();
+        match checked.and_then(|()| self.check_memory_for_drain()) {
             Err(refusal) if !(is_forced && refusal.yields_to_force()) => {
                 return Err(refused(node, "drained", &refusal));
             }
             _ => self.node.drain(),
         }
         Ok(format!("{node} is leaving the cluster, and ends when others have copied its items"))
+    }
+
+    /// Checks that the other nodes have memory for this node's items, or may evict.
+    pub(super) fn check_memory_for_drain(&self) -> Result<(), SteeringRefusal> {
+        if self.node.settings().eviction != Eviction::None {
+            return Ok(());
+        }
+        self.state.borrow().manager.check_memory_for_drain(self.node.config.pinned_databases)
     }
 
     async fn finalize(self: &Rc<Self>) -> Result<String, String> {

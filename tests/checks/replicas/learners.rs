@@ -1,0 +1,68 @@
+//! Scripted cases of a node that copies the keys in order to take the place of a replica.
+
+use ringlane_protocol::resp::RedisReply::Number;
+
+use super::cases::{SECOND, form};
+use super::group::Group;
+
+const KEYS: i64 = 120;
+
+/// Three nodes, led by the first, whose keys take six seconds to copy.
+fn filled() -> Group {
+    let mut shape = Group::shape(3, 1).with_memory(32 << 20);
+    let cluster = shape.config.cluster.as_mut().unwrap();
+    (cluster.rebalance_bytes_per_second, cluster.leave_timeout) = (1 << 20, 60 * SECOND);
+    let mut group = form(shape);
+    (0..KEYS).for_each(|key| _ = group.call(&format!("SETRANGE {key} 50000 x")));
+    group
+}
+
+/// Starts a node that the ring prefers to one of the replicas, and lets it copy some keys.
+fn add_heavy_node(group: &mut Group) -> usize {
+    group.simulation.shape.config.cluster.as_mut().unwrap().weight = 100;
+    let new = group.simulation.grow();
+    let copies = |it: &ringlane_simulation::Simulation| {
+        it.nodes[new].as_ref().and_then(|it| it.log_status()).is_some_and(|it| it.copied_bytes > 0)
+    };
+    group.simulation.wait_for("the copy begins", copies).unwrap();
+    group.simulation.pass(SECOND);
+    assert!(group.status(new).is_copying);
+    new
+}
+
+#[test]
+fn any_replica_can_die_while_a_new_node_copies_the_keys() {
+    for victim in 0..3 {
+        let mut group = filled();
+        add_heavy_node(&mut group);
+        group.simulation.crash(victim);
+        let crashed_at = group.simulation.net.now();
+        assert_eq!(group.call("SET new 1; DBSIZE"), Number(KEYS + 1));
+        assert!(group.simulation.net.now() - crashed_at < 2 * SECOND, "n{victim}");
+    }
+}
+
+#[test]
+fn a_replica_drops_its_keys_only_when_the_new_node_has_them() {
+    let mut group = filled();
+    let new = add_heavy_node(&mut group);
+    let holders =
+        |group: &mut Group| (0..3).filter(|it| group.status(*it).position.is_some()).count();
+    assert_eq!(holders(&mut group), 3);
+    group.promote(new);
+    group.simulation.pass(SECOND);
+    assert_eq!((holders(&mut group), group.status(new).full_copies), (2, 1));
+    assert_eq!(group.call("DBSIZE"), Number(KEYS));
+}
+
+#[test]
+fn a_node_that_lacks_the_memory_displaces_no_replica_and_can_leave() {
+    let mut group = filled();
+    group.simulation.shape = group.simulation.shape.clone().with_memory(2 << 20);
+    let new = add_heavy_node(&mut group);
+    group.simulation.pass(10 * SECOND);
+    assert!(group.status(new).store_failures > 0 && group.simulation.leave(new));
+    group.simulation.pass(5 * SECOND);
+    assert!(group.simulation.nodes[new].is_none() && group.simulation.is_healthy());
+    assert_eq!(group.call("SET new 1; WAIT 2 0"), Number(2));
+}
