@@ -278,6 +278,7 @@ impl JournalHandle {
         let least = self.shared.config.rewrite_bytes;
         if writing.grown_bytes >= least
             && writing.grown_bytes >= self.shared.counted().base_bytes
+            && !self.node.is_copying()
             && let Some(snapshots) = self.node.snapshots.as_ref().filter(|it| !it.is_busy())
         {
             writing.grown_bytes = 0;

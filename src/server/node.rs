@@ -65,6 +65,11 @@ impl Node {
         self.replication.as_ref().expect("the node runs the log").restore(checkpoint, replay);
     }
 
+    /// Whether this replica of the log is copying its keys, so that a snapshot would fail.
+    pub(super) fn is_copying(&self) -> bool {
+        self.replication.as_ref().is_some_and(|it| it.status().is_copying)
+    }
+
     /// Records that a core has loaded all its data. After the last core the node may join its cluster.
     pub(super) fn end_loading(&self, engine: &mut Engine) {
         if self.config.cluster.is_some() {

@@ -192,7 +192,7 @@ impl SnapshotWriter {
             let unsaved = changes.saturating_sub(state.status.changes_saved);
             if state.is_wanted
                 || replicated::is_repair_due(node, since.elapsed())
-                || self.config.schedule.is_due(since.elapsed(), unsaved)
+                || self.config.schedule.is_due(since.elapsed(), unsaved) && !node.is_copying()
             {
                 return true;
             }

@@ -3,6 +3,7 @@
 //! The tests cover normal operation and nodes that die, hang, leave and join.
 
 mod admin;
+mod adoption;
 mod atomicity;
 mod batches;
 mod blocking_commands;

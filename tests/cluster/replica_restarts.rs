@@ -8,18 +8,18 @@ use ringlane_harness::{loopback, wait_for};
 
 use crate::restarts::{Disks, KEYS, change, expect_changed, set, strict};
 
-const LOSS: &str = "acknowledged writes may be lost";
-const LIBRARY: &str =
+pub const LOSS: &str = "acknowledged writes may be lost";
+pub const LIBRARY: &str =
     r##""#!lua name=l\nredis.register_function('seven', function() return 7 end)""##;
 
-fn nodes_at(all: &[Ipv4Addr], disks: &Disks, flags: &[&str]) -> Vec<Node> {
+pub fn nodes_at(all: &[Ipv4Addr], disks: &Disks, flags: &[&str]) -> Vec<Node> {
     let flags = strict(&[flags, &["--cpus", "{cpu},{cpu}", "--leave-timeout", "0s"]].concat());
     let node = |at: usize| disks.node_by(&REPLICATED_LOG, &format!("n{at}"), all[at], all, &flags);
     (0..all.len()).map(node).collect()
 }
 
 /// Three nodes of two cores, with keys in a swapped database, and a function.
-fn form(disks: &Disks, flags: &[&str]) -> Cluster {
+pub fn form(disks: &Disks, flags: &[&str]) -> Cluster {
     let cluster = Cluster::of(nodes_at(&[(); 3].map(|()| loopback()), disks, flags));
     let leader = &cluster.nodes[cluster.leader()];
     assert_eq!(leader.client().ask("SWAPDB 0 1"), "+OK");
@@ -33,7 +33,7 @@ fn await_followers(cluster: &Cluster) {
     assert_eq!(cluster.nodes[cluster.leader()].client().ask("WAIT 2 0"), ":2");
 }
 
-fn stop_all(cluster: &mut Cluster) {
+pub fn stop_all(cluster: &mut Cluster) {
     cluster.nodes.iter().for_each(|node| node.process().signal("TERM"));
     for node in &mut cluster.nodes {
         wait_for("the node to exit", || {
@@ -43,7 +43,7 @@ fn stop_all(cluster: &mut Cluster) {
 }
 
 /// Starts all nodes, and checks their data. Returns how many have copied all keys.
-fn start_all(cluster: &mut Cluster) -> usize {
+pub fn start_all(cluster: &mut Cluster) -> usize {
     let copies = |cluster: &Cluster| logs(cluster).matches("copying all keys").count();
     let before = copies(cluster);
     cluster.nodes.iter_mut().filter(|node| !node.is_up()).for_each(Node::start);
@@ -54,7 +54,7 @@ fn start_all(cluster: &mut Cluster) -> usize {
     copies(cluster) - before
 }
 
-fn logs(cluster: &Cluster) -> String {
+pub fn logs(cluster: &Cluster) -> String {
     cluster.nodes.iter().map(Node::log).collect()
 }
 

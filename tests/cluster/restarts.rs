@@ -32,6 +32,11 @@ impl Disks {
         Self(format!("/dev/shm/ringlane-test-{}-{name}", std::process::id()).into())
     }
 
+    /// The data directory of the node `id`.
+    pub fn of(&self, id: &str) -> String {
+        self.0.join(id).display().to_string()
+    }
+
     /// A node that is not started yet, with its own directory after each of `flags` that ends in `-dir`.
     pub fn node(&self, id: &str, ip: Ipv4Addr, join: &[Ipv4Addr], flags: &[&str]) -> Node {
         self.node_by(&[], id, ip, join, &[&["-t", "1"], flags].concat())

@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use crate::inventory;
-use crate::node::{Node, RECORDED_AT, ShiftedClock, scratch, word};
+use crate::node::{IDS, Node, RECORDED_AT, ShiftedClock, scratch, word};
 use crate::release::{Facts, Release, assert_subset, write_new};
 use crate::script::{call, execute, try_call};
 
@@ -154,16 +154,43 @@ impl Fixture {
         let data = self.directory();
         release.unpack(&format!("stored/{}", self.name), &data.0);
         let nodes = self.start(release, &data, RECORDED_AT + age, cores);
+        self.compare(release, age, &nodes, &format!("{cores} cores"));
+    }
+
+    /// Moves the fixture's keys into a new cluster with a leader, by the steps of the manual.
+    fn move_to_leader(&self, release: &Release) {
+        let (old, new, time) = (self.directory(), self.directory(), RECORDED_AT + FIVE_MINUTES);
+        let first = new.0.join("b");
+        release.unpack(&format!("stored/{}", self.name), &old.0);
+        if self.signal == "KILL" {
+            let mut nodes = self.start(release, &old, time, 2);
+            nodes.iter().for_each(|node| node.server.signal("TERM"));
+            nodes.iter_mut().for_each(|node| assert!(node.server.wait().success()));
+        }
+        if self.is_cluster() {
+            let mut command = ringlane_harness::ringlane_by(&ShiftedClock::at(time).prefix());
+            command.args(["snapshot", "merge"]).arg(&first).args(IDS.map(|id| old.0.join(id)));
+            let report = String::from_utf8(command.output().unwrap().stdout).unwrap();
+            assert!(report.starts_with("merged") && !report.contains("warning"), "{report}");
+        } else {
+            fs::rename(&old.0, &first).unwrap();
+        }
+        let nodes = WITH_LEADER[1].start(release, &new, time + FIVE_MINUTES, 1);
+        self.compare(release, 2 * FIVE_MINUTES, &nodes, "with a leader");
+    }
+
+    /// Compares what `nodes` hold with the replies of the release, `age` seconds after those.
+    fn compare(&self, release: &Release, age: u64, nodes: &[Node], how: &str) {
         let mut recorded = release.facts(&format!("replies/{}.txt", self.name));
         recorded.retain(|fact| age < 86_400 || !fact.contains(" soon:"));
-        let mut current = self.contents(&nodes);
+        let mut current = self.contents(nodes);
         if self.is_memory() {
             // A warm restart rounds distant expiry times down to a second, and caps them at 68 years.
             for facts in [&mut recorded, &mut current] {
                 *facts = facts.iter().map(|fact| in_whole_seconds(fact)).collect();
             }
         }
-        let what = format!("{}/stored/{} at {age} s, {cores} cores", release.name, self.name);
+        let what = format!("{}/stored/{} at {age} s, {how}", release.name, self.name);
         assert_subset(&what, &recorded, &current);
         let is_key = |fact: &&String| fact.contains(" type => ");
         let revived: Vec<_> = current.difference(&recorded).filter(is_key).collect();
@@ -237,6 +264,16 @@ fn the_snapshots_and_logs_of_a_replicated_cluster_open_whole() {
 #[test]
 fn the_data_of_a_cluster_with_a_leader_opens_whole() {
     WITH_LEADER.iter().for_each(Fixture::check);
+}
+
+#[test]
+fn the_data_of_both_releases_moves_whole_into_a_cluster_with_a_leader() {
+    let mut releases = Release::all();
+    releases.retain(|it| ["180dc55", "28ad6141"].contains(&&*it.name));
+    assert_eq!(releases.len(), 2);
+    for fixture in [SNAPSHOT, SNAPSHOT_AND_LOG, CLUSTER_SNAPSHOTS, CLUSTER_LOGS] {
+        releases.iter().for_each(|release| fixture.move_to_leader(release));
+    }
 }
 
 #[test]

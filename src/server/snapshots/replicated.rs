@@ -12,6 +12,7 @@ use std::time::Duration;
 use super::unsaved::Unsaved;
 use super::{LOOK_EVERY, SnapshotWriter};
 use crate::server::node::Node;
+use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_config::Fsync;
 use ringlane_core::Checkpoint;
 use ringlane_core::shared_replication::{Pause, SharedReplication};
@@ -40,7 +41,7 @@ pub(super) struct Loaded<'l> {
 }
 
 impl Loaded<'_> {
-    /// `None` unless a replica has written the data.
+    /// `None` unless a replica has written or adopted the data.
     pub(super) fn checkpoint(self) -> Option<Checkpoint> {
         self.replay.map_or_else(|| checkpoint_of(self.manifest?), Checkpoint::of)
     }
@@ -67,6 +68,10 @@ impl SnapshotWriter {
     pub(super) fn restore_replica(&self, node: &Node, loaded: Loaded<'_>) -> Result<(), String> {
         let Loaded { manifest, replay, has_items, is_complete } = loaded;
         let Some(mut checkpoint) = loaded.checkpoint() else {
+            if manifest.is_some() && !has_items {
+                log::warn!(kind = "snapshot";
+                    "the snapshot has no keys, so the cluster does not adopt it or its functions");
+            }
             return if has_items { Err(Checkpoint::MISSING.into()) } else { Ok(()) };
         };
         let is_latest = match checkpoint.definitions {
@@ -91,6 +96,14 @@ impl SnapshotWriter {
             node.recovered.record_later_members(members);
         }
         node.recovered.check_clock(node.clock.now())
+    }
+
+    /// Whether the newest data is a snapshot to [adopt], even if it could not be loaded.
+    pub(super) fn is_adopting(&self, loaded: Loaded<'_>) -> bool {
+        let newest =
+            snapshot_directory::generations(&self.config.directory).unwrap_or_default().pop();
+        loaded.checkpoint().is_none_or(|it| it.is_adopted())
+            && newest.is_some_and(|it| it.manifest().is_ok_and(|it| is_adoptable(&it)))
     }
 
     /// Records that what the last process has stored is about to become outdated.
@@ -149,21 +162,40 @@ impl SnapshotWriter {
 
 /// Whether the write-ahead log needs a snapshot, and the writer has `rested` long enough for that.
 pub(super) fn is_repair_due(node: &Node, rested: Duration) -> bool {
-    let is_needed =
-        |it: &SharedReplication| it.needs_snapshot.load(SeqCst) && !it.status().is_copying;
+    let is_needed = |it: &SharedReplication| it.needs_snapshot.load(SeqCst) && !node.is_copying();
     rested >= REPAIR_PAUSE && node.replication.as_deref().is_some_and(is_needed)
 }
 
 /// Makes a snapshot's keys load at the time of the log, and under the database numbers that its records
 /// have. The checkpoint says how clients see those, and the leader when a delayed flush is due.
 pub(super) fn prepare_load(node: &Node, manifest: &mut SnapshotManifest) {
-    let Some(shared) = &node.replication else { return };
+    let Some((shared, cluster)) = node.replication.as_ref().zip(node.config.cluster.as_ref())
+    else {
+        return;
+    };
+    if is_adoptable(manifest) {
+        adopt(manifest, &cluster.node_id);
+    }
     if node.journal.is_none() || shared.log_time() == Instant::default() {
         shared.set_log_time(checkpoint_of(manifest).unwrap_or_default().time);
     }
     for summary in manifest.files.iter_mut().map(|file| &mut file.summary) {
         JournalLayout { shown: summary.shown, flush_due: summary.flush_due } = Default::default();
     }
+}
+
+fn is_adoptable(manifest: &SnapshotManifest) -> bool {
+    manifest.origin.node.is_empty() && manifest.total(|file| file.summary.items) > 0
+}
+
+/// Gives a checkpoint to the snapshot of a standalone node, an import or a merge. Its id becomes that of
+/// the cluster, so the node joins no cluster that has begun with other keys.
+fn adopt(manifest: &mut SnapshotManifest, node_id: &str) {
+    let metadata = RecoveryMetadata::of_founder(manifest.id, node_id, manifest.begun);
+    let next_version = manifest.files.iter().map(|it| it.summary.next_version).fold(0, u64::max);
+    let first = &mut manifest.files[0].summary;
+    let layout = JournalLayout { shown: first.shown, flush_due: first.flush_due };
+    first.recovery_metadata = Checkpoint::adopting(metadata, layout, next_version).encode();
 }
 
 fn checkpoint_of(manifest: &SnapshotManifest) -> Option<Checkpoint> {
@@ -191,7 +223,7 @@ impl<'n> ReplicaSnapshot<'n> {
             Some(pause) => receive(&pause.checkpoint, node)?.ok_or(Unsaved::Overtaken)?,
             None => shared.last_checkpoint(),
         };
-        if shared.status().is_copying {
+        if node.is_copying() {
             return Err(Unsaved::Failed("the replica is copying its keys".into()));
         }
         Ok(Some(Self { node, shared, is_final, checkpoint, discontinuities, pause }))

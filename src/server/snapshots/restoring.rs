@@ -63,7 +63,8 @@ impl SnapshotWriter {
             let text = format!("a cluster node cannot use the stored data ({why})");
             omissions.push(Omission { cause: Cause::Unwanted, text });
         }
-        omissions.iter().try_for_each(|omission| omission.check(config))?;
+        let is_alone = config.cluster.is_none() || config.has_leader() && self.is_adopting(loaded);
+        omissions.iter().try_for_each(|omission| omission.check_as(is_alone, config))?;
         if !omissions.is_empty() {
             let texts: Vec<_> = omissions.into_iter().map(|omission| omission.text).collect();
             node.stored.set_aside(config, number, false, &texts.join("; "))?;

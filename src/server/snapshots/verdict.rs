@@ -75,8 +75,12 @@ impl Omission {
     /// # Errors
     /// A sentence that says what to do.
     pub(super) fn check(&self, config: &Config) -> Result<(), String> {
-        let (is_alone, protects_items) =
-            (config.cluster.is_none(), !config.eviction.evicts_any_key());
+        self.check_as(config.cluster.is_none(), config)
+    }
+
+    /// Like [`Self::check`], given whether this node `is_alone` in having the data.
+    pub(super) fn check_as(&self, is_alone: bool, config: &Config) -> Result<(), String> {
+        let protects_items = !config.eviction.evicts_any_key();
         let is_durable = protects_items || config.journal.is_some();
         let (refuses, remedy) = match self.cause {
             Cause::Format => (true, "run the release that wrote it"),
