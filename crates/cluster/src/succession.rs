@@ -27,7 +27,7 @@ const HEARTBEATS_BEFORE_RETURN: u32 = 8;
 /// A leader that passes its health checks may be silent this many times as long. It is probably busy with
 /// a long value. A failover would take that write back, and the client's next try would cause another.
 const BUSY_TIMES: u32 = 6;
-/// A restarted cluster numbers its terms from the time, so that they follow all earlier ones.
+/// The terms of new leaders are numbered from the time, so that they follow all earlier ones.
 const TERMS_PER_MILLISECOND: u64 = 1 << 10;
 
 /// One node's knowledge of the other nodes, from which it chooses terms.
@@ -315,7 +315,7 @@ impl Succession {
     /// The change that this node wants now, if any. The caller repeats this until it returns none.
     pub fn propose(&mut self, own: OwnState<'_>, now: Instant) -> Option<RosterChange> {
         let roster = self.roster().filter(|_| self.is_admitted())?.clone();
-        let term = match roster.term() {
+        let mut term = match roster.term() {
             None => self.first_term(&roster, own, now),
             // The stored data is from a later term, because a clock has been set back.
             Some(it) if own.replica.promised() > it.term.number => {
@@ -325,7 +325,15 @@ impl Succession {
             Some(it) if it.term.leader == self.me => self.as_leader(&it.term, own),
             Some(it) => self.as_follower(&roster, it, now),
         }?;
-        let term = GroupTerm { leader_boot: self.reachable_boot(term.leader)?, term };
+        let leader_boot = self.reachable_boot(term.leader)?;
+        let continues = |it: &GroupTerm| {
+            (it.term.leader, it.leader_boot) == (term.leader, leader_boot)
+                && term.number <= it.term.number + 1
+        };
+        if !roster.term().is_some_and(continues) {
+            term.number = unused_number(term.number, now);
+        }
+        let term = GroupTerm { leader_boot, term };
         Some(RosterChange::Term { parent: roster.digest(), term })
     }
 
@@ -505,6 +513,14 @@ impl Succession {
     fn is_current(&self, node: NodeId, replica: &Replica) -> bool {
         self.reachable_boot(node).is_some() && replica.is_followed_by(node)
     }
+}
+
+/// A number from `least` on that follows the clock. A majority that has restarted may have forgotten
+/// terms, whose entries would pass for those of a new term with the same number.
+fn unused_number(least: u64, now: Instant) -> u64 {
+    let lag = (now.as_millis() * TERMS_PER_MILLISECOND).saturating_sub(least);
+    // Successive terms keep successive tags in the cursors of scans.
+    least + lag - lag % u64::from(u16::MAX)
 }
 
 fn has_data(member: &&RosterMember) -> bool {

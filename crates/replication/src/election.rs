@@ -94,12 +94,10 @@ impl Election {
             report => report.copied(),
         };
         let promises = Vec::from_iter(fenced.nodes().iter().filter_map(report_of));
-        // A leader that has led without a gap has every committed entry.
-        if self.has_no_rival && own.data.is_some() {
-            return Some(Choice { source: Some(leader), is_lossy: false, is_fallback: false });
-        }
         // The new members' quorums need not meet those of a former leader's reads.
-        if self.term.former.is_some() && promises.len() < fenced.intersecting(fenced.read_quorum())
+        if self.term.former.is_some()
+            && !self.has_no_rival
+            && promises.len() < fenced.intersecting(fenced.read_quorum())
         {
             return None;
         }

@@ -2,6 +2,7 @@
 
 use ringlane_config::ClusterConfig;
 use ringlane_simulation::Fault;
+use ringlane_types::scan_cursor::KeyCursor;
 
 use super::cases::{SECOND, form};
 use super::group::Group;
@@ -105,5 +106,25 @@ fn a_stale_node_of_a_short_group_does_not_win_a_full_restart() {
     group.simulation.crash(1);
     [0, 1].into_iter().for_each(|node| group.simulation.start(node));
     group.simulation.pass(30 * SECOND);
+    assert_eq!(group.call("GET key").text(), "value");
+}
+
+#[test]
+fn a_term_that_the_roster_has_forgotten_keeps_its_writes_and_its_number() {
+    let mut group = form(Group::shape(3, 1).with_disk());
+    group.simulation.pass(SECOND);
+    let term_at = |group: &mut Group, node| group.status(node).position.unwrap().term;
+    let known = term_at(&mut group, 0);
+    group.simulation.inject(Fault::Partition, 0, 5 * SECOND);
+    group.simulation.pass(3 * SECOND);
+    group.call("SET key value");
+    group.simulation.pass(SECOND);
+    let forgotten = term_at(&mut group, 1);
+    assert!(forgotten > known + 1000, "the former leader counts on from {known}");
+    assert_eq!(KeyCursor::tag_of(forgotten), KeyCursor::tag_of(known + 1));
+    assert!([1, 2].iter().all(|node| group.simulation.inject(Fault::Crash, *node, 3 * SECOND)));
+    group.simulation.shape.config.cluster.as_mut().unwrap().weight = 100;
+    group.simulation.grow();
+    group.await_health();
     assert_eq!(group.call("GET key").text(), "value");
 }

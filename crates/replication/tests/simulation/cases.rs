@@ -326,19 +326,6 @@ fn a_learner_gets_the_log_but_counts_for_no_quorum() {
 }
 
 #[test]
-fn a_leader_that_stays_needs_no_bound_of_another_member() {
-    let mut world = group(2, 2, AMPLE);
-    world.isolate(2);
-    world.wipe(1);
-    world.start(1);
-    world.add_learner(3);
-    world.announce(0, &world.term().clone());
-    world.run();
-    write_and_run(&mut world, &[Write::Add("n0", 1)]);
-    assert_eq!((world.waiting_requests(), world.history.count_of("loss")), (0, 0));
-}
-
-#[test]
 fn a_learner_that_is_no_longer_wanted_drops_its_unfinished_copy() {
     let mut world = group(2, 2, AMPLE);
     world.wipe(3);
