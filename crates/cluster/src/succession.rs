@@ -317,7 +317,7 @@ impl Succession {
         let roster = self.roster().filter(|_| self.is_admitted())?.clone();
         let mut term = match roster.term() {
             None => self.first_term(&roster, own, now),
-            // The stored data is from a later term, because a clock has been set back.
+            // This node knows a later term: the roster has forgotten it, or a clock has been set back.
             Some(it) if own.replica.promised() > it.term.number => {
                 let next = self.led_by(it.term.leader, &it.term);
                 Some(Term { number: own.replica.promised() + 1, ..next })
@@ -360,12 +360,8 @@ impl Succession {
         let former = Members::superset(holders, write, read)?;
         let number = own.replica.promised().max(now.as_millis() * TERMS_PER_MILLISECOND);
         let (leader, former, forgotten) = (self.me, Some(former), Vec::new());
-        Some(
-            self.led_by(
-                leader,
-                &Term { number, leader, members, former, forgotten, learner: None },
-            ),
-        )
+        let previous = Term { number, leader, members, former, forgotten, learner: None };
+        Some(self.led_by(leader, &previous))
     }
 
     fn as_leader(&self, term: &Term, own: OwnState<'_>) -> Option<Term> {
