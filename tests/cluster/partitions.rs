@@ -39,6 +39,21 @@ fn with_three_nodes(test: impl FnOnce(&Network, &mut Cluster) + Send + 'static) 
     }
 }
 
+/// Ends all packet loss, and waits until the nodes can send each other requests. Gossip reports a node
+/// alive before the links to it have been dialled again.
+fn heal(network: &Network, cluster: &Cluster) {
+    network.heal();
+    cluster.wait_ready();
+    wait_for("each node to be linked with both others", || {
+        cluster.nodes.iter().map(Node::view).all(|view| {
+            let is_barred = |(name, value): (&String, &String)| {
+                name.ends_with(":excluded") || name.ends_with(":breaker") && value == "open"
+            };
+            view["links"] == "2" && !view.iter().any(is_barred)
+        })
+    });
+}
+
 /// Cuts the third node off as `cut` does, with clients on both sides, and heals the network again.
 fn the_majority_goes_on_and_the_minority_says_so(cut: fn(&Network)) {
     with_three_nodes(move |network, cluster| {
@@ -60,9 +75,8 @@ fn the_majority_goes_on_and_the_minority_says_so(cut: fn(&Network)) {
         let reply = reader.try_store("witness", b"from the minority");
         assert!(reply.starts_with("SERVER_ERROR"), "a node without a quorum says {reply:?}");
         major.run_without_failure(2000);
-        network.heal();
         let healed = Instant::now();
-        cluster.wait_ready();
+        heal(network, cluster);
         println!("one cluster again {:?} after healing", healed.elapsed());
         for node in &cluster.nodes {
             let value = node.client().fetch("witness").expect("it was acknowledged");
@@ -123,8 +137,7 @@ fn two_nodes_that_do_not_hear_each_other_lose_nothing_and_go_on() {
         steps.run_for_steps(200);
         std::thread::sleep(Duration::from_secs(3).saturating_sub(was_cut.elapsed()));
         println!("cut for {:?}", was_cut.elapsed());
-        network.heal();
-        cluster.wait_ready();
+        heal(network, cluster);
         load.run_without_failure(300);
         steps.run_without_failure(100);
         let (outcome, account) = (load.stop(), steps.stop());
@@ -145,8 +158,7 @@ fn lost_packets_make_it_slower_and_lose_nothing() {
         let lossy = Instant::now();
         load.run_for_requests(2000);
         println!("2000 requests with lost packets took {:?}", lossy.elapsed());
-        network.heal();
-        cluster.wait_ready();
+        heal(network, cluster);
         load.run_without_failure(1000);
         let outcome = load.stop();
         outcome.assert_truthful();

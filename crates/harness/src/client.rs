@@ -104,7 +104,9 @@ impl Client {
         if header == "END" {
             return None;
         }
-        let bytes = header.rsplit(' ').next().and_then(|n| n.parse().ok());
+        // An error can end with a number too.
+        let bytes =
+            header.strip_prefix("VALUE ").and_then(|it| it.rsplit(' ').next()?.parse().ok());
         let value = self.take(bytes.unwrap_or_else(|| panic!("no value header: {header}")));
         assert_eq!(self.take(7), b"\r\nEND\r\n");
         Some(value)
