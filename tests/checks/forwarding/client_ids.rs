@@ -67,3 +67,16 @@ fn the_leader_kills_the_idle_client_of_a_follower() {
     assert_eq!(group.call(&format!("CLIENT KILL ID {id}")), Number(1));
     assert_eq!(group.output(&mut client), None);
 }
+
+#[test]
+fn a_follower_lists_its_blocked_client_as_blocked() {
+    let mut group = form();
+    let (mut client, id) = named(&mut group, 1);
+    let list = [words(&format!("CLIENT LIST ID {id}"))];
+    client.send(&group.simulation, &[words("BLPOP list 0")]);
+    assert_eq!(group.output(&mut client), Some(vec![]));
+    assert!(group.call_at(1, &list).unwrap()[0].text().contains(" flags=b "));
+    group.call("RPUSH list element");
+    assert_eq!(group.output(&mut client).unwrap().len(), 1);
+    assert!(group.call_at(1, &list).unwrap()[0].text().contains(" flags=N "));
+}

@@ -133,7 +133,10 @@ impl Client<'_> {
     fn flags(&self, address: &str) -> String {
         let has = |flag: &char| match flag {
             'P' => self.is_subscriber(),
-            'b' => self.connection.lists.contains(List::Blocked),
+            'b' => {
+                self.connection.lists.contains(List::Blocked)
+                    || self.connection.session.may_block_at_leader()
+            }
             'U' => address.starts_with('/'),
             _ => self.decoder().is_some_and(|decoder| decoder.has_flag(*flag as u8)),
         };
