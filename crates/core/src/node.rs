@@ -44,6 +44,8 @@ use ringlane_types::users::{LoginRefusal, Logins};
 
 mod settings;
 
+pub(crate) use settings::EventSetting;
+
 /// A node's shared state.
 pub struct SharedNode {
     /// The settings at the start. Those that can change are read from [`SharedNode::settings`].

@@ -250,8 +250,9 @@ pub struct SharedReplication {
     pub(crate) overdrawn_cores: AtomicU32,
     /// The leader needs such a follower for its write quorum.
     pub(crate) are_followers_full: AtomicBool,
-    /// A client has set `notify-keyspace-events`, even if to the value that it had.
-    pub(crate) has_set_events: AtomicBool,
+    /// When `notify-keyspace-events` was last set on any node, in milliseconds; 0 for the value that this
+    /// node has started with. It changes only under the lock of the settings.
+    pub(crate) events_version: AtomicU64,
     /// The number of callers that wait for the running transactions to end.
     pub(crate) holders: AtomicU32,
     /// The time of the log, in milliseconds, at which a follower applies it.
@@ -305,7 +306,7 @@ impl SharedReplication {
             is_full: AtomicBool::new(false),
             overdrawn_cores: AtomicU32::new(0),
             are_followers_full: AtomicBool::new(false),
-            has_set_events: AtomicBool::new(false),
+            events_version: AtomicU64::new(0),
             holders: AtomicU32::new(0),
             log_millis: AtomicU64::new(0),
             restored: Mutex::default(),

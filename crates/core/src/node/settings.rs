@@ -10,6 +10,7 @@ use std::sync::{Arc, MutexGuard};
 use log::Level;
 
 use super::{SharedNode, level_filter};
+use crate::shared_replication::SharedReplication;
 use ringlane_cluster::quorum::AgreedQuorums;
 use ringlane_config::Config;
 use ringlane_config::live::{self, Assignment, SettingChange};
@@ -17,6 +18,22 @@ use ringlane_engine::forwarding::is_event_setting;
 use ringlane_pubsub::SoftLimit;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::Users;
+
+/// A value of `notify-keyspace-events`. Of two that differ, the greater one wins on all nodes.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct EventSetting {
+    /// See [`SharedReplication::events_version`].
+    pub(crate) version: u64,
+    pub(crate) letters: String,
+}
+
+impl EventSetting {
+    /// The lock keeps the version and the letters together.
+    fn of(settings: &MutexGuard<'_, Arc<Config>>, log: &SharedReplication) -> Self {
+        let letters = settings.notifications.keyspace_events.to_string();
+        Self { version: log.events_version.load(Ordering::SeqCst), letters }
+    }
+}
 
 impl SharedNode {
     /// The settings as they are now.
@@ -51,11 +68,32 @@ impl SharedNode {
         }
         let settings = self.settings.lock().expect("a panic ends the process");
         let new = self.checked(&settings, wanted)?;
-        let changes = self.publish(settings, new, by);
-        if wanted.iter().any(|(name, _)| is_event_setting(name.as_bytes())) {
-            self.replication.iter().for_each(|it| it.has_set_events.store(true, Ordering::SeqCst));
+        // Setting the same value counts too: the other nodes may have been started with another.
+        if let Some(log) = &self.replication
+            && (wanted.iter().any(|(name, _)| is_event_setting(name.as_bytes()))
+                || new.notifications.keyspace_events != settings.notifications.keyspace_events)
+        {
+            let next = log.events_version.load(Ordering::SeqCst).saturating_add(1);
+            log.events_version.store(self.clock.now().as_millis().max(next), Ordering::SeqCst);
         }
-        Ok(changes)
+        Ok(self.publish(settings, new, by))
+    }
+
+    /// The setting `notify-keyspace-events` of a node that runs this `log`.
+    pub(crate) fn event_setting(&self, log: &SharedReplication) -> EventSetting {
+        EventSetting::of(&self.settings.lock().expect("a panic ends the process"), log)
+    }
+
+    /// Takes over another node's setting, unless this node has a later one or the letters are invalid.
+    pub(crate) fn adopt_event_setting(&self, other: EventSetting, log: &SharedReplication) {
+        let settings = self.settings.lock().expect("a panic ends the process");
+        if other > EventSetting::of(&settings, log)
+            && let Ok(new) =
+                self.checked(&settings, &[("notify-keyspace-events".into(), other.letters)])
+        {
+            log.events_version.store(other.version, Ordering::SeqCst);
+            self.publish(settings, new, "another node");
+        }
     }
 
     /// Copies the quorums of a new roster into the settings, for display. The coordinators take

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::checkpoints::Checkpoints;
 use super::cores::Cores;
-use super::event_setting::EventSetting;
+use super::event_setting::SentEventSettings;
 use super::full_members::FullMembers;
 use super::lag::Lag;
 use super::lease::GrantedLease;
@@ -70,7 +70,7 @@ pub(crate) struct Replicator {
     reads: ReplicaReads,
     lag: Lag,
     full_members: FullMembers,
-    event_setting: EventSetting,
+    event_setting: SentEventSettings,
     lease: GrantedLease,
     scripts: Option<LoadedScripts>,
     around: Surroundings,
@@ -111,7 +111,7 @@ impl Replicator {
             reads: ReplicaReads::default(),
             lag: Lag::default(),
             full_members: FullMembers::default(),
-            event_setting: EventSetting::new(node),
+            event_setting: SentEventSettings::default(),
             lease: GrantedLease::new(shared.limits.lease, node.clock.uptime()),
             scripts: node.scripts.clone().map(LoadedScripts::new),
             around: Surroundings::new(Store::new(node, shared, hash_seed)),
@@ -248,7 +248,7 @@ impl Replicator {
             scripts.send(term.members.nodes(), leader, view.now(), &mut self.around);
         }
         if self.replica.is_some() {
-            self.event_setting.send(view.node(), view.now(), &mut self.around);
+            self.event_setting.send(view.node(), cores.shared, &mut self.around);
         }
         loop {
             self.take_roster(view, uptime, cores);
@@ -435,7 +435,7 @@ impl Replicator {
             match (front.take_if(|(topic, _)| *topic != Topic::Log), &mut self.scripts) {
                 (Some((Topic::Full, body)), _) => self.full_members.on_message(node, body),
                 (Some((Topic::Events, body)), _) => {
-                    self.event_setting.on_message(body, view.node())
+                    self.event_setting.on_message(body, view.node(), cores.shared)
                 }
                 (Some((topic, body)), Some(scripts)) => {
                     scripts.on_message(node, topic, body, view.now(), &mut self.around);
