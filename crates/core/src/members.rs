@@ -11,7 +11,7 @@ use crate::node::SharedNode;
 use ringlane_cluster::handshake::Party;
 use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
-use ringlane_cluster::manager::{ClusterManager, MemberStatus};
+use ringlane_cluster::manager::{ClusterManager, MemberStatus, SteeringRefusal};
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::roster::RosterMember;
 use ringlane_metrics::stats::health::alive_and_needed;
@@ -47,6 +47,26 @@ pub fn publish(
     }
     let slot_map = slot_map(node, manager, me, &view);
     node.set_members(ClusterView { gossip, ..view }, slot_map);
+}
+
+/// Returns the member with this id, if an operator may forget it.
+///
+/// # Errors
+/// The reason for the refusal. `is_forced` skips the checks that an operator may override.
+pub fn forgettable(
+    node: &SharedNode,
+    manager: &ClusterManager,
+    id: &str,
+    is_forced: bool,
+) -> Result<NodeKey, SteeringRefusal> {
+    let key = manager.forgettable(id, is_forced)?;
+    // Only a leader that serves proves that the live replicas have every acknowledged write.
+    let is_unproven = node.replication.as_ref().is_some_and(|it| !it.status().has_serving_leader);
+    let term = manager.roster().and_then(|roster| roster.term());
+    if !is_forced && is_unproven && term.is_some_and(|it| it.term.nodes().contains(&key.into())) {
+        return Err(SteeringRefusal::MayHoldOnlyCopies);
+    }
+    Ok(key)
 }
 
 /// Gives only the leader of the replicated log a rank, so that clients that route by the ring use it.

@@ -65,6 +65,8 @@ pub struct LogStatus {
     pub leader: Option<NodeKey>,
     /// Whether this node executes requests.
     pub is_serving: bool,
+    /// Whether any node is known to have done so within the last two heartbeats.
+    pub has_serving_leader: bool,
     /// Set if no leader has served for longer than a failover takes. On the node that is to lead, it
     /// lists the nodes that it waits for.
     pub outage: Option<Vec<NodeKey>>,

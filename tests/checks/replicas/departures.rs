@@ -6,6 +6,7 @@ use ringlane_types::scan_cursor::KeyCursor;
 
 use super::cases::{SECOND, form};
 use super::group::Group;
+use super::learners::filled;
 
 fn drain(group: &mut Group, node: usize) {
     assert!(group.simulation.leave(node));
@@ -49,7 +50,7 @@ fn a_leader_names_the_departed_member_that_it_waits_for_until_that_is_forgotten(
     assert!(group.simulation.forget(2) && !group.simulation.forget(1));
     assert_eq!(group.call("APPEND key s; GET key").text(), "values");
     group.simulation.pass(2 * SECOND);
-    assert_eq!(summaries(&group), ["healthy: 3 of 3 alive"; 3]);
+    assert_eq!(summaries(&group), ["healthy: 3 of 3 alive; one more failure stops writes"; 3]);
 }
 
 #[test]
@@ -127,4 +128,25 @@ fn a_term_that_the_roster_has_forgotten_keeps_its_writes_and_its_number() {
     group.simulation.grow();
     group.await_health();
     assert_eq!(group.call("GET key").text(), "value");
+}
+
+#[test]
+fn a_dead_member_that_may_have_the_only_copy_of_a_write_is_forgotten_only_by_force() {
+    let mut group = form(Group::shape(3, 1));
+    group.call("SET key value");
+    group.simulation.crash(2);
+    group.simulation.pass(3 * SECOND);
+    assert!([0, 1].iter().all(|at| group.simulation.may_forget(*at, 2, false)));
+
+    let mut group = filled();
+    group.simulation.inject(Fault::Crash, 1, SECOND / 10);
+    group.simulation.pass(3 * SECOND);
+    assert!(group.status(1).is_copying);
+    group.simulation.crash(0);
+    group.simulation.pass(2 * SECOND);
+    assert!(group.simulation.leaders().is_empty());
+    for at in [1, 2] {
+        let may_forget = |is_forced| group.simulation.may_forget(at, 0, is_forced);
+        assert_eq!([false, true].map(may_forget), [false, true], "n{at}");
+    }
 }

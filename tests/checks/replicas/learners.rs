@@ -8,7 +8,7 @@ use super::group::Group;
 const KEYS: i64 = 120;
 
 /// Three nodes, led by the first, whose keys take six seconds to copy.
-fn filled() -> Group {
+pub(super) fn filled() -> Group {
     let mut shape = Group::shape(3, 1).with_memory(32 << 20);
     let cluster = shape.config.cluster.as_mut().unwrap();
     (cluster.rebalance_bytes_per_second, cluster.leave_timeout) = (1 << 20, 60 * SECOND);
@@ -61,6 +61,8 @@ fn a_node_that_lacks_the_memory_displaces_no_replica_and_can_leave() {
     group.simulation.shape = group.simulation.shape.clone().with_memory(2 << 20);
     let new = add_heavy_node(&mut group);
     group.simulation.pass(10 * SECOND);
+    let summary = group.simulation.node(0).summary().unwrap();
+    assert_eq!(summary, "rebalancing: 4 of 4 alive; node n3 is copying its ranges");
     assert!(group.status(new).store_failures > 0 && group.simulation.leave(new));
     group.simulation.pass(5 * SECOND);
     assert!(group.simulation.nodes[new].is_none() && group.simulation.is_healthy());

@@ -162,8 +162,10 @@ impl Replicator {
         self.unserved_for = if is_served { 0 } else { self.unserved_for.saturating_add(1) };
         let awaited =
             || self.replica.iter().flat_map(Replica::awaited).map(NodeKey::from).collect();
-        shared.status().outage =
-            (self.unserved_for > silent_max + FAILOVER_HEARTBEATS).then(awaited);
+        let mut status = shared.status();
+        // A leader's heartbeats can fall on either side of one of this node's.
+        status.has_serving_leader = self.unserved_for <= 1;
+        status.outage = (self.unserved_for > silent_max + FAILOVER_HEARTBEATS).then(awaited);
     }
 
     pub(crate) fn on_notice(&mut self, notice: &ManagerNotice, node: &SharedNode) {

@@ -85,14 +85,19 @@ impl ClusterView {
         if let Some(why) = &self.awaits {
             return Some(format!("unavailable: {alive} of {members} alive; {}", printable(why)));
         }
-        let state = if alive == members && members >= replicas { "healthy" } else { "degraded" };
+        let is_whole = alive == members && members >= replicas;
+        if is_whole && let Some(why) = self.rebalancing() {
+            return Some(format!("rebalancing: {alive} of {members} alive; {why}"));
+        }
+        let state = if is_whole { "healthy" } else { "degraded" };
         let mut text = format!("{state}: {alive} of {members} alive");
-        if state == "degraded" && replication.is_strict() {
+        let needed = usize::from(replication.larger_quorum());
+        if replication.is_strict() && (!is_whole || needed == replicas) {
             // The ranges of a replaced node have other replicas.
             let holders = self.ring_nodes.iter().filter(|node| node.weight > 0).count();
             let copies =
                 replicas.min(holders).saturating_sub(dead().filter(|it| it.weight > 0).count());
-            let spare = copies.checked_sub(replication.write_quorum().into());
+            let spare = copies.checked_sub(needed);
             text += &match spare.min(alive.checked_sub(members.div_ceil(2))) {
                 None => "; writes can fail".into(),
                 Some(0) => "; one more failure stops writes".into(),
@@ -100,6 +105,19 @@ impl ClusterView {
             };
         }
         Some(text)
+    }
+
+    /// Names a live node that does not yet hold the keys that the ring places on it, if there is one.
+    pub(super) fn rebalancing(&self) -> Option<String> {
+        let nodes = self.members.iter();
+        nodes.filter(|it| it.health != Health::Dead && it.role == Role::Data).find_map(|member| {
+            let activity = match member.weight {
+                None | Some(0) => "joining or leaving",
+                Some(_) if member.settled < self.epoch.max(member.epoch) => "copying its ranges",
+                Some(_) => return None,
+            };
+            Some(format!("node {} is {activity}", member.id))
+        })
     }
 
     /// The address at which a ring node accepts links from other nodes.

@@ -115,15 +115,8 @@ pub fn stop_hazard(view: &ClusterView, replication: Replication) -> Option<(&'st
     if !view.is_filled {
         return Some(("copying", "this node has not finished joining".into()));
     }
-    for member in
-        view.members.iter().filter(|it| it.health != Health::Dead && it.role == Role::Data)
-    {
-        let activity = match member.weight {
-            None | Some(0) => "joining or leaving",
-            Some(_) if member.settled < view.epoch.max(member.epoch) => "copying its ranges",
-            Some(_) => continue,
-        };
-        return Some(("rebalancing", format!("node {} is {activity}", member.id)));
+    if let Some(why) = view.rebalancing() {
+        return Some(("rebalancing", why));
     }
     let (members, replicas) = (view.ring_nodes.len(), usize::from(replication.replicas()));
     (members < replicas)

@@ -76,17 +76,22 @@ impl Simulation {
     pub fn forget(&mut self, lost: usize) -> bool {
         let mut is_accepted = false;
         for at in 0..self.nodes.len() {
-            let control = self.nodes[at].as_ref().and_then(|node| node.control.as_ref());
-            if let Some(Ok(key)) =
-                control.map(|it| it.manager.forgettable(&format!("n{lost}"), true))
-                && !self.shape.is_router(at)
-            {
+            if self.may_forget(at, lost, true) {
                 self.trace(|| format!("n{at} forgets n{lost}"));
-                self.manage(at, ManagerEvent::Forget(key));
+                self.manage(at, ManagerEvent::Forget(key(lost)));
                 is_accepted = true;
             }
         }
         is_accepted
+    }
+
+    /// Whether the member `at` runs, and would accept `ringlane cluster forget` for the node `lost`.
+    pub fn may_forget(&self, at: usize, lost: usize, is_forced: bool) -> bool {
+        let Some(SimNode { state, control: Some(control), .. }) = &self.nodes[at] else {
+            return false;
+        };
+        !self.shape.is_router(at)
+            && members::forgettable(state, &control.manager, &format!("n{lost}"), is_forced).is_ok()
     }
 
     /// The newest epoch of the roster that any node knows; 0 without a cluster.

@@ -15,6 +15,7 @@ use ringlane_cluster::keys::{AuthKey, Keyring, RotationRound};
 use ringlane_cluster::manager::{ManagerEvent, SteeringRefusal};
 use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::view::View;
+use ringlane_core::members;
 use ringlane_ring::WEIGHT_MAX;
 use ringlane_shard::Eviction;
 use ringlane_sys::secret_file;
@@ -105,7 +106,7 @@ impl ClusterDriver {
     }
 
     async fn forget(self: &Rc<Self>, node: &str, is_forced: bool) -> Result<String, String> {
-        let key = self.state.borrow().manager.forgettable(node, is_forced);
+        let key = members::forgettable(&self.node, &self.state.borrow().manager, node, is_forced);
         let key = key.map_err(|refusal| refused(node, "forgotten", &refusal))?;
         self.event(ManagerEvent::Forget(key));
         if let Some(awaits) = self.state.borrow().manager.awaits() {
