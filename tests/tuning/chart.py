@@ -3,7 +3,7 @@
 etcd, the API server, the controllers and the scheduler are real, and the namespace enforces the
 `restricted` standard. This script stands in for the kubelet and for DNS: it runs each scheduled pod
 in a network namespace, with the pod's arguments, variables, volumes and readiness probe. It applies
-no resource limits, and no Prometheus operator runs.
+no resource limits, and no Prometheus operator runs. A pod with another image never starts.
 """
 
 import base64
@@ -197,6 +197,8 @@ class Pod:
 class Kubelet:
     def __init__(self, plane, image, work):
         self.plane, self.image, self.work, self.pods = plane, image, work, {}
+        # The uids of pods whose container does not start again.
+        self.crashed = set()
 
     def volume(self, volume, directory, group):
         if "secret" in volume:
@@ -217,34 +219,50 @@ class Kubelet:
         for pod in self.plane.get("pods")["items"]:
             uid = pod["metadata"]["uid"]
             if "deletionTimestamp" in pod["metadata"]:
-                self.stop(uid)
-            elif "nodeName" in pod["spec"]:
+                self.stop(pod["metadata"]["name"], uid)
+            elif "nodeName" in pod["spec"] and self.can_run(pod):
                 if uid not in self.pods:
                     self.pods[uid] = Pod(self, pod)
                 self.probe(self.pods[uid])
         return [pod for pod in self.pods.values() if pod.is_ready]
+
+    def can_run(self, pod):
+        return pod["metadata"]["uid"] not in self.crashed and pod["spec"]["containers"][0]["image"] == self.image.name
 
     def probe(self, pod):
         pod.container.assert_running()
         is_ready = pod.passes("readinessProbe")
         if is_ready != pod.is_ready:
             pod.is_ready = is_ready
-            now = run("date", "--utc", "+%FT%TZ").strip()
-            condition = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": now}
-            status = {"phase": "Running", "podIP": pod.address, "podIPs": [{"ip": pod.address}]}
-            patch = {"status": status | {"conditions": [condition]}}
-            code, body = self.plane.call("PATCH", f"pods/{pod.name}/status", patch)
-            assert code == 200, body
+            self.report(pod, {"running": {}})
 
-    def stop(self, uid):
+    def report(self, pod, state):
+        now = run("date", "--utc", "+%FT%TZ").strip()
+        condition = {"type": "Ready", "status": str(pod.is_ready), "lastTransitionTime": now}
+        container = {"name": pod.spec["name"], "ready": pod.is_ready, "state": state}
+        status = {"phase": "Running", "podIP": pod.address, "podIPs": [{"ip": pod.address}]}
+        patch = {"status": status | {"conditions": [condition], "containerStatuses": [container]}}
+        code, body = self.plane.call("PATCH", f"pods/{pod.name}/status", patch)
+        assert code == 200, body
+
+    def crash(self, name):
+        """Kills the pod's node, which stays down until the pod is replaced."""
+        (uid,) = (uid for uid, pod in self.pods.items() if pod.name == name)
+        pod = self.pods.pop(uid)
+        self.crashed.add(uid)
+        pod.container.kill()
+        pod.is_ready = False
+        self.report(pod, {"waiting": {"reason": "CrashLoopBackOff"}})
+
+    def stop(self, name, uid):
         pod = self.pods.get(uid)
         if pod and not pod.is_stopping:
             pod.is_ready, pod.is_stopping = False, True
             pod.container.terminate()
-        elif pod and pod.container.process.poll() is not None:
-            assert pod.container.process.returncode == 0, pod.container.log.read_text()
-            self.plane.call("DELETE", f"pods/{pod.name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": uid}})
-            del self.pods[uid]
+        elif not pod or pod.container.process.poll() is not None:
+            assert not pod or pod.container.process.returncode == 0, pod.container.log.read_text()
+            self.plane.call("DELETE", f"pods/{name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": uid}})
+            self.pods.pop(uid, None)
 
     def await_ready(self, count=3):
         wait_until(lambda: len(self.sync()) == len(self.pods) == count, f"{count} pods are ready")
@@ -273,12 +291,27 @@ def prepare(plane):
     assert status == 403 and b"restricted" in body, "the standard is not enforced"
 
 
-def helm_apply(*values):
+def helm_upgrade(values):
     command = ["helm", "upgrade", "--install", f"--namespace={NAMESPACE}", RELEASE, CHART]
     command += [f"--set={value}" for value in values]
-    said = subprocess.run(command, check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    return subprocess.run(command, check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+
+def helm_apply(*values):
+    said = helm_upgrade(values)
     assert said.returncode == 0 and "PodSecurity" not in said.stdout, said.stdout
     return said.stdout
+
+
+def assert_refused(values, stopped, down):
+    said = helm_upgrade(values)
+    assert said.returncode != 0, f"the upgrade may stop pod {stopped} while pod {down} is down"
+    assert f"would stop {NAME}-{stopped} " in said.stdout and f"Not ready: {NAME}-{down}" in said.stdout, said.stdout
+
+
+def uninstall(plane, kubelet):
+    run("helm", "uninstall", f"--namespace={NAMESPACE}", RELEASE)
+    wait_until(lambda: not kubelet.sync() and not plane.get("pods")["items"], "the pods are gone")
 
 
 def ask(plane, pod, commands):
@@ -333,7 +366,10 @@ def roll(plane, kubelet, *values):
     secret, old = plane.secret(NAME), set(kubelet.pods)
     helm_apply(*values, "settings.max-entries=1000000")
     assert plane.secret(NAME) == secret
+    await_replacement(plane, kubelet, old)
 
+
+def await_replacement(plane, kubelet, old):
     def is_replaced():
         ready = kubelet.sync()
         assert len(ready) >= 2, "two nodes are down at once"
@@ -359,14 +395,24 @@ def check_eviction(plane, kubelet):
 
 
 def check_reinstall(plane, kubelet):
-    def uninstall():
-        run("helm", "uninstall", f"--namespace={NAMESPACE}", RELEASE)
-        wait_until(lambda: not kubelet.sync() and not plane.get("pods")["items"], "the pods are gone")
-
-    uninstall()
+    uninstall(plane, kubelet)
     helm_apply(*EVERY_FEATURE)
     check_data(plane, kubelet.await_ready())
-    uninstall()
+    uninstall(plane, kubelet)
+
+
+def check_never_started(plane, kubelet):
+    """An upgrade corrects the image of all pods, which keep their volumes and their secret."""
+    helm_apply(*EVERY_FEATURE, "image.repository=misspelt")
+    wait_until(lambda: sum("nodeName" in pod["spec"] for pod in plane.get("pods")["items"]) == 3, "pods are scheduled")
+    assert not kubelet.sync()
+    secret = plane.secret(NAME)
+    helm_apply(*EVERY_FEATURE)
+    check_data(plane, kubelet.await_ready())
+    assert plane.secret(NAME) == secret
+    # The new StatefulSet belongs to the release like the old one.
+    roll(plane, kubelet, *EVERY_FEATURE)
+    uninstall(plane, kubelet)
 
 
 def check_defaults(plane, kubelet):
@@ -379,7 +425,44 @@ def check_defaults(plane, kubelet):
     roll(plane, kubelet)
 
 
-CHECKS = [check_install, check_monitoring, check_upgrade, check_eviction, check_reinstall, check_defaults]
+def check_pod_down(plane, kubelet):
+    """No upgrade stops a pod while pod 0 is down, and the steps of the refusal mend that pod."""
+    current, new = "settings.max-entries=1000000", "settings.max-entries=2000000"
+    kubelet.crash(f"{NAME}-0")
+    healthy = set(kubelet.pods)
+    assert_refused([new], stopped=2, down=0)
+    assert_refused([current, "replicaCount=2", "settings.replicas=2", "updateStrategy=OnDelete"], stopped=2, down=0)
+    helm_apply(current, "service.annotations.leaves=pods")
+    assert "delete pod" in helm_apply(new, "updateStrategy=OnDelete")
+    assert_refused([new], stopped=2, down=0)
+    kubectl("delete", "pod", f"{NAME}-0", "--wait=false")
+    check_data(plane, kubelet.await_ready())
+    assert healthy < set(kubelet.pods)
+    helm_apply(new)
+    await_replacement(plane, kubelet, healthy)
+    assert {pod.container.variables["RINGLANE_MAX_ENTRIES"] for pod in kubelet.pods.values()} == {"2000000"}
+
+
+def check_failed_upgrade(plane, kubelet):
+    """The pod at which an upgrade has failed is the first that the next one replaces."""
+    helm_apply("image.repository=misspelt")
+    wait_until(lambda: len(kubelet.sync()) == len(kubelet.pods) == 2, "the last pod is down")
+    roll(plane, kubelet)
+
+
+def check_last_copy(_plane, kubelet):
+    """A node without a quorum is not ready, but has the only copy of the data."""
+    for ordinal in [0, 1]:
+        kubelet.crash(f"{NAME}-{ordinal}")
+    wait_until(lambda: not kubelet.sync(), "no pod is ready")
+    assert_refused(["settings.max-entries=2000000"], stopped=2, down=0)
+    helm_apply("settings.max-entries=2000000", "skipPodCheck=true")
+
+
+CHECKS = [
+    *[check_install, check_monitoring, check_upgrade, check_eviction, check_reinstall, check_never_started],
+    *[check_defaults, check_pod_down, check_failed_upgrade, check_last_copy],
+]
 
 
 def main():

@@ -121,10 +121,17 @@ class Container:
         assert self.process.poll() is None, self.log.read_text()
 
     def terminate(self):
+        self.send(signal.Signals[self.image.config["StopSignal"]])
+
+    def kill(self):
+        self.send(signal.SIGKILL)
+        self.process.wait(60)
+
+    def send(self, number):
         """Signals the container's first process, as a runtime does."""
         pid = self.process.pid
         for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
-            os.kill(int(child), signal.Signals[self.image.config["StopSignal"]])
+            os.kill(int(child), number)
 
     def stop(self):
         self.terminate()

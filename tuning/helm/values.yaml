@@ -74,6 +74,11 @@ disruptionBudget:
 terminationGracePeriodSeconds: 900
 # The pause of a rolling update after each node has become ready.
 minReadySeconds: 5
+# With OnDelete, an upgrade replaces no pod: each gets the new values when you delete it.
+updateStrategy: RollingUpdate
+# An upgrade is refused if it would stop a running pod while another is down, and replaces all pods at
+# once if none runs. This turns both off, and Helm then needs no permission to get pods.
+skipPodCheck: false
 
 # These need the Prometheus operator.
 monitoring:

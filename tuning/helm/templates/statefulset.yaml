@@ -1,20 +1,55 @@
 {{- if lt (int .Values.replicaCount) (int (.Values.settings.replicas | default 1)) }}
 {{- fail "replicaCount is below settings.replicas: raise it, or lower settings.replicas and both quorums" }}
 {{- end }}
+{{- /*
+A rolling update cannot revive a cluster in which no pod runs: it waits for the first new pod, which waits for a quorum.
+The StatefulSet is then also rendered as a hook. Helm deletes the old one to make way for that, and its pods go with it.
+*/}}
+{{- $mustRecreate := eq (include "ringlane.checkPods" .) "recreate" }}
+{{- range $isHook := ternary (list true false) (list false) $mustRecreate }}
+{{- with $ }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ include "ringlane.name" . }}
   labels: {{- include "ringlane.labels" . | nindent 4 }}
+  annotations:
+    checksum/pod: {{ include "ringlane.pod" . | sha256sum | quote }}
+    {{- if $isHook }}
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation
+    {{- end }}
 spec:
   replicas: {{ .Values.replicaCount }}
   serviceName: {{ include "ringlane.headless" . }}
   # No node is ready before a quorum has started.
   podManagementPolicy: Parallel
+  updateStrategy:
+    type: {{ include "ringlane.strategy" . }}
+    rollingUpdate: {{ ternary "null" "{partition: 0}" (eq (include "ringlane.strategy" .) "OnDelete") }}
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels: {{- include "ringlane.selector" . | nindent 6 }}
-  template:
+  template: {{- include "ringlane.pod" . }}
+  {{- if .Values.persistence.enabled }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.persistence.size | quote }}}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "ringlane.pod" }}
     metadata:
       labels:
         {{- include "ringlane.labels" . | nindent 8 }}
@@ -101,17 +136,4 @@ spec:
         - name: tls
           secret: {secretName: {{ quote . }}}
         {{- end }}
-  {{- if .Values.persistence.enabled }}
-  volumeClaimTemplates:
-    - apiVersion: v1
-      kind: PersistentVolumeClaim
-      metadata:
-        name: data
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.persistence.storageClass }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources:
-          requests: {storage: {{ .Values.persistence.size | quote }}}
-  {{- end }}
+{{- end }}
