@@ -15,6 +15,7 @@ use crate::roster::{GroupTerm, MemberData, Roster, RosterChange, RosterMember};
 use crate::view::View;
 use ringlane_replication::{Members, NodeId, Replica, Term};
 use ringlane_types::key::{Database, Databases, Key};
+use ringlane_types::scan_cursor::KeyCursor;
 use ringlane_types::time::Instant;
 
 /// How long the first candidate waits for a lost leader, and each further one for those before it.
@@ -516,7 +517,7 @@ impl Succession {
 fn unused_number(least: u64, now: Instant) -> u64 {
     let lag = (now.as_millis() * TERMS_PER_MILLISECOND).saturating_sub(least);
     // Successive terms keep successive tags in the cursors of scans.
-    least + lag - lag % u64::from(u16::MAX)
+    least + lag - lag % KeyCursor::TAG_PERIOD
 }
 
 fn has_data(member: &&RosterMember) -> bool {

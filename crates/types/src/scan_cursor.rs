@@ -31,10 +31,13 @@ impl KeyCursor {
         }
     }
 
+    /// The number of terms after which their [tags](Self::tag_of) repeat.
+    pub const TAG_PERIOD: u64 = u16::MAX as u64;
+
     /// The tag of the leader of a term. Each node has its keys in another order, so a leader must recognise
     /// the cursors of earlier ones. No two of 65,535 consecutive terms have the same tag, and none has 0.
     pub fn tag_of(term: u64) -> u16 {
-        (term % u64::from(u16::MAX)) as u16 + 1
+        (term % Self::TAG_PERIOD) as u16 + 1
     }
 
     /// This cursor, if it has this `tag` as its node, or if the tag is 0. Otherwise that of a new scan.
