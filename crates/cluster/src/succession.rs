@@ -342,8 +342,14 @@ impl Succession {
     /// certain, so it fences every node that may have been one.
     fn first_term(&mut self, roster: &Roster, own: OwnState<'_>, now: Instant) -> Option<Term> {
         let wanted = self.wanted_members();
-        let members = self.members_of(wanted.clone())?;
-        let restored = Vec::from_iter(roster.members().iter().filter(has_data).map(node_of));
+        // The former members stay, so that a node which the ring prefers comes as a learner.
+        let mut nodes = Vec::from_iter(roster.members().iter().map(node_of));
+        nodes.retain(|it| own.holders.contains(it) || wanted.contains(it));
+        nodes.sort_by_key(|it| (!own.holders.contains(it), !wanted.contains(it)));
+        nodes.truncate(wanted.len());
+        let mut restored = Vec::from_iter(roster.members().iter().filter(has_data).map(node_of));
+        restored.sort_by_key(|it| !nodes.contains(it));
+        let members = self.members_of(nodes)?;
         let candidates = if restored.is_empty() { wanted } else { restored };
         let place = candidates.iter().position(|node| *node == self.me)?;
         self.has_waited(FAILOVER_DELAY * place as u32, now).then_some(())?;
@@ -394,7 +400,7 @@ impl Succession {
     }
 
     /// The members one step closer to those of the ring. A node comes only once it has the log, because
-    /// no election can count it before. It comes at once in place of a dead member, or to complete a quorum.
+    /// no election can count it before. It comes at once only to complete a quorum.
     ///
     /// A member that is reachable goes only while all others have the log. One that has left the roster
     /// and exited goes even without a replacement, if the quorums allow that, so that no later election
@@ -413,8 +419,7 @@ impl Succession {
         });
         let storing = self.reachable_members().filter(|it| !replica.has_dropped_out(*it)).count();
         let quorum = self.replication.as_agreed(self.roster()?.quorums).larger_quorum();
-        let can_wait =
-            storing >= quorum.into() && surplus.is_none_or(|at| is_reachable(&nodes[at]));
+        let can_wait = storing >= quorum.into();
         match (&self.newcomer(term), surplus) {
             (Some(node), _) if can_wait && !self.is_current(*node, replica) => {}
             (Some(node), _) if nodes.len() < self.replication.replicas().into() => {

@@ -1,6 +1,7 @@
 //! Scripted cases of a node that copies the keys in order to take the place of a replica.
 
 use ringlane_protocol::resp::RedisReply::Number;
+use ringlane_simulation::{Fault, Shape};
 
 use super::cases::{SECOND, form};
 use super::group::Group;
@@ -9,7 +10,11 @@ const KEYS: i64 = 120;
 
 /// Three nodes, led by the first, whose keys take six seconds to copy.
 pub(super) fn filled() -> Group {
-    let mut shape = Group::shape(3, 1).with_memory(32 << 20);
+    filled_as(Group::shape(3, 1))
+}
+
+fn filled_as(shape: Shape) -> Group {
+    let mut shape = shape.with_memory(32 << 20);
     let cluster = shape.config.cluster.as_mut().unwrap();
     (cluster.rebalance_bytes_per_second, cluster.leave_timeout) = (1 << 20, 60 * SECOND);
     let mut group = form(shape);
@@ -67,4 +72,33 @@ fn a_node_that_lacks_the_memory_displaces_no_replica_and_can_leave() {
     group.simulation.pass(5 * SECOND);
     assert!(group.simulation.nodes[new].is_none() && group.simulation.is_healthy());
     assert_eq!(group.call("SET new 1; WAIT 2 0"), Number(2));
+}
+
+#[test]
+fn a_replica_that_stalls_during_the_copy_keeps_its_place_and_its_keys() {
+    for stalled in 1..3 {
+        let mut group = filled();
+        let new = add_heavy_node(&mut group);
+        group.simulation.inject(Fault::Pause, stalled, 2 * SECOND);
+        group.simulation.pass(3 * SECOND);
+        assert!(group.status(new).is_copying && group.status(stalled).position.is_some());
+        group.simulation.crash(0);
+        assert_eq!(group.call("SET new 1; DBSIZE"), Number(KEYS + 1));
+    }
+}
+
+#[test]
+fn a_restart_of_all_nodes_during_the_copy_displaces_no_replica() {
+    let mut group = filled_as(Group::shape(3, 1).with_disk());
+    let new = add_heavy_node(&mut group);
+    (0..=new).for_each(|node| group.simulation.crash(node));
+    for node in 0..=new {
+        group.simulation.shape.config.cluster.as_mut().unwrap().weight =
+            if node == new { 100 } else { 1 };
+        group.simulation.start(node);
+    }
+    group.leader();
+    group.simulation.pass(2 * SECOND);
+    assert!(group.status(new).is_copying);
+    assert!((0..3).all(|node| group.status(node).position.is_some()));
 }
