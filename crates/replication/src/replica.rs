@@ -191,6 +191,12 @@ impl Replica {
         })
     }
 
+    /// Whether this node leads a term in which barriers can be confirmed. A leader that continues in a
+    /// new term does not, until that has been elected and settled.
+    pub fn is_serving(&self) -> bool {
+        self.serving().is_some_and(|leader| leader.committed() > 0)
+    }
+
     fn serving(&self) -> Option<&Leader> {
         match &self.role {
             Role::Leading(leader) if leader.is_settled() => Some(leader),

@@ -4,7 +4,7 @@ use std::os::fd::OwnedFd;
 
 use ringlane_config::ClusterConfig;
 use ringlane_protocol::resp::RedisReply::{List, Number};
-use ringlane_simulation::Fault;
+use ringlane_simulation::{Fault, OPERATION_TIMEOUT};
 
 use super::cases::{SECOND, form, form_with};
 use super::receive;
@@ -112,5 +112,24 @@ fn without_a_write_quorum_writes_are_refused_and_reads_go_on() {
         }
         assert_eq!(group.ask(&mut client, "MGET a b").list()[0].text(), "1");
         assert_eq!(group.ask(&mut client, "MULTI; LLEN list; EXEC"), List(vec![Number(2)]));
+    }
+}
+
+#[test]
+fn commands_fail_in_time_if_a_raised_write_quorum_is_never_reached() {
+    for node in [0, 1] {
+        let mut group = form();
+        let mut client = group.client(node, "SET key 1");
+        group.simulation.crash(2);
+        group.simulation.set_quorums(0, 3, 2);
+        group.simulation.pass(SECOND / 4);
+        client.send(&group.simulation, &[words("INCR key")]);
+        group.simulation.pass(3 * OPERATION_TIMEOUT);
+        assert!(group.simulation.leaders().is_empty());
+        let reply =
+            group.output(&mut client).unwrap_or_else(|| panic!("n{node} has closed it")).remove(0);
+        assert!(error_of(&reply).is_some_and(|it| it.starts_with("NOREPLICAS")), "{reply:?}");
+        group.simulation.set_quorums(0, 2, 2);
+        assert_eq!(group.call("INCR key"), Number(2));
     }
 }

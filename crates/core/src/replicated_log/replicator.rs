@@ -65,6 +65,8 @@ pub(crate) struct Replicator {
     quorums: Option<Quorums>,
     /// The heartbeats since fewer members than a read quorum have been reachable.
     cut_off_for: Option<u32>,
+    /// The uptime since which this leader's clients have been waiting for its next term to begin.
+    between_terms_since: Option<Duration>,
     /// The heartbeats since any leader was known to serve.
     unserved_for: u32,
     reads: ReplicaReads,
@@ -107,6 +109,7 @@ impl Replicator {
             leader: None,
             quorums: None,
             cut_off_for: None,
+            between_terms_since: None,
             unserved_for: 0,
             reads: ReplicaReads::default(),
             lag: Lag::default(),
@@ -280,7 +283,8 @@ impl Replicator {
         let is_full = self.service.is_open()
             && (self.replica.as_ref().is_some_and(|replica| !replica.may_execute())
                 || self.around.store.is_full(self.limits.queued_bytes_max))
-            || self.service.is_executing() && self.cut_off_for.is_some();
+            || self.service.is_executing()
+                && (self.cut_off_for.is_some() || self.goal == Goal::Suspend);
         if cores.shared.is_full.load(SeqCst) != is_full {
             cores.shared.is_full.store(is_full, SeqCst);
             cores.wake_all();
@@ -534,7 +538,8 @@ impl Replicator {
                 Event::StoreFailed => {
                     log::warn!(kind = "not-stored";
                         "this replica cannot store the log, and counts for no quorum until it has \
-                         copied all keys: check that --memory is that of the leader");
+                         copied all keys: check that its --memory and --max-item-size are those of \
+                         the leader");
 
                     self.retry_at = Some(now.after(self.retry_pause));
                     self.retry_pause = (2 * self.retry_pause).min(RETRY_MAX);
@@ -590,8 +595,13 @@ impl Replicator {
         if let Some(term) = self.succession.term_without_me(replica) {
             replica.retire(term, &mut self.around.with(cores));
         }
+        let uptime = node.clock.uptime();
+        self.between_terms_since = (self.service.is_executing() && !replica.is_serving())
+            .then(|| self.between_terms_since.unwrap_or(uptime));
+        let timeout = cluster_config(view).operation_timeout;
+        let is_stuck = self.between_terms_since.is_some_and(|since| uptime - since >= timeout);
         self.goal = match self.succession.successor(replica) {
-            _ if self.cut_off_for >= Some(CUT_OFF_HEARTBEATS_MAX) => Goal::Suspend,
+            _ if is_stuck || self.cut_off_for >= Some(CUT_OFF_HEARTBEATS_MAX) => Goal::Suspend,
             Some(_) => Goal::HandOver,
             None => Goal::Serve,
         };

@@ -36,7 +36,7 @@ pub(super) enum Goal {
     Serve,
     /// Stop once the requests in progress have their replies.
     HandOver,
-    /// Stop, because too few members are reachable to confirm any reply.
+    /// Stop, because too few members take part to confirm any reply.
     Suspend,
     /// Stop at once: there is another leader.
     StepDown,

@@ -71,6 +71,11 @@ impl Simulation {
         self.manage(at, ManagerEvent::Promote);
     }
 
+    /// Has a node ask for other quorums, as `ringlane config set` does.
+    pub fn set_quorums(&mut self, at: usize, write: u8, read: u8) {
+        self.manage(at, ManagerEvent::SetQuorums(write, read));
+    }
+
     /// Declares a dead node lost on all others, as `ringlane cluster forget --force` does. False if all
     /// refuse that.
     pub fn forget(&mut self, lost: usize) -> bool {
