@@ -2,13 +2,14 @@
 //! cluster with coordinators.
 
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::{Server, loopback, wait_for};
 
 use crate::admin::ringlane;
 use crate::replica_restarts::{LIBRARY, LOSS, form, logs, nodes_at, start_all, stop_all};
-use crate::restarts::{Disks, change, set, strict};
+use crate::restarts::{Disks, KEYS, change, set, strict};
 use crate::tombstones::churn;
 
 const ADOPTED: &str = "starts from a snapshot that it has not written itself";
@@ -68,6 +69,45 @@ fn a_standalone_node_becomes_the_first_of_a_cluster() {
     }
     assert_eq!(logs(&cluster).matches(ADOPTED).count(), 1);
     assert!(!logs(&cluster).contains(LOSS));
+}
+
+#[test]
+fn a_node_with_only_its_adopted_snapshot_waits_for_the_members_that_have_joined_since() {
+    let disks = Disks::in_memory("adopt-holders");
+    run_alone(&disks, "n0", &["SET key 1"], "TERM");
+    let mut cluster = Cluster::of(new_nodes(&disks, 3, &["--snapshot-dir"]));
+    let members = format!("{}/members", disks.of("n0"));
+    wait_for("the file", || std::fs::read_to_string(&members).is_ok_and(|it| it.contains("n2")));
+    // Two nodes begin an election only if both have data that was current after the cluster formed.
+    std::thread::sleep(Duration::from_secs(3));
+    assert_eq!(cluster.nodes[1].client().ask("SAVE"), "+OK");
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes[..2].iter_mut().for_each(Node::start);
+    let started = Instant::now();
+    wait_for("the election", || {
+        logs(&cluster).contains("waits for n2") || started.elapsed() > Duration::from_secs(35)
+    });
+    assert!(!logs(&cluster).contains(LOSS));
+    cluster.nodes[2].start();
+    cluster.wait_ready();
+    assert_eq!(cluster.nodes[0].client().ask("INCR key"), ":2");
+}
+
+#[test]
+fn a_merge_of_a_replica_applies_the_delayed_flush_that_has_become_due() {
+    let disks = Disks::in_memory("adopt-delayed-flush");
+    let mut cluster = form(&disks, &["--snapshot-dir"]);
+    let follower = (cluster.leader() + 1) % 3;
+    assert_eq!(cluster.nodes[0].client().ask("flush_all 10"), "OK");
+    let due = Instant::now() + Duration::from_secs(11);
+    assert_eq!(cluster.nodes[0].client().ask("WAIT 2 0"), ":2");
+    assert!(cluster.nodes[follower].leave().0.success());
+    let id = format!("n{follower}");
+    let report = merge(&disks.of("early"), &disks, &[&id]);
+    assert!(report.starts_with(&format!("merged {KEYS} items")), "{report}");
+    std::thread::sleep(due.saturating_duration_since(Instant::now()));
+    let report = merge(&disks.of("late"), &disks, &[&id]);
+    assert!(report.starts_with("merged 0 items"), "{report}");
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! What a replica stores beside its keys: after each change in its write-ahead log, in each snapshot,
 //! and in its warm-restart memory.
 
+use std::sync::Arc;
+
+use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::message::behind_length;
 use ringlane_cluster::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
 use ringlane_journal::{JournalLayout, JournalRecord, JournalRecords, JournalReplay};
@@ -67,6 +70,13 @@ impl Checkpoint {
             definitions: Some(Definitions { layout, next_version, library_digest: 0 }),
             metadata: Some(metadata),
         }
+    }
+
+    /// Records the ids of the cluster's members from after this checkpoint. Each may have become a replica.
+    pub fn add_holders(&mut self, ids: &[Arc<str>]) {
+        self.holders.extend(ids.iter().map(|id| NodeId::from(NodeKey::of(id))));
+        self.holders.sort_unstable();
+        self.holders.dedup();
     }
 
     /// Whether the keys are still those that were [adopted](Self::adopting).

@@ -91,8 +91,13 @@ impl SnapshotWriter {
             let shared = node.replication.as_ref().expect("the node runs the log");
             shared.needs_snapshot.store(node.journal.is_some(), SeqCst);
         }
+        let later_members = manifest.and_then(|it| self.directory.members_since(it.begun));
+        // A checkpoint of the write-ahead log knows the replicas since the snapshot.
+        if let Some(members) = later_members.as_ref().filter(|_| checkpoint.definitions.is_some()) {
+            checkpoint.add_holders(members);
+        }
         node.restore_replica(checkpoint, replay.cloned().unwrap_or_default());
-        if let Some(members) = manifest.and_then(|it| self.directory.members_since(it.begun)) {
+        if let Some(members) = later_members {
             node.recovered.record_later_members(members);
         }
         node.recovered.check_clock(node.clock.now())
@@ -207,6 +212,8 @@ pub(super) struct ReplicaSnapshot<'n> {
     node: &'n Node,
     shared: &'n SharedReplication,
     is_final: bool,
+    /// Only the cores of a serving leader know when a delayed flush is due.
+    is_serving: bool,
     checkpoint: Checkpoint,
     discontinuities: u64,
     /// Has to last until the snapshot has begun on all cores.
@@ -226,7 +233,8 @@ impl<'n> ReplicaSnapshot<'n> {
         if node.is_copying() {
             return Err(Unsaved::Failed("the replica is copying its keys".into()));
         }
-        Ok(Some(Self { node, shared, is_final, checkpoint, discontinuities, pause }))
+        let is_serving = !is_final && shared.status().is_serving;
+        Ok(Some(Self { node, shared, is_final, is_serving, checkpoint, discontinuities, pause }))
     }
 
     /// Adds the checkpoint to the summary of the first core, once the write-ahead log has been handed
@@ -245,6 +253,10 @@ impl<'n> ReplicaSnapshot<'n> {
             return Err(Unsaved::Failed(
                 "the replica has begun to copy or drop its keys meanwhile".into(),
             ));
+        }
+        // A standalone node, a merge and an export read no checkpoint.
+        if let Some(definitions) = checkpoint.definitions.filter(|_| !self.is_serving) {
+            summary.flush_due = definitions.layout.flush_due;
         }
         summary.recovery_metadata = checkpoint.encode();
         Ok(())
