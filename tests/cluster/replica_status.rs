@@ -85,3 +85,10 @@ fn a_member_is_not_drained_into_a_node_that_cannot_hold_all_keys() {
     let refusal = crate::admin::refused(leader, &["drain", &leader.id, "--yes"]);
     assert!(refusal.contains(&format!("{} lacks about", spare.id)), "{refusal}");
 }
+
+#[test]
+fn the_list_of_hot_keys_names_the_nodes_that_were_not_asked() {
+    let cluster = Cluster::form_log(3, &[]);
+    let shown = crate::admin::shown(&cluster.nodes[1], &["hotkeys"]);
+    assert!(shown.contains("warning: the requests of n0, n2 are not counted"), "{shown}");
+}

@@ -15,9 +15,22 @@ type Rates = BTreeMap<String, f64>;
 
 /// Asks all nodes and returns the text to print.
 pub(super) fn inquire(target: &Target) -> Result<String, CliError> {
-    let (_, reported) = all_nodes::ask(target, "hotkeys")?;
+    let (cluster, reported) = all_nodes::ask(target, "hotkeys")?;
     let keys = merged(&reported);
-    Ok(if target.json { json(&keys) } else { table(&keys) })
+    if target.json {
+        return Ok(json(&keys));
+    }
+    let mut text = table(&keys);
+    let alive = cluster.members.iter().filter(|(_, member)| member["state"] == "alive");
+    let missing = alive.map(|(id, _)| id.as_str()).filter(|id| !reported.contains_key(*id));
+    if let missing @ [_, ..] = &Vec::from_iter(missing)[..] {
+        let _ = writeln!(
+            text,
+            "warning: the requests of {} are not counted: list the addresses of all nodes in --admin",
+            missing.join(", ")
+        );
+    }
+    Ok(text)
 }
 
 /// The hot keys of all nodes, the hottest first.
