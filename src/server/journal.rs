@@ -276,9 +276,15 @@ impl JournalHandle {
 
     fn rewrite_if_due(&self, writing: &mut Writing) {
         let least = self.shared.config.rewrite_bytes;
-        if writing.grown_bytes >= least
-            && writing.grown_bytes >= self.shared.counted().base_bytes
-            && !self.node.is_copying()
+        if writing.grown_bytes < least || writing.grown_bytes < self.shared.counted().base_bytes {
+            return;
+        }
+        if let Some(log) = &self.node.replication
+            && log.status().is_between_copies()
+        {
+            writing.grown_bytes = 0;
+            log.needs_snapshot.store(true, SeqCst);
+        } else if !self.node.is_copying()
             && let Some(snapshots) = self.node.snapshots.as_ref().filter(|it| !it.is_busy())
         {
             writing.grown_bytes = 0;

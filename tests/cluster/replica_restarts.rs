@@ -220,3 +220,44 @@ fn a_write_ahead_log_that_a_run_has_left_out_is_trusted_again_after_a_snapshot()
     restart_with(&mut cluster, &logged);
     assert!(!logs(&cluster).contains(LOSS));
 }
+
+#[test]
+fn a_graceful_stop_of_all_nodes_reports_no_loss_although_two_are_spares() {
+    let disks = Disks::in_memory("replica-spares");
+    let mut cluster =
+        Cluster::of(nodes_at(&[(); 5].map(|()| loopback()), &disks, &["--snapshot-dir"]));
+    set(&cluster.nodes[0], 0..1, "old");
+    await_followers(&cluster);
+    wait_for("the spares", || {
+        cluster.up().filter(|it| it.log().contains("keeps no keys")).count() >= 2
+    });
+    stop_all(&mut cluster);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    assert_eq!(cluster.nodes[0].client().ask("EXISTS key:0"), ":1");
+    assert!(!logs(&cluster).contains(LOSS));
+}
+
+#[test]
+fn failed_copies_do_not_pile_up_in_the_write_ahead_log() {
+    let disks = Disks::in_memory("replica-failed-copies");
+    let flags = ["--log-dir", "--log-rewrite-size", "1MiB", "--eviction", "none"];
+    let mut cluster = form(&disks, &flags);
+    change(&cluster.nodes[0]);
+    let (leader, follower) = (cluster.leader(), (cluster.leader() + 1) % 3);
+    assert_eq!(cluster.nodes[follower].client().ask("CONFIG SET maxmemory 6291456"), "+OK");
+    let mut client = cluster.nodes[leader].client();
+    (0..40).for_each(|key| assert_eq!(client.ask(&format!("SETRANGE {key} 299999 x")), ":300000"));
+    let log_bytes = || {
+        let files = std::fs::read_dir(disks.of(&format!("n{follower}"))).unwrap().flatten();
+        files.filter_map(|it| it.metadata().ok()).map(|it| it.len()).sum::<u64>()
+    };
+    // Each attempt logs about 6 MiB, and the log is kept back to the older of two snapshots.
+    wait_for("three attempts, and a short log", || {
+        cluster.nodes[follower].log().matches("saved 0 items").count() >= 3
+            && log_bytes() < 12 << 20
+    });
+    assert_eq!(cluster.nodes[follower].stat("transfers"), 1);
+    cluster.nodes[follower].kill();
+    assert_eq!(start_all(&mut cluster), 1);
+}

@@ -74,6 +74,8 @@ pub struct LogStatus {
     pub position: Option<Position>,
     /// Whether its keys are incomplete, because a copy is running or due.
     pub is_copying: bool,
+    /// Whether it has dropped all keys, and has begun no copy since.
+    pub is_empty: bool,
     /// On the leader, since when some member has not kept up with the log.
     pub lags_since: Option<Instant>,
     /// How often it has begun to copy all keys.
@@ -86,6 +88,18 @@ pub struct LogStatus {
     pub store_failures: u64,
     /// How often its keys have left the log's order. No snapshot may span such a moment.
     pub discontinuities: u64,
+}
+
+impl LogStatus {
+    /// Whether other nodes are the replicas, and this one keeps no keys.
+    pub fn is_spare(&self) -> bool {
+        self.is_empty && !self.is_copying
+    }
+
+    /// Whether a copy has failed, and the next has yet to begin.
+    pub fn is_between_copies(&self) -> bool {
+        self.is_empty && self.is_copying
+    }
 }
 
 /// What a node has loaded besides its keys.

@@ -145,8 +145,10 @@ impl LocalLog {
         self.store(Change::Clear, effects).expect("nothing is added");
     }
 
-    /// Drops all data, and keeps the bound.
+    /// Drops all data, once other nodes have every entry that this one has ever acknowledged. Any bound
+    /// is then true enough, so an unknown one becomes the lowest.
     pub(crate) fn discard(&mut self, effects: &mut impl Effects) {
+        self.bound = self.bound.or(Progress::NEW.bound);
         (self.backlog, self.has_data, self.fallback) = (Backlog::new(self.end()), false, None);
         self.store(Change::Discard, effects).expect("nothing is added");
     }

@@ -382,9 +382,11 @@ impl Replica {
     }
 
     /// Drops the keys of a node that is no member of the settled `term`, unless it has heard of a later one.
+    /// The node then has a bound, because the election after a full restart asks spares too.
     pub fn retire(&mut self, term: &Term, effects: &mut impl Effects) {
         assert!(!term.nodes().contains(&self.node), "no election needs the keys");
-        if term.number == self.promised && self.intake.is_none() && self.log.has_keys() {
+        let is_due = self.log.has_keys() || self.progress().bound.is_none();
+        if term.number == self.promised && self.intake.is_none() && is_due {
             self.source = Source::default();
             self.log.discard(effects);
         }

@@ -148,9 +148,13 @@ impl SnapshotWriter {
     pub(super) fn save_stopped_replica(&mut self, node: &Node) -> Result<(), String> {
         let shared = node.replication.as_ref().expect("the node runs the log");
         let checkpoint = shared.last_checkpoint();
+        // The snapshot of a spare keeps its bound.
+        let is_spare = shared.status().is_spare();
         match (&self.journal, checkpoint.progress) {
-            (Some(journal), progress) if progress.data.is_none() => _ = journal.settle(),
-            (None, progress) if progress.keys().is_none() => {
+            (Some(journal), progress) if progress.data.is_none() && !is_spare => {
+                _ = journal.settle()
+            }
+            (None, progress) if progress.keys().is_none() && !is_spare => {
                 log::info!(kind = "snapshot"; "no final snapshot: this node has no whole copy of the keys");
             }
             _ => {

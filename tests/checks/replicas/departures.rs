@@ -150,3 +150,14 @@ fn a_dead_member_that_may_have_the_only_copy_of_a_write_is_forgotten_only_by_for
         assert_eq!([false, true].map(may_forget), [false, true], "n{at}");
     }
 }
+
+#[test]
+fn two_synced_replicas_and_a_spare_serve_after_a_crash_of_all_nodes() {
+    let mut group = Group::form(1, Group::shape(4, 1).with_disk());
+    group.call("SET key value");
+    group.simulation.pass(2 * SECOND);
+    let lost = (0..4).find(|node| !group.status(*node).is_spare()).unwrap();
+    (0..4).for_each(|node| group.simulation.crash(node));
+    (0..4).filter(|node| *node != lost).for_each(|node| group.simulation.start(node));
+    assert_eq!(group.call("GET key").text(), "value");
+}

@@ -80,8 +80,10 @@ struct Round {
     begins_copy: bool,
     /// It removes keys that no entry has deleted.
     drops_keys: bool,
-    /// It leaves no keys, and no copy follows.
+    /// It leaves no keys, and no copy has begun.
     ends_empty: bool,
+    /// It drops those of a copy that has failed, which will be tried again.
+    ends_failed_copy: bool,
     bytes: usize,
     /// For the write-ahead log, if there is one.
     records: Vec<u8>,
@@ -235,7 +237,7 @@ impl Store {
         round.time = round.time.min(self.state.time);
         round.is_copying |= self.is_copying;
         round.begins_copy |= matches!(change, Change::Clear | Change::Remove(_));
-        round.ends_empty = change == Change::Discard;
+        (round.ends_empty, round.ends_failed_copy) = (change == Change::Discard, false);
         round.drops_keys |= round.begins_copy || round.ends_empty;
         if !matches!(change, Change::Executed(_)) {
             round.has_layout |= self.state.layout.shown != layout;
@@ -297,12 +299,18 @@ impl Store {
             if let Some(round) = self.running.take_if(|round| round.slices_left == 0) {
                 if round.has_failed {
                     self.give_up(shared);
+                    if round.is_copying {
+                        self.drop_failed_copy();
+                    }
                     return Err(NotStored);
                 }
                 if self.checkpoint.progress.data.is_none() && round.progress.data.is_some()
                     || round.drops_keys
                 {
-                    shared.status().is_copying = round.progress.data.is_none() && !round.ends_empty;
+                    let mut status = shared.status();
+                    status.is_empty = round.ends_empty;
+                    status.is_copying = round.progress.data.is_none()
+                        && (!round.ends_empty || round.ends_failed_copy);
                 }
                 (self.checkpoint.progress, self.checkpoint.time) = (round.progress, round.time);
                 let position = self.persist(round.records);
@@ -322,6 +330,7 @@ impl Store {
                 let mut status = shared.status();
                 status.discontinuities += 1;
                 status.is_copying |= round.begins_copy;
+                status.is_empty = false;
             }
             if round.has_layout {
                 self.rearrange();
@@ -352,6 +361,13 @@ impl Store {
         self.next = None;
         self.steps.clear();
         self.change_checkpoint(|it| it.progress = it.progress.without_keys());
+    }
+
+    /// Empties the shards until the next attempt. A snapshot can then replace the write-ahead log, to
+    /// which each attempt adds.
+    fn drop_failed_copy(&mut self) {
+        self.add(Change::Discard, self.checkpoint.progress).expect("nothing is added");
+        self.next.as_mut().expect("it has the change").ends_failed_copy = true;
     }
 
     /// Hands records and the checkpoint to the write-ahead log. Returns the position to wait for.
@@ -403,6 +419,7 @@ impl Round {
             begins_copy: false,
             drops_keys: false,
             ends_empty: false,
+            ends_failed_copy: false,
             bytes: 0,
             records: Vec::new(),
             has_layout: false,

@@ -114,7 +114,7 @@ impl Effects for ReplicaEffects<'_, '_> {
                 self.cores.shared.status().full_copies += 1;
             }
             Change::Discard => {
-                log::info!(kind = "members"; "other nodes hold the keys now: dropping this replica");
+                log::info!(kind = "members"; "other nodes are the replicas: this node keeps no keys");
             }
             Change::Remove(_) => self.cores.shared.status().partial_copies += 1,
             Change::Apply(records) if self.around.store.lacks_keys() => {
