@@ -6,8 +6,9 @@
 DIRECTORY has valkey-server, valkey-cli and valkey-benchmark. The rounds alternate between Valkey, the
 replicated log, and the coordinators with database 1 pinned. Requests go to that database, at the primary,
 the leader and the first replica, and then at another node.
-The CPU is that of all three processes. Further
-arguments go to each node.
+The CPU is that of all three processes. Further arguments go to each node.
+
+With --jobs, the requests add BullMQ jobs instead. That needs node, with the package bullmq in NODE_PATH.
 """
 
 import argparse
@@ -29,6 +30,7 @@ COMMANDS = [
     f"LPUSH l:__rand_int__ {VALUE}",
     f"HSET h:__rand_int__ field {VALUE}",
 ]
+ADD_JOB = "Queue.add"
 
 
 @dataclass
@@ -101,10 +103,14 @@ class Bench:
         return [System(port, pids) for port in ports[:2]]
 
     def micros_per_request(self, system: System, command: str, depth: int) -> float:
-        count = 50_000 if depth == 1 else 300_000
-        flags = f"-p {system.port} --dbnum 1 -c 50 -P {depth} -n {count} -r 100000 -q {command}"
+        if command == ADD_JOB:
+            count = 20_000
+            words = ["node", str(Path(__file__).with_name("add_jobs.js")), str(system.port), str(count)]
+        else:
+            count = 50_000 if depth == 1 else 300_000
+            flags = f"-p {system.port} --dbnum 1 -c 50 -P {depth} -n {count} -r 100000 -q {command}"
+            words = [str(self.valkey / "valkey-benchmark"), *flags.split()]
         before = system.cpu_seconds()
-        words = [str(self.valkey / "valkey-benchmark"), *flags.split()]
         subprocess.run(words, check=True, capture_output=True, timeout=120)
         return (system.cpu_seconds() - before) / count * 1e6
 
@@ -114,14 +120,15 @@ def main() -> None:
     parser.add_argument("--binary", required=True)
     parser.add_argument("--valkey", required=True, type=Path)
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--jobs", action="store_true")
     options, flags = parser.parse_known_args()
     with contextlib.ExitStack() as stack:
         bench = Bench(options.binary, options.valkey, stack)
         log = bench.start_ringlane("all", flags)
         systems = [bench.start_valkey(), *log, *bench.start_ringlane("1", flags)]
         print("| Command | Pipeline | Valkey, µs | Leader, x Valkey | Follower | First replica | Other replica |")
-        for depth in (1, 16):
-            for command in COMMANDS:
+        for depth in (5,) if options.jobs else (1, 16):
+            for command in [ADD_JOB] if options.jobs else COMMANDS:
                 rounds = [[bench.micros_per_request(it, command, depth) for it in systems] for _ in range(options.rounds)]
                 cells = [f"`{command.split()[0]}`", str(depth), f"{statistics.median(it[0] for it in rounds):.1f}"]
                 for ratios in ([it[at] / it[0] for it in rounds] for at in range(1, len(systems))):
