@@ -283,7 +283,7 @@ impl JournalHandle {
             && log.status().is_between_copies()
         {
             writing.grown_bytes = 0;
-            log.needs_snapshot.store(true, SeqCst);
+            log.has_long_log.store(true, SeqCst);
         } else if !self.node.is_copying()
             && let Some(snapshots) = self.node.snapshots.as_ref().filter(|it| !it.is_busy())
         {

@@ -71,7 +71,8 @@ impl Node {
     pub(super) fn is_copying(&self) -> bool {
         self.replication.as_ref().is_some_and(|log| {
             let status = log.status();
-            status.is_copying && !(status.is_empty && log.needs_snapshot.load(Ordering::SeqCst))
+            status.is_copying
+                && !(status.is_between_copies() && log.has_long_log.load(Ordering::SeqCst))
         })
     }
 

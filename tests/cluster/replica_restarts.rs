@@ -228,12 +228,15 @@ fn a_graceful_stop_of_all_nodes_reports_no_loss_although_two_are_spares() {
         Cluster::of(nodes_at(&[(); 5].map(|()| loopback()), &disks, &["--snapshot-dir"]));
     set(&cluster.nodes[0], 0..1, "old");
     await_followers(&cluster);
-    wait_for("the spares", || {
-        cluster.up().filter(|it| it.log().contains("keeps no keys")).count() >= 2
-    });
-    stop_all(&mut cluster);
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.wait_ready();
+    for _ in 0..2 {
+        wait_for("the spares", || {
+            let is_spare = |node: &&Node| node.process().log().contains("keeps no keys");
+            cluster.up().filter(is_spare).count() >= 2
+        });
+        stop_all(&mut cluster);
+        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster.wait_ready();
+    }
     assert_eq!(cluster.nodes[0].client().ask("EXISTS key:0"), ":1");
     assert!(!logs(&cluster).contains(LOSS));
 }

@@ -420,12 +420,10 @@ impl Succession {
         let storing = self.reachable_members().filter(|it| !replica.has_dropped_out(*it)).count();
         let quorum = self.replication.as_agreed(self.roster()?.quorums).larger_quorum();
         let can_wait = storing >= quorum.into();
-        match (&self.newcomer(term), surplus) {
-            (Some(node), _) if can_wait && !self.is_current(*node, replica) => {}
-            (Some(node), _) if nodes.len() < self.replication.replicas().into() => {
-                nodes.push(*node)
-            }
-            (Some(node), Some(place)) => nodes[place] = *node,
+        let newcomer = self.newcomer(term).filter(|it| !can_wait || self.is_current(*it, replica));
+        match (newcomer, surplus) {
+            (Some(node), _) if nodes.len() < self.replication.replicas().into() => nodes.push(node),
+            (Some(node), Some(place)) => nodes[place] = node,
             (None, _) if term.former.is_none() && replica.is_established() => {
                 let roster = self.roster()?;
                 let stays = |it: &NodeId| is_reachable(it) || roster.member((*it).into()).is_some();

@@ -278,6 +278,8 @@ pub struct SharedReplication {
     /// A replay of the write-ahead log may not restore the keys, until the next snapshot replaces its
     /// beginning. Its checkpoints name no position meanwhile.
     pub needs_snapshot: AtomicBool,
+    /// Failed copies have made the write-ahead log long, so even an empty snapshot should replace it.
+    pub has_long_log: AtomicBool,
     /// The checkpoint of a stopping node's shards.
     pub(crate) last_checkpoint: Mutex<Checkpoint>,
     /// The replica of a stopping node has ended, so the shards change no more.
@@ -327,6 +329,7 @@ impl SharedReplication {
             log_millis: AtomicU64::new(0),
             restored: Mutex::default(),
             needs_snapshot: AtomicBool::new(false),
+            has_long_log: AtomicBool::new(false),
             last_checkpoint: Mutex::default(),
             has_ended: AtomicBool::new(false),
             status: Mutex::default(),

@@ -12,8 +12,8 @@ pub(crate) struct LocalLog {
     backlog_bytes_max: u64,
     /// Whether the store holds exactly the log.
     has_data: bool,
-    /// Whether it may hold any keys, even only those of an unfinished copy.
-    has_keys: bool,
+    /// Whether the last change of this process has discarded all keys.
+    is_discarded: bool,
     bound: Option<Position>,
     fallback: Option<Position>,
     /// A replica whose bound is unknown has all that it has ever acknowledged at this position.
@@ -28,7 +28,7 @@ impl LocalLog {
             backlog: Backlog::new(progress.data.unwrap_or_default()),
             backlog_bytes_max,
             has_data: progress.data.is_some(),
-            has_keys: progress.keys().is_some(),
+            is_discarded: false,
             bound: progress.bound,
             fallback: progress.fallback,
             target: None,
@@ -40,8 +40,8 @@ impl LocalLog {
         &self.backlog
     }
 
-    pub(crate) fn has_keys(&self) -> bool {
-        self.has_keys
+    pub(crate) fn is_discarded(&self) -> bool {
+        self.is_discarded
     }
 
     pub(crate) fn end(&self) -> Position {
@@ -84,7 +84,7 @@ impl LocalLog {
 
     fn store(&mut self, change: Change<'_>, effects: &mut impl Effects) -> Result<(), NotStored> {
         let bound = self.bound;
-        self.has_keys = change != Change::Discard;
+        self.is_discarded = change == Change::Discard;
         self.raise_bound();
         let stored = effects.store(change, self.progress());
         stored.inspect_err(|_| self.on_failed(bound))

@@ -169,7 +169,7 @@ impl Replica {
 
     /// Whether this node leads, and `node` could not store its log.
     pub fn has_dropped_out(&self, node: NodeId) -> bool {
-        self.serving().is_some() && self.source.has_failed(node)
+        matches!(self.role, Role::Leading(_)) && self.source.has_failed(node)
     }
 
     /// Whether this node is sending `node` a copy in this `session`.
@@ -385,8 +385,7 @@ impl Replica {
     /// The node then has a bound, because the election after a full restart asks spares too.
     pub fn retire(&mut self, term: &Term, effects: &mut impl Effects) {
         assert!(!term.nodes().contains(&self.node), "no election needs the keys");
-        let is_due = self.log.has_keys() || self.progress().bound.is_none();
-        if term.number == self.promised && self.intake.is_none() && is_due {
+        if term.number == self.promised && self.intake.is_none() && !self.log.is_discarded() {
             self.source = Source::default();
             self.log.discard(effects);
         }

@@ -131,6 +131,7 @@ impl SnapshotWriter {
         if let Some(shared) = node.replication.as_ref().filter(|_| node.journal.is_some()) {
             self.remove(UNLOGGED)?;
             shared.needs_snapshot.store(false, SeqCst);
+            shared.has_long_log.store(false, SeqCst);
         }
         Ok(())
     }
@@ -171,7 +172,9 @@ impl SnapshotWriter {
 
 /// Whether the write-ahead log needs a snapshot, and the writer has `rested` long enough for that.
 pub(super) fn is_repair_due(node: &Node, rested: Duration) -> bool {
-    let is_needed = |it: &SharedReplication| it.needs_snapshot.load(SeqCst) && !node.is_copying();
+    let is_needed = |it: &SharedReplication| {
+        (it.needs_snapshot.load(SeqCst) || it.has_long_log.load(SeqCst)) && !node.is_copying()
+    };
     rested >= REPAIR_PAUSE && node.replication.as_deref().is_some_and(is_needed)
 }
 

@@ -102,3 +102,16 @@ fn a_restart_of_all_nodes_during_the_copy_displaces_no_replica() {
     assert!(group.status(new).is_copying);
     assert!((0..3).all(|node| group.status(node).position.is_some()));
 }
+
+#[test]
+fn no_election_waits_for_a_member_that_has_exited_while_a_learner_copies() {
+    let mut group = filled();
+    let new = add_heavy_node(&mut group);
+    assert!(group.simulation.leave(2));
+    group.simulation.pass(SECOND / 2);
+    group.simulation.crash(2);
+    group.simulation.pass(SECOND);
+    assert!(group.status(new).is_copying);
+    group.simulation.inject(Fault::Crash, 0, SECOND / 10);
+    assert_eq!(group.call("SET new 1; DBSIZE"), Number(KEYS + 1));
+}

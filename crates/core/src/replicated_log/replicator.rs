@@ -599,7 +599,9 @@ impl Replicator {
         self.between_terms_since = (self.service.is_executing() && !replica.is_serving())
             .then(|| self.between_terms_since.unwrap_or(uptime));
         let timeout = cluster_config(view).operation_timeout;
-        let is_stuck = self.between_terms_since.is_some_and(|since| uptime - since >= timeout);
+        let is_stuck = self
+            .between_terms_since
+            .is_some_and(|since| uptime > self.service.commit_by().max(since + timeout));
         self.goal = match self.succession.successor(replica) {
             _ if is_stuck || self.cut_off_for >= Some(CUT_OFF_HEARTBEATS_MAX) => Goal::Suspend,
             Some(_) => Goal::HandOver,

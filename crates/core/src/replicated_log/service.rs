@@ -128,6 +128,11 @@ impl Service {
         (!self.has_diverged).then(|| self.batch.len())
     }
 
+    /// The uptime until which followers may be busy with the entries so far.
+    pub(super) fn commit_by(&self) -> Duration {
+        self.commit_by
+    }
+
     /// Bytes of all changes that have become entries.
     pub(super) fn logged_bytes(&self) -> u64 {
         self.logged_bytes
