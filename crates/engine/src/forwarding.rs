@@ -14,7 +14,6 @@
 use ringlane_protocol::resp::TransactionCommand;
 use ringlane_protocol::{AdminCommand, Context, Decoder, Step};
 
-use crate::admission::Admission;
 use crate::placement::{
     Place, changes_listening, ends_tunnel, is_from_sidecar, is_repeatable, may_block, place_of,
 };
@@ -113,12 +112,12 @@ impl Engine {
         } else if !self.admission.is_follower() || !session.decoder.is_between_commands() {
             return Next::OneStep;
         }
-        let is_remote = self.tunnels.is_remote(connection);
         if session.quantum.is_spent() {
             return Next::Stop(Stop::QuantumUsed);
         } else if !session.pipeline.is_empty()
             || out.is_full()
-            || is_paused(&self.admission, is_remote, session, &input[*at..])
+            // The node of a remote client waits only briefly for a former leader.
+ || !self.tunnels.is_remote(connection) && self.admission.is_paused_write(session, &input[*at..]) == Some(true)
         {
             return Next::Stop(Stop::HeldBack);
         }
@@ -129,7 +128,9 @@ impl Engine {
         let place = place_of(&step, session);
         if place != Place::Either {
             session.decoder.restart_command();
-            if is_remote && may_block(&step) && self.admission.leadership() == Leadership::Following
+            if self.tunnels.is_remote(connection)
+                && may_block(&step)
+                && self.admission.leadership() == Leadership::Following
             {
                 return self.return_command(connection, input, at, context);
             }
@@ -244,7 +245,10 @@ impl Engine {
                 break Next::Stop(Stop::HeldBack);
             } else if session.quantum.is_spent() {
                 break Next::Stop(Stop::QuantumUsed);
-            } else if is_first && is_paused(&self.admission, is_remote, session, rest) {
+            } else if is_first
+                && !is_remote
+                && self.admission.is_paused_write(session, rest) == Some(true)
+            {
                 break Next::Stop(Stop::HeldBack);
             }
             let step = session.decoder.next_restartable(rest, context);
@@ -271,12 +275,6 @@ impl Engine {
         self.tunnels.counters.forwarded += commands;
         next
     }
-}
-
-/// Whether the command at the start of `input` waits for the end of `CLIENT PAUSE WRITE`. That of a remote
-/// client does not, because its node waits only briefly for a former leader.
-fn is_paused(admission: &Admission, is_remote: bool, session: &Session, input: &[u8]) -> bool {
-    !is_remote && admission.is_paused_write(session, input) == Some(true)
 }
 
 /// Whether the command that begins with `step` may follow other commands into the tunnel.
