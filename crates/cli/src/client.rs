@@ -51,7 +51,7 @@ impl fmt::Display for Port<'_> {
 }
 
 impl<'a> Port<'a> {
-    fn dialling(self) -> &'a Dialling {
+    pub(super) fn dialling(self) -> &'a Dialling {
         let (Port::Client(_, dialling) | Port::Admin(_, dialling)) = self;
         dialling
     }

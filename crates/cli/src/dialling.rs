@@ -1,6 +1,6 @@
 //! Opens plain or TLS connections to a running node.
 
-use std::io::{self, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -46,9 +46,21 @@ pub(super) struct Dialling {
 }
 
 impl Dialling {
-    /// With these authorities and this login, and without a certificate of its own.
-    pub(super) fn of(tls_ca: Option<PathBuf>, login_file: Option<PathBuf>) -> Self {
-        Self { tls_ca, tls_cert: None, tls_key: None, login_file }
+    /// With the files that other flags have named.
+    pub(super) fn of(
+        tls_ca: Option<PathBuf>,
+        tls_cert: Option<PathBuf>,
+        tls_key: Option<PathBuf>,
+        login_file: Option<PathBuf>,
+    ) -> Self {
+        Self { tls_ca, tls_cert, tls_key, login_file }
+    }
+
+    /// Whether `error` may mean that the server misses or rejects the client's certificate. In TLS 1.3
+    /// its alert follows the handshake, and a write can fail before the alert is read.
+    pub(super) fn may_lack_certificate(&self, error: &io::Error) -> bool {
+        let is_cut = matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset);
+        self.tls_ca.is_some() && (is_cut || error.to_string().contains("received fatal alert"))
     }
 
     /// `USER:PASSWORD`, if a login was given.

@@ -39,7 +39,7 @@ pub(super) mod warming;
 /// Most keys that are asked for, or stored, in one round trip.
 const BATCH_MAX: usize = 100;
 /// Time between two lines about the progress.
-const REPORT_EVERY: Duration = Duration::from_secs(2);
+pub(super) const REPORT_EVERY: Duration = Duration::from_secs(2);
 
 /// Where items come from.
 #[derive(Args, Debug)]
@@ -82,6 +82,12 @@ pub(super) struct SourceArguments {
     /// Use TLS for --peer or --memcached, and trust the CAs in this PEM file
     #[arg(long, value_name = "FILE")]
     peer_tls_ca: Option<PathBuf>,
+    /// PEM file with a client certificate for --peer or --memcached
+    #[arg(long, value_name = "FILE", requires = "peer_tls_ca")]
+    peer_tls_cert: Option<PathBuf>,
+    /// PEM file with its private key [default: the certificate's file]
+    #[arg(long, value_name = "FILE", requires = "peer_tls_cert")]
+    peer_tls_key: Option<PathBuf>,
 }
 
 /// An item on its way.
@@ -125,7 +131,12 @@ struct Transfer<'d> {
 
 impl SourceArguments {
     fn peer_dialling(&self) -> Dialling {
-        Dialling::of(self.peer_tls_ca.clone(), self.peer_login_file.clone())
+        Dialling::of(
+            self.peer_tls_ca.clone(),
+            self.peer_tls_cert.clone(),
+            self.peer_tls_key.clone(),
+            self.peer_login_file.clone(),
+        )
     }
 
     /// Begins a transfer to `destination`, at `usual_rate` unless another was given.
@@ -259,6 +270,10 @@ fn expansion_max(stored_bytes: u64) -> usize {
 /// The sentence about a server that cannot be read.
 fn unreadable(port: Port<'_>, error: &io::Error) -> String {
     let why = match error.kind() {
+        _ if port.dialling().may_lack_certificate(error) => {
+            let error = printable(&error.to_string());
+            format!("{error}; it may require a valid client certificate (--peer-tls-cert)")
+        }
         ErrorKind::PermissionDenied => "it requires a valid login: give --peer-login-file".into(),
         ErrorKind::InvalidData => {
             "it speaks another protocol; use --peer for Redis and --memcached for memcached".into()

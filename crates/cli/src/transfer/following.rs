@@ -7,7 +7,7 @@
 //! A lost connection is resumed from the primary's backlog. If that no longer reaches back far
 //! enough, the command fails rather than flush a node that clients may already use.
 
-use std::io::{self, Read};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -17,17 +17,21 @@ use signal_hook::flag;
 
 use super::node::Node;
 use super::peer::keyspace_line;
-use super::tally::Tally;
-use super::{REPORT_EVERY, SourceArguments, Transfer, expansion_max, rdb, unreadable};
-use crate::client::{Port, read_bytes, resp};
+use super::{REPORT_EVERY, SourceArguments, unreadable};
+use crate::client::{Port, resp};
 use applying::Applier;
-use feed::{Feed, Framing};
-use primary::Primary;
+use feed::Feed;
+use loading::{Loaded, load};
+use primary::{ACL_RULES, Primary};
 use ringlane_types::key::Database;
 
 mod applying;
 mod feed;
+mod footprint;
+mod loading;
 mod primary;
+mod probing;
+mod volatile;
 
 /// Most commands between two looks at the clock and at signals.
 const TURN_COMMANDS: usize = 1000;
@@ -61,18 +65,14 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
     let dialling = source.peer_dialling();
     let port = Port::Client(address, &dialling);
     let (failed, mut primary) = (|error| unreadable(port, &error), Primary::new(port));
-    let info = primary.info().map_err(failed)?;
-    if info.contains("\nringlane_version:") {
-        return Err(format!("{port} is Ringlane, which has no PSYNC: leave out --follow"));
-    }
-    let is_shard = info.contains("\ncluster_enabled:1");
+    let is_shard = require_usable(&mut primary)?.contains("\ncluster_enabled:1");
     if !is_shard {
         require_empty(&mut node)?;
     }
     let evicted_before = node.evicted_keys()?;
     let mut feed = Feed::begin(port).map_err(failed)?;
-    let loaded = load(&mut feed, port, source.begin(&mut node, None))?;
-    eprintln!("{loaded}; following from offset {}", feed.position.offset);
+    let Loaded { tally: loaded, volatile, selected } =
+        load(&mut feed, port, source.begin(&mut node, None))?;
     let is_signalled = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         // A second signal ends the process at once.
@@ -80,10 +80,11 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
             .and_then(|_| flag::register(signal, Arc::clone(&is_signalled)))
             .map_err(|error| format!("cannot handle signals: {error}"))?;
     }
+    eprintln!("{loaded}; following from offset {}", feed.position.offset);
     let (exact, now) = (feed.position.offset, Instant::now());
     let mut follower = Follower {
         feed,
-        applier: Applier::new(node, primary, is_shard),
+        applier: Applier::new(node, primary, is_shard, selected, volatile),
         exact,
         awaited: Some(exact),
         acknowledged: now,
@@ -123,22 +124,26 @@ fn require_empty(node: &mut Node<'_>) -> Result<(), String> {
     }
 }
 
-/// Stores the primary's data.
-fn load(feed: &mut Feed, port: Port<'_>, mut transfer: Transfer<'_>) -> Result<Tally, String> {
+/// Fails if the primary lacks or forbids a command that is needed. Returns its INFO.
+fn require_usable(primary: &mut Primary<'_>) -> Result<String, String> {
+    let port = primary.port;
     let failed = |error| unreadable(port, &error);
-    let faulty = |fault| format!("cannot use the data of {port}: {fault}");
-    let is_whole = match feed.await_data().map_err(failed)? {
-        Framing::Length(length) => {
-            let mut data = feed.take(length);
-            rdb::deliver(&mut data, expansion_max(length), &mut transfer, faulty)?;
-            data.limit() == 0
-        }
-        Framing::Mark(mark) => {
-            rdb::deliver(&mut *feed, expansion_max(u64::MAX), &mut transfer, faulty)?;
-            read_bytes(feed, mark.len() as u64).map_err(failed)? == mark.as_bytes()
-        }
-    };
-    if is_whole { Ok(transfer.tally) } else { Err(faulty(ringlane_rdb::RdbFault::Malformed)) }
+    let (refusals, info) = (primary.refusals().map_err(failed)?, primary.info());
+    if info.as_ref().is_ok_and(|info| info.contains("\nringlane_version:")) {
+        return Err(format!("{port} is Ringlane, which has no PSYNC: leave out --follow"));
+    }
+    if !refusals.commands.is_empty() {
+        return Err(format!(
+            "{port} refuses {}: --follow needs a user with the ACL rules {ACL_RULES}",
+            refusals.commands.join(", ")
+        ));
+    }
+    if refusals.has_key_limits {
+        eprintln!(
+            "warning: {port} limits this user to some keys, so others may be left out: allow ~*"
+        );
+    }
+    info.map_err(failed)
 }
 
 impl Follower<'_> {
@@ -147,11 +152,10 @@ impl Follower<'_> {
         let (mut outcome, mut left) = (self.acknowledge(), TURN_COMMANDS);
         while outcome.is_ok() && left > 0 {
             left -= 1;
-            let before = self.feed.position.offset;
             match self.feed.command() {
                 Ok(None) => break,
                 Ok(Some(words)) if words[0].eq_ignore_ascii_case(b"REPLCONF") => {
-                    self.awaited = Some(before);
+                    self.awaited = Some(self.feed.position.offset);
                     break;
                 }
                 Ok(Some(words)) => self.applier.add(words)?,
@@ -161,7 +165,7 @@ impl Follower<'_> {
                 break;
             }
         }
-        self.applier.advance(self.feed.position.offset)?;
+        self.applier.advance(self.feed.position.offset, || self.feed.keep_alive())?;
         if self.applier.is_exact() {
             self.exact = self.feed.position.offset;
         }
@@ -174,6 +178,10 @@ impl Follower<'_> {
         if self.reported.elapsed() >= REPORT_EVERY {
             self.require_no_eviction()?;
             self.report();
+            if self.applier.primary.is_stopping() {
+                // The next read notices a lost connection.
+                let _ = self.feed.acknowledge_exactly(self.exact);
+            }
         }
         Ok(())
     }

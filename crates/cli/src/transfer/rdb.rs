@@ -48,19 +48,22 @@ pub(super) fn read(path: &Path, transfer: &mut Transfer<'_>) -> Result<(), Strin
     check(path)?;
     let faulty = |fault| faulty(path, &fault);
     let (file, bytes_max) = open(path).map_err(faulty)?;
-    deliver(file, bytes_max, transfer, faulty)
+    deliver(file, bytes_max, transfer, faulty, |_| {})
 }
 
-/// Delivers the records of RDB data as they arrive. `faulty` words the error.
+/// Delivers the records of RDB data as they arrive. `faulty` words the error, and `inspect` sees
+/// every record, even an expired one.
 pub(super) fn deliver(
     input: impl Read,
     bytes_max: usize,
     transfer: &mut Transfer<'_>,
     faulty: impl Fn(RdbFault) -> String,
+    mut inspect: impl FnMut(&Record),
 ) -> Result<(), String> {
     let mut reader = FileReader::new(input, bytes_max).map_err(&faulty)?;
     let (mut batch, mut bytes) = (Vec::new(), 0);
     while let Some(record) = reader.next_record().map_err(&faulty)? {
+        inspect(&record);
         match record {
             Record::KeyCount(keys) => transfer.expected = transfer.expected.saturating_add(keys),
             Record::Written(time) => transfer.as_of = time.min(transfer.as_of),

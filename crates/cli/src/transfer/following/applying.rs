@@ -1,24 +1,32 @@
 //! Applies a primary's commands to the node, and copies a key again where that is not enough.
 //!
-//! A key becomes *doubtful* if the node refuses a command on it, or if it may have expired on the
-//! node before the command that extends its life arrived. The primary is then asked for its value
-//! together with the current offset, and the copy replaces the key when the feed reaches that
-//! offset. No write is therefore applied twice or not at all.
+//! The node's version of a key equals the primary's, apart from what has passed its deadline, or the
+//! key is *doubtful*. A command makes the keys that it writes doubtful if the node refuses it, or if
+//! it reads something that is doubtful or may have expired on the node. The primary is then asked for
+//! the value together with the current offset, and the copy replaces the key when the feed reaches
+//! that offset. No write is therefore applied twice or not at all.
+//!
+//! Rejected alternative: copying the destination of every command with several keys, which would
+//! make the primary dump a whole queue for each LMOVE.
 
 use std::collections::{HashSet, VecDeque};
+use std::time::Instant;
 
+use super::footprint::{Footprint, number, other_database};
 use super::primary::{Copies, Primary};
+use super::probing::Probes;
+use super::volatile::{Expiring, VolatileNames};
 use crate::client::RedisReply;
 use crate::client::resp::Pipelined;
 use crate::transfer::node::{Node, advised};
 use crate::transfer::tally::Tally;
 use crate::transfer::{Destination, Fate, database, expansion_max, libraries, unreadable};
 use ringlane_config::values::printable;
-use ringlane_types::key::{Database, KeyBuf};
+use ringlane_types::key::{Database, Key, KeyBuf};
 
 /// A batch ends with the command that reaches this size.
 const BATCH_BYTES: usize = 1 << 20;
-/// Most keys that are copied in one round trip, and most that may wait for it.
+/// Most doubtful keys that are copied in one round trip, and most that may wait for it.
 const COPIED_MAX: usize = 1000;
 const DOUBTFUL_MAX: usize = 1 << 22;
 
@@ -37,6 +45,10 @@ pub(super) struct Applier<'a> {
     /// The feed is between MULTI and EXEC.
     is_in_transaction: bool,
     pub(super) doubtful: HashSet<KeyBuf>,
+    /// Keys that have made others doubtful, and are copied with them. Otherwise two keys that are
+    /// written from each other could take turns forever. Beyond [`COPIED_MAX`] none is added.
+    origins: HashSet<KeyBuf>,
+    volatile: VolatileNames,
     /// Copies of some doubtful keys, which wait for their offset.
     copies: VecDeque<Copies>,
     /// The number of commands that the node has executed.
@@ -45,39 +57,32 @@ pub(super) struct Applier<'a> {
     pub(super) tally: Tally,
 }
 
-/// Whether a command moves a key's deadline, so that the key may have expired here in between.
-fn moves_deadline(words: &Words) -> bool {
-    matches!(&words[0][..], b"PEXPIREAT" | b"PEXPIRE" | b"EXPIREAT" | b"EXPIRE" | b"PERSIST")
-        && words.len() > 1
-}
-
-/// Whether a reply shows that the node lacked what the command has changed on the primary.
+/// Whether a reply shows that a command has not moved what it has moved on the primary.
 fn has_missed(name: &[u8], reply: &RedisReply) -> bool {
-    match name {
-        b"COPY" | b"MOVE" | b"RENAMENX" | b"SMOVE" | b"LMOVE" | b"RPOPLPUSH" => {
-            matches!(reply, RedisReply::Number(0) | RedisReply::Nothing)
-        }
-        b"HPEXPIREAT" | b"HPERSIST" => reply.list().contains(&RedisReply::Number(-2)),
-        _ => false,
-    }
-}
-
-fn number(word: &[u8]) -> Option<u64> {
-    str::from_utf8(word).ok()?.parse().ok()
+    matches!(name, b"COPY" | b"MOVE" | b"RENAMENX" | b"SMOVE" | b"LMOVE" | b"RPOPLPUSH")
+        && matches!(reply, RedisReply::Number(0) | RedisReply::Nothing)
 }
 
 impl<'a> Applier<'a> {
-    pub(super) fn new(node: Node<'a>, primary: Primary<'a>, is_shard: bool) -> Self {
+    pub(super) fn new(
+        node: Node<'a>,
+        primary: Primary<'a>,
+        is_shard: bool,
+        selected: u64,
+        volatile: VolatileNames,
+    ) -> Self {
         let (batch, doubtful, tally) = Default::default();
         Self {
             node,
             primary,
             is_shard,
-            selected: 0,
+            selected,
             batch,
             batch_bytes: 0,
             is_in_transaction: false,
             doubtful,
+            origins: HashSet::new(),
+            volatile,
             copies: VecDeque::new(),
             applied: 0,
             tally,
@@ -150,8 +155,13 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// Brings the node to `offset`, the end of the last command that was added.
-    pub(super) fn advance(&mut self, offset: u64) -> Result<(), String> {
+    /// Brings the node to `offset`, the end of the last command that was added. Calls `keep_alive`
+    /// between rounds of copies.
+    pub(super) fn advance(
+        &mut self,
+        offset: u64,
+        mut keep_alive: impl FnMut(),
+    ) -> Result<(), String> {
         self.execute_batch()?;
         if self.doubtful.len() > DOUBTFUL_MAX {
             return Err(format!("more than {DOUBTFUL_MAX} keys wait to be copied again"));
@@ -165,6 +175,7 @@ impl<'a> Applier<'a> {
             if self.doubtful.len() == count {
                 return Ok(());
             }
+            keep_alive();
         }
     }
 
@@ -173,9 +184,11 @@ impl<'a> Applier<'a> {
         let first = self.doubtful.iter().next().filter(|_| self.copies.is_empty());
         let Some(first) = first else { return };
         let keys = self.doubtful.iter().filter(|key| key.database == first.database);
-        let keys: Vec<_> = keys.take(COPIED_MAX).cloned().collect();
+        let origins = self.origins.extract_if(|key| key.database == first.database);
+        let keys: HashSet<_> = keys.take(COPIED_MAX).cloned().chain(origins).collect();
+        let keys = Vec::from_iter(keys);
         // In a cluster, a transaction has keys of one slot.
-        match self.primary.copy(&keys, if self.is_shard { 1 } else { COPIED_MAX }) {
+        match self.primary.copy(&keys, if self.is_shard { 1 } else { keys.len() }) {
             Ok(copies) => self.copies.extend(copies),
             Err(error) if error.kind() == std::io::ErrorKind::Other => {
                 let lost = || Err(Fate::LeftOut(format!("the peer refuses a copy: {error}")));
@@ -202,46 +215,53 @@ impl<'a> Applier<'a> {
             return Ok(());
         }
         let runs = || batch.chunk_by(|one, other| one.0 == other.0);
+        let mut queued = Vec::with_capacity(batch.len());
         for run in runs() {
             commands.push(&[b"SELECT", run[0].0.number().to_string().as_bytes()]);
-            for (_, words) in run {
-                if moves_deadline(words) {
-                    commands.push(&[b"PTTL", &words[1]]);
-                }
-                commands.push(&words.iter().map(Vec::as_slice).collect::<Vec<_>>());
+            for (database, words) in run {
+                let footprint = Footprint::of(*database, words);
+                let probes =
+                    Probes::queue(words, footprint.as_ref(), &self.volatile, &mut commands);
+                footprint.iter().for_each(|it| it.mark(&mut self.volatile));
+                queued.push((footprint, probes));
             }
         }
         commands.push(&[b"SELECT", b"0"]);
+        let begun = Instant::now();
         let mut replies = self.node.execute_once(Database::FIRST, &mut commands)?.into_iter();
+        let (elapsed, mut queued) = (begun.elapsed(), queued.into_iter());
         for run in runs() {
             if let Some(RedisReply::Error(why)) = replies.next() {
                 return Err(format!("{} refuses SELECT: {}", self.node.port, printable(&why)));
             }
-            run.iter()
-                .try_for_each(|(database, words)| self.judge(*database, words, &mut replies))?;
+            for ((database, words), (footprint, probes)) in run.iter().zip(&mut queued) {
+                let (reply, has_expired) = probes.evaluate(&mut replies, elapsed);
+                if let RedisReply::Error(why) = reply {
+                    self.doubt_keys_of(*database, words, &why)?;
+                    continue;
+                }
+                self.applied += 1;
+                let has_lacked = has_expired || has_missed(&words[0], &reply);
+                match footprint {
+                    Some(footprint) => self.spread_doubt(&footprint, has_lacked),
+                    None => self.doubt_keys_of(*database, words, "its keys are unknown")?,
+                }
+            }
         }
         Ok(())
     }
 
-    /// Takes the replies that belong to one command.
-    fn judge(
-        &mut self,
-        database: Database,
-        words: &Words,
-        replies: &mut impl Iterator<Item = RedisReply>,
-    ) -> Result<(), String> {
-        // Without a TTL, the key is new on the primary too, or was made again after it expired.
-        if moves_deadline(words) && replies.next().and_then(|it| it.number()) < Some(0) {
-            self.doubt(database, [words[1].clone()]);
-        }
-        match replies.next().expect("each command has one") {
-            RedisReply::Error(why) => self.doubt_keys_of(database, words, &why),
-            reply if has_missed(&words[0], &reply) => {
-                self.doubt_keys_of(database, words, "its key had expired")
-            }
-            _ => {
-                self.applied += 1;
-                Ok(())
+    /// Doubts what a command has written, if it has read a doubtful key or may have lacked something.
+    fn spread_doubt(&mut self, footprint: &Footprint<'_>, has_lacked: bool) {
+        let is_doubtful = |key: &Key<'_>| {
+            !self.doubtful.is_empty() && self.doubtful.contains(&KeyBuf::from(*key))
+        };
+        let origin = footprint.read.iter().copied().find(is_doubtful);
+        if has_lacked || origin.is_some() {
+            let count = self.doubtful.len();
+            self.doubtful.extend(footprint.written.iter().copied().map(KeyBuf::from));
+            if self.doubtful.len() > count && self.origins.len() < COPIED_MAX {
+                self.origins.extend(origin.map(KeyBuf::from));
             }
         }
     }
@@ -250,7 +270,7 @@ impl<'a> Applier<'a> {
         self.doubtful.extend(keys.into_iter().map(|bytes| KeyBuf { database, bytes }));
     }
 
-    /// Handles a command that has had no effect on the node, for the reason `why`.
+    /// Handles a command whose effect on the node is missing or unknown, for the reason `why`.
     fn doubt_keys_of(&mut self, own: Database, words: &Words, why: &str) -> Result<(), String> {
         let port = self.primary.port;
         let keys = self.primary.keys_of(words).map_err(|error| unreadable(port, &error))?;
@@ -258,13 +278,7 @@ impl<'a> Applier<'a> {
             let name = String::from_utf8_lossy(&words[0]);
             self.tally.count(Fate::LeftOut(format!("the command {name}: {}", advised(why))));
         }
-        let other =
-            match (&words[0][..], words.iter().rposition(|it| it.eq_ignore_ascii_case(b"DB"))) {
-                (b"MOVE", _) => words.get(2),
-                (b"COPY", Some(at @ 3..)) => words.get(at + 1),
-                _ => None,
-            };
-        if let Some(Ok(other)) = other.and_then(|word| number(word)).map(database) {
+        if let Some(other) = other_database(words) {
             self.doubt(other, keys.clone());
         }
         self.doubt(own, keys);
@@ -278,13 +292,20 @@ impl<'a> Applier<'a> {
         for (key, item) in copies.items {
             deletions.push(&[b"UNLINK", &key.bytes]);
             self.doubtful.remove(&key);
+            // A replica hides a key after its deadline, although its primary may have extended it.
+            let expiring = item.as_ref().map(|it| Expiring::of(&it.value, it.deadline));
+            self.volatile.add(&key.bytes, expiring.unwrap_or(Expiring::Key));
             match item {
                 Ok(item) => items.push(item),
                 Err(fate) => self.tally.count_key(database.number().into(), &key.bytes, fate),
             }
         }
         if self.node.check(database)?.is_ok() {
-            self.node.execute_once(database, &mut deletions)?;
+            for reply in self.node.execute_once(database, &mut deletions)? {
+                if let RedisReply::Error(why) = reply {
+                    self.tally.count(Fate::LeftOut(format!("the command UNLINK: {why}")));
+                }
+            }
         }
         for (item, fate) in items.iter().zip(self.node.store(&items)?) {
             self.tally.count_key(database.number().into(), &item.key.bytes, fate);

@@ -4,12 +4,14 @@ use std::io::{self, BufRead, ErrorKind, Read};
 use std::time::{Duration, Instant};
 
 use crate::client::resp::{self, Pipelined};
-use crate::client::{Port, Wire, read_bytes, read_line};
+use crate::client::{Port, Wire, read_bytes, read_line, send};
 
 /// The longest wait for the next command, after which the caller gets a turn.
 const POLL: Duration = Duration::from_secs(1);
 /// A primary that is silent for this long is lost. It sends PING every ten seconds by default.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The time between two keep-alives. The shortest `repl-timeout` is one second.
+const KEEP_ALIVE_EVERY: Duration = Duration::from_millis(500);
 /// The Valkey whose data is understood. A replica that names none is not sent field TTLs.
 const VALKEY_RELEASE: &[u8] = b"9.1.0";
 /// The length of the random mark around RDB data of unknown length.
@@ -31,6 +33,8 @@ pub(super) struct Feed {
     pub(super) position: Position,
     /// When bytes last arrived, or this end began to wait for them.
     heard: Instant,
+    /// When the last keep-alive was sent.
+    kept_alive: Instant,
 }
 
 /// How the RDB data ends.
@@ -52,6 +56,10 @@ impl Feed {
         };
         let offset = offset.parse().map_err(|_| ErrorKind::InvalidData)?;
         feed.position = Position { history: history.into(), offset };
+        // A replica that has acknowledged nothing counts as being at 0, so FAILOVER could choose it.
+        if offset == 0 {
+            feed.acknowledge(0)?;
+        }
         Ok(feed)
     }
 
@@ -71,7 +79,7 @@ impl Feed {
             _ => (position.offset + 1).to_string(),
         };
         let (wire, mut commands) = (resp::open_with(port, 0, POLL)?, Pipelined::default());
-        let mut feed = Self { wire, position, heard: Instant::now() };
+        let mut feed = Self { wire, position, heard: Instant::now(), kept_alive: Instant::now() };
         // A server that does not know these refuses them, and uses the older form.
         commands.push(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]);
         commands.push(&[b"REPLCONF", b"version", VALKEY_RELEASE]);
@@ -137,8 +145,25 @@ impl Feed {
         Ok(Some(words).filter(|words| !words.is_empty()))
     }
 
+    /// Sends an empty line if one is due, so that the primary does not drop a busy replica.
+    pub(super) fn keep_alive(&mut self) {
+        if self.kept_alive.elapsed() >= KEEP_ALIVE_EVERY {
+            self.kept_alive = Instant::now();
+            // A read notices a lost connection, after the data that has arrived.
+            let _ = send(&mut self.wire, b"\n");
+        }
+    }
+
     /// Reports that the node has every write before `offset`.
+    ///
+    /// FAILOVER promotes a replica that has acknowledged exactly the primary's offset, so this names
+    /// a byte inside a command. That satisfies WAIT, whose request follows the awaited writes.
     pub(super) fn acknowledge(&mut self, offset: u64) -> io::Result<()> {
+        self.acknowledge_exactly(offset.checked_sub(1).unwrap_or(1))
+    }
+
+    /// Like `acknowledge`, for a primary that delays its shutdown until it gets its own offset.
+    pub(super) fn acknowledge_exactly(&mut self, offset: u64) -> io::Result<()> {
         let mut commands = Pipelined::default();
         commands.push(&[b"REPLCONF", b"ACK", offset.to_string().as_bytes()]);
         commands.send(&mut self.wire)

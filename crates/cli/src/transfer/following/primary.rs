@@ -12,6 +12,29 @@ use ringlane_types::key::KeyBuf;
 /// The reply timeout, which allows for the largest values.
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// A harmless use of each command that is needed besides PSYNC.
+const TRIALS: [&str; 8] = [
+    "INFO replication",
+    "REPLCONF",
+    "SELECT 0",
+    "DUMP ringlane-warm",
+    "PTTL ringlane-warm",
+    "COMMAND GETKEYS DUMP ringlane-warm",
+    "MULTI",
+    "EXEC",
+];
+/// The ACL rules that allow all of it.
+pub(super) const ACL_RULES: &str =
+    "~* +psync +replconf +info +select +multi +exec +dump +pttl +command|getkeys";
+
+/// What the primary refuses.
+#[derive(Default)]
+pub(super) struct Refusals {
+    pub(super) commands: Vec<&'static str>,
+    /// The user is limited to some keys, which may be all that exist.
+    pub(super) has_key_limits: bool,
+}
+
 pub(super) struct Primary<'a> {
     pub(super) port: Port<'a>,
     wire: Option<Wire>,
@@ -49,6 +72,30 @@ impl<'a> Primary<'a> {
 
     pub(super) fn info(&mut self) -> io::Result<String> {
         Ok(self.with(|wire| demand(wire, &[b"INFO"]))?.text())
+    }
+
+    /// Tries the commands that are needed later.
+    pub(super) fn refusals(&mut self) -> io::Result<Refusals> {
+        let mut refusals = Refusals::default();
+        for trial in TRIALS {
+            let words: Vec<_> = trial.split(' ').map(str::as_bytes).collect();
+            let RedisReply::Error(why) = self.with(|wire| resp::ask(wire, &words))? else {
+                continue;
+            };
+            // Other errors, such as MOVED, come after the check of the permissions.
+            if why.contains("permissions to access") {
+                refusals.has_key_limits = true;
+            } else if why.contains("NOPERM") || why.contains("unknown command") {
+                refusals.commands.extend(trial.split(' ').next());
+            }
+        }
+        Ok(refusals)
+    }
+
+    /// Whether it waits for its replicas in order to shut down.
+    pub(super) fn is_stopping(&mut self) -> bool {
+        let info = self.with(|wire| demand(wire, &[b"INFO", b"server"]));
+        info.is_ok_and(|info| info.text().contains("\nshutdown_in_milliseconds:"))
     }
 
     /// The end of the writes so far.
