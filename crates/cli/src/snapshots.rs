@@ -51,6 +51,9 @@ pub(super) enum SnapshotCommand {
         /// The server that is to load the file
         #[arg(long, value_name = "SERVER", default_value = "redis-7.0")]
         format: exporting::RdbFormat,
+        /// Replace an existing file even if it is not an earlier export
+        #[arg(long)]
+        force: bool,
     },
     /// Read an RDB file in full; exit code 1 if it cannot be imported.
     #[command(hide = true)]
@@ -85,8 +88,8 @@ pub(super) fn run(command: &SnapshotCommand) -> Result<String, CliError> {
         SnapshotCommand::Merge { directory, sources } => {
             newest(sources).and_then(|sources| merging::merge(directory, sources))
         }
-        SnapshotCommand::Export { sources, rdb, format } => {
-            newest(sources).and_then(|sources| exporting::export(rdb, *format, sources))
+        SnapshotCommand::Export { sources, rdb, format, force } => {
+            newest(sources).and_then(|sources| exporting::export(rdb, *format, *force, sources))
         }
         SnapshotCommand::Import { directory, source } => importing::import(directory, source),
         SnapshotCommand::TryRdb { file } => {

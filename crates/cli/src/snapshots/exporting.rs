@@ -1,7 +1,8 @@
 //! `ringlane snapshot export`: writes the items and functions of snapshots as an RDB file.
 
 use std::collections::HashMap;
-use std::io::{BufWriter, Write};
+use std::fs::File;
+use std::io::{BufWriter, Read, Write};
 use std::path::Path;
 
 use clap::ValueEnum;
@@ -16,6 +17,11 @@ use ringlane_sys::snapshot_directory::Generation;
 use ringlane_types::ValueType;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::placeholder::is_placeholder;
+
+/// The length of an RDB file's signature and version.
+const HEADER_BYTES: usize = 9;
+/// What follows them in an export. Redis and Valkey begin with the property that names their release.
+const FIRST_PROPERTY: &[u8] = b"\xfa\x05ctime";
 
 /// The servers that are to load the file.
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -50,6 +56,7 @@ struct Export<W> {
 pub(super) fn export(
     path: &Path,
     format: RdbFormat,
+    is_forced: bool,
     generations: Vec<Generation>,
 ) -> Result<String, String> {
     let unwritable =
@@ -60,6 +67,13 @@ pub(super) fn export(
         RdbFormat::Redis88 => RdbVersion::Redis88,
         RdbFormat::Valkey9 => RdbVersion::Valkey9,
     };
+    let require_replaceable = || match !is_forced && has_foreign_data(path) {
+        true => {
+            Err(unwritable(&"it exists, and is not an earlier export: pass --force to replace it"))
+        }
+        false => Ok(()),
+    };
+    require_replaceable()?;
     let (sources, now) = (Sources::open(generations)?, wall_time());
     let new = NewFile::create(path).map_err(|error| unwritable(&error))?;
     let file = new.file.try_clone().map_err(|error| unwritable(&error))?;
@@ -75,6 +89,8 @@ pub(super) fn export(
         .visit_newest(now, |record| export.add(record).map_err(|fault| unwritable(&fault)))?;
     let Export { writer, tally, flagged, disputed, .. } = export;
     writer.finish().map(drop).map_err(|error| unwritable(&error))?;
+    // A server may have saved there meanwhile.
+    require_replaceable()?;
     new.commit().map_err(|error| unwritable(&error))?;
     if flagged > 0 {
         notes += &format!("{flagged} strings have lost their memcached client flags\n");
@@ -87,6 +103,16 @@ pub(super) fn export(
         );
     }
     Ok(format!("{}: {tally}\n{notes}", path.display()))
+}
+
+/// Whether `path` is a file that is neither empty nor an export.
+fn has_foreign_data(path: &Path) -> bool {
+    let is_export = |mut file: File| {
+        let mut head = [0; HEADER_BYTES + FIRST_PROPERTY.len()];
+        file.read_exact(&mut head).is_ok() && head.ends_with(FIRST_PROPERTY)
+    };
+    path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0)
+        && !File::open(path).is_ok_and(is_export)
 }
 
 impl<W: Write> Export<W> {

@@ -2,8 +2,9 @@
 //! that set may differ from what their nodes have served.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time;
 
-use crate::transfer::libraries;
+use crate::transfer::{REPORT_EVERY, libraries};
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
 use ringlane_snapshot::{
@@ -24,6 +25,24 @@ struct Source {
     manifest: SnapshotManifest,
     /// `Some` for a member of a cluster with coordinators.
     metadata: Option<RecoveryMetadata>,
+}
+
+/// Reports on standard error how far the two passes over the snapshots are.
+struct Progress {
+    items: u64,
+    /// The items of both passes so far.
+    read: u64,
+    reported: time::Instant,
+}
+
+impl Progress {
+    fn count(&mut self, record: &SavedRecord<'_>) {
+        self.read += u64::from(record.item.is_some_and(|item| item.is_last));
+        if self.reported.elapsed() >= REPORT_EVERY {
+            eprintln!("{} % of {} items", (self.read * 50 / self.items.max(1)).min(99), self.items);
+            self.reported = time::Instant::now();
+        }
+    }
 }
 
 impl Sources {
@@ -58,12 +77,15 @@ impl Sources {
         now: Instant,
         mut visit: impl FnMut(&SavedRecord<'_>) -> Result<(), String>,
     ) -> Result<String, String> {
+        let items = self.0.iter().map(|it| it.manifest.total(|file| file.summary.items));
+        let items = items.fold(0, u64::saturating_add);
+        let mut progress = Progress { items, read: 0, reported: time::Instant::now() };
         let are_members = self.0.iter().all(|source| !source.manifest.origin.node.is_empty());
         let (mut choice, mut has_intents) = (MergeChoice::new(are_members), false);
         for (from, source) in self.0.iter().enumerate() {
             let mut flushed = Flushed::NOTHING;
             self.cluster_of(source).for_each(|member| _ = flushed.add(&member.flushed));
-            source.read(now, |number, record| {
+            source.read(now, &mut progress, |number, record| {
                 let versions = 1..=flushed.upto(record.key.database).0;
                 let is_flushed = |item: SavedItem| versions.contains(&item.version);
                 if source.metadata.is_some() && is_intent(record.key.bytes) {
@@ -75,9 +97,11 @@ impl Sources {
             })?;
         }
         for (from, source) in self.0.iter().enumerate() {
-            source.read(now, |number, record| match choice.keeps((from, number), record, now) {
-                true => visit(record),
-                false => Ok(()),
+            source.read(now, &mut progress, |number, record| {
+                match choice.keeps((from, number), record, now) {
+                    true => visit(record),
+                    false => Ok(()),
+                }
             })?;
         }
         let mut warnings = BTreeSet::from_iter(self.0.iter().flat_map(|it| self.warnings_of(it)));
@@ -141,6 +165,7 @@ impl Source {
     fn read(
         &self,
         now: Instant,
+        progress: &mut Progress,
         mut visit: impl FnMut(u64, &SavedRecord<'_>) -> Result<(), String>,
     ) -> Result<(), String> {
         let Self { generation, manifest, .. } = self;
@@ -149,6 +174,7 @@ impl Source {
         for file in 0..manifest.files.len() {
             let mut outcome = Ok(());
             let take = |number, mut record: SavedRecord<'_>| {
+                progress.count(&record);
                 if let LoadVerdict::Take(database) = selection.judge(file, number, &record)
                     && outcome.is_ok()
                 {
