@@ -2,8 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ringlane_harness::authority::Authority;
 use ringlane_harness::cluster::Cluster;
-use ringlane_harness::{Process, Server, reference, resp, ringlane, wait_for};
+use ringlane_harness::{Client, Process, Server, reference, resp, ringlane, wait_for};
 
 use super::contents::{
     assert_contents, assert_function, call, contents, run_all, store_everything,
@@ -205,9 +206,30 @@ fn an_export_is_loaded_by_redis_and_valkey() {
     PEERS.into_iter().for_each(|(_, starter)| verify(starter, &plain));
 }
 
+#[test]
+fn an_export_replaces_a_foreign_file_only_by_force() {
+    let directory = scratch("export-over");
+    stop(start(&directory, &["-t", "1"]));
+    let (snapshots, file) = (directory.join("snapshots"), directory.join("dump.rdb"));
+    let export = ["snapshot", "export", text(&snapshots), "--rdb", text(&file)];
+    for original in [&b"REDIS0010\xfa\x09redis-ver\x067.0.15"[..], b"short"] {
+        std::fs::write(&file, original).unwrap();
+        assert_refused(&export, "--force");
+        assert_eq!(std::fs::read(&file).unwrap(), original);
+    }
+    succeed(&[&export[..], &["--force"]].concat());
+    succeed(&export);
+    std::fs::write(&file, "").unwrap();
+    succeed(&export);
+}
+
 fn follow(server: &Server, peer: &Server) -> Process {
-    let [address, peer] = [server, peer].map(|it| it.address().to_string());
-    Process::spawn(ringlane().args(["warm", "--follow", "--address", &address, "--peer", &peer]))
+    start_follower(server, &["--peer", &peer.address().to_string()])
+}
+
+fn start_follower(server: &Server, flags: &[&str]) -> Process {
+    let address = server.address().to_string();
+    Process::spawn(ringlane().args(["warm", "--follow", "--address", &address]).args(flags))
 }
 
 /// Writes that must be applied exactly once, in order.
@@ -303,4 +325,164 @@ fn a_follower_fails_when_its_node_evicts() {
     follower.wait_for_log("following");
     (0..400).for_each(|key| run_all(client, &[&format!("SETRANGE {key} 40000 x")]));
     assert!(!follower.wait().success() && follower.log().contains("has evicted"));
+}
+
+/// Starts a Valkey that sends its data to a replica at once.
+fn source(name: &str, flags: &[&str]) -> Option<Server> {
+    let directory = scratch(name);
+    let own = ["--dir", text(&directory), "--repl-diskless-sync", "no"];
+    reference::valkey_9(&[&own[..], flags].concat())
+}
+
+fn replica_of(primary: &Server, name: &str) -> Server {
+    let port = primary.address().port().to_string();
+    let replica = source(name, &["--replicaof", "127.0.0.1", &port]).expect("it is installed");
+    replica.wait_for("its link", |it| call(&mut it.connect(), &["ROLE"])[3] == "connected");
+    replica
+}
+
+#[track_caller]
+fn await_replicas(client: &mut Client, count: &str) {
+    assert_eq!(call(client, &["WAIT", count, "60000"]), [format!(":{count}")]);
+}
+
+#[track_caller]
+fn cut_over(mut follower: Process) {
+    follower.signal("INT");
+    assert!(follower.wait().success(), "{}", follower.log());
+}
+
+#[test]
+fn a_follower_of_a_replica_writes_into_the_selected_database() {
+    let Some(primary) = source("chain-primary", &[]) else { return };
+    let replica = replica_of(&primary, "chain-replica");
+    let (server, client) = (plain_node(), &mut primary.connect());
+    run_all(client, &["SELECT 3", "SET counter 1"]);
+    await_replicas(client, "1");
+    let mut follower = follow(&server, &replica);
+    follower.wait_for_log("following");
+    run_all(client, &["INCR counter"]);
+    await_replicas(client, "1");
+    cut_over(follower);
+    assert_contents(&server, &contents(&primary));
+}
+
+#[test]
+fn failover_never_chooses_a_follower() {
+    let Some(primary) = source("failover-primary", &[]) else { return };
+    let (server, client) = (plain_node(), &mut primary.connect());
+    let mut follower = follow(&server, &primary);
+    follower.wait_for_log("following");
+    let replica = replica_of(&primary, "failover-replica");
+    run_all(client, &["SET before 1"]);
+    await_replicas(client, "2");
+    run_all(client, &["FAILOVER"]);
+    wait_for("the demotion", || call(client, &["ROLE"])[0] == "slave");
+    assert_eq!(call(client, &["ROLE"])[2], format!(":{}", replica.address().port()));
+}
+
+/// Writes whose first key, or one of its fields, has expired when the node executes them.
+const LATE_WRITES: [&str; 14] = [
+    "SADD a x y,PEXPIRE a 50,SUNIONSTORE union a,SDIFFSTORE second union,MOVE second 2",
+    "ZADD b 5 x,PEXPIRE b 50,ZADD total 1 x,ZUNIONSTORE total 2 total b",
+    "RPUSH c first,PEXPIRE c 50,RPUSH c second,LMOVE c taken LEFT RIGHT,COPY taken copy DB 1",
+    "PFADD d x y,PEXPIRE d 50,PFMERGE visitors d",
+    "SET e x PX 50,BITOP NOT inverse e",
+    "SET f x PX 50,SET f y XX",
+    "SET g 1 PX 50,INCR g",
+    "SET h1 x PX 50,RPUSH ids 1,SORT ids GET h* STORE sorted",
+    "HSET i n 1 other 1,HPEXPIRE i 50 FIELDS 1 n,HINCRBY i n 1,HPERSIST i FIELDS 1 n",
+    "HSET j n 1 other 1,HPEXPIRE j 50 FIELDS 1 n,RENAME j renamed,HPERSIST renamed FIELDS 1 n",
+    "HSET k n 1,PEXPIREAT k 3000000000000,HPEXPIRE k 50 FIELDS 1 n,HSET k other 1,HDEL k n",
+    "MSETEX 2 l 1 m 1 PX 50,INCR m,PERSIST m",
+    "SUNIONSTORE from-loaded loaded,DEL loaded",
+    "SET last 1 PX 50",
+];
+
+#[test]
+fn a_follower_repairs_what_is_written_from_expired_keys() {
+    let Some(peer) = source("derived", &["--enable-debug-command", "yes"]) else { return };
+    let (server, client) = (plain_node(), &mut peer.connect());
+    // Among many keys, the primary's DEL for an expired one can come after the cut-over.
+    run_all(client, &["DEBUG SET-ACTIVE-EXPIRE 0", "SADD loaded x", "EXPIRE loaded 1000"]);
+    let mut follower = follow(&server, &peer);
+    follower.wait_for_log("following");
+    follower.signal("STOP");
+    converse(&server, &[("PEXPIREAT loaded 1", ":1")]);
+    for writes in LATE_WRITES {
+        // No key expires within a transaction.
+        run_all(client, &format!("MULTI,{writes}").split(',').collect::<Vec<_>>());
+        let replies = call(client, &["EXEC"]);
+        assert!(replies.iter().all(|it| !it.starts_with('-')), "{writes}: {replies:?}");
+    }
+    wait_for("the deadlines", || call(client, &["EXISTS", "last"]) == [":0"]);
+    follower.signal("CONT");
+    cut_over(follower);
+    assert_contents(&server, &contents(&peer));
+}
+
+#[test]
+fn a_follower_copies_what_is_written_from_a_refused_write_and_nothing_else() {
+    let Some(peer) = source("refused", &[]) else { return };
+    let (server, client) = (plain_node(), &mut peer.connect());
+    let mut follower = follow(&server, &peer);
+    follower.wait_for_log("following");
+    run_all(client, &["RPUSH queue a b", "PEXPIREAT queue 3000000000000"]);
+    run_all(client, &["LMOVE queue done LEFT RIGHT", "RENAME done kept", "SUNIONSTORE kept none"]);
+    await_replicas(client, "1");
+    // The one call is the check of the permissions.
+    assert!(call(client, &["INFO", "commandstats"])[0].contains("cmdstat_dump:calls=1,"));
+    converse(&server, &[("SET draft other-type", "+OK")]);
+    run_all(client, &["MULTI", "SADD draft x", "RENAME draft final", "EXEC"]);
+    cut_over(follower);
+    assert_contents(&server, &contents(&peer));
+}
+
+#[test]
+fn a_follower_sends_keep_alives_while_it_loads() {
+    let Some(peer) = source("keep-alive", &[]) else { return };
+    let (server, client) = (plain_node(), &mut peer.connect());
+    (0..200).for_each(|key| run_all(client, &[&format!("SET {key} 1")]));
+    let follower = start_follower(&server, &["--peer", &peer.address().to_string(), "--rate", "2"]);
+    server.wait_for("the load", |it| call(&mut it.connect(), &["DBSIZE"]) != [":0"]);
+    let mut received = || {
+        let line = call(client, &["CLIENT", "LIST", "TYPE", "replica"]).remove(0);
+        line.split(' ').find(|it| it.starts_with("tot-net-in=")).expect("a replica").to_owned()
+    };
+    let before = received();
+    wait_for("a keep-alive", || received() != before);
+    assert!(!follower.log().contains("following"));
+}
+
+#[test]
+fn a_follower_needs_its_certificate_and_permissions_before_the_load() {
+    let (authority, port) = (Authority::new(), ringlane_harness::free_port().to_string());
+    let (ca, own, mover) = (authority.file(), authority.issue("source"), authority.issue("mover"));
+    let files = ["--tls-cert-file", &own, "--tls-key-file", &own, "--tls-ca-cert-file", &ca];
+    let Some(peer) = source("guarded", &[&files[..], &["--tls-port", &port]].concat()) else {
+        return;
+    };
+    let (server, client) = (plain_node(), &mut peer.connect());
+    run_all(client, &["RPUSH ids 2 1"]);
+    let (address, login) = (format!("127.0.0.1:{port}"), authority.write("login", "mover:secret"));
+    let mut flags = vec!["--peer", &address, "--peer-tls-ca", &ca, "--peer-login-file", &login];
+    let node = server.address().to_string();
+    let refused = |flags: &[&str], sentence: &str| {
+        assert_refused(&[&["warm", "--follow", "--address", &node], flags].concat(), sentence);
+    };
+    refused(&flags, "--peer-tls-cert");
+    flags.extend(["--peer-tls-cert", &mover]);
+    let user = "ACL SETUSER mover on >secret ~* +psync +replconf +info +select +multi +exec +dump \
+                +pttl +command|getkeys";
+    for name in ["PSYNC", "REPLCONF", "INFO", "SELECT", "MULTI", "EXEC", "DUMP", "PTTL", "COMMAND"]
+    {
+        run_all(client, &[&format!("{user} -{name}")]);
+        refused(&flags, &format!("refuses {name}:"));
+    }
+    run_all(client, &[user]);
+    let mut follower = start_follower(&server, &flags);
+    follower.wait_for_log("following");
+    run_all(client, &["SORT ids STORE sorted"]);
+    cut_over(follower);
+    assert_contents(&server, &contents(&peer));
 }
