@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use ringlane_client::Tls;
 use serde::Deserialize;
-use tokio_postgres::config::SslMode;
 
+use crate::connector::{Connector, read_pem};
+use crate::conninfo::Environment;
 use crate::sql::{ColumnType, Name, Table};
 
 /// A node hands out no more records at once.
@@ -19,9 +20,7 @@ const BATCH_SIZE_MAX: u32 = 8192;
 /// The validated settings.
 pub struct Config {
     pub cache: ringlane_client::Config,
-    pub database: tokio_postgres::Config,
-    /// `None` if connections to the database are not encrypted.
-    pub database_tls: Option<Tls>,
+    pub database: Connector,
     pub rejects: Name,
     /// The most records that one core hands out at once.
     pub batch_size: u32,
@@ -29,7 +28,9 @@ pub struct Config {
     pub interval: Duration,
     /// The limit for one statement of a batch.
     pub timeout: Duration,
-    /// The size of each of the two connection pools.
+    /// How long a write-behind record may violate a constraint between rows.
+    pub constraint_wait: Duration,
+    /// The size of each of the three connection pools.
     pub connections: usize,
     pub mappings: Vec<Mapping>,
 }
@@ -38,6 +39,8 @@ pub struct Config {
 pub struct Mapping {
     pub prefix: String,
     pub strips_prefix: bool,
+    /// Whether a write is accepted although its row cannot hold its client flags.
+    pub discards_flags: bool,
     /// How long a loaded row is cached; zero means forever.
     pub ttl: Duration,
     pub rows: Rows,
@@ -51,7 +54,7 @@ pub enum Rows {
         store: String,
         delete: String,
         load: String,
-        /// Without it, a write that changes no row counts as committed.
+        /// Without it, a write that changes no row is compared with the result of `load`.
         version: Option<String>,
     },
 }
@@ -61,8 +64,8 @@ pub enum Rows {
 pub struct Overrides {
     pub cache: Option<String>,
     pub database: Option<String>,
-    /// The database's password, if its URL has none.
-    pub password: Option<String>,
+    /// Has the defaults for the database's URL.
+    pub environment: Environment,
 }
 
 #[derive(Deserialize)]
@@ -78,6 +81,7 @@ struct File {
     batch_size: Option<u32>,
     interval: Option<String>,
     timeout: Option<String>,
+    constraint_wait: Option<String>,
     connections: Option<u32>,
     #[serde(default)]
     prefixes: BTreeMap<String, Section>,
@@ -98,6 +102,8 @@ struct Section {
     version: Option<String>,
     #[serde(default)]
     strip_prefix: bool,
+    #[serde(default)]
+    discard_flags: bool,
     ttl: Option<String>,
 }
 
@@ -125,21 +131,19 @@ impl Config {
         let url = overrides.database.or(file.database);
         let url =
             url.ok_or("database is missing: give a URL such as postgresql://USER@HOST/NAME")?;
-        let given_tls = tls(file.database_ca.as_deref(), file.database_cert.as_deref())?;
-        let (mut database, database_tls) = database(&url, given_tls)?;
-        if let Some(password) = overrides.password.filter(|_| database.get_password().is_none()) {
-            database.password(password);
-        }
+        let (authorities, identity) = (file.database_ca.as_deref(), file.database_cert.as_deref());
+        let database = Connector::new(&url, authorities, identity, &overrides.environment)?;
+        let wait = file.constraint_wait.as_deref();
         let (milli, hour) = (Duration::from_millis(1), Duration::from_secs(3600));
         let rejects = Name::qualified(file.rejects.as_deref().unwrap_or("ringlane_rejects"));
         Ok(Self {
             cache: cache.map_err(|error| format!("cache: {error}"))?,
             database,
-            database_tls,
             rejects: rejects.map_err(|error| format!("rejects: {error}"))?,
             batch_size: count("batch-size", file.batch_size.unwrap_or(1000), BATCH_SIZE_MAX)?,
             interval: duration("interval", file.interval.as_deref(), "100ms", milli..=hour)?,
             timeout: duration("timeout", file.timeout.as_deref(), "30s", milli..=hour)?,
+            constraint_wait: duration("constraint-wait", wait, "1m", Duration::ZERO..=hour)?,
             connections: count("connections", file.connections.unwrap_or(4), 1000)? as usize,
             mappings,
         })
@@ -191,7 +195,13 @@ impl Section {
         };
         let ttls = Duration::ZERO..=Duration::from_secs(10 * 31_557_600);
         let ttl = duration("ttl", self.ttl.as_deref(), "1h", ttls)?;
-        Ok(Mapping { prefix: prefix.into(), strips_prefix: self.strip_prefix, ttl, rows })
+        Ok(Mapping {
+            prefix: prefix.into(),
+            strips_prefix: self.strip_prefix,
+            discards_flags: self.discard_flags,
+            ttl,
+            rows,
+        })
     }
 }
 
@@ -211,15 +221,12 @@ fn check_mappings(mappings: &[Mapping]) -> Result<(), String> {
 
 /// The TLS settings with these PEM files; `None` without any.
 pub fn tls(authorities: Option<&Path>, identity: Option<&Path>) -> Result<Option<Tls>, String> {
-    let read = |path: &Path| {
-        std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
-    };
     let mut tls = Tls::default();
     if let Some(path) = authorities {
-        tls = tls.authorities(read(path)?);
+        tls = tls.authorities(read_pem(path)?);
     }
     if let Some(path) = identity {
-        tls = tls.identity(read(path)?);
+        tls = tls.identity(read_pem(path)?);
     }
     Ok(authorities.or(identity).map(|_| tls))
 }
@@ -230,28 +237,6 @@ fn cache(url: &str, tls: Option<Tls>) -> ringlane_client::Result<ringlane_client
     config.tls = tls.or(config.tls);
     config.tls.iter_mut().try_for_each(Tls::prepare)?;
     Ok(config)
-}
-
-/// Parses a connection string. Encrypted connections always verify the server's name.
-fn database(url: &str, tls: Option<Tls>) -> Result<(tokio_postgres::Config, Option<Tls>), String> {
-    let url = url.replace("sslmode=verify-full", "sslmode=require");
-    let mut config: tokio_postgres::Config = url.parse().map_err(|_| {
-        "database is not a valid URL: use postgresql://USER:PASSWORD@HOST:PORT/NAME with \
-         percent-encoding, sslmode=disable, prefer, require or verify-full, and database-ca in \
-         place of sslrootcert"
-    })?;
-    if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
-        config.host("/var/run/postgresql");
-    }
-    if config.get_application_name().is_none() {
-        config.application_name("ringlane-store");
-    }
-    if !url.contains("sslmode") {
-        config.ssl_mode(if tls.is_some() { SslMode::Require } else { SslMode::Disable });
-    }
-    let mut tls = (config.get_ssl_mode() != SslMode::Disable).then(|| tls.unwrap_or_default());
-    tls.iter_mut().try_for_each(Tls::prepare).map_err(|error| format!("database: {error}"))?;
-    Ok((config, tls))
 }
 
 fn count(name: &str, value: u32, most: u32) -> Result<u32, String> {
@@ -288,7 +273,7 @@ mod tests {
         assert_eq!((config.batch_size, config.interval.as_millis()), (1000, 100));
         assert_eq!(config.mappings[0].ttl.as_secs(), 3600);
         assert_eq!(config.cache.addresses, ["127.0.0.1:11211"]);
-        assert!(config.database_tls.is_none());
+        assert_eq!(config.constraint_wait.as_secs(), 60);
     }
 
     #[test]

@@ -1,28 +1,28 @@
-//! Executes jobs on two pools of connections, so that batches cannot delay what clients wait for.
+//! Executes jobs on three pools of connections, so that batches cannot delay what clients wait for,
+//! and locked rows can delay neither.
 
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use tokio::sync::{Semaphore, watch};
+use tokio::time::timeout;
 
 use crate::config::Config;
+use crate::connection::Limits;
 use crate::failure::{Failure, Kind};
 use crate::retry::warn_rarely;
 use crate::session::Session;
-use crate::work::{Outcome, Record, Verdict, printable};
+use crate::waits::Waits;
+use crate::work::{CLIENT_WAIT, Job, Outcome, Record, printable};
+use crate::writer::{Writer, lock};
 
-/// Nodes let a client wait this long, so an urgent statement gains nothing from more.
-const URGENT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest wait for a lock while other rows wait too.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(20);
+/// The longest wait of a locked row for a connection, and then for its lock. Its node hands it out
+/// again after this time.
+const LOCKED_ROW_TIMEOUT: Duration = Duration::from_secs(2);
 /// After a failed attempt to connect, jobs fail at once for this long.
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
-
-/// The kind of a job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Job {
-    Batch,
-    WriteThrough,
-    Load,
-}
 
 /// The result of a job.
 pub struct Report {
@@ -35,13 +35,15 @@ pub struct Report {
 struct Pool {
     permits: Semaphore,
     idle: Mutex<Vec<Session>>,
-    timeout: Duration,
+    limits: Limits,
 }
 
 pub struct Database {
     config: Arc<Config>,
     urgent: Pool,
     batches: Pool,
+    locked: Pool,
+    waits: Mutex<Waits>,
     /// The last attempt to connect, if it has failed.
     failed: Mutex<Option<(Instant, Failure)>>,
     recoveries: watch::Sender<()>,
@@ -50,9 +52,20 @@ pub struct Database {
 impl Database {
     pub fn new(config: Arc<Config>) -> Self {
         let permits = || Semaphore::new(config.connections);
-        let pool = |timeout| Pool { permits: permits(), idle: Mutex::default(), timeout };
-        let (urgent, batches) = (pool(config.timeout.min(URGENT_TIMEOUT)), pool(config.timeout));
-        Self { config, urgent, batches, failed: Mutex::default(), recoveries: watch::channel(()).0 }
+        let pool = |statement, lock| Pool {
+            permits: permits(),
+            idle: Mutex::default(),
+            limits: Limits { statement, lock },
+        };
+        Self {
+            urgent: pool(config.timeout.min(CLIENT_WAIT), LOCK_TIMEOUT),
+            batches: pool(config.timeout, LOCK_TIMEOUT),
+            locked: pool(config.timeout, LOCKED_ROW_TIMEOUT),
+            waits: Mutex::new(Waits::new(config.interval, Instant::now())),
+            failed: Mutex::default(),
+            recoveries: watch::channel(()).0,
+            config,
+        }
     }
 
     /// Changes when the database accepts connections again.
@@ -60,16 +73,32 @@ impl Database {
         self.recoveries.subscribe()
     }
 
-    /// Executes a job. Writes must be in the order of [`crate::work::sort_writes`].
-    pub async fn execute(&self, job: Job, records: &[Record]) -> Report {
+    /// Executes a job. Writes must be in the order of [`crate::work::sort_writes`], and may be
+    /// reordered.
+    pub async fn execute(&self, job: Job, records: &mut [Record]) -> Report {
         let pool = if job == Job::Batch { &self.batches } else { &self.urgent };
         let _permit = pool.permits.acquire().await;
+        self.execute_on(pool, job, records).await
+    }
+
+    /// Executes one record whose outcome was [`Outcome::Locked`], and waits for its lock.
+    pub async fn execute_locked(&self, job: Job, record: &mut Record) -> Outcome {
+        let Ok(_permit) = timeout(LOCKED_ROW_TIMEOUT, self.locked.permits.acquire()).await else {
+            return Outcome::Locked;
+        };
+        self.execute_on(&self.locked, job, std::slice::from_mut(record)).await.outcomes.remove(0)
+    }
+
+    async fn execute_on(&self, pool: &Pool, job: Job, records: &mut [Record]) -> Report {
         let mut outcomes = vec![Outcome::Pending; records.len()];
         let executed = async {
             let mut session = self.session(pool).await?;
             match job {
                 Job::Load => load(&mut session, records, &mut outcomes).await?,
-                _ => write(&mut session, records, &mut outcomes).await?,
+                Job::Batch | Job::WriteThrough => {
+                    let writer = Writer::new(job, records, &mut outcomes, &self.waits);
+                    writer.run(&mut session, self.config.constraint_wait).await?;
+                }
             }
             lock(&pool.idle).push(session);
             Ok::<(), Failure>(())
@@ -77,6 +106,7 @@ impl Database {
         let failure = executed.await.err();
         if let Some(failure) = &failure {
             warn_rarely!("the database is unavailable, and writes will be retried: {failure}");
+            lock(&self.waits).conflicting.restart_from(0, Instant::now());
             // Readers are not left waiting.
             for outcome in outcomes.iter_mut().filter(|it| **it == Outcome::Pending) {
                 if job == Job::Load {
@@ -98,82 +128,13 @@ impl Database {
         {
             return Err(failure.clone());
         }
-        let opened = Session::open(&self.config, pool.timeout).await;
+        let opened = Session::open(&self.config, pool.limits).await;
         let failed = opened.as_ref().err().map(|failure| (Instant::now(), failure.clone()));
         if std::mem::replace(&mut *lock(&self.failed), failed).is_some() && opened.is_ok() {
             log::info!("the database accepts connections again");
             self.recoveries.send_replace(());
         }
         opened
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no thread panics with the lock")
-}
-
-/// Commits the records together. If that fails, halves them until each refused row and each failing
-/// prefix is alone, and commits the others. Returns an error only for an outage.
-async fn write(
-    session: &mut Session,
-    records: &[Record],
-    outcomes: &mut [Outcome],
-) -> Result<(), Failure> {
-    let (mut ranges, mut refused) = (vec![(0, records.len())], Vec::new());
-    while let Some((start, end)) = ranges.pop() {
-        let part = &records[start..end];
-        let failure = match session.commit(part).await {
-            Ok(versions) => {
-                for (at, version) in (start..end).zip(versions) {
-                    match judge(&records[at], version) {
-                        Ok(outcome) => outcomes[at] = outcome,
-                        Err(error) => refused.push((at, error)),
-                    }
-                }
-                continue;
-            }
-            Err(failure) => failure,
-        };
-        let split = match failure.kind {
-            Kind::Outage => return Err(failure),
-            Kind::Refused => Some(part.len() / 2).filter(|&half| half > 0),
-            Kind::Busy | Kind::Setup => {
-                session.forget_statements();
-                part.iter().position(|record| record.mapping != part[0].mapping)
-            }
-        };
-        match split {
-            Some(length) => ranges.extend([(start + length, end), (start, start + length)]),
-            None if failure.kind == Kind::Refused => refused.push((start, failure.to_string())),
-            None => warn_rarely!("cannot write {} yet: {failure}", printable(&part[0].key)),
-        }
-    }
-    let Some((first, error)) = refused.first() else { return Ok(()) };
-    let rejects: Vec<_> = refused.iter().map(|(at, error)| (&records[*at], &error[..])).collect();
-    // A record leaves the cache only once the table of rejects has it.
-    match session.reject(&rejects).await {
-        Ok(()) => {
-            let (count, key) = (refused.len(), printable(&records[*first].key));
-            warn_rarely!("rejected rows: {count}, among them {key}: {error}");
-            refused.into_iter().for_each(|(at, error)| outcomes[at] = Outcome::Rejected(error));
-        }
-        Err(failure) if failure.kind == Kind::Outage => return Err(failure),
-        Err(failure) => warn_rarely!("refused rows stay dirty: {failure}"),
-    }
-    Ok(())
-}
-
-/// The outcome of a write that has left its row at `version`, or why it belongs among the rejects.
-fn judge(record: &Record, version: u64) -> Result<Outcome, String> {
-    let conflict = |how| format!("the row's version {version} {how}: check it and the clocks");
-    match Verdict::of(record.version, version, UNIX_EPOCH.elapsed().unwrap_or_default()) {
-        Verdict::Current => Ok(Outcome::Written(version)),
-        Verdict::Outdated => {
-            let message = conflict("is over a minute newer than the write");
-            warn_rarely!("a write of {} is superseded: {message}", printable(&record.key));
-            Ok(Outcome::Rejected(message))
-        }
-        Verdict::Blocked => Err(conflict("lies in the future")),
     }
 }
 
@@ -189,6 +150,7 @@ async fn load(
         for ((record, result), outcome) in run.iter().zip(results).zip(&mut outcomes) {
             *outcome = match result {
                 Ok(found) => Outcome::Loaded(found),
+                Err(failure) if failure.kind == Kind::Locked => Outcome::Locked,
                 Err(failure) if failure.kind == Kind::Outage => return Err(failure),
                 Err(failure) => {
                     warn_rarely!("cannot load {}: {failure}", printable(&record.key));

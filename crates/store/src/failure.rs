@@ -7,12 +7,18 @@ use ringlane_client::ErrorKind;
 
 /// PostgreSQL's messages may quote a whole value.
 const MESSAGE_CHARACTERS_MAX: usize = 240;
+/// Violations of RESTRICT, and of foreign key, unique and exclusion constraints.
+const BETWEEN_ROWS: [&str; 4] = ["23001", "23503", "23505", "23P01"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// The database will never accept one of the rows.
     Refused,
-    /// The statement has met a lock, a conflict or its time limit.
+    /// A row violates a constraint between rows, which another write may satisfy.
+    Conflict,
+    /// Another transaction holds a lock.
+    Locked,
+    /// The statement has met a deadlock, a serialization failure or its time limit.
     Busy,
     /// A table, a statement, a right or a login is wrong. Only the operator can change that.
     Setup,
@@ -30,6 +36,14 @@ pub struct Failure {
 impl Failure {
     pub fn new(kind: Kind, message: impl fmt::Display) -> Self {
         Self { kind, message: message.to_string().replace(char::is_control, " ") }
+    }
+
+    /// Attributes a refusal to the statement, so that no row is rejected for it.
+    pub fn of_no_row(self) -> Self {
+        match self.kind {
+            Kind::Refused | Kind::Conflict => Self { kind: Kind::Setup, ..self },
+            _ => self,
+        }
     }
 
     /// Puts what has failed before the message.
@@ -57,7 +71,11 @@ impl From<tokio_postgres::Error> for Failure {
         };
         let code = error.code().code();
         let message: String = error.message().chars().take(MESSAGE_CHARACTERS_MAX).collect();
-        Self::new(classify(code, error.routine()), format_args!("{message} (SQLSTATE {code})"))
+        let kind = match classify(code, error.routine()) {
+            Kind::Refused if BETWEEN_ROWS.contains(&code) => Kind::Conflict,
+            kind => kind,
+        };
+        Self::new(kind, format_args!("{message} (SQLSTATE {code})"))
     }
 }
 
@@ -83,7 +101,9 @@ fn classify(sqlstate: &str, routine: Option<&str>) -> Kind {
         }
         // Row-level security shares its code with missing privileges.
         (_, "42501") if routine == Some("ExecWithCheckOptions") => Kind::Refused,
-        ("40" | "55", _) | (_, "57014") => Kind::Busy,
+        (_, "55P03") => Kind::Locked,
+        // Behind a pooler, another program may have left a statement of the same name.
+        ("40" | "55", _) | (_, "57014" | "42P05") => Kind::Busy,
         // Class 25 includes a standby's refusal to write: a new connection may find the primary.
         ("08" | "25" | "53" | "57" | "58" | "XX", _) => Kind::Outage,
         // Applications choose their own codes from the classes that PostgreSQL does not use.

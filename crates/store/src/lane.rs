@@ -18,13 +18,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::config::Config;
-use crate::database::{Database, Job, Report};
+use crate::database::{Database, Report};
 use crate::failure::Failure;
 use crate::leader::Leadership;
 use crate::link::{Link, Message, malformed, silent, unbacked};
 use crate::retry::{Backoff, warn_rarely};
 use crate::schedule::Schedule;
-use crate::work::{Action, Record, printable, sort_writes};
+use crate::work::{Action, Job, Outcome, Record, printable, sort_writes};
 
 /// The longest wait for a core's work, which follows the acknowledgements of the last batch.
 const TAKE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -32,6 +32,8 @@ const TAKE_TIMEOUT: Duration = Duration::from_secs(15);
 const RECONNECT_MAX: Duration = Duration::from_secs(1);
 /// The most entries that the urgent lane takes at once.
 const URGENT_ENTRIES_MAX: u32 = 256;
+/// The most records that wait for their locks. Others wait until the node hands them out again.
+const LOCKED_MAX: usize = 16;
 
 /// What all lanes share.
 pub struct Shared {
@@ -59,6 +61,8 @@ pub struct Lane {
     schedule: Schedule,
     /// Jobs outlive a connection, and are reported on the next one.
     jobs: JoinSet<(Job, Vec<Record>, Report)>,
+    /// Records that wait for their locks, while the lane takes more work.
+    locked: JoinSet<(Record, Outcome)>,
     has_batch: bool,
     /// The keys and versions of urgent jobs. A node hands a slow one out again.
     in_progress: HashSet<(Vec<u8>, u64)>,
@@ -68,7 +72,17 @@ impl Lane {
     pub fn new(shared: Arc<Shared>, partition: Partition, core: u16, is_urgent: bool) -> Self {
         let schedule = Schedule::new(shared.config.interval, Instant::now());
         let (jobs, in_progress) = (JoinSet::new(), HashSet::new());
-        Self { shared, partition, core, is_urgent, schedule, jobs, has_batch: false, in_progress }
+        Self {
+            shared,
+            partition,
+            core,
+            is_urgent,
+            schedule,
+            jobs,
+            locked: JoinSet::new(),
+            has_batch: false,
+            in_progress,
+        }
     }
 
     /// Serves the core until the sidecar stops.
@@ -100,7 +114,7 @@ impl Lane {
         self.schedule.pushed();
         loop {
             let (now, is_stopping) = (Instant::now(), *stop.borrow_and_update());
-            if is_stopping && awaited.is_none() && self.jobs.is_empty() {
+            if is_stopping && awaited.is_none() && self.jobs.is_empty() && self.locked.is_empty() {
                 return link.call(Opcode::Noop, &[], TAKE_TIMEOUT).await.map(drop);
             }
             let has_capacity = !self.has_batch && self.jobs.len() < self.shared.config.connections;
@@ -126,6 +140,10 @@ impl Lane {
                 Some(ended) = self.jobs.join_next() => {
                     let (job, records, report) = ended.expect("a job does not panic");
                     self.finish(link, job, records, report);
+                }
+                Some(ended) = self.locked.join_next() => {
+                    let (record, outcome) = ended.expect("a job does not panic");
+                    link.report(&record, outcome, self.shared.config.mappings[record.mapping].ttl);
                 }
                 _ = recoveries.changed() => self.schedule.recovered(),
                 _ = stop.changed() => {}
@@ -197,7 +215,7 @@ impl Lane {
         self.has_batch |= job == Job::Batch;
         let shared = self.shared.clone();
         self.jobs.spawn(async move {
-            let report = shared.database.execute(job, &records).await;
+            let report = shared.database.execute(job, &mut records).await;
             (job, records, report)
         });
     }
@@ -209,6 +227,13 @@ impl Lane {
         }
         self.has_batch &= job != Job::Batch;
         for (record, outcome) in records.into_iter().zip(report.outcomes) {
+            if outcome == Outcome::Locked && self.locked.len() < LOCKED_MAX {
+                let (shared, mut record) = (self.shared.clone(), record.clone());
+                self.locked.spawn(async move {
+                    let outcome = shared.database.execute_locked(job, &mut record).await;
+                    (record, outcome)
+                });
+            }
             link.report(&record, outcome, self.shared.config.mappings[record.mapping].ttl);
             if job != Job::Batch {
                 self.in_progress.remove(&(record.key, record.version));

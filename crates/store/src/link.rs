@@ -108,7 +108,7 @@ impl Link {
     pub fn report(&mut self, record: &Record, outcome: Outcome, ttl: Duration) {
         let frame = |opcode| keyed(opcode, &record.key, record.version);
         match outcome {
-            Outcome::Pending => {}
+            Outcome::Pending | Outcome::Locked => {}
             Outcome::Written(version) => self.send(keyed(Opcode::WorkDone, &record.key, version)),
             Outcome::Rejected(message) => self.reject(&record.key, record.version, &message),
             Outcome::Loaded(None) => self.send(Frame { value: &[0], ..frame(Opcode::WorkFill) }),

@@ -1,11 +1,14 @@
 //! `ringlane-store`, the sidecar that connects the nodes' backed keys to PostgreSQL.
 //!
-//! The nodes keep the queue, so the sidecar has no state and can be killed at any time. It takes
+//! The nodes keep the queue, so the sidecar stores nothing and can be killed at any time. It takes
 //! work from each core ([`lane`]), executes it ([`database`]) and reports each outcome. Work that
 //! is not reported is handed out again. All of this runs on one thread, so a write-through passes
 //! between no threads.
 
 mod config;
+mod connection;
+mod connector;
+mod conninfo;
 mod database;
 mod failure;
 mod lane;
@@ -17,7 +20,10 @@ mod schedule;
 mod session;
 mod sidecar;
 mod sql;
+mod statements;
+mod waits;
 mod work;
+mod writer;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -32,10 +38,11 @@ use crate::config::{Config, Overrides};
 use crate::database::Database;
 use crate::lane::Shared;
 use crate::leader::Leadership;
+use crate::sidecar::Purpose;
 
 /// Loads and stores the keys that Ringlane's nodes have in --backed, in PostgreSQL
 #[derive(Parser)]
-#[command(version, after_help = "PGPASSWORD gives the password if the database's URL has none.")]
+#[command(version, after_help = "PGPASSWORD and other PG variables complete the database's URL.")]
 struct Arguments {
     /// TOML file that maps prefixes to tables or statements
     #[arg(long, value_name = "FILE")]
@@ -78,14 +85,17 @@ fn main() -> ExitCode {
 
 async fn run(arguments: Arguments) -> Result<(), ringlane_client::BoxError> {
     let Arguments { cache, database, .. } = arguments;
-    let overrides = Overrides { cache, database, password: std::env::var("PGPASSWORD").ok() };
+    let environment = std::env::vars_os()
+        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+        .collect();
+    let overrides = Overrides { cache, database, environment };
     let config = Arc::new(Config::read(&arguments.config, overrides)?);
     let leadership = Leadership::start(&arguments.etcd)?;
     if arguments.create_tables {
         sidecar::create_tables(&config).await?;
         log::info!("the tables exist");
     } else if arguments.check {
-        sidecar::check(&config).await?;
+        sidecar::check(&config, Purpose::Check).await?;
         log::info!("the file fits the database and the nodes");
     } else {
         let (database, stop) = (Database::new(config.clone()), stop_signal()?);

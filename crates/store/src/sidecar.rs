@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::config::Config;
+use crate::connection::Limits;
 use crate::failure::{Failure, Kind};
 use crate::lane::{Lane, Partition, Shared};
 use crate::link::{Link, unbacked};
@@ -25,14 +26,22 @@ const START_BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// The longest wait at a stop for the jobs in progress.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Why the database is checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    CreateTables,
+    Check,
+    Serve,
+}
+
 /// Creates the tables that do not exist, and checks all.
 pub async fn create_tables(config: &Arc<Config>) -> Result<(), Failure> {
-    check_database(config, true).await
+    check_database(config, Purpose::CreateTables).await
 }
 
 /// Checks the file against the database and the nodes. Returns a client that knows the cluster.
-pub async fn check(config: &Arc<Config>) -> Result<Client, Failure> {
-    check_database(config, false).await?;
+pub async fn check(config: &Arc<Config>, purpose: Purpose) -> Result<Client, Failure> {
+    check_database(config, purpose).await?;
     let client = Client::connect(config.cache.clone()).await;
     let client = client.map_err(|error| Failure::from(error).of("cache"))?;
     let partitions = partitions(&client);
@@ -61,13 +70,24 @@ pub async fn check(config: &Arc<Config>) -> Result<Client, Failure> {
     Ok(client)
 }
 
-async fn check_database(config: &Arc<Config>, creates_tables: bool) -> Result<(), Failure> {
+async fn check_database(config: &Arc<Config>, purpose: Purpose) -> Result<(), Failure> {
     let checked = async {
-        let mut session = Session::open(config, config.timeout).await?;
-        if creates_tables {
+        let limits = Limits { statement: config.timeout, lock: config.timeout };
+        let mut session = Session::open(config, limits).await?;
+        if session.is_pooled() {
+            log::info!("the database is behind a connection pooler");
+        }
+        if purpose == Purpose::CreateTables {
             session.create_tables().await?;
         }
-        session.check().await
+        for defect in session.check().await? {
+            if purpose == Purpose::Check {
+                return Err(defect);
+            }
+            // The application may only read this prefix, and the others need their sidecar.
+            log::warn!("{defect}");
+        }
+        Ok(())
     };
     checked.await.map_err(|failure| match failure.to_string().contains("SQLSTATE 42P01") {
         true => failure.of("a table is missing (see --create-tables)"),
@@ -114,7 +134,7 @@ pub async fn serve(shared: Arc<Shared>) -> Result<(), Failure> {
 async fn track(shared: &Arc<Shared>, nodes: &mut Vec<(Partition, JoinSet<()>)>) -> Failure {
     let mut backoff = Backoff::up_to(START_BACKOFF_MAX);
     let client = loop {
-        match check(&shared.config).await {
+        match check(&shared.config, Purpose::Serve).await {
             Ok(client) => break client,
             Err(failure) if matches!(failure.kind, Kind::Setup | Kind::Refused) => return failure,
             Err(failure) => warn_rarely!("waiting to start: {failure}"),

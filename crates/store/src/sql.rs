@@ -11,6 +11,37 @@ pub const FLAGS: &str = "client_flags";
 pub const COLUMNS: &str = "SELECT attname::text, atttypid::regtype::text, attnotnull \
     FROM pg_attribute WHERE attrelid = $1::text::regclass AND attnum > 0 AND NOT attisdropped";
 
+/// Lists the reasons why an upsert of the columns `$2` of the table `$1` fails for any row. A
+/// `BEFORE INSERT` row trigger, whose type has the bits 7, may fill in other columns.
+pub const OBSTACLES: &str = "
+    SELECT format('the column %I is NOT NULL: give it a default, or use own statements', attname)
+    FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid
+    WHERE attrelid = $1::regclass AND attnum > 0 AND attname <> ALL ($2)
+      AND (attnotnull OR typnotnull) AND NOT atthasdef AND typdefault IS NULL AND attidentity = ''
+      AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgtype & 7 = 7 AND tgenabled IN ('O', 'A')
+        AND (tgrelid = attrelid OR tgrelid IN (SELECT relid FROM pg_partition_tree(attrelid))))
+    UNION ALL
+    SELECT format('the user lacks USAGE on the sequence %s', refobjid::regclass)
+    FROM pg_attrdef JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum
+      JOIN pg_depend ON classid = 'pg_attrdef'::regclass AND objid = pg_attrdef.oid
+      JOIN pg_sequence ON seqrelid = refobjid
+    WHERE adrelid = $1::regclass AND attname <> ALL ($2)
+      AND NOT has_sequence_privilege(seqrelid, 'USAGE, UPDATE')
+    UNION ALL
+    SELECT format('no row-level security policy allows %s', command)
+    FROM (VALUES ('a', 'INSERT'), ('r', 'SELECT'), ('w', 'UPDATE')) AS commands (code, command)
+    WHERE row_security_active($1::regclass) AND NOT EXISTS (
+      SELECT FROM pg_policy, unnest(polroles) AS grantee
+      WHERE polrelid = $1::regclass AND polpermissive AND polcmd::text IN ('*', code)
+        AND (grantee = 0 OR pg_has_role(grantee, 'USAGE')))
+    UNION ALL
+    SELECT format('the constraint %I of the key is deferrable', conname)
+    FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid AND conkey = ARRAY[attnum]
+    WHERE conrelid = $1::regclass AND contype IN ('p', 'u') AND condeferrable AND attname = $2[1]
+    UNION ALL
+    SELECT 'it has no partition' FROM pg_partitioned_table WHERE partrelid = $1::regclass
+      AND NOT EXISTS (SELECT FROM pg_partition_tree(partrelid) WHERE isleaf)";
+
 /// PostgreSQL would truncate a longer name.
 const NAME_BYTES_MAX: usize = 63;
 
@@ -97,6 +128,11 @@ impl Table {
         )
     }
 
+    /// The names of the columns that the upsert sets if they exist, the key first.
+    pub fn written_columns(&self) -> Vec<&str> {
+        vec![&self.key.0[0], &self.value.0[0], &self.version.0[0], FLAGS]
+    }
+
     /// Checks that the columns can hold any record.
     pub fn shape(&self, columns: &[Column]) -> Result<Shape, String> {
         let table = &self.name;
@@ -154,6 +190,16 @@ impl Table {
     pub fn select_version(&self) -> String {
         let Self { name, key, version, .. } = self;
         format!("SELECT {version} FROM {name} WHERE {key} = $1")
+    }
+}
+
+/// Whether a statement begins with the word `command`, after any comments.
+pub fn is_command(text: &str, command: &str) -> bool {
+    let text = text.trim_start();
+    let comment = |(start, end)| text.strip_prefix(start)?.split_once(end);
+    match [("--", "\n"), ("/*", "*/")].into_iter().find_map(comment) {
+        Some((_, rest)) => is_command(rest, command),
+        None => text.get(..command.len()).is_some_and(|it| it.eq_ignore_ascii_case(command)),
     }
 }
 

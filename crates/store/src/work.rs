@@ -7,6 +7,17 @@ use ringlane_cluster::version::Version;
 /// The nodes' clocks differ by at most 30 s, and a client waits for at most 5 s.
 const SKEW_MAX: Duration = Duration::from_secs(60);
 
+/// How long a node lets a client wait for the database.
+pub const CLIENT_WAIT: Duration = Duration::from_secs(5);
+
+/// The kind of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Job {
+    Batch,
+    WriteThrough,
+    Load,
+}
+
 /// What the database must do with a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -41,6 +52,8 @@ impl Record {
 pub enum Outcome {
     /// The record stays dirty, and the node hands it out again.
     Pending,
+    /// The same, because another transaction holds a lock.
+    Locked,
     /// The row has this version: the record's or a newer one. Nodes drop older items.
     Written(u64),
     /// The write or the load has failed with this message. Nodes drop the item.
@@ -75,8 +88,8 @@ impl Verdict {
     }
 }
 
-/// Sorts writes by key, and keeps the newest of each. All transactions of all sidecars lock their
-/// rows in this order, so they cannot deadlock.
+/// Sorts writes by key, and keeps the newest of each. Sidecars lock their rows in this order, which
+/// avoids deadlocks.
 pub fn sort_writes(records: &mut Vec<Record>) {
     records.sort_unstable_by(|a, b| a.key.cmp(&b.key).then(b.version.cmp(&a.version)));
     records.dedup_by(|later, first| later.key == first.key);

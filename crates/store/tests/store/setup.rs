@@ -30,8 +30,14 @@ impl File {
     }
 
     pub fn spawn(&self, flags: &[&str]) -> Process {
+        self.spawn_with(flags, &[])
+    }
+
+    pub fn spawn_with(&self, flags: &[&str], variables: &[(&str, &str)]) -> Process {
         let program = std::env::var_os("RINGLANE_STORE_BINARY").unwrap_or(SIDECAR.into());
-        Process::spawn(Command::new(program).env_clear().arg("--config").arg(&self.0).args(flags))
+        let mut command = Command::new(program);
+        command.env_clear().envs(variables.iter().copied());
+        Process::spawn(command.arg("--config").arg(&self.0).args(flags))
     }
 
     /// Starts a sidecar, and waits until it has passed its checks.
@@ -84,6 +90,14 @@ impl Setup {
         drain(&self.node);
     }
 
+    /// Executes `writes` while no sidecar runs, so that they gather in the same batches.
+    pub fn gather(&mut self, writes: impl FnOnce(&Self)) {
+        self.sidecar.signal("TERM");
+        self.sidecar.wait();
+        writes(self);
+        self.sidecar = self.file.serve(&[]);
+    }
+
     /// Makes writes to the table `behind` wait until [`Self::open_gate`].
     pub fn close_gate(&self) {
         self.query(
@@ -112,6 +126,18 @@ impl Deref for Setup {
     fn deref(&self) -> &Postgresql {
         &self.database
     }
+}
+
+/// Executes `work` while another transaction holds the locks of `sql`.
+pub fn while_locked(database: &Postgresql, sql: &str, work: impl FnOnce()) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let connected =
+        runtime.block_on(tokio_postgres::connect(&database.url(), tokio_postgres::NoTls));
+    let (client, socket) = connected.unwrap();
+    runtime.spawn(socket);
+    runtime.block_on(client.batch_execute(&format!("BEGIN; {sql}"))).unwrap();
+    work();
+    runtime.block_on(client.batch_execute("COMMIT")).unwrap();
 }
 
 pub fn redis(client: &mut Client, words: &[&[u8]]) -> Vec<u8> {

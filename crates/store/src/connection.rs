@@ -1,0 +1,194 @@
+//! A connection to PostgreSQL, either direct or through a pooler.
+//!
+//! A pooler may give each transaction another server process, which other programs use too. A
+//! *pooled* connection therefore leaves nothing in the session: it sets its time limits in each
+//! transaction, and uses unnamed statements. A direct one saves those round trips and plans.
+//!
+//! The limits are also sent as startup options, which a pooler refuses or drops. A connection is
+//! direct only if its server process was started with them.
+
+use std::time::Duration;
+
+use tokio::task::AbortHandle;
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Row, SimpleQueryMessage, Statement};
+
+use crate::connector::Connector;
+use crate::failure::{Failure, Kind};
+
+/// The limit for connecting and logging in.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long after a statement's time limit the server must have reported it.
+const GRACE: Duration = Duration::from_secs(5);
+
+const IS_DIRECT: &str =
+    "SELECT 1 FROM pg_settings WHERE name = 'lock_timeout' AND source = 'client'";
+/// Lists the statements that the driver has prepared in this transaction.
+const DRIVER_STATEMENTS: &str =
+    "SELECT name FROM pg_prepared_statements WHERE prepare_time >= now() AND name ~ '^s[0-9]+$'";
+
+pub type Value<'v> = &'v (dyn ToSql + Sync);
+
+#[derive(Clone, Copy)]
+pub struct Limits {
+    pub statement: Duration,
+    /// The longest wait for one lock.
+    pub lock: Duration,
+}
+
+impl Limits {
+    /// The longest wait for the server.
+    pub fn reply(self) -> Duration {
+        self.statement + GRACE
+    }
+
+    fn settings(self) -> [String; 3] {
+        [
+            ("statement_timeout", self.statement),
+            ("lock_timeout", self.lock),
+            // Frees the rows that a frozen sidecar has locked.
+            ("idle_in_transaction_session_timeout", self.reply()),
+        ]
+        .map(|(name, limit)| format!("{name}={}", limit.as_millis()))
+    }
+}
+
+/// A statement with the types of its parameters.
+pub struct Query {
+    pub text: String,
+    pub parameters: Vec<Type>,
+    /// Empty unless it comes from [`Connection::prepare`].
+    pub columns: Vec<Type>,
+    named: Option<Statement>,
+}
+
+impl Query {
+    pub fn unnamed(text: &str, parameters: &[Type]) -> Self {
+        Self { text: text.into(), parameters: parameters.into(), columns: Vec::new(), named: None }
+    }
+
+    fn typed<'v>(&self, values: &[Value<'v>]) -> Vec<(Value<'v>, Type)> {
+        values.iter().copied().zip(self.parameters.iter().cloned()).collect()
+    }
+}
+
+/// Dropping it closes the connection, even during a statement. It must be dropped after an outage.
+pub struct Connection {
+    client: Client,
+    socket: AbortHandle,
+    pub limits: Limits,
+    pub is_pooled: bool,
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.socket.abort();
+    }
+}
+
+impl Connection {
+    pub async fn open(connector: &Connector, limits: Limits) -> Result<Self, Failure> {
+        within(CONNECT_TIMEOUT, async {
+            let options = format!("-c {}", limits.settings().join(" -c "));
+            let (client, socket) = connector.connect(&options).await?;
+            let mut connection = Self { client, socket, limits, is_pooled: true };
+            let replies = connection.client.simple_query(IS_DIRECT).await?;
+            connection.is_pooled =
+                !replies.iter().any(|it| matches!(it, SimpleQueryMessage::Row(_)));
+            Ok(connection)
+        })
+        .await
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.client.is_closed()
+    }
+
+    /// Executes `work` under the time limits, in one transaction.
+    pub async fn transaction<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let begin = match self.is_pooled {
+            true => format!("BEGIN; SET LOCAL {}", self.limits.settings().join("; SET LOCAL ")),
+            false => "BEGIN".into(),
+        };
+        let outage = |error| Failure::new(Kind::Outage, Failure::from(error));
+        within(self.limits.reply(), async {
+            self.client.batch_execute(&begin).await.map_err(outage)?;
+            let result = work.await;
+            match &result {
+                Ok(_) => self.client.batch_execute("COMMIT").await?,
+                Err(failure) if failure.kind == Kind::Outage => {}
+                Err(_) => self.client.batch_execute("ROLLBACK").await.map_err(outage)?,
+            }
+            result
+        })
+        .await
+    }
+
+    /// Executes `work` under the time limits, in a transaction only if they need one.
+    pub async fn limited<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        match self.is_pooled {
+            true => self.transaction(work).await,
+            false => within(self.limits.reply(), work).await,
+        }
+    }
+
+    /// Executes `work`, which prepares statements, and removes those that the driver has prepared
+    /// to look up types. The driver still refers to them, so the connection is then unusable.
+    pub async fn prepare_and_deallocate<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        self.transaction(async {
+            self.client.batch_execute("SAVEPOINT ringlane").await?;
+            let result = work.await;
+            self.client.batch_execute("ROLLBACK TO ringlane").await?;
+            for row in self.client.query_typed(DRIVER_STATEMENTS, &[]).await? {
+                self.client.batch_execute(&format!("DEALLOCATE {}", row.get::<_, &str>(0))).await?;
+            }
+            result
+        })
+        .await
+    }
+
+    /// If pooled, call this inside [`Self::prepare_and_deallocate`]. Any connection can then
+    /// execute the result.
+    pub async fn prepare(&self, text: &str) -> Result<Query, Failure> {
+        let statement = self.client.prepare(text).await?;
+        Ok(Query {
+            text: text.into(),
+            parameters: statement.params().into(),
+            columns: statement.columns().iter().map(|it| it.type_().clone()).collect(),
+            named: (!self.is_pooled).then_some(statement),
+        })
+    }
+
+    pub async fn query(&self, query: &Query, values: &[Value<'_>]) -> Result<Vec<Row>, Failure> {
+        Ok(match &query.named {
+            Some(statement) => self.client.query(statement, values).await?,
+            None => self.client.query_typed(&query.text, &query.typed(values)).await?,
+        })
+    }
+
+    /// Returns the number of affected rows. Values beyond the statement's parameters are ignored.
+    pub async fn execute(&self, query: &Query, values: &[Value<'_>]) -> Result<u64, Failure> {
+        let values = &values[..query.parameters.len()];
+        Ok(match &query.named {
+            Some(statement) => self.client.execute(statement, values).await?,
+            None => self.client.execute_typed(&query.text, &query.typed(values)).await?,
+        })
+    }
+}
+
+async fn within<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let late = |_| Failure::new(Kind::Outage, format_args!("no reply within {limit:?}"));
+    tokio::time::timeout(limit, work).await.map_err(late)?
+}

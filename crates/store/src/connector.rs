@@ -1,0 +1,214 @@
+//! Connects to the first database host that accepts, with or without TLS as `sslmode` says.
+
+use std::hash::{BuildHasher, RandomState};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use ringlane_client::Tls;
+use tokio::task::AbortHandle;
+use tokio_postgres::config::{LoadBalanceHosts, SslMode};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, Config, Error, NoTls};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::conninfo::{Environment, Parameters, find_password, read_password_file};
+use crate::failure::Failure;
+use crate::retry::warn_rarely;
+
+const SOCKET_DIRECTORY: &str = "/var/run/postgresql";
+const INVALID: &str = "database is not a valid URL, or a PG variable is invalid: use \
+    postgresql://USER:PASSWORD@HOST:PORT/NAME with percent-encoding and supported parameters";
+
+/// The database's hosts, with their logins and TLS settings.
+pub struct Connector {
+    hosts: Vec<Host>,
+    tls: Option<MakeRustlsConnect>,
+}
+
+struct Host {
+    config: Config,
+    /// The mode of a second attempt, if the handshake fails or `pg_hba.conf` refuses the first.
+    fallback: Option<SslMode>,
+    refuses_options: AtomicBool,
+}
+
+impl Connector {
+    /// `authorities` and `identity` are the PEM files that the sidecar's file names.
+    pub fn new(
+        url: &str,
+        authorities: Option<&Path>,
+        identity: Option<&Path>,
+        environment: &Environment,
+    ) -> Result<Self, String> {
+        let mut parameters = Parameters::parse(url).ok_or(INVALID)?;
+        let has_files = authorities.or(identity).is_some();
+        if has_files {
+            parameters.set_default("sslmode", "verify-full");
+        }
+        parameters.inherit(environment);
+        parameters.set_default("application_name", "ringlane-store");
+        let [root, certificate, key] =
+            ["sslrootcert", "sslcert", "sslkey"].map(|it| parameters.remove(it).map(PathBuf::from));
+        let is_system = root.as_deref() == Some(Path::new("system"));
+        let mut modes = match parameters.remove("sslmode").as_deref() {
+            None if is_system => (SslMode::Require, None),
+            Some("disable") => (SslMode::Disable, None),
+            Some("allow") => (SslMode::Disable, Some(SslMode::Require)),
+            None | Some("prefer") => (SslMode::Prefer, (!has_files).then_some(SslMode::Disable)),
+            Some("require" | "verify-ca" | "verify-full") => (SslMode::Require, None),
+            Some(_) => {
+                let modes = "disable, allow, prefer, require, verify-ca or verify-full";
+                return Err(format!("database: sslmode must be {modes}"));
+            }
+        };
+        let authorities = authorities.or(root.as_deref().filter(|_| !is_system));
+        let identity = match identity {
+            Some(path) => vec![path.to_owned()],
+            None => certificate.into_iter().chain(key).collect(),
+        };
+        let is_plain = modes == (SslMode::Disable, None);
+        let tls = match (!is_plain).then(|| tls(authorities, &identity)).transpose() {
+            Ok(tls) => tls,
+            Err(error) if modes.1.is_some() => {
+                log::warn!("connections to the database are not encrypted: {error}");
+                modes = (SslMode::Disable, None);
+                None
+            }
+            Err(error) => return Err(format!("database: {error}")),
+        };
+        Ok(Self { hosts: hosts(parameters, modes, environment).ok_or(INVALID)?, tls })
+    }
+
+    /// Returns a client and the task of its socket. `options` are added to the startup message,
+    /// unless the host refuses them.
+    pub async fn connect(&self, options: &str) -> Result<(Client, AbortHandle), Failure> {
+        let mut order: Vec<_> = (0..self.hosts.len()).collect();
+        if self.hosts[0].config.get_load_balance_hosts() == LoadBalanceHosts::Random {
+            let random = RandomState::new();
+            order.sort_by_key(|at| random.hash_one(at));
+        }
+        let mut last = None;
+        for host in order.into_iter().map(|at| &self.hosts[at]) {
+            let first = match self.log_in(host, host.config.get_ssl_mode(), options).await {
+                Ok(connected) => return Ok(connected),
+                Err(error) => error,
+            };
+            let fallback = host.fallback.filter(|_| may_depend_on_tls(&first));
+            let first = Failure::from(first);
+            let Some(mode) = fallback else {
+                last = Some(first);
+                continue;
+            };
+            match self.log_in(host, mode, options).await {
+                Ok(connected) => {
+                    if mode == SslMode::Disable {
+                        warn_rarely!("a connection to the database is not encrypted: {first}");
+                    }
+                    return Ok(connected);
+                }
+                Err(error) => last = Some(Failure::from(error).of(format_args!("{first}; then"))),
+            }
+        }
+        Err(last.expect("there is a host"))
+    }
+
+    async fn log_in(
+        &self,
+        host: &Host,
+        mode: SslMode,
+        options: &str,
+    ) -> Result<(Client, AbortHandle), Error> {
+        let mut config = host.config.clone();
+        config.ssl_mode(mode);
+        if !host.refuses_options.load(Relaxed) {
+            let all = format!("{} {options}", config.get_options().unwrap_or_default());
+            match self.attempt(config.clone().options(all)).await {
+                Err(error) if may_depend_on_options(&error) => {}
+                result => return result,
+            }
+        }
+        self.attempt(&config).await.inspect(|_| host.refuses_options.store(true, Relaxed))
+    }
+
+    async fn attempt(&self, config: &Config) -> Result<(Client, AbortHandle), Error> {
+        if let Some(tls) = &self.tls {
+            let (client, socket) = config.connect(tls.clone()).await?;
+            return Ok((client, tokio::spawn(socket).abort_handle()));
+        }
+        let (client, socket) = config.connect(NoTls).await?;
+        Ok((client, tokio::spawn(socket).abort_handle()))
+    }
+}
+
+fn may_depend_on_tls(error: &Error) -> bool {
+    match error.code() {
+        // PgBouncer reports every refusal as a protocol violation.
+        Some(code) => [SqlState::INVALID_AUTHORIZATION_SPECIFICATION, SqlState::PROTOCOL_VIOLATION]
+            .contains(code),
+        // The driver shows the kind of an error only in its message.
+        None => error.to_string().contains("TLS"),
+    }
+}
+
+/// Poolers have no common code for that, so this excludes PostgreSQL's own refusals: of the login,
+/// of the database, for lack of resources, and while it starts or stops.
+fn may_depend_on_options(error: &Error) -> bool {
+    error.code().is_some_and(|it| !matches!(it.code().get(..2), Some("28" | "3D" | "53" | "57")))
+}
+
+fn tls(authorities: Option<&Path>, identity: &[PathBuf]) -> Result<MakeRustlsConnect, String> {
+    let mut tls = Tls::default();
+    if let Some(path) = authorities {
+        tls = tls.authorities(read_pem(path)?);
+    }
+    if !identity.is_empty() {
+        let parts = identity.iter().map(|path| read_pem(path)).collect::<Result<Vec<_>, _>>()?;
+        tls = tls.identity(parts.join(&b'\n'));
+    }
+    let config = Arc::unwrap_or_clone(tls.client_config().map_err(|error| error.to_string())?);
+    Ok(MakeRustlsConnect::new(config))
+}
+
+pub fn read_pem(path: &Path) -> Result<Vec<u8>, String> {
+    std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+}
+
+/// Splits the lists of hosts and ports, since the password and the use of TLS depend on the host.
+fn hosts(
+    mut shared: Parameters,
+    modes: (SslMode, Option<SslMode>),
+    environment: &Environment,
+) -> Option<Vec<Host>> {
+    let passwords = shared.remove("passfile").and_then(|path| read_password_file(&path));
+    let lists = ["host", "hostaddr", "port"].map(|key| shared.remove(key).unwrap_or_default());
+    let lists = lists.each_ref().map(|list| list.split(',').collect::<Vec<_>>());
+    let count = lists[0].len().max(lists[1].len());
+    if lists.iter().any(|list| ![1, count].contains(&list.len())) {
+        return None;
+    }
+    let host = |at: usize| {
+        let [name, address, port] = lists.each_ref().map(|list| list[at % list.len()]);
+        let name = [name, address].into_iter().find(|it| !it.is_empty());
+        let name = name.unwrap_or(SOCKET_DIRECTORY);
+        let port = if port.is_empty() { "5432" } else { port };
+        let mut parameters = shared.clone();
+        for (key, value) in [("host", name), ("hostaddr", address), ("port", port)] {
+            parameters.set_default(key, value);
+        }
+        let mut config = parameters.into_driver_config()?;
+        let user = config.get_user().or(environment.get("USER").map(String::as_str)).unwrap_or("");
+        let listed = if name == SOCKET_DIRECTORY { "localhost" } else { name };
+        let wanted = [listed, port, config.get_dbname().unwrap_or(user), user];
+        if config.get_password().is_none()
+            && let Some(password) = passwords.as_ref().and_then(|it| find_password(it, wanted))
+        {
+            config.password(password);
+        }
+        let is_unix = name.starts_with('/') && address.is_empty();
+        let (mode, fallback) = if is_unix { (SslMode::Disable, None) } else { modes };
+        config.ssl_mode(mode);
+        Some(Host { config, fallback, refuses_options: AtomicBool::new(false) })
+    };
+    (0..count).map(host).collect()
+}
