@@ -271,8 +271,8 @@ impl<D> Cache<D> {
         Batch { driver: &self.driver, requests: Ok(requests.collect()), decode }
     }
 
-    /// Begins a pipeline. Its commands on one key execute in order, except that Redis commands are
-    /// ordered only among themselves.
+    /// Begins a pipeline. Its commands on one key execute in order. Each change between
+    /// [`Self::command`] and the other methods on a key costs a round trip.
     pub fn pipeline(&self) -> Pipeline<'_, D> {
         Pipeline { driver: &self.driver, requests: Ok(Vec::new()) }
     }

@@ -63,7 +63,8 @@ pub struct Config {
     pub fallback_loads_max: usize,
 }
 
-/// The settings of a node's circuit breaker. Only failed connections count as errors.
+/// The settings of a node's circuit breaker. Only failed connections count as errors; late replies
+/// do not.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Breaker {
@@ -73,7 +74,8 @@ pub struct Breaker {
     pub window: Duration,
     /// The fewest outcomes in a window that can open the breaker. Default: 20.
     pub outcomes_min: u32,
-    /// The time until an open breaker allows one trial. Default: 30 s.
+    /// The time until an open breaker allows one trial. Default: 30 s. While every node is failing,
+    /// at most 250 ms are used.
     pub open_for: Duration,
 }
 

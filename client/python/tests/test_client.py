@@ -7,7 +7,9 @@ import signal
 import subprocess
 import threading
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import pytest
 from harness import Server
@@ -122,6 +124,13 @@ def test_a_key_of_another_type(connect, url):
     assert cache.get_many(["a", "s", "b"]) == {"a": b"x", "b": b"y"}
     pytest.raises(errors.InvalidError, cache.get, "s")
     pytest.raises(errors.InvalidError, cache.get_many, ["a", ""])
+
+
+def test_a_pipeline_orders_the_commands_on_one_key(connect: Callable[..., Any], url: str) -> None:
+    cache = connect(url, near_cache={"reads_per_second": 0})
+    for key in "abc":
+        assert cache.pipeline().set(key, "1").command("INCR", key).get(key).execute() == [None, 2, b"2"]
+        assert cache.pipeline().delete(key).command("RPUSH", key, "x").expire(key, 60).execute() == [True, 1, True]
 
 
 def test_errors_name_their_limits(connect, url):

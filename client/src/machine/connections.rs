@@ -172,7 +172,12 @@ impl Machine {
         }
         let mut found = find(None, true);
         if found.is_none() && owner.pool.len() >= self.config.pool_size.max(owner.endpoints.len()) {
-            if let Some(key) = find(Some(call), false) {
+            // Always the earliest loan, so that the requests for one key stay on one connection.
+            let is_usable = |&key: &Key| {
+                (all[key].node, all[key].speaks_redis, all[key].is_retired)
+                    == (node, speaks_redis, false)
+            };
+            if let Some(key) = self.calls[call].borrowed.iter().map(|id| id.0).find(is_usable) {
                 return Some(key);
             }
             let count = |core, speaks_redis| {
@@ -493,8 +498,10 @@ impl Machine {
         }
         let message = format!("{} did not respond within {limit:?}", connection.address);
         let (error, is_ready) = (Error::new(ErrorKind::Timeout, message), connection.is_ready);
-        if !connection.is_retired {
-            self.record_failure(node);
+        match (connection.is_retired, is_ready) {
+            (true, _) => {}
+            (false, true) => self.record_delay(node),
+            (false, false) => self.record_failure(node),
         }
         if !is_ready {
             return self.fail_connection(key, &error);

@@ -184,6 +184,7 @@ impl Machine {
         match (call.unfinished, &call.load) {
             (0, None) => self.events.push_back(Event::Ready(Ticket(at.call))),
             (0, Some(_)) => self.loads.runnable.push_back(at.call),
+            (left, _) if left == call.held.len() => self.staged.push(at.call),
             _ => {}
         }
     }
@@ -199,7 +200,7 @@ impl Machine {
         for at in 0..call.steps.len() {
             let step = StepRef { call: key, at };
             match (&self.calls[key].steps[at].state, pool_deadline) {
-                (State::Done(_), _) => {}
+                (State::Done(_) | State::Held, _) => {}
                 (State::Waiting(_), Some(limit)) if self.now < limit => next = next.min(limit),
                 (State::Waiting(_), Some(_)) => {
                     self.counters.pool_exhausted += 1;
@@ -226,7 +227,7 @@ impl Machine {
         }
     }
 
-    fn time_out(&mut self, at: StepRef) {
+    pub(super) fn time_out(&mut self, at: StepRef) {
         let step = self.step(at);
         // Bytes that are still buffered may be written later.
         let may_execute = matches!(step.state, State::Sent(..));

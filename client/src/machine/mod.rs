@@ -18,6 +18,7 @@ mod loads;
 mod message;
 mod near;
 mod nodes;
+mod order;
 mod redis;
 mod refreshes;
 mod replies;
@@ -26,7 +27,7 @@ mod slots;
 mod tests;
 mod wire;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
@@ -181,6 +182,7 @@ impl Iterator for Results {
 struct Call {
     steps: SmallVec<[Step; 1]>,
     unfinished: usize,
+    held: order::Held,
     began: Duration,
     deadline: Duration,
     /// Since when a step waits for the pool, and how long steps have waited before.
@@ -214,6 +216,8 @@ struct Step {
 
 #[derive(Debug)]
 enum State {
+    /// Waits for the earlier stages of its pipeline.
+    Held,
     /// Waits for this time.
     Due(Duration),
     /// Waits for a connection of this node's pool.
@@ -263,6 +267,8 @@ pub struct Machine {
     nodes: nodes::Nodes,
     /// Nodes whose pools have gained capacity.
     freed: Vec<usize>,
+    /// Calls whose next stage can begin.
+    staged: Vec<Key>,
     near: Option<near::Near>,
     loads: loads::Loads,
     counters: Counters,
@@ -288,6 +294,7 @@ impl Machine {
             connections: Slots::new(),
             nodes: nodes::Nodes::default(),
             freed: Vec::new(),
+            staged: Vec::new(),
             loads: loads::Loads::default(),
             counters: Counters::default(),
             is_closed: false,
@@ -322,7 +329,7 @@ impl Machine {
         self.events.pop_front()
     }
 
-    /// Begins a request or a pipeline. Compact requests for one key execute in order.
+    /// Begins a request or a pipeline. Its requests for one key execute in order.
     #[inline]
     pub fn submit(
         &mut self,
@@ -347,6 +354,7 @@ impl Machine {
         Ok(self.calls.insert(Call {
             steps: SmallVec::new(),
             unfinished: 0,
+            held: Vec::new(),
             began: self.now,
             deadline: self.now,
             waits_since: None,
@@ -373,12 +381,15 @@ impl Machine {
         (call.unfinished, call.began, call.deadline) = (count, self.now, deadline);
         (call.waits_since, call.waited) = (None, Duration::ZERO);
         if count > 1 && !call.spreads_reads {
-            pin_conflicts(&mut call.steps);
+            call.held = order::plan(&mut call.steps, self.nodes.member_count());
         }
         self.counters.requests += count as u64;
         self.arm(deadline);
         for at in 0..count {
-            self.start(StepRef { call: key, at });
+            let step = StepRef { call: key, at };
+            if !matches!(self.step(step).state, State::Held) {
+                self.start(step);
+            }
         }
     }
 
@@ -455,6 +466,8 @@ impl Machine {
         loop {
             if let Some(node) = self.freed.pop() {
                 self.serve_waiters(node);
+            } else if let Some(call) = self.staged.pop() {
+                self.begin_stage(call);
             } else if let Some(call) = self.loads.runnable.pop_front() {
                 self.advance_load(call);
             } else {
@@ -497,17 +510,6 @@ impl Machine {
     #[inline]
     fn state(&self, step: StepRef) -> Option<&State> {
         Some(&self.calls.get(step.call)?.steps.get(step.at)?.state)
-    }
-}
-
-/// Pins each step that a later one on the same key must not overtake.
-fn pin_conflicts(steps: &mut [Step]) {
-    let mut is_written_later = HashMap::new();
-    for Step { request, is_pinned, .. } in steps.iter_mut().rev() {
-        let is_write = !request.is_read();
-        let later = is_written_later.get(request.key()).copied();
-        *is_pinned = later.is_some_and(|is_later_write| is_later_write || is_write);
-        is_written_later.insert(request.key(), is_write || later == Some(true));
     }
 }
 

@@ -86,6 +86,10 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
+    pub(super) fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
     /// Finds or adds an entry, and marks it as current.
     fn entry(&mut self, is_it: impl Fn(&Node) -> bool, keep: &[usize]) -> usize {
         let is_free = |at: &usize| {
@@ -196,10 +200,13 @@ impl Machine {
         let members = nodes.routes.iter().flat_map(|routes| {
             routes.candidates(key).map(move |place| (nodes.members[place], routes.core(place, key)))
         });
+        let is_good =
+            |at: usize| nodes.all[at].health.is_good() && !nodes.all[at].endpoints.is_empty();
+        let is_outage = !nodes.members.iter().copied().chain(nodes.other_seeds()).any(is_good);
         let mut best: Option<(usize, (usize, usize))> = None;
         for (index, core) in members.chain(nodes.other_seeds().map(|seed| (seed, 0))) {
             let node = &nodes.all[index];
-            if node.endpoints.is_empty() || !node.health.allows(at.call, now) {
+            if node.endpoints.is_empty() || !node.health.allows(at.call, now, is_outage) {
                 continue;
             }
             let tries = step.tried.iter().filter(|&&tried| tried as usize == index).count();
@@ -222,6 +229,14 @@ impl Machine {
     pub(super) fn record_failure(&mut self, node: usize) {
         let opened = self.nodes.all[node].health.record_failure(&self.config.breaker, self.now);
         self.counters.breakers_opened += u64::from(opened);
+        self.counters.connections_failed += 1;
+        self.nodes.refresh_at = self.now;
+    }
+
+    /// Records a late reply. The request may be waiting for a database or another node, so the
+    /// breaker ignores it. If the node itself has stopped, the next handshake fails.
+    pub(super) fn record_delay(&mut self, node: usize) {
+        self.nodes.all[node].health.rest(&self.config.breaker, self.now);
         self.counters.connections_failed += 1;
         self.nodes.refresh_at = self.now;
     }

@@ -197,6 +197,115 @@ fn the_breaker_opens_and_then_allows_one_trial() {
 }
 
 #[test]
+fn an_open_breaker_is_tried_early_only_without_another_node() {
+    for nodes in [1, 2] {
+        let mut bench = Bench::new(nodes, Sharing::Multiplexed, |config| {
+            (config.retries, config.breaker.outcomes_min) = (0, 1);
+        });
+        bench.submit(get());
+        let (failed, ..) = bench.sent.pop().unwrap();
+        bench.lose(failed);
+        assert_eq!(bench.machine.counters().breakers_opened, 1);
+        bench.pass(250);
+        let ticket = bench.submit(get());
+        assert_eq!(bench.hosts[&bench.sent[0].0] == bench.hosts[&failed], nodes == 1);
+        bench.reply(Status::Ok, b"");
+        assert!(bench.result(ticket).is_ok());
+        assert_eq!(bench.machine.nodes().iter().any(|it| it.is_breaker_open), nodes == 2);
+    }
+}
+
+#[test]
+fn late_handshakes_open_the_breaker_but_late_replies_do_not() {
+    let mut bench = Bench::new(1, Sharing::Pooled, |config| {
+        (config.breaker.outcomes_min, config.breaker.error_percent) = (1, 1);
+    });
+    let ticket = bench.submit(get());
+    bench.pass(5001);
+    assert_eq!(bench.error(ticket), ErrorKind::Timeout);
+    let counters = bench.machine.counters();
+    assert_eq!((counters.connections_failed, counters.breakers_opened), (4, 0));
+    bench.machine.submit([get()], bench.now).unwrap();
+    bench.machine.tick(bench.now + 2000 * MS);
+    assert_eq!(bench.machine.counters().breakers_opened, 1);
+}
+
+/// The stage of each request. Upper-case names are Redis commands, and the others compact writes.
+fn stages(member_count: usize, pipeline: &str) -> Vec<usize> {
+    let request = |text: &str| match &Vec::from_iter(text.split(' '))[..] {
+        ["set", key] => Request::new(Operation::Set, key.as_bytes()),
+        ["flush"] => Request::new(Operation::Flush, b""),
+        words => Request::command(words).unwrap(),
+    };
+    let mut steps =
+        Vec::from_iter(pipeline.split(", ").map(|it| Step::new(request(it), State::Due(MS))));
+    let mut stages = vec![0; steps.len()];
+    order::plan(&mut steps, member_count).into_iter().for_each(|(stage, at)| stages[at] = stage);
+    stages
+}
+
+#[test]
+fn a_request_waits_for_those_on_its_keys_that_take_other_connections() {
+    assert_eq!(stages(1, "set a, INCR a, set a, set b, INCR b, set b"), [0, 1, 2, 0, 1, 2]);
+    assert_eq!(stages(3, "set a, set a, SADD b a, SADD b a"), [0; 4]);
+    assert_eq!(stages(1, "set a, INCR a, PUBLISH c a"), [0, 1, 1]);
+    assert_eq!(stages(1, "RPUSH a x, BLPOP a 1"), [0, 1]);
+    assert_eq!(stages(1, "MSET a 1 b 1, GET b"), [0, 0]);
+    assert_eq!(stages(3, "MSET a 1 b 1, GET b"), [0, 1]);
+    assert_eq!(stages(3, "MSET {t}a 1 {t}b 1, GET {t}b"), [0, 0]);
+    let long = format!("DEL {}k", "a ".repeat(200));
+    let keyed = [
+        "RENAME a k",
+        "SORT a STORE k",
+        "XGROUP CREATE k g $",
+        "XREAD STREAMS a k 0 0",
+        "EVAL s 2 a k",
+        &long,
+    ];
+    for middle in
+        keyed.into_iter().chain(["flush", "FLUSHDB", "DBSIZE", "EVAL s 0", "SCRIPT LOAD s"])
+    {
+        assert_eq!(stages(1, &format!("set k, {middle}, set k")), [0, 1, 2], "{middle}");
+    }
+}
+
+#[test]
+fn later_stages_end_unsent_after_a_timeout_or_a_close() {
+    for kind in [ErrorKind::Timeout, ErrorKind::Closed] {
+        let mut bench = Bench::new(1, Sharing::Pooled, |_| {});
+        let requests = [set(), Request::new(Operation::Flush, b""), set()];
+        let ticket = bench.machine.submit(requests, bench.now).unwrap();
+        bench.run();
+        if kind == ErrorKind::Closed {
+            bench.machine.close()
+        } else {
+            bench.pass(5001)
+        }
+        let kinds = bench.machine.take(ticket).unwrap().map(|result| result.unwrap_err().kind());
+        assert_eq!(Vec::from_iter(kinds), [ErrorKind::OutcomeUnknown, kind, kind]);
+        assert_eq!(bench.sent.len(), 1);
+    }
+}
+
+#[test]
+fn a_placeholder_is_contested_once_and_only_after_its_lease() {
+    const TTL_AND_VERSION: u8 = 0x06;
+    for (seconds_left, has_ended) in [(601_u64, false), (600, true), (10, false)] {
+        let mut bench = Bench::new(1, Sharing::Multiplexed, |_| {});
+        bench.machine.load(vec![b"k".into()], MS.into(), bench.now).unwrap();
+        bench.run();
+        let fields = [1000 * seconds_left, 7].map(u64::to_le_bytes).concat();
+        bench.reply_with(TTL_AND_VERSION, Status::NotFound, &fields, b"");
+        if has_ended {
+            assert_eq!(bench.sent[0].1, Opcode::MarkStale);
+            bench.reply(Status::NotAllowed, b"");
+            bench.reply_with(TTL_AND_VERSION, Status::NotFound, &fields, b"");
+        }
+        assert!(bench.sent.is_empty());
+    }
+}
+
+#[test]
 fn a_pool_serves_waiters_in_order_until_they_time_out() {
     let mut bench = Bench::new(1, Sharing::Pooled, |config| {
         (config.pool_size, config.pool_timeout) = (1, 100 * MS);

@@ -65,6 +65,22 @@ both!(other_types_limits_and_a_zero_ttl, |open, run| {
     assert!(error.contains("index 1"), "{error}");
 });
 
+#[test]
+fn a_pipeline_orders_typed_and_redis_commands_on_one_key() {
+    let server = server(&[]);
+    let cache = connect(patient(server.address()));
+    let mut pipeline = cache.pipeline();
+    let slots = ["a", "b", "c", "d"].map(|key| {
+        pipeline.push(cache.set(key, 1));
+        pipeline.push(cache.command(&["INCR", key]));
+        pipeline.push(cache.append(key, 0));
+        pipeline.push(cache.command(&["INCR", key]));
+        pipeline.push(cache.get(key))
+    });
+    let mut replies = pipeline.execute().unwrap();
+    assert_eq!(slots.map(|slot| replies.take(slot).unwrap()), [Some(21); 4]);
+}
+
 both!(tls_with_a_login, |open, run| {
     let (authority, port) = (Authority::new(), free_port().to_string());
     let certificate = authority.issue("node");
