@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from typing import Any, Self, TypeVar, Unpack, overload
 
 from ._commands import Commands
+from ._gevent import Hubs, is_patched
 from ._loop import Drivers, resolved
 from ._native import Command, Pool, Settings, prepare
 from ._types import (
@@ -18,7 +19,7 @@ K = TypeVar("K", bound=Key)
 T = TypeVar("T")
 Later = Coroutine[Any, Any, T]
 
-_drivers: weakref.WeakSet[Pool | Drivers] = weakref.WeakSet()
+_drivers: weakref.WeakSet[Pool | Hubs | Drivers] = weakref.WeakSet()
 
 
 def _reset_drivers() -> None:
@@ -66,20 +67,34 @@ class AsyncPipeline(_Pipeline[V, "AsyncPipeline[V]"]):
 
 
 class Client(Commands[V, V | None, Item[V] | None, bool, None, bool | None, int, float | None, dict[str, str], Any]):
-    """A client for threads, with a pool of connections. It connects on first use."""
+    """A client for threads, with a pool of connections, or for gevent's greenlets. It connects on first use."""
 
     @overload
     def __init__(self: "Client[bytes]", url: str, **config: Unpack[Config]) -> None: ...
     @overload
     def __init__(self, url: str, *, serializer: Serializer[V], **config: Unpack[Config]) -> None: ...
     def __init__(self, url: str, *, serializer: Serializer[V] | None = None, **config: Unpack[Config]) -> None:
-        self._driver = Pool(Settings(url, config))
-        self._execute, self._serializer = self._driver.execute, serializer
-        _drivers.add(self._driver)
+        self._settings, self._serializer = Settings(url, config), serializer
+        self._views: weakref.WeakSet[Client[Any]] = weakref.WeakSet([self])
+        self._use(Hubs(self._settings) if is_patched() else Pool(self._settings))
+
+    def _use(self, driver: Pool | Hubs) -> None:
+        self._driver, self._execute = driver, driver.execute
+        _drivers.add(driver)
+
+    def _driver_for_load(self) -> Pool | Hubs:
+        """Moves to gevent if that was set up after this client, as under `gunicorn --preload`."""
+        if is_patched() and isinstance(self._driver, Pool):
+            self._driver.counters()  # Raises if the client is closed.
+            driver = Hubs(self._settings)
+            for view in [self, *self._views]:
+                view._use(driver)
+        return self._driver
 
     def with_serializer(self, serializer: Serializer[T]) -> "Client[T]":
         """Returns a client for other values, which shares this one's connections."""
         view: Client[Any] = copy.copy(self)
+        self._views.add(view)
         view._serializer = serializer
         return view
 
@@ -112,7 +127,7 @@ class Client(Commands[V, V | None, Item[V] | None, bool, None, bool | None, int,
         def load(_: list[int]) -> list[Any]:
             return [loader()]
 
-        values: list[V | None] = self._driver.load([key], load, ttl, options, self._serializer)
+        values: list[V | None] = self._driver_for_load().load([key], load, ttl, options, self._serializer)
         return values[0]
 
     def get_or_load_many(
@@ -129,7 +144,7 @@ class Client(Commands[V, V | None, Item[V] | None, bool, None, bool | None, int,
             found = loader([names[at] for at in positions])
             return [found.get(names[at]) for at in positions]
 
-        values = self._driver.load(names, load, ttl, options, self._serializer)
+        values = self._driver_for_load().load(names, load, ttl, options, self._serializer)
         return {key: value for key, value in zip(names, values) if value is not None}
 
     def counters(self) -> Counters:

@@ -1,6 +1,7 @@
 """The examples, and Django's own cache tests from the source distribution in DJANGO_SOURCE."""
 
 import glob
+import importlib.util
 import os
 import shutil
 import subprocess
@@ -53,6 +54,16 @@ def test_cache_aside(url):
         finally:
             control("stop", "-m", "immediate")
     assert output == "{'name': 'Ada'} {'name': 'Ada'} None None\n{'name': 'Grace'} queries: 3\n"
+
+
+@pytest.mark.parametrize("created", ["before", "after"])
+def test_gevent(url: str, created: str) -> None:
+    if not importlib.util.find_spec("gevent"):
+        unavailable("no gevent")
+    command = [sys.executable, Path(__file__).with_name("under_gevent.py"), url, created]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    # The hub only prints the exceptions of its callbacks.
+    assert done.returncode == 0 and "Traceback" not in done.stderr, done.stderr
 
 
 def test_django_counters_and_failed_keys(url):
