@@ -8,11 +8,14 @@
 //! may at any moment receive whatever a leader has ever sent. A reply takes effect at once, and its
 //! receiver remembers it although the sender changes, which is the same as a late reply.
 //!
+//! A second model, [`groups`], builds on this one: it moves keys between several groups.
+//!
 //! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 
 mod actions;
+pub mod groups;
 mod observer;
 mod state;
 mod streams;

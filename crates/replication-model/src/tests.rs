@@ -4,9 +4,9 @@ use stateright::{Checker, HasDiscoveries, Model};
 
 use super::*;
 
-const MAJORITIES: Quorums = Quorums { replicas: 3, write: 2, read: 2 };
-const WRITE_TO_ALL: Quorums = Quorums { replicas: 3, write: 3, read: 1 };
-const PAIR: Quorums = Quorums { replicas: 2, write: 2, read: 1 };
+pub(crate) const MAJORITIES: Quorums = Quorums { replicas: 3, write: 2, read: 2 };
+pub(crate) const WRITE_TO_ALL: Quorums = Quorums { replicas: 3, write: 3, read: 1 };
+pub(crate) const PAIR: Quorums = Quorums { replicas: 2, write: 2, read: 1 };
 
 /// One write and one change of leader. The other bounds add to these.
 const FAILOVER: Bounds = Bounds { writes: 1, reads: 0, terms: 1, replacements: 0, restarts: 0 };
