@@ -63,6 +63,9 @@ pub struct Lane {
     jobs: JoinSet<(Job, Vec<Record>, Report)>,
     /// Records that wait for their locks, while the lane takes more work.
     locked: JoinSet<(Record, Outcome)>,
+    /// The keys of the write-behind records among them. Batches omit these keys, so
+    /// that a later write cannot overtake one that waits.
+    locked_behind: HashSet<Vec<u8>>,
     has_batch: bool,
     /// The keys and versions of urgent jobs. A node hands a slow one out again.
     in_progress: HashSet<(Vec<u8>, u64)>,
@@ -80,6 +83,7 @@ impl Lane {
             schedule,
             jobs,
             locked: JoinSet::new(),
+            locked_behind: HashSet::new(),
             has_batch: false,
             in_progress,
         }
@@ -143,6 +147,9 @@ impl Lane {
                 }
                 Some(ended) = self.locked.join_next() => {
                     let (record, outcome) = ended.expect("a job does not panic");
+                    if record.action != Action::Load {
+                        self.locked_behind.remove(&record.key);
+                    }
                     link.report(&record, outcome, self.shared.config.mappings[record.mapping].ttl);
                 }
                 _ = recoveries.changed() => self.schedule.recovered(),
@@ -206,7 +213,9 @@ impl Lane {
             Job::Load => records.sort_by_key(|record| record.mapping),
             Job::Batch | Job::WriteThrough => sort_writes(&mut records),
         }
-        if job != Job::Batch {
+        if job == Job::Batch {
+            records.retain(|record| !self.locked_behind.contains(&record.key));
+        } else {
             records.retain(|record| self.in_progress.insert((record.key.clone(), record.version)));
         }
         if records.is_empty() {
@@ -228,6 +237,7 @@ impl Lane {
         self.has_batch &= job != Job::Batch;
         for (record, outcome) in records.into_iter().zip(report.outcomes) {
             if outcome == Outcome::Locked && self.locked.len() < LOCKED_MAX {
+                self.locked_behind.extend((job == Job::Batch).then(|| record.key.clone()));
                 let (shared, mut record) = (self.shared.clone(), record.clone());
                 self.locked.spawn(async move {
                     let outcome = shared.database.execute_locked(job, &mut record).await;

@@ -78,7 +78,7 @@ fn client_flags_that_a_load_would_not_return_are_refused() {
          [prefixes.'t:own']\n{own}\nload = 'SELECT value FROM bare WHERE key = $1'
          [prefixes.'t:fixed']\n{own}\nload = 'SELECT value, 16::bigint FROM bare WHERE key = $1'"
     );
-    let setup = require!(Setup::start("flags", schema, &rest, &[]), "PostgreSQL");
+    let mut setup = require!(Setup::start("flags", schema, &rest, &[]), "PostgreSQL");
     let mut client = setup.node.connect();
     for key in ["t:1", "t:own1", "t:fixed1"] {
         let reply = client.ask(&format!("set {key} 1 0 1\r\nx"));
@@ -90,6 +90,12 @@ fn client_flags_that_a_load_would_not_return_are_refused() {
     setup.drain();
     assert_eq!(setup.query("SELECT key FROM bare ORDER BY 1"), "b:0\nt:0\nt:discard\nt:fixed");
     assert_eq!(setup.query(REJECTS), "b:1 t:1 t:fixed1 t:own1");
+    // A deletion has no flags to lose.
+    setup.gather(|_| {
+        assert_eq!(client.ask("set b:0 1 0 1\r\nx"), "STORED");
+        assert_eq!(client.ask("delete b:0"), "DELETED");
+    });
+    wait_for_rows(&setup, "SELECT key FROM bare WHERE value IS NULL", "b:0");
 }
 
 #[test]

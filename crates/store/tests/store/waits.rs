@@ -1,6 +1,6 @@
 //! Writes that wait for locks or for other rows.
 
-use ringlane_harness::{require, resp};
+use ringlane_harness::{require, resp, wait_for};
 
 use crate::setup::{Setup, TABLES, set_all, wait_for_rows, while_locked};
 
@@ -77,4 +77,30 @@ fn locked_rows_hold_up_no_others_and_are_stored_afterwards() {
         wait_for_rows(&setup, waiting, "t");
     });
     assert_eq!([reader.line(), reader.line()], ["$3", "new"]);
+}
+
+#[test]
+fn a_deletion_does_not_overtake_a_write_that_has_met_a_lock() {
+    let rest = format!(
+        "{TABLES}[prefixes.'b:note']\nload = 'SELECT value FROM behind WHERE key = $1'
+         store = 'INSERT INTO behind SELECT $1, $2 FROM pg_advisory_xact_lock(1)'
+         delete = 'DELETE FROM behind WHERE key = $1'"
+    );
+    let mut setup = require!(Setup::start("overtaking", "", &rest, &[]), "PostgreSQL");
+    setup.close_gate();
+    while_locked(&setup, "SELECT pg_advisory_xact_lock(1)", || {
+        assert_eq!(setup.redis(&["SET", "b:note", "v"]), "+OK");
+        wait_for("the lock timeout", || setup.sidecar.log().contains("waits for a lock"));
+    });
+    setup.wait_at_gate();
+    assert_eq!(setup.redis(&["DEL", "b:note"]), ":1");
+    // The node hands the key out again after 2 s.
+    let is_overdue = "SELECT count(*) > 0 FROM pg_stat_activity \
+                      WHERE wait_event = 'PgSleep' AND now() - query_start > '3s'";
+    wait_for_rows(&setup, is_overdue, "t");
+    setup.open_gate();
+    setup.drain();
+    setup.sidecar.signal("TERM");
+    setup.sidecar.wait();
+    assert_eq!(setup.query("SELECT count(*) FROM behind"), "0");
 }
