@@ -219,7 +219,8 @@ impl Entry {
     /// long lease. The holder may be slow rather than dead, and then its successor is slow too.
     fn take_over(&mut self, found: &Response, lease: Duration) -> Option<Box<Request>> {
         let left = found.ttl.filter(|_| !found.is_ok() && !found.has_won)?;
-        let has_ended = FOREIGN_LEASE_MAX < left && left <= OVERTIME;
+        // An earlier release of the same application has the same lease, without overtime.
+        let has_ended = lease.max(FOREIGN_LEASE_MAX) < left && left <= OVERTIME;
         if !has_ended || self.contested.replace(found.version?) == found.version {
             return None;
         }

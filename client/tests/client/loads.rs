@@ -220,6 +220,22 @@ fn a_loader_that_outlasts_its_lease_is_cached_unless_its_key_changes() {
 }
 
 #[test]
+fn a_lease_of_an_earlier_release_is_not_taken_over() {
+    let (server, lease) = (server(&[]), HOUR / 12);
+    let (cache, earlier) = (connect(patient(server.address())), connect(patient(server.address())));
+    let version = || {
+        let read = Request::new(Operation::LeaseGet { refresh_below: HOUR }, b"k");
+        earlier.request(read.with_ttl(lease)).execute().unwrap().version
+    };
+    let (held, options) = (version(), unhurried().lease(lease).wait(HOUR / 360_000));
+    let fallback = || {
+        assert_eq!(version(), held);
+        Loaded::Ok(1)
+    };
+    cache.get_or_load("k", options, fallback).unwrap();
+}
+
+#[test]
 fn a_value_that_is_too_large_to_store_releases_its_lease() {
     let server = server(&[]);
     let cache = connect(patient(server.address()));
