@@ -474,12 +474,26 @@ fn a_follower_needs_its_certificate_and_permissions_before_the_load() {
     flags.extend(["--peer-tls-cert", &mover]);
     let user = "ACL SETUSER mover on >secret ~* +psync +replconf +info +select +multi +exec +dump \
                 +pttl +command|getkeys";
-    for name in ["PSYNC", "REPLCONF", "INFO", "SELECT", "MULTI", "EXEC", "DUMP", "PTTL", "COMMAND"]
-    {
+    for name in ["PSYNC", "REPLCONF", "INFO"] {
         run_all(client, &[&format!("{user} -{name}")]);
         refused(&flags, &format!("refuses {name}:"));
     }
-    run_all(client, &[user]);
+    // Only copies need these.
+    let others = ["SELECT", "MULTI", "EXEC", "DUMP", "PTTL", "COMMAND"];
+    let rounds = others.map(|name| (name.to_owned(), "SORT ids STORE sorted", false));
+    for (names, write, is_equal) in rounds.into_iter().chain([(others.join(" -"), "INCR n", true)])
+    {
+        run_all(client, &[&format!("{user} -{names}")]);
+        let mut follower = start_follower(&server, &flags);
+        follower.wait_for_log("following");
+        run_all(client, &[write]);
+        follower.signal("INT");
+        assert_eq!(follower.wait().success(), is_equal, "{}", follower.log());
+        let refusal = if is_equal { "refuses".into() } else { format!("refuses {names}:") };
+        assert!(follower.log().contains(&refusal), "{}", follower.log());
+        converse(&server, &[("FLUSHALL", "+OK")]);
+    }
+    run_all(client, &[user, "DEL sorted"]);
     let mut follower = start_follower(&server, &flags);
     follower.wait_for_log("following");
     run_all(client, &["SORT ids STORE sorted"]);

@@ -124,7 +124,7 @@ fn require_empty(node: &mut Node<'_>) -> Result<(), String> {
     }
 }
 
-/// Fails if the primary lacks or forbids a command that is needed. Returns its INFO.
+/// Fails if the primary lacks or forbids a command that every run needs. Returns its INFO.
 fn require_usable(primary: &mut Primary<'_>) -> Result<String, String> {
     let port = primary.port;
     let failed = |error| unreadable(port, &error);
@@ -133,10 +133,12 @@ fn require_usable(primary: &mut Primary<'_>) -> Result<String, String> {
         return Err(format!("{port} is Ringlane, which has no PSYNC: leave out --follow"));
     }
     if !refusals.commands.is_empty() {
-        return Err(format!(
-            "{port} refuses {}: --follow needs a user with the ACL rules {ACL_RULES}",
-            refusals.commands.join(", ")
-        ));
+        let refusal = format!("{port} refuses {}", refusals.commands.join(", "));
+        let remedy = format!("needs a user with the ACL rules {ACL_RULES}");
+        if refusals.commands.iter().any(|name| matches!(*name, "INFO" | "REPLCONF")) {
+            return Err(format!("{refusal}: --follow {remedy}"));
+        }
+        eprintln!("warning: {refusal}: the run fails if it must copy a key again, which {remedy}");
     }
     if refusals.has_key_limits {
         eprintln!(

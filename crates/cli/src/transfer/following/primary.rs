@@ -89,6 +89,8 @@ impl<'a> Primary<'a> {
                 refusals.commands.extend(trial.split(' ').next());
             }
         }
+        // Without EXEC, the transaction may still be open.
+        self.wire.take_if(|_| refusals.commands.contains(&"EXEC"));
         Ok(refusals)
     }
 
