@@ -7,10 +7,6 @@
 //! An item is stored for its TTL plus a *grace* period, in which it counts as expired but can still
 //! be served during a refresh or after a failed load. The server does not time the lease of a
 //! refresh, so a caller that finds it expired releases it in its holder's place.
-//!
-//! A loaded value is stored only over its placeholder, which proves that nobody has written the key.
-//! The protocol cannot renew a placeholder without a gap in that proof, so it is created to outlive
-//! its lease by [`OVERTIME`]. Callers read the end of the lease from the TTL that is left.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -24,12 +20,6 @@ use super::{Event, Machine, Progress, Sharing, State, Step, Ticket, closed, part
 use crate::compression::flags;
 use crate::error::{Error, ErrorKind, Result};
 
-/// How long after its lease a loader's value is still stored, unless another caller takes over.
-/// All clients of a cache must agree on it.
-const OVERTIME: Duration = Duration::from_secs(600);
-/// A placeholder with less time left may be that of a client that adds no [`OVERTIME`].
-const FOREIGN_LEASE_MAX: Duration = Duration::from_secs(60);
-
 /// The options of `get_or_load`. A `Duration` converts to the defaults with that TTL.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
@@ -37,7 +27,6 @@ pub struct LoadOptions {
     /// The time for which a loaded value is fresh. Zero means forever.
     pub ttl: Duration,
     /// The time after which another caller may take over a load or a refresh. Default: 10 s.
-    /// That caller gets more time, so that a slow loader is not replaced forever.
     pub lease: Duration,
     /// The first wait for another process' load. It doubles up to 16 times this. Default: 100 ms.
     pub retry: Duration,
@@ -155,8 +144,6 @@ struct Entry {
     version: Option<u64>,
     /// The previous value, and when it was read.
     old: Option<(Response, Duration)>,
-    /// The version of the last placeholder that this entry has tried to take over.
-    contested: Option<u64>,
     polls: u32,
     /// The result reflects all writes that ended before this time of [`Loads::clock`].
     as_of: u64,
@@ -215,21 +202,6 @@ impl Entry {
         Some(Box::new(request))
     }
 
-    /// If `found` is a placeholder whose lease has ended, the request that offers the next caller a
-    /// long lease. The holder may be slow rather than dead, and then its successor is slow too.
-    fn take_over(&mut self, found: &Response, lease: Duration) -> Option<Box<Request>> {
-        let left = found.ttl.filter(|_| !found.is_ok() && !found.has_won)?;
-        // An earlier release of the same application has the same lease, without overtime.
-        let has_ended = lease.max(FOREIGN_LEASE_MAX) < left && left <= OVERTIME;
-        if !has_ended || self.contested.replace(found.version?) == found.version {
-            return None;
-        }
-        let mut request = Request::new(Operation::MarkStale, &self.key);
-        request.ttl = Some(lease.max(OVERTIME).saturating_add(OVERTIME));
-        request.version = found.version;
-        Some(Box::new(request))
-    }
-
     /// The old value, if it may stand in for a failed load.
     fn fallback_value(&self, options: &LoadOptions) -> Option<Response> {
         let (old, _) = self.old.as_ref()?;
@@ -256,15 +228,8 @@ impl Machine {
         }
         let call = self.admit(now)?;
         let phase = || Phase::Ask(Duration::ZERO);
-        let entry = |key| Entry {
-            key,
-            phase: phase(),
-            version: None,
-            old: None,
-            contested: None,
-            polls: 0,
-            as_of: 0,
-        };
+        let entry =
+            |key| Entry { key, phase: phase(), version: None, old: None, polls: 0, as_of: 0 };
         self.loads.clock += 1;
         self.calls[call].load = Some(Box::new(Load {
             options,
@@ -482,16 +447,12 @@ impl Machine {
             Err(error) => return self.resolve(member, Err(error), false),
         };
         entry.version = response.version;
-        if let Some(request) = entry.take_over(&response, options.lease) {
-            entry.phase = Phase::Revoke(Some(request));
-            return;
-        }
         let (has_won, overdue) = (response.has_won, options.overdue(&response));
         // This request would have won a free lease.
         let is_due = response.is_marked || response.ttl.is_some_and(|ttl| ttl < refresh_below);
         let is_leased = response.is_ok() && is_due && !has_won && !response.is_stale;
         let item = (&entry.key[..], response.version.unwrap_or(0));
-        if !has_won && self.loads.refreshes.has_expired(item, is_leased, options.lease, now) {
+        if self.loads.refreshes.has_expired(item, is_leased, options.lease, now) {
             entry.old = Some((response, now));
             entry.phase =
                 entry.end_lease(now).map_or(Phase::Ask(now), |it| Phase::Revoke(Some(it)));
@@ -582,8 +543,7 @@ impl Machine {
             load.entries[at].as_of = clock;
             let mut request =
                 Request::new(Operation::LeaseGet { refresh_below }, &load.entries[at].key);
-            request.ttl = Some(options.lease.saturating_add(OVERTIME));
-            request.consistency = options.consistency;
+            (request.ttl, request.consistency) = (Some(options.lease), options.consistency);
             request.accepts_stale = !options.stale_if_error.is_zero();
             request
         });

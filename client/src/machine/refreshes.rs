@@ -2,7 +2,6 @@
 //!
 //! The server records that an existing item is being refreshed, but not since when. A refresh ends
 //! with a new version, so one that a client finds twice at the same version has lasted in between.
-//! Each takeover in a row doubles the lease, until it is long enough for a slow loader.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -10,8 +9,6 @@ use std::time::Duration;
 
 /// The most refreshes that are timed. Further ones are ignored until these have ended.
 const TIMED_MAX: usize = 1024;
-/// The most times that a lease is doubled.
-const DOUBLINGS_MAX: u32 = 6;
 
 /// The running refreshes, by the hashes of their keys.
 #[derive(Debug, Default)]
@@ -21,7 +18,6 @@ pub(super) struct Refreshes(BTreeMap<u64, Refresh>);
 struct Refresh {
     version: u64,
     expires: Duration,
-    doublings: u32,
 }
 
 impl Refreshes {
@@ -40,29 +36,20 @@ impl Refreshes {
         let mut hasher = DefaultHasher::new();
         hasher.write(key);
         let hash = hasher.finish();
-        let expires = |doublings: u32| now.saturating_add(lease.saturating_mul(1 << doublings));
-        match self.0.get_mut(&hash) {
-            // An early refresh shows only by chance, so a read that hides it must not restart its time.
-            Some(known) if known.version == version && (!is_leased || now < known.expires) => {
-                return false;
-            }
-            Some(known) if is_leased => {
-                let has_expired = known.version == version;
-                known.doublings = DOUBLINGS_MAX.min(known.doublings + u32::from(has_expired));
-                (known.version, known.expires) = (version, expires(known.doublings));
-                return has_expired;
-            }
-            None if is_leased => {}
-            _ => {
-                self.0.remove(&hash);
-                return false;
-            }
+        // An early refresh shows only by chance, so a read that hides it must not restart its time.
+        match self.0.get(&hash).filter(|known| known.version == version) {
+            Some(known) if !is_leased || now < known.expires => return false,
+            Some(_) => return self.0.remove(&hash).is_some(),
+            None => self.0.remove(&hash),
+        };
+        if !is_leased {
+            return false;
         }
         if self.0.len() >= TIMED_MAX {
             self.0.retain(|_, refresh| now < refresh.expires.saturating_add(lease));
         }
         if self.0.len() < TIMED_MAX {
-            self.0.insert(hash, Refresh { version, expires: expires(0), doublings: 0 });
+            self.0.insert(hash, Refresh { version, expires: now.saturating_add(lease) });
         }
         false
     }
@@ -80,18 +67,6 @@ mod tests {
             refreshes.has_expired((b"k", 1), is_leased, second, now * second)
         });
         assert_eq!(results, [false, false, true]);
-    }
-
-    #[test]
-    fn each_takeover_doubles_the_lease_until_a_refresh_succeeds() {
-        let (mut refreshes, second) = (Refreshes::default(), Duration::from_secs(1));
-        let mut read = |version, is_leased, now| {
-            refreshes.has_expired((b"k", version), is_leased, second, now * second)
-        };
-        assert!(!read(1, true, 0) && read(1, true, 1));
-        assert!(!read(2, true, 1) && !read(2, true, 2) && read(2, true, 3));
-        assert!(!read(3, true, 3) && !read(3, true, 6) && !read(4, false, 6));
-        assert!(!read(5, true, 7) && read(5, true, 8));
     }
 
     #[test]

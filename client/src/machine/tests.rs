@@ -288,24 +288,6 @@ fn later_stages_end_unsent_after_a_timeout_or_a_close() {
 }
 
 #[test]
-fn a_placeholder_is_contested_once_and_only_after_its_lease() {
-    const TTL_AND_VERSION: u8 = 0x06;
-    for (seconds_left, has_ended) in [(601_u64, false), (600, true), (10, false)] {
-        let mut bench = Bench::new(1, Sharing::Multiplexed, |_| {});
-        bench.machine.load(vec![b"k".into()], MS.into(), bench.now).unwrap();
-        bench.run();
-        let fields = [1000 * seconds_left, 7].map(u64::to_le_bytes).concat();
-        bench.reply_with(TTL_AND_VERSION, Status::NotFound, &fields, b"");
-        if has_ended {
-            assert_eq!(bench.sent[0].1, Opcode::MarkStale);
-            bench.reply(Status::NotAllowed, b"");
-            bench.reply_with(TTL_AND_VERSION, Status::NotFound, &fields, b"");
-        }
-        assert!(bench.sent.is_empty());
-    }
-}
-
-#[test]
 fn a_pool_serves_waiters_in_order_until_they_time_out() {
     let mut bench = Bench::new(1, Sharing::Pooled, |config| {
         (config.pool_size, config.pool_timeout) = (1, 100 * MS);

@@ -194,48 +194,6 @@ fn the_refresh_of_a_dead_caller_is_taken_over() {
 }
 
 #[test]
-fn a_loader_that_outlasts_its_lease_is_cached_unless_its_key_changes() {
-    let (server, cluster) = (server(&[]), Cluster::form(3, &QUORUMS));
-    for address in [server.address(), cluster.nodes[0].address()] {
-        let (cache, other) = (connect(patient(address)), connect(patient(address)));
-        let options = unhurried().lease(HOUR / 360_000).retry(HOUR / 360_000);
-        let slow = |value| {
-            std::thread::sleep(3 * options.lease);
-            Loaded::Ok(value)
-        };
-        cache.get_or_load("alone", options, || slow(1)).unwrap();
-        let deleting = || slow(1).inspect(|_| drop(other.delete("deleted").execute()));
-        cache.get_or_load("deleted", options, deleting).unwrap();
-        // The first loader hangs until its successor has finished, under a long lease.
-        let successor = || {
-            let read = Request::new(Operation::LeaseGet { refresh_below: HOUR }, b"taken");
-            assert!(other.request(read.with_ttl(HOUR)).execute().unwrap().ttl > Some(HOUR / 4));
-            slow(2)
-        };
-        let hanging = || other.get_or_load("taken", options, successor).map(|_| 1);
-        cache.get_or_load("taken", options, hanging).unwrap();
-        let values = cache.get_many(["alone", "deleted", "taken"]).execute().unwrap();
-        assert_eq!(values, [Some(1), None, Some(2)]);
-    }
-}
-
-#[test]
-fn a_lease_of_an_earlier_release_is_not_taken_over() {
-    let (server, lease) = (server(&[]), HOUR / 12);
-    let (cache, earlier) = (connect(patient(server.address())), connect(patient(server.address())));
-    let version = || {
-        let read = Request::new(Operation::LeaseGet { refresh_below: HOUR }, b"k");
-        earlier.request(read.with_ttl(lease)).execute().unwrap().version
-    };
-    let (held, options) = (version(), unhurried().lease(lease).wait(HOUR / 360_000));
-    let fallback = || {
-        assert_eq!(version(), held);
-        Loaded::Ok(1)
-    };
-    cache.get_or_load("k", options, fallback).unwrap();
-}
-
-#[test]
 fn a_value_that_is_too_large_to_store_releases_its_lease() {
     let server = server(&[]);
     let cache = connect(patient(server.address()));
