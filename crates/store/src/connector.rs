@@ -42,10 +42,11 @@ impl Connector {
         environment: &Environment,
     ) -> Result<Self, String> {
         let mut parameters = Parameters::parse(url).ok_or(INVALID)?;
-        let has_files = authorities.or(identity).is_some();
-        if has_files {
+        if authorities.or(identity).is_some() {
             parameters.set_default("sslmode", "verify-full");
         }
+        // If the sidecar's own settings ask for TLS, a failed handshake is an error.
+        let fallback = (!parameters.contains("sslmode")).then_some(SslMode::Disable);
         parameters.inherit(environment);
         parameters.set_default("application_name", "ringlane-store");
         let [root, certificate, key] =
@@ -55,7 +56,7 @@ impl Connector {
             None if is_system => (SslMode::Require, None),
             Some("disable") => (SslMode::Disable, None),
             Some("allow") => (SslMode::Disable, Some(SslMode::Require)),
-            None | Some("prefer") => (SslMode::Prefer, (!has_files).then_some(SslMode::Disable)),
+            None | Some("prefer") => (SslMode::Prefer, fallback),
             Some("require" | "verify-ca" | "verify-full") => (SslMode::Require, None),
             Some(_) => {
                 let modes = "disable, allow, prefer, require, verify-ca or verify-full";
@@ -211,4 +212,19 @@ fn hosts(
         Some(Host { config, fallback, refuses_options: AtomicBool::new(false) })
     };
     (0..count).map(host).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pgport_applies_unless_the_url_has_a_port() {
+        let environment = Environment::from([("PGPORT".to_owned(), "7".to_owned())]);
+        for (address, port) in [("", 7_u16), ("db", 7), ("db:8", 8)] {
+            let url = format!("postgresql://{address}?sslmode=disable");
+            let connector = Connector::new(&url, None, None, &environment).unwrap();
+            assert_eq!(connector.hosts[0].config.get_ports(), [port], "{url}");
+        }
+    }
 }

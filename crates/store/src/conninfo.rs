@@ -68,6 +68,10 @@ impl Parameters {
         }
     }
 
+    pub fn contains(&self, key: &str) -> bool {
+        self.0.contains_key(key)
+    }
+
     pub fn remove(&mut self, key: &str) -> Option<String> {
         self.0.remove(key).map(|value| String::from_utf8_lossy(&value).into())
     }

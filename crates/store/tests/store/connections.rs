@@ -74,6 +74,13 @@ fn pgbouncer_in_transaction_mode_works_and_its_sessions_stay_unchanged() {
     }
 }
 
+/// Completes a URL so that it reaches only the test's server, whatever the variables say.
+fn pinned_url(rest: &str, port: &str) -> String {
+    let separator = if rest.contains('?') { '&' } else { '?' };
+    let address = if rest.contains("hostaddr=") { "" } else { "&hostaddr=127.0.0.1" };
+    format!("postgresql://{rest}{separator}port={port}{address}")
+}
+
 #[test]
 fn sslmode_and_the_variables_of_libpq_select_the_connection() {
     let (mut database, authority) = (require!(Postgresql::start(), "PostgreSQL"), Authority::new());
@@ -99,7 +106,6 @@ fn sslmode_and_the_variables_of_libpq_select_the_connection() {
     let passwords = authority.write("pgpass", &format!("127.0.0.1:{port}:*:secret:hunter2"));
     let base = [
         ("PGHOST", "127.0.0.1"),
-        ("PGPORT", &port),
         ("PGDATABASE", "postgres"),
         ("PGUSER", "postgres"),
         ("PGSSLROOTCERT", &ca),
@@ -113,11 +119,15 @@ fn sslmode_and_the_variables_of_libpq_select_the_connection() {
         ("plain@", &[], "is not encrypted"),
         ("plain@", &[verified], "ERROR] database: no pg_hba.conf entry"),
         ("", &[untrusted], "is not encrypted"),
+        ("", &[untrusted, ("PGSSLMODE", "prefer")], "is not encrypted"),
+        ("?sslmode=prefer", &[untrusted], "ERROR] database: error performing TLS"),
+        ("tls@?sslmode=prefer", &[], connected),
         ("", &[untrusted, verified], "ERROR] database: error performing TLS"),
         ("?sslmode=require", &[untrusted], "ERROR] database: error performing TLS"),
         (&format!("tls@?sslmode=verify-ca&sslrootcert={ca}"), &[untrusted], connected),
         ("?host=wrong,db&hostaddr=127.0.0.1,127.0.0.1", &[verified], connected),
         ("wrong?hostaddr=127.0.0.1", &[verified], "not valid for name"),
+        ("", &[verified, ("PGHOST", "wrong")], "not valid for name"),
         ("cn-app@", &[("PGSSLCERT", &identity), ("PGSSLKEY", &identity)], connected),
         ("secret@", &[("PGPASSFILE", &passwords)], connected),
         ("secret@", &[("PGPASSFILE", &passwords), ("PGPASSWORD", "hunter3")], "28P01"),
@@ -126,7 +136,7 @@ fn sslmode_and_the_variables_of_libpq_select_the_connection() {
         ("", &[("PGSSLCRL", "list")], "PGSSLCRL is not supported"),
     ] {
         // Creating tables needs no node.
-        let file = File::new("libpq", "127.0.0.1", &format!("postgresql://{url}"), TABLES);
+        let file = File::new("libpq", "127.0.0.1", &pinned_url(url, &port), TABLES);
         let mut sidecar = file.spawn_with(&["--create-tables"], &[&base, variables].concat());
         sidecar.wait();
         let log = sidecar.log();
