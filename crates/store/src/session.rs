@@ -77,6 +77,12 @@ impl Session {
         Ok(defects)
     }
 
+    /// A warning for each prefix that refuses client flags. Call it after [`Self::check`].
+    pub fn flags_warnings(&self) -> Vec<String> {
+        let mappings = self.config.mappings.iter().enumerate();
+        mappings.filter_map(|(at, mapping)| self.prepared[&at].flags_warning(mapping)).collect()
+    }
+
     /// Writes the records in one transaction, and returns the effect of each.
     pub async fn commit(&mut self, records: &[Record]) -> Result<Vec<Effect>, Failure> {
         let runs: Vec<_> = records.chunk_by(|a, b| a.mapping == b.mapping).collect();

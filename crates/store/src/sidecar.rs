@@ -36,12 +36,12 @@ pub enum Purpose {
 
 /// Creates the tables that do not exist, and checks all.
 pub async fn create_tables(config: &Arc<Config>) -> Result<(), Failure> {
-    check_database(config, Purpose::CreateTables).await
+    check_database(config, Purpose::CreateTables).await.map(drop)
 }
 
 /// Checks the file against the database and the nodes. Returns a client that knows the cluster.
 pub async fn check(config: &Arc<Config>, purpose: Purpose) -> Result<Client, Failure> {
-    check_database(config, purpose).await?;
+    let warnings = check_database(config, purpose).await?;
     let client = Client::connect(config.cache.clone()).await;
     let client = client.map_err(|error| Failure::from(error).of("cache"))?;
     let partitions = partitions(&client);
@@ -61,6 +61,10 @@ pub async fn check(config: &Arc<Config>, purpose: Purpose) -> Result<Client, Fai
     if backed.is_empty() {
         return Err(last_failure);
     }
+    // Logged last, since a sidecar repeats the check while it waits for the nodes.
+    for warning in warnings {
+        log::warn!("{warning}");
+    }
     // No error, because the sidecar must know a new prefix before the nodes restart with it.
     for mapping in &config.mappings {
         if !backed.contains(&mapping.prefix) {
@@ -70,7 +74,8 @@ pub async fn check(config: &Arc<Config>, purpose: Purpose) -> Result<Client, Fai
     Ok(client)
 }
 
-async fn check_database(config: &Arc<Config>, purpose: Purpose) -> Result<(), Failure> {
+/// Returns the warnings about client flags.
+async fn check_database(config: &Arc<Config>, purpose: Purpose) -> Result<Vec<String>, Failure> {
     let checked = async {
         let limits = Limits { statement: config.timeout, lock: config.timeout };
         let mut session = Session::open(config, limits).await?;
@@ -87,7 +92,7 @@ async fn check_database(config: &Arc<Config>, purpose: Purpose) -> Result<(), Fa
             // The application may only read this prefix, and the others need their sidecar.
             log::warn!("{defect}");
         }
-        Ok(())
+        Ok(session.flags_warnings())
     };
     checked.await.map_err(|failure| match failure.to_string().contains("SQLSTATE 42P01") {
         true => failure.of("a table is missing (see --create-tables)"),

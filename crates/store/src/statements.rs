@@ -93,6 +93,19 @@ impl Statements {
         store.parameters.len() == 4 && self.load.columns.len() == 2
     }
 
+    /// A warning, if writes can be refused because of their client flags.
+    pub fn flags_warning(&self, mapping: &Mapping) -> Option<String> {
+        if mapping.discards_flags || self.stores_flags() {
+            return None;
+        }
+        let accepted = if self.load.columns.len() == 1 { "0" } else { "0 or those from load" };
+        let (prefix, remedies) = (&mapping.prefix, flags_remedies(mapping));
+        Some(format!(
+            "prefix {prefix:?} cannot store client flags, so writes with flags other than \
+             {accepted} will be rejected: {remedies}"
+        ))
+    }
+
     /// Whether [`Self::write`] can refuse a record after it has changed a row.
     pub fn needs_transaction(&self, mapping: &Mapping, records: &[Record]) -> bool {
         mapping.table().is_none()
@@ -252,12 +265,16 @@ impl Statements {
     }
 }
 
-fn flags_refusal(mapping: &Mapping) -> Failure {
+fn flags_remedies(mapping: &Mapping) -> String {
     let remedy = match mapping.rows {
         Rows::Table(_) => "add the bigint column client_flags and restart ringlane-store",
         Rows::Statements { .. } => "use $4 in store and return it from load",
     };
-    let message = format!("the client flags would be lost: {remedy}, or set discard-flags");
+    format!("{remedy}, or set discard-flags")
+}
+
+fn flags_refusal(mapping: &Mapping) -> Failure {
+    let message = format!("the client flags would be lost: {}", flags_remedies(mapping));
     Failure::new(Kind::Refused, message)
 }
 

@@ -79,6 +79,13 @@ fn client_flags_that_a_load_would_not_return_are_refused() {
          [prefixes.'t:fixed']\n{own}\nload = 'SELECT value, 16::bigint FROM bare WHERE key = $1'"
     );
     let mut setup = require!(Setup::start("flags", schema, &rest, &[]), "PostgreSQL");
+    let mut check = setup.file.spawn(&["--check"]);
+    assert!(check.wait().success());
+    for log in [check.log(), setup.sidecar.log()] {
+        let warns = |prefix: &str| log.contains(&format!("{prefix:?} cannot store client flags"));
+        assert_eq!(["t:", "b:", "t:own", "t:fixed"].map(warns), [true; 4], "{log}");
+        assert!(!warns("t:discard"), "{log}");
+    }
     let mut client = setup.node.connect();
     for key in ["t:1", "t:own1", "t:fixed1"] {
         let reply = client.ask(&format!("set {key} 1 0 1\r\nx"));
