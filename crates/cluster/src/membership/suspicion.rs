@@ -22,6 +22,8 @@ use ringlane_types::time::Instant;
 #[derive(Debug, Default)]
 pub(super) struct Suspicions {
     until: HashMap<NodeKey, Suspicion>,
+    /// When each member was last seen suspect or dead, if that is recent.
+    absent_at: HashMap<NodeKey, Instant>,
     /// When to check again.
     pub check_at: Option<Instant>,
 }
@@ -46,8 +48,13 @@ impl Suspicions {
     ) -> Vec<Member<Identity>> {
         let mut until = HashMap::new();
         let mut overdue = Vec::new();
-        for member in members.filter(|member| member.state() == State::Suspect) {
+        self.absent_at.retain(|_, at| now.since(*at) < 2 * limit);
+        for member in members.filter(|member| member.state() != State::Alive) {
             let (key, incarnation) = (member.id().key, member.incarnation());
+            self.absent_at.insert(key, now);
+            if member.state() == State::Down {
+                continue;
+            }
             let known = self.until.get(&key).filter(|known| known.incarnation == incarnation);
             let new = Suspicion { incarnation, until: now.after(limit), on_evidence: false };
             let suspicion = known.copied().unwrap_or(new);
@@ -64,6 +71,11 @@ impl Suspicions {
         assert!(self.check_at.is_some_and(|at| at > now), "it is called again, and later");
         assert!(overdue.iter().all(|member| member.state() == State::Down));
         overdue
+    }
+
+    /// Whether a member has been suspect or dead within about twice the time to refute.
+    pub(super) fn was_absent(&self, key: NodeKey) -> bool {
+        self.absent_at.contains_key(&key)
     }
 
     /// Gives a suspect until `until` to refute. Returns false if the member is already suspected on

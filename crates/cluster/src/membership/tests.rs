@@ -551,3 +551,27 @@ fn who_was_cut_off_from_all_returns_without_anybody_being_held_for_dead() {
         world.assert_complete(&[1, 2, 3]);
     }
 }
+
+#[test]
+fn a_node_that_returns_from_a_partition_makes_no_healthy_node_declare_another_dead() {
+    let deaths = |world: &mut World, node| {
+        Vec::from_iter(world.events(node).into_iter().filter_map(|event| match event {
+            MembershipEffect::Dead(identity) => Some(identity.id.to_string()),
+            _ => None,
+        }))
+    };
+    let mut single_verdicts = 0;
+    for quarters in 4..40 {
+        let mut world = cluster(3, |_| joining(&[1]));
+        world.partition(&[1], &[2, 3]);
+        world.run(settings().probe_period * quarters / 4);
+        single_verdicts += usize::from(deaths(&mut world, 1).len() == 1);
+        world.cut.clear();
+        world.run(Duration::from_secs(30));
+        world.assert_complete(&[1, 2, 3]);
+        for node in [2, 3] {
+            assert!(deaths(&mut world, node).iter().all(|id| id == "n1"), "after {quarters}");
+        }
+    }
+    assert!(single_verdicts > 0, "a node that considers all others dead forgets its verdicts");
+}

@@ -6,6 +6,9 @@
 //! report of an unknown node or of a new run (*boot*) of a node therefore counts only once that
 //! process has replied at its address; until then the address is probed. Updates about known
 //! processes are left to SWIM, since those can refute them.
+//!
+//! A member that has been cut off returns with wrong verdicts on the others. They are ignored, because
+//! healthy nodes would close their links to each other before the refutation arrives.
 
 use foca::{Codec, Header, Member, State};
 
@@ -93,6 +96,12 @@ impl Membership {
         }
         if identity == source {
             return UpdateVerdict::Apply;
+        }
+        if update.state() == State::Down
+            && self.suspicions.was_absent(source.key)
+            && self.foca.iter_members().any(|it| it.id() == identity && it.state() == State::Alive)
+        {
+            return UpdateVerdict::Drop;
         }
         let known = self.known.get(&identity.key);
         match known {
