@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ringlane_harness::cluster::Cluster;
 use ringlane_harness::{Noise, PATIENCE, wait_for};
-use ringlane_testing::linearizability::{Action, Event, excuse_early_reads, is_linearizable};
+use ringlane_testing::linearizability::{Action, Event, is_linearizable};
 
 use crate::THREE_COPIES;
 
@@ -114,8 +114,7 @@ fn each_key_has_a_linearizable_history_while_nodes_stop_die_and_come() {
     assert!(leased > 0);
     for key in 0..KEYS {
         let of_key = events.iter().filter(|(of, _)| *of == key);
-        let mut history: Vec<Event> = of_key.map(|(_, event)| *event).collect();
-        excuse_early_reads(&mut history);
+        let history: Vec<Event> = of_key.map(|(_, event)| *event).collect();
         assert!(is_linearizable(&history), "key {key}: {history:?}");
     }
 }

@@ -26,6 +26,8 @@
 //!   in a strict cluster are forwarded to its first replica.
 //! - A write computed from the current record (`incr`, `cas`, `append`, `delete`) is *guarded*: a
 //!   replica refuses the write if it holds a record that the coordinator had not seen.
+//! - A request that changes nothing replies only when every later read will find the records that
+//!   it has seen (`write_back`).
 //!
 //! Requests from one connection for one key execute in order (`clients`). Short writes that queue
 //! up for one key are replicated together (`batching`).
@@ -148,6 +150,7 @@ mod transaction;
 mod transaction_keys;
 mod unconfirmed_writes;
 mod undo;
+mod write_back;
 mod writing;
 
 pub use ack_count::AckCount;

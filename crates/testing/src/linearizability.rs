@@ -60,12 +60,6 @@ impl Operation for Action {
     }
 }
 
-impl Action {
-    fn writes(self, number: u64) -> bool {
-        matches!(self, Action::Set(result) | Action::Increment(Some(result)) if result == number)
-    }
-}
-
 /// An operation as its client saw it, on a clock common to all clients.
 #[derive(Clone, Copy, Debug)]
 pub struct Event<A = Action> {
@@ -76,18 +70,6 @@ pub struct Event<A = Action> {
     /// When the reply arrived. `None` after an error or without a reply: the operation may then
     /// take effect at any later time.
     pub ended: Option<u64>,
-}
-
-/// Lets each read end no earlier than the write that it saw: until that is acknowledged, other reads need not see it.
-pub fn excuse_early_reads(history: &mut [Event]) {
-    for at in 0..history.len() {
-        if let Action::Get(read @ 1..) = history[at].action {
-            let mut writes = history.iter().filter(|write| write.action.writes(read));
-            let write_ended = writes.next().and_then(|write| write.ended);
-            // One that never ends must still be explained, so it ends after everything else.
-            history[at].ended = history[at].ended.max(Some(write_ended.unwrap_or(u64::MAX)));
-        }
-    }
 }
 
 /// Whether there is an order of the operations that agrees with their times and results.
@@ -185,12 +167,10 @@ mod tests {
     }
 
     #[test]
-    fn only_a_write_in_progress_excuses_a_read_that_goes_back() {
-        for (write_ended, is_excused) in [(9, true), (0, true), (3, false)] {
-            let mut events = history(&[(Set(1), 1, write_ended), (Get(1), 2, 3), (Get(0), 4, 5)]);
+    fn no_write_in_progress_excuses_a_read_that_goes_back() {
+        for write_ended in [9, 0, 3] {
+            let events = history(&[(Set(1), 1, write_ended), (Get(1), 2, 3), (Get(0), 4, 5)]);
             assert!(!is_linearizable(&events));
-            excuse_early_reads(&mut events);
-            assert_eq!(is_linearizable(&events), is_excused);
         }
     }
 }

@@ -38,6 +38,11 @@ const ANOMALIES: [Anomaly; 7] = [
     Anomaly { kind: "a write takes effect twice", allow: repeat_writes },
 ];
 
+/// Whether a failure of this kind is an anomaly that a read of an unacknowledged write can cause.
+pub fn may_follow_from_early_read(kind: &str) -> bool {
+    ANOMALIES[2..=5].iter().any(|anomaly| anomaly.kind == kind)
+}
+
 fn actions(history: &mut History) -> impl Iterator<Item = &mut Action> {
     history.iter_mut().map(|event| &mut event.action)
 }

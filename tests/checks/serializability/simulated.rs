@@ -7,6 +7,7 @@ use rand::RngExt;
 use ringlane_config::{ClusterConfig, Fsync};
 use ringlane_simulation::{Fault, OPERATION_TIMEOUT, Shape, SimNode, Simulation};
 
+use super::anomalies::may_follow_from_early_read;
 use super::plan::{Deed, Disturbance, Planner, Step};
 use super::player::{Player, Target};
 use crate::commands::pick;
@@ -145,6 +146,11 @@ impl Check for Simulated {
             simulation.pass(2 * OPERATION_TIMEOUT);
         }
         Player::play(simulation, steps, report);
+        if setup.quorums[2] == 1 {
+            let early =
+                report.failures.iter_mut().filter(|it| may_follow_from_early_read(&it.kind));
+            early.for_each(|failure| failure.kind += ", with a read quorum of 1");
+        }
     }
 }
 

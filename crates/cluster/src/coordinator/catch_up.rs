@@ -128,6 +128,8 @@ pub(super) struct CatchUps {
     order: VecDeque<KeyBuf>,
     /// Keys that are not fetched again until the given time.
     resting: VecDeque<(KeyBuf, Instant)>,
+    /// The end of the rest after the last repair or copy that did not fit.
+    lacks_memory_until: Instant,
     /// The collections that other cores are copying from this one.
     exports: Vec<Export>,
 }
@@ -142,6 +144,7 @@ impl CatchUps {
             waiting,
             order,
             resting: VecDeque::new(),
+            lacks_memory_until: Instant::default(),
             exports: Vec::new(),
         }
     }
@@ -154,6 +157,18 @@ impl CatchUps {
     /// Whether catch-ups of `key` are paused because it could not be stored recently.
     pub(super) fn is_resting(&self, key: Key<'_>, now: Instant) -> bool {
         self.resting.iter().any(|(other, until)| other.get() == key && *until > now)
+    }
+
+    /// Whether this core has recently been unable to store a repair, so that no read should wait for one.
+    pub(super) fn lacks_memory(&self, now: Instant) -> bool {
+        now < self.lacks_memory_until
+    }
+
+    /// Makes a queued catch-up of `key` urgent, because a read of another node may be waiting for it.
+    pub(super) fn hurry(&mut self, key: Key<'_>, timers: &mut Timers, now: Instant) {
+        if let Some(&lead) = self.waiting.get(key) {
+            self.request(key, CatchUpTarget { is_urgent: true, ..lead }, timers, now);
+        }
     }
 
     /// The number of running and queued catch-ups.
@@ -181,6 +196,8 @@ impl CatchUps {
         };
         if merged == Merged::Behind {
             self.request(key, lead, shared.timers, turn.now);
+        } else if merged.refusal().is_some() {
+            self.lacks_memory_until = turn.now.after(pulling::REST);
         }
         Some(merged)
     }

@@ -50,7 +50,7 @@ impl Coordinator {
             Phase::Writing(_) => return self.give_up_write(operation, turn),
             Phase::Executing => unreachable!("only its slices act on it"),
             Phase::Fetching(fetch) => fetch.needed(),
-            // An intent has kept this node's own record from counting.
+            // An intent or a lease has kept this node's own record from counting.
             Phase::Reading(read) if read.replicas.replied() >= read.needed().into() => {
                 return Step::End(Ending::Short { needed: read.needed, reached: read.needed - 1 });
             }

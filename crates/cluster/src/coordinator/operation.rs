@@ -151,6 +151,8 @@ pub(super) struct Task {
     pub is_batchable: bool,
     /// The operation's read has updated the local replica, or sent the record to an outdated one.
     pub has_repaired: bool,
+    /// Some replica of the last read may lack a record on which the request executes.
+    pub have_replicas_differed: bool,
     /// The operation has executed a blind write in a strict cluster, and counts in `blind_writes`.
     pub is_blind_write: bool,
     /// The newest version issued for the operation. Replicas may hold a write under it.
@@ -190,6 +192,7 @@ impl Task {
             needs_decided_keys: false,
             is_batchable: false,
             has_repaired: false,
+            have_replicas_differed: false,
             is_blind_write: false,
             version: Version::NONE,
             versioning: Versioning::Open,

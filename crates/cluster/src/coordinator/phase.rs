@@ -135,6 +135,10 @@ pub(super) struct Read {
     pub replicas: Replicas<Version>,
     /// Since when replicas beyond the quorum are asked, because the quorum has no record.
     pub searches_since: Option<Instant>,
+    /// The [bits](Replicas::bit_of) of the replicas that have been sent the records that they lacked.
+    pub repaired: u8,
+    /// The request has been executed, and a replica counts only if it has what that has seen.
+    pub is_write_back: bool,
 }
 
 impl Read {

@@ -6,7 +6,7 @@
 //! The request carries the local version, and a replica sends its record only if the version
 //! differs. A newer record is merged into the local store at once, so in the end the local record
 //! is the newest, and the request is executed on it. Replicas that returned an older record are
-//! sent the newest (read repair); the request does not wait for that.
+//! sent the newest (read repair). In a strict cluster, the reply waits for that (`write_back`).
 //!
 //! A core that cannot store the newest record leaves the request to another replica.
 //!
@@ -73,6 +73,7 @@ impl Coordinator {
         assert!(self.topology.is_among(members), "a replica reads for itself");
         let task = &mut operation.task;
         task.begin_round();
+        task.have_replicas_differed = false;
         let promise = match self.settings.is_guarded(task.asked.kind) {
             true => self.replica.promise_own(task, &mut self.clock, turn),
             false => Version::NONE,
@@ -90,10 +91,16 @@ impl Coordinator {
             return Step::End(Ending::Short { needed, reached: present as u8 });
         }
         assert!(replicas.replied() == 1 && replicas.asked() == 0, "this node knows what it holds");
-        let stamp = self.topology.stamp();
-        let searches_since = None;
-        operation.phase =
-            Phase::Reading(Read { stamp, needed, known, promise, replicas, searches_since });
+        operation.phase = Phase::Reading(Read {
+            stamp: self.topology.stamp(),
+            needed,
+            known,
+            promise,
+            replicas,
+            searches_since: None,
+            repaired: 0,
+            is_write_back: false,
+        });
         self.read(operation, 0, turn)
     }
 
@@ -171,6 +178,9 @@ impl Coordinator {
             unreachable!("the caller has seen its phase");
         };
         assert!(read.is_complete(), "a read ends with a quorum");
+        if read.is_write_back {
+            return self.end_write_back(task, turn);
+        }
         let promised = self.settings.replication.reads_for(task.asked.consistency);
         assert!(read.replicas.replied() >= promised as usize, "answered by a read quorum");
         let held = turn.held_version(task.key.get());
@@ -205,7 +215,8 @@ impl Coordinator {
         }
         assert!(!guarded || held < read.promise, "a computed write is newer than its base");
         if transaction.is_none() {
-            task.has_repaired |= self.repair(task.key.get(), read, held, turn);
+            task.have_replicas_differed = self.repair(task.key.get(), read, held, turn);
+            task.has_repaired |= read.repaired != 0;
         }
         Step::Execute
     }
@@ -251,6 +262,9 @@ impl Coordinator {
             match &mut operation.phase {
                 _ if id != operation.task.round_id() => Step::Wait,
                 Phase::Reading(read) if read.replicas.has_asked(from.node) => {
+                    if read.is_write_back {
+                        return this.on_write_back_reply(operation, from.node, outcome, turn);
+                    }
                     let is_newer = matches!(outcome, ReadOutcome::Record(record)
                         if record.version > turn.held_version(key));
                     let Ok(state) = this.take_over(from, key, read.known, outcome, turn) else {
@@ -327,27 +341,28 @@ impl Coordinator {
     }
 
     /// Read repair: sends the local record, which is the newest, to the replicas that returned an
-    /// older record. Returns whether any was sent.
+    /// older record. Returns whether there are any.
     fn repair<S: ReplicaStore, O: Effects>(
         &mut self,
         key: Key<'_>,
-        read: &Read,
+        read: &mut Read,
         newest: Version,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        let mut has_sent = false;
+        let mut has_older = false;
         for replica in read.replicas.iter() {
             let State::Replied(version) = replica.state else { continue };
             assert!(version <= newest, "the newest is here when a read ends");
             if replica.node == self.topology.me || version == newest {
                 continue;
             }
+            has_older = true;
             if shared!(self).send_record(replica.node, key, turn) {
                 self.counters.read_repairs += 1;
-                has_sent = true;
+                read.repaired |= read.replicas.bit_of(replica.node);
             }
         }
-        has_sent
+        has_older
     }
 
     /// Marks the hit of a read that has repaired a replica, unless its requester is too old for that.

@@ -321,18 +321,22 @@ impl Coordinator {
         known: Version,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let outcome = match self.replica.attempts().disclose(key, turn.store, turn.now) {
+        let mut outcome = match self.replica.attempts().disclose(key, turn.store, turn.now) {
             None if known == Version::NONE => ReadOutcome::Nothing,
             None => ReadOutcome::Older(Version::NONE),
             Some(record) if record.version == known => ReadOutcome::Same,
             Some(record) if record.version < known => ReadOutcome::Older(record.version),
             Some(record) => ReadOutcome::Record(record),
         };
-        if let Some(out) = turn.effects.buffer_for(to) {
-            Message::ReadReply { operation: asked, outcome }.write(out);
-        }
         if let ReadOutcome::Older(_) = outcome {
             self.intents.record_sighting(key, known, to);
+            self.catch_ups.hurry(key, &mut self.timers, turn.now);
+            if self.catch_ups.lacks_memory(turn.now) {
+                outcome = ReadOutcome::Nothing;
+            }
+        }
+        if let Some(out) = turn.effects.buffer_for(to) {
+            Message::ReadReply { operation: asked, outcome }.write(out);
         }
     }
 

@@ -72,6 +72,12 @@ impl<A: Copy> Replicas<A> {
         self.list[at]
     }
 
+    /// The bit that stands for `node` in a set of these replicas.
+    pub(super) fn bit_of(&self, node: NodeKey) -> u8 {
+        const { assert!(REPLICAS_MAX <= u8::BITS as usize) };
+        1 << self.list.iter().position(|replica| replica.node == node).expect("it is a replica")
+    }
+
     /// Sets the state of a replica that has not replied.
     pub(super) fn set(&mut self, at: usize, state: State<A>) {
         assert!(!matches!(self.list[at].state, State::Replied(_)), "an answer stands");

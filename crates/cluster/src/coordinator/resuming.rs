@@ -203,7 +203,7 @@ impl Coordinator {
         self.timers.set(Timer::Slices, self.tag_lock.is_due().then_some(Instant::default()));
     }
 
-    /// Handles a message about a lease, and resumes the writes that have waited for it.
+    /// Handles a message about a lease, and resumes the operations that have waited for it.
     pub(super) fn lease_message<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -211,8 +211,9 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         for id in self.read_cache.on_lease_message(from, message, &mut shared!(self), turn) {
-            self.with(id, turn, |this, operation, turn| match operation.phase {
+            self.with(id, turn, |this, operation, turn| match &operation.phase {
                 Phase::Writing(_) => this.evaluate_acks(operation, turn),
+                Phase::Reading(read) if read.is_write_back => this.read(operation, 0, turn),
                 _ => Step::Wait,
             });
         }

@@ -28,6 +28,7 @@ mod hedging;
 mod put_off;
 mod searches;
 mod views;
+mod write_back;
 
 const NOW: Instant = Instant::from_millis(1_700_000_000_000);
 

@@ -14,7 +14,7 @@
 use super::catch_up::CatchUpTarget;
 use super::intents::{Clearance, Intents};
 use super::local_replica::LocalReplica;
-use super::operation::{Operation, Step};
+use super::operation::{Ending, Operation, Step};
 use super::operations::Operations;
 use super::phase::Phase;
 use super::read_cache::ReadCache;
@@ -87,6 +87,13 @@ impl Coordinator {
             let Some(transaction) = task.transaction.as_mut().filter(|_| is_awaited) else {
                 return Step::Wait;
             };
+            match (read.is_write_back, is_complete) {
+                (true, true) => {
+                    return this.continue_write_back(operation, from.node, entries, turn);
+                }
+                (true, false) => return Step::Route,
+                (false, _) => task.have_replicas_differed |= !entries.is_empty(),
+            }
             let (mut is_behind, mut is_stale, mut is_refused) = (false, false, false);
             let is_patient = transaction.repairs < REPAIRS_MAX;
             let are_taken = Entry::all(entries).all(|Entry { key, known, record }| {
@@ -201,6 +208,7 @@ impl Coordinator {
                 Step::Wait
             }
             SliceEnd::Postponed => self.tag_lock.park_for_a_turn(operation, &mut self.timers),
+            SliceEnd::Unchanged(Step::End(Ending::Executed)) => self.end_unchanged(operation, turn),
             SliceEnd::Unchanged(step) => step,
             SliceEnd::Written => {
                 // Each key has a base of its own.

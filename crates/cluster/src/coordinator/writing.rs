@@ -107,7 +107,7 @@ impl Coordinator {
         self.replica.attempts().expose(task.key.get());
         if !kind.may_change() {
             self.replica.execute(task, Version::NONE, turn);
-            return Step::End(Ending::Executed);
+            return self.end_unchanged(operation, turn);
         }
         let base = guarded.then(|| self.replica.keep_prior(task, turn));
         let version = match guarded {
@@ -130,7 +130,7 @@ impl Coordinator {
                 return Step::Route;
             }
         } else if !self.replica.apply(task, base, version, &self.settings, &self.topology, turn) {
-            return Step::End(Ending::Executed);
+            return self.end_unchanged(operation, turn);
         }
         task.version = version;
         if is_blind {
@@ -337,7 +337,7 @@ impl Coordinator {
         }
         self.share_acks(task, write);
         if !task.replied && write.applied() >= write.needed as usize {
-            if task.written_keys().any(|key| self.read_cache.delay_write(key, turn.now)) {
+            if self.read_cache.delays_reply(task, turn.now) {
                 return Step::Wait;
             }
             // The promise to clients: an acknowledged write is on a write quorum, this node included.

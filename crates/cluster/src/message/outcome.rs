@@ -37,7 +37,8 @@ pub enum ReadOutcome<'b> {
     Same,
     /// An older version than the reader knows.
     Older(Version),
-    /// The replica has no record of the key.
+    /// The replica has no record of the key. If the request names a version, the replica lacks that
+    /// one, and may have no memory for it.
     Nothing,
     /// The replica does not hold the key completely yet.
     NotReady,

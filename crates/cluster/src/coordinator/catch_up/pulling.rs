@@ -21,7 +21,7 @@ const FIRST_PATIENCE: Duration = Duration::from_secs(1);
 /// The timeout while a long message is in transit on the source's link, which may be the reply.
 const TRANSFER_PATIENCE: Duration = Duration::from_secs(60);
 /// The pause before a collection that did not fit in memory is fetched again.
-const REST: Duration = Duration::from_secs(10);
+pub(super) const REST: Duration = Duration::from_secs(10);
 
 /// The effect of a reply on the work that waits for its collection.
 pub(crate) struct Received {
@@ -214,7 +214,8 @@ impl CatchUps {
                 resting.pop_front();
             }
             resting.truncate(4 * URGENT_MAX);
-            resting.push_back((key.clone(), turn.now.after(REST)));
+            self.lacks_memory_until = turn.now.after(REST);
+            resting.push_back((key.clone(), self.lacks_memory_until));
         }
         let resumes_requests = lead.is_urgent && !matches!(next, Next::Piece);
         Received { key, ended: is_stored.then_some(lead), resumes_requests }

@@ -1,5 +1,6 @@
 //! Replica side of read leases (`leases`): delays the acknowledgement of a write that this core
-//! coordinates while another core holds a leased copy of the key.
+//! coordinates while another core holds a leased copy of the key. A read that has seen the write
+//! waits in the same way, on any replica.
 //!
 //! A node that becomes a replica through a membership change knows nothing of earlier grants. But
 //! that node writes only after it has copied the key from a former replica, which hands nothing
@@ -8,6 +9,7 @@
 use std::time::Duration;
 
 use super::ReadCache;
+use crate::coordinator::operation::Task;
 use crate::coordinator::shared::Shared;
 use crate::coordinator::{CoordinatorCounters, Effects, Turn};
 use crate::flow::LONG_BYTES;
@@ -46,8 +48,10 @@ struct Grant {
     holders: Vec<(Peer, Instant)>,
     /// The ticket of the revocation sent to the holders. No lease is granted meanwhile.
     revocation: Option<u64>,
-    /// The writes that wait for the revocation.
-    writes: Vec<OperationId>,
+    /// The oldest version that a holder may serve.
+    version: Version,
+    /// The operations that wait for the revocation.
+    waiters: Vec<OperationId>,
 }
 
 impl Grant {
@@ -71,19 +75,27 @@ impl Grants {
     }
 
     /// Records a lease, unless the key is being written or there are too many.
-    fn add(&mut self, key: Key<'_>, holder: Peer, until: Instant, now: Instant) -> bool {
+    fn add(
+        &mut self,
+        key: Key<'_>,
+        version: Version,
+        holder: Peer,
+        until: Instant,
+        now: Instant,
+    ) -> bool {
         if self.live(key, now).is_none() {
             self.by_key.retain(|_, grant| grant.is_live(now));
             if self.by_key.len() >= GRANTS_MAX {
                 return false;
             }
-            let former = self.by_key.insert(key, Grant::default());
+            let former = self.by_key.insert(key, Grant { version, ..Grant::default() });
             assert!(former.is_none(), "no lease is forgotten before its end");
         }
         let grant = self.by_key.get_mut(key).expect("it is there");
         if grant.revocation.is_some() {
             return false;
         }
+        grant.version = grant.version.min(version);
         grant.holders.retain(|(_, until)| *until > now);
         match grant.holders.iter().position(|(known, _)| *known == holder) {
             Some(at) => grant.holders[at].1 = grant.holders[at].1.max(until),
@@ -114,10 +126,30 @@ impl ReadCache {
         }
     }
 
-    /// Whether a write of `key` must wait for holders whose leases are being revoked.
+    /// Whether the reply to `task` must wait for holders whose leases are being revoked.
     #[inline]
-    pub(crate) fn delay_write(&mut self, key: Key<'_>, now: Instant) -> bool {
-        self.grants.live(key, now).is_some_and(|grant| grant.revocation.is_some())
+    pub(crate) fn delays_reply(&mut self, task: &Task, now: Instant) -> bool {
+        now < self.grants.until
+            && task
+                .keys()
+                .any(|key| self.grants.live(key, now).is_some_and(|it| it.revocation.is_some()))
+    }
+
+    /// Whether this core may hold a lease, or have granted one.
+    #[inline]
+    pub(crate) fn has_leases(&self, now: Instant) -> bool {
+        now < self.grants.until.max(self.leases.until)
+    }
+
+    /// Whether this core or another may serve a copy of `key` that is older than the stored record.
+    pub(crate) fn has_outdated_lease<S: ReplicaStore, O>(
+        &mut self,
+        key: Key<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let granted = self.grants.live(key, turn.now).map(|grant| grant.version);
+        let oldest = self.leases.versions(key, turn.now).chain(granted).min();
+        oldest.is_some_and(|version| version < turn.held_version(key))
     }
 
     /// Ends this core's leases, because a new view is in effect. Its grants run out by themselves.
@@ -131,7 +163,7 @@ impl ReadCache {
         now < self.grants.former_until && key.is_none_or(|key| self.grants.live(key, now).is_some())
     }
 
-    /// Handles a message about a lease. Returns the writes that no longer wait for a holder.
+    /// Handles a message about a lease. Returns the operations that no longer wait for a holder.
     pub(crate) fn on_lease_message<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
@@ -176,14 +208,14 @@ impl ReadCache {
         let record = record.unwrap_or(Record::deleted(Version::NONE));
         if fits_a_lease(key, &shared.intents.redact(key, record))
             && let Some(out) = turn.effects.request_buffer(holder, record.value_bytes()).open()
-            && self.grants.add(key, holder, until, turn.now)
+            && self.grants.add(key, record.version, holder, until, turn.now)
         {
             let record = (record.version != known).then_some(record);
             LeaseMessage::Granted { ticket, key, record }.write(out);
         }
     }
 
-    /// Revokes all leases of `key`, which the operation `id` has changed here.
+    /// Revokes all leases of `key`, of which the operation `id` has written or read a newer record.
     #[inline]
     pub(crate) fn revoke_leases<S: ReplicaStore, O: Effects>(
         &mut self,
@@ -195,7 +227,7 @@ impl ReadCache {
     ) {
         self.leases.end(key, turn.now);
         let Some(grant) = self.grants.live(key, turn.now) else { return };
-        grant.writes.push(id);
+        grant.waiters.push(id);
         if grant.revocation.is_some() {
             return;
         }
@@ -209,7 +241,7 @@ impl ReadCache {
         }
     }
 
-    /// Handles a holder's release of its lease. If none arrives, writes resume at their next check.
+    /// Handles a holder's release of its lease. If none arrives, operations resume at their next check.
     fn released(
         &mut self,
         holder: Peer,
@@ -225,6 +257,6 @@ impl ReadCache {
         if grant.is_live(now) {
             return Vec::new();
         }
-        self.grants.by_key.remove(key).expect("it is there").writes
+        self.grants.by_key.remove(key).expect("it is there").waiters
     }
 }

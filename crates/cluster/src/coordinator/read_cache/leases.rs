@@ -4,7 +4,8 @@
 //! The lease holder asks *all* replicas for their record. Each replica promises, for a short time,
 //! not to acknowledge a write of the key that it coordinates until the holder has dropped its copy
 //! (`grants`). Every write is coordinated by a replica, so the write is either in the copy or waits
-//! for the lease to end (after Gray and Cheriton, "Leases", 1989).
+//! for the lease to end (after Gray and Cheriton, "Leases", 1989). The lease begins only if all
+//! replicas have the same record, so it never serves a write that a quorum read could miss.
 //!
 //! ```text
 //! holder  Lease ->  each replica  -> Granted        a write:  Revoke -> holder -> Released -> acknowledged
@@ -44,11 +45,13 @@ use ringlane_types::time::Instant;
 pub(super) struct Leases {
     by_key: KeyMap<Lease>,
     count_max: usize,
+    /// When the last lease that has been requested expires.
+    pub(super) until: Instant,
 }
 
 #[derive(Debug, Default)]
 struct Lease {
-    /// The newest record of all replicas.
+    /// The record that all replicas had.
     record: RecordBuf,
     /// When the lease expires.
     until: Instant,
@@ -65,10 +68,10 @@ struct LeaseRequest {
     ticket: u64,
     /// Replicas that have not granted it yet.
     missing: ArrayVec<NodeKey, REPLICAS_MAX>,
-    /// The newest of the records that differ from the copy.
+    /// The version of the replicas that have granted it.
+    version: Option<Version>,
+    /// Their record, unless it equals the copy.
     newest: RecordBuf,
-    /// Whether any replica holds the same version as the copy.
-    is_confirmed: bool,
 }
 
 impl Leases {
@@ -76,7 +79,7 @@ impl Leases {
     /// renewed.
     pub(super) fn new(bytes_max: usize, hasher: ahash::RandomState) -> Self {
         let count_max = (bytes_max / (2 * LEASED_BYTES_MAX)).min(COUNTED_MAX);
-        Self { by_key: KeyMap::new(hasher), count_max }
+        Self { by_key: KeyMap::new(hasher), count_max, until: Instant::default() }
     }
 
     /// Drops the copy of `key`, and what was granted so far towards the next one.
@@ -85,6 +88,13 @@ impl Leases {
         if let Some(lease) = self.by_key.get_mut(key) {
             *lease = Lease { since: now, ..Lease::default() };
         }
+    }
+
+    /// The versions of the copy of `key` and of the one that is being granted, as far as they exist.
+    pub(super) fn versions(&self, key: Key<'_>, now: Instant) -> impl Iterator<Item = Version> {
+        let lease = self.by_key.get(key);
+        let held = lease.filter(|it| now < it.until).map(|it| it.record.version());
+        held.into_iter().chain(lease.and_then(|it| it.request.as_ref()?.version))
     }
 
     /// Like `end`, for all keys.
@@ -183,6 +193,7 @@ impl ReadCache {
             || others.clone().count() + usize::from(is_replica) < members.len()
             || shared.topology.pending_transfer(point, 0).is_some()
             || shared.intents.tag(point).is_some()
+            || self.delays_reply(task, turn.now)
         {
             return;
         }
@@ -204,7 +215,9 @@ impl ReadCache {
             LeaseMessage::Lease { ticket, stamp, duration, known, key }.write(out);
         }
         let missing = others.map(|(node, _)| *node).collect();
-        lease.request = Some(LeaseRequest { ticket, missing, newest, is_confirmed: false });
+        let version = is_replica.then(|| newest.version());
+        lease.request = Some(LeaseRequest { ticket, missing, version, newest });
+        self.leases.until = self.leases.until.max(turn.now.after(duration));
     }
 
     /// Handles a replica's grant of a lease. `record` is `None` if it equals the copy.
@@ -219,15 +232,17 @@ impl ReadCache {
     ) {
         let Some(lease) = self.leases.by_key.get_mut(key) else { return };
         let Some(request) = lease.request.as_mut().filter(|it| it.ticket == ticket) else { return };
+        let version = record.map_or(lease.record.version(), |record| record.version);
         match record {
-            None => request.is_confirmed = true,
+            _ if *request.version.get_or_insert(version) != version => return,
+            None => {}
             Some(record) if !fits_a_lease(key, record) => return,
             Some(record) if shared.clock.observe(record.version, now).is_err() => return,
             Some(record) => drop(request.newest.merge(record)),
         }
         request.missing.retain(|node| *node != from.node);
         if let Some(request) = lease.request.take_if(|request| request.missing.is_empty()) {
-            if !request.is_confirmed || request.newest.version() > lease.record.version() {
+            if version != lease.record.version() {
                 lease.record = request.newest;
             }
             lease.until = lease.since.after(shared.settings.leases.duration);

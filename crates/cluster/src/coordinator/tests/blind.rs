@@ -79,6 +79,7 @@ fn a_refused_set_that_a_client_has_read_is_not_repeated() {
     };
     let (operation, version) = sent(&bench.ask(1, 0, &key, set(b"token")));
     let said = bench.hear(&Message::ReadReply { operation: read, outcome: ReadOutcome::Nothing });
+    let said = bench.hear(&write_back::reply_to(&said, ReadOutcome::Same));
     assert_eq!(said.replies(), ["token"]);
     let said = reply(&mut bench, operation, WriteOutcome::Superseded(after(version)));
     assert_eq!(said.replies(), ["Uncertain"]);

@@ -210,7 +210,7 @@ impl Participant<'_> {
                     return true;
                 }
                 let before = records.len();
-                *is_complete = *is_complete && self.add_newer(from, &entry, records, turn);
+                *is_complete = *is_complete && self.add_newer(from, version, &entry, records, turn);
                 slice.spend(LOOK_WORK + (records.len() - before) / COPIED_BYTES_PER_WORK);
             }
             Stage::Judging { is_promised, state, is_behind } => {
@@ -330,6 +330,7 @@ impl Participant<'_> {
     fn add_newer<S: ReplicaStore, O: Effects>(
         &mut self,
         from: Peer,
+        promise: Version,
         &Entry { key, known, .. }: &Entry<'_>,
         records: &mut Vec<u8>,
         turn: &mut Turn<'_, S, O>,
@@ -338,8 +339,11 @@ impl Participant<'_> {
         let stored = record.map_or(Version::NONE, |record| record.version);
         if stored < known {
             self.shared.intents.record_sighting(key, known, from);
+            self.catch_ups.hurry(key, self.shared.timers, turn.now);
         }
+        let is_write_back = promise == Version::NONE;
         if stored < known
+            && !(is_write_back && self.catch_ups.lacks_memory(turn.now))
             && self.shared.intents.has_atomic_commit()
             && !self.catch_ups.is_resting(key, turn.now)
         {

@@ -60,6 +60,8 @@ pub(in crate::coordinator) struct Run {
     pub members: Members,
     began: Instant,
     is_overtaken: bool,
+    /// A key has been written here since the replicas were asked for it.
+    has_newer_records: bool,
     /// Bytes of the values of the transaction's keys.
     value_bytes: usize,
     steps: Steps,
@@ -74,6 +76,7 @@ impl Run {
             members,
             began: now,
             is_overtaken: false,
+            has_newer_records: false,
             value_bytes: 0,
             steps: Steps::default(),
         }
@@ -196,6 +199,7 @@ impl StepRunner<'_> {
         if is_written {
             SliceEnd::Written
         } else {
+            task.have_replicas_differed |= run.has_newer_records;
             SliceEnd::Unchanged(Step::End(Ending::Executed))
         }
     }
@@ -265,6 +269,7 @@ impl StepRunner<'_> {
         run.is_overtaken |= self.settings.is_guarded(task.asked.kind)
             && (!(*known..work.version).contains(&version)
                 || self.replica.promise_against(key.get(), work.version).is_some());
+        run.has_newer_records |= version != *known;
         run.value_bytes += held.map_or(0, |held| held.value_bytes);
         (*known, *is_used) = (version, false);
     }
