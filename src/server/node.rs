@@ -3,7 +3,6 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::consolidation::Consolidation;
 use super::linux::Linux;
@@ -66,14 +65,9 @@ impl Node {
         self.replication.as_ref().expect("the node runs the log").restore(checkpoint, replay);
     }
 
-    /// Whether this replica of the log is copying its keys, so that a snapshot would fail. Between two
-    /// attempts it may take an empty one, if its write-ahead log needs that.
+    /// Whether this replica of the log is copying its keys, so that no snapshot can hold them.
     pub(super) fn is_copying(&self) -> bool {
-        self.replication.as_ref().is_some_and(|log| {
-            let status = log.status();
-            status.is_copying
-                && !(status.is_between_copies() && log.has_long_log.load(Ordering::SeqCst))
-        })
+        self.replication.as_ref().is_some_and(|log| log.status().is_copying)
     }
 
     /// Records that a core has loaded all its data. After the last core the node may join its cluster.

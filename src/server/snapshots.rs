@@ -232,6 +232,7 @@ impl SnapshotWriter {
         state.status.saving_since = Some(node.clock.now());
         drop(state);
         let is_one_moment = node.config.cluster.is_none() || node.replication.is_some();
+        let was_copying = node.is_copying();
         let mut outcome = self.save(node, is_final);
         // A series of flushes, or one long transaction, may be over by now.
         for _ in 0..RETRIES {
@@ -239,7 +240,15 @@ impl SnapshotWriter {
                 outcome = self.save(node, is_final);
             }
         }
-        let outcome = outcome.and_then(|manifest| self.end_repair(node).map(|()| manifest));
+        let outcome = outcome.and_then(|manifest| {
+            self.end_repair(node)?;
+            // A snapshot that has only shortened the write-ahead log must not pass for a backup.
+            let is_empty = manifest.total(|file| file.summary.items) == 0;
+            match is_empty && (was_copying || node.is_copying()) {
+                true => Err(Unsaved::Failed(replicated::COPYING.into())),
+                false => Ok(manifest),
+            }
+        });
         let mut state = shared(node).state();
         state.status.saving_since = None;
         match outcome {

@@ -261,6 +261,16 @@ fn failed_copies_do_not_pile_up_in_the_write_ahead_log() {
             && log_bytes() < 12 << 20
     });
     assert_eq!(cluster.nodes[follower].stat("transfers"), 1);
+    // An empty snapshot is no backup.
+    let mut client = cluster.nodes[follower].client();
+    let last_save = client.ask("LASTSAVE");
+    let saves = || cluster.nodes[follower].log().matches("saved 0 items").count();
+    let before = saves();
+    wait_for("a further snapshot", || {
+        assert!(client.ask("SAVE").contains("no snapshot was saved"));
+        saves() > before
+    });
+    assert_eq!(client.ask("LASTSAVE"), last_save);
     cluster.nodes[follower].kill();
     assert_eq!(start_all(&mut cluster), 1);
 }

@@ -27,6 +27,8 @@ const STOPPED: &str = "stopped";
 /// The file that says that a process has run without the write-ahead log since that was last rewritten.
 /// It may have acknowledged entries that the log lacks.
 const UNLOGGED: &str = "unlogged";
+/// Why a replica has no snapshot of its keys.
+pub(super) const COPYING: &str = "the replica is copying its keys";
 /// The pause before each attempt at a snapshot that the write-ahead log needs.
 const REPAIR_PAUSE: Duration = Duration::from_secs(2);
 
@@ -173,9 +175,16 @@ impl SnapshotWriter {
 /// Whether the write-ahead log needs a snapshot, and the writer has `rested` long enough for that.
 pub(super) fn is_repair_due(node: &Node, rested: Duration) -> bool {
     let is_needed = |it: &SharedReplication| {
-        (it.needs_snapshot.load(SeqCst) || it.has_long_log.load(SeqCst)) && !node.is_copying()
+        (it.needs_snapshot.load(SeqCst) || it.has_long_log.load(SeqCst)) && may_save(it)
     };
     rested >= REPAIR_PAUSE && node.replication.as_deref().is_some_and(is_needed)
+}
+
+/// Whether a snapshot may begin. Between two failed copies, an empty one serves to shorten the
+/// write-ahead log.
+fn may_save(shared: &SharedReplication) -> bool {
+    let status = shared.status();
+    !status.is_copying || status.is_between_copies() && shared.has_long_log.load(SeqCst)
 }
 
 /// Makes a snapshot's keys load at the time of the log, and under the database numbers that its records
@@ -237,8 +246,8 @@ impl<'n> ReplicaSnapshot<'n> {
             Some(pause) => receive(&pause.checkpoint, node)?.ok_or(Unsaved::Overtaken)?,
             None => shared.last_checkpoint(),
         };
-        if node.is_copying() {
-            return Err(Unsaved::Failed("the replica is copying its keys".into()));
+        if !may_save(shared) {
+            return Err(Unsaved::Failed(COPYING.into()));
         }
         let is_serving = !is_final && shared.status().is_serving;
         Ok(Some(Self { node, shared, is_final, is_serving, checkpoint, discontinuities, pause }))
