@@ -116,3 +116,15 @@ fn a_redis_cluster_port_shows_the_leader_as_the_master_of_all_other_nodes() {
         }
     }
 }
+
+#[test]
+fn http_says_that_a_write_without_a_leader_has_had_no_effect() {
+    let port = free_port();
+    let mut node = new_node(&[], &["--http-port", &port.to_string(), "--operation-timeout", "1s"]);
+    node.start();
+    let mut stream = TcpStream::connect((node.address().ip(), port)).unwrap();
+    let request = b"DELETE /cache/key HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    stream.write_all(request).unwrap();
+    let reply = std::io::read_to_string(stream).unwrap();
+    assert!(reply.starts_with("HTTP/1.1 503") && reply.contains("has had no effect"), "{reply}");
+}

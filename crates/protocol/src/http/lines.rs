@@ -37,6 +37,9 @@ pub(super) fn refusal(response: &Response<'_>) -> Refusal {
         Response::OutOfMemory | Response::NotCreated => {
             ("507 Insufficient Storage", "out of memory")
         }
+        Response::QuorumNotReached { is_unapplied: true, .. } => {
+            (UNAVAILABLE, "quorum not reached: the request has had no effect")
+        }
         Response::QuorumNotReached { .. } => {
             (UNAVAILABLE, "quorum not reached: a write may have been applied")
         }
