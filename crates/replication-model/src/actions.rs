@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use crate::state::{NODES, Nodes, Progress, Read, Replica, Role, State, Term, TermLog};
 use crate::streams::{CORES, Log, Position, reaches};
-use crate::{ReplicatedLog, Rule};
+use crate::{ReplicatedLog, Rule, require};
 
 /// One atomic step. Terms and nodes are numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,10 +36,6 @@ pub enum Action {
     EndRead,
     /// A node restarts. Data that was not synced counts as lost.
     Restart { node: u8, keeps_data: bool },
-}
-
-fn require(condition: bool) -> Option<()> {
-    condition.then_some(())
 }
 
 /// Uses up one event of a kind.

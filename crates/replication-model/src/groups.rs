@@ -1,14 +1,14 @@
-//! A model of groups that split and merge, and of the migration from coordinators.
+//! A model of groups that split and merge, under a roster that can forget.
 //!
-//! `docs/internals/groups.md` states the protocol, which the server does not implement yet. The ring has
-//! two arcs with one key each. A node stores each key once, whichever groups it runs.
+//! `docs/internals/groups.md` states the protocol. The ring has two or three arcs with one key each. A
+//! node stores each key once, whichever groups it runs.
 //!
 //! The network is implicit, as in [`ReplicatedLog`](crate::ReplicatedLog). Routing is too: a request
-//! for any key may reach the leader of any term, however old.
+//! for any key may reach any leader, however old.
 
+mod decisions;
 mod group_log;
 mod invariants;
-mod migration;
 mod regrouping;
 mod state;
 #[cfg(test)]
@@ -17,8 +17,9 @@ mod tests;
 use stateright::{Model, Property};
 
 use crate::Quorums;
+use crate::set::Set;
+use state::Role;
 pub use state::State;
-use state::{ARCS, Position};
 
 /// A rule of the protocol, which a test can remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,77 +28,101 @@ pub enum Rule {
     ServeOwnArcs,
     /// A replica drops only the keys of its group.
     DropOwnArcs,
-    /// The leader of a seal executes nothing.
-    SealStopsService,
-    /// The roster regroups only when W members have entered each seal.
-    SealAtQuorum,
-    /// They are the same W members for all sources.
-    CommonQuorum,
-    /// Each seal is still the latest term of its source.
-    SealIsLatest,
-    /// A node's keys count for a successor only if all of them are at their seals.
-    InheritOnlySealed,
-    /// A node ends its replicas of the sources before it starts one of a successor.
+    /// A replica takes only messages that name exactly its arcs.
+    NameTheGroup,
+    /// The parts of an unsettled group are unsettled, with the same former members.
+    SplitKeepsFormer,
+    /// A leader that has proposed a merge executes nothing in the sources.
+    MergeStopsService,
+    /// The proposal is void under any other roster.
+    MergeNamesRoster,
+    /// Even then, that leader executes only in terms above the origin's.
+    ResumeAboveOrigin,
+    /// A merged group begins unsettled.
+    MergeIsUnsettled,
+    /// Its origin is below no end.
+    OriginCoversEnds,
+    /// A node does not change its pieces for a term below one of their promises.
+    SkipOlderRosters,
+    /// It ends the replicas of the pieces that it changes.
     RetireSources,
-    /// A replica that has promised a seal refuses the coordinators.
-    FenceCoordinators,
-    /// That promise holds after a restart.
-    FenceSurvivesRestart,
-    /// The leader collects the records of R replicas.
-    CollectReadQuorum,
-    /// A replica that has lost records is not one of them.
-    CollectCompleteReplicas,
-    /// A member keeps each record until the leader's replaces it.
-    ReplaceInPlace,
-    /// The leader's record replaces even a newer one.
-    ReplaceNewerRecords,
-    /// The seal includes the tombstones.
-    KeepTombstones,
-    /// No leader of a successor collects records.
-    CollectOnce,
+    /// A piece counts for the origin only at the end of its own source.
+    MatchOwnEnd,
+    /// Otherwise, pieces keep their position only if it is the same for all.
+    InheritOnlyEqual,
+    /// Unequal pieces lose their keys only to a settled term.
+    DropOnlyIfSettled,
+    /// A group without data has the highest bound of its pieces.
+    KeepHighestBound,
+    /// A group has no bound if one of its pieces has none.
+    KeepUnknownBound,
+    /// A node acts only on a roster that lists its current process.
+    RosterListsProcess,
+    /// The first terms after a full restart are numbered above all earlier ones.
+    FirstTermsAreHighest,
+    /// Their former members are all nodes.
+    FirstTermsFenceAll,
 }
 
-/// A change that the roster works towards.
+/// A change of the roster, which can happen at any time after the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A group takes over both arcs from the coordinators. This can only come first.
-    Migrate,
-    /// Each arc gets a group of its own.
-    Split,
-    /// In the group of this arc, the spare node replaces node 0, or the reverse.
-    Move(usize),
-    /// Both arcs get one group.
+    /// This arc leaves its group for one of its own.
+    Split(usize),
+    /// All arcs get one group.
     Merge,
+    /// One follower hears of a merge, which the roster then forgets.
+    ForgottenMerge,
+    /// Each leader gets a term above all that a node has heard of.
+    Renew,
+    /// In the group of this arc, the spare node replaces the last member, or the reverse.
+    Move(usize),
+    /// This node restarts.
+    Restart(usize, Kept),
+    /// All nodes restart with their data. The roster forgets everything, and this node proposes terms.
+    FullRestart(usize),
+}
+
+/// What a node has after its restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kept {
+    /// All that it has stored.
+    All,
+    /// Its pieces and bounds without any keys, as in the middle of a copy.
+    Bounds,
+    /// The pieces and keys of an earlier moment without bounds, as after the loss of unsynced data.
+    Backup,
+    /// No keys and no bounds.
+    Nothing,
 }
 
 /// How often each kind of event can happen in one behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Bounds {
-    /// Writes. Each deletes its key if that exists, and sets it otherwise.
+    /// Writes.
     pub writes: u8,
-    /// Terms that no change needs.
+    /// Terms in which the next member takes over.
     pub failovers: u8,
-    /// Restarts, with or without the data.
+    /// Restarts of any one node, at any time.
     pub restarts: u8,
 }
 
-/// A step. A `term` is a term's number, and an `arc` also names its current group.
+/// A step. An `arc` also names its group. `log` and `roster` are places in the lists of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the method that takes each step describes it")]
 pub enum Action {
-    Write { term: u8, arc: usize },
-    Follow { node: usize, term: u8, index: u8 },
-    Discard { node: usize, term: u8 },
-    FailOver { node: usize, arc: usize },
-    Restart { node: usize, keeps_data: bool },
-    Move,
-    Seal { arc: usize },
-    Regroup { seals: [u8; 2] },
-    Learn { node: usize, generation: u8 },
-    Coordinate { arc: usize },
-    Deliver { node: usize, write: usize },
-    Collect { node: usize, term: u8 },
-    Replace { node: usize, term: u8, arc: usize },
+    Elect { roster: usize, arc: usize, voters: u8 },
+    Write { log: usize, arc: usize },
+    Follow { node: usize, log: usize, entry: u8 },
+    Discard { node: usize, roster: usize, arc: usize },
+    Hear { node: usize, roster: usize },
+    BackUp { node: usize },
+    Restart { node: usize, kept: Kept },
+    Settle { log: usize },
+    FailOver { arc: usize },
+    Refine { node: usize, arc: usize },
+    ProposeMerge,
+    Decide(Change),
 }
 
 /// The protocol, with the bounds of one check.
@@ -105,10 +130,14 @@ pub enum Action {
 pub struct Groups {
     /// The quorums, for at most three replicas.
     pub quorums: Quorums,
-    /// The changes, in their order. At first, both arcs are together.
+    /// The first groups: the arcs of each as bits, and its term.
+    pub first: &'static [(u8, u8)],
+    /// The changes, in their order.
     pub changes: &'static [Change],
     /// The bounds.
     pub bounds: Bounds,
+    /// The kinds of restarts.
+    pub kept: &'static [Kept],
     /// The rule that is removed, if any.
     pub without: Option<Rule>,
 }
@@ -119,11 +148,55 @@ impl Groups {
     }
 
     fn next_change(&self, state: &State) -> Option<Change> {
-        self.changes.get(state.changes_done).copied()
+        self.changes.get(usize::from(state.changes_done)).copied()
     }
 
-    fn has_coordinators(&self, generation: u8) -> bool {
-        generation == 0 && self.changes.first() == Some(&Change::Migrate)
+    fn arcs(&self) -> Set {
+        Set(self.first.iter().map(|it| it.0).sum())
+    }
+
+    fn first_members(&self) -> Set {
+        Set((1 << self.quorums.replicas) - 1)
+    }
+
+    fn nodes(&self) -> Set {
+        let has_spare = self.changes.iter().any(|it| matches!(it, Change::Move(_)));
+        Set((1 << (self.quorums.replicas + u32::from(has_spare))) - 1)
+    }
+
+    /// A roster that changes no piece only makes a node refuse more, so it hears that one only to act.
+    fn list_node_actions(&self, state: &State, node: usize, actions: &mut Vec<Action>) {
+        use Action::*;
+        let own = &state.nodes[node];
+        for roster in usize::from(own.heard)..state.rosters.len() {
+            let mut is_news = false;
+            for group in state.rosters[roster].groups() {
+                let (arc, piece) = (group.arcs.first(), own.pieces[group.arcs.first()]);
+                is_news |= !piece.runs(group.arcs) || piece.resumes_at > 0;
+                let is_due = piece.promise < group.term || piece.role == Role::Candidate;
+                if group.leader() == node && is_due {
+                    let sets = (0..=group.voters().0).map(Set);
+                    let sets = sets.filter(|it| it.has(node) && self.can_fence(state, group, *it));
+                    actions.extend(sets.map(|it| Elect { roster, arc, voters: it.0 }));
+                }
+                if !group.members.has(node) && piece.progress.data.is_some() {
+                    actions.push(Discard { node, roster, arc });
+                }
+                if piece.role == Role::Stopped && usize::from(own.heard) == state.last() {
+                    actions.push(Refine { node, arc });
+                }
+            }
+            actions.extend(is_news.then_some(Hear { node, roster }));
+        }
+        for (log, it) in state.logs.iter().enumerate() {
+            let entries = (0..it.length).filter(|entry| self.can_follow(state, node, it, *entry));
+            actions.extend(entries.map(|entry| Follow { node, log, entry }));
+        }
+        if state.left.restarts > 0 {
+            let backs_up = state.backup.is_none() && self.kept.contains(&Kept::Backup);
+            actions.extend(backs_up.then_some(BackUp { node }));
+            actions.extend(self.kept.iter().map(|&kept| Restart { node, kept }));
+        }
     }
 }
 
@@ -132,51 +205,27 @@ impl Model for Groups {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        vec![State::new(self.quorums.replicas, self.bounds, self.has_coordinators(0))]
+        vec![State::new(self)]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         use Action::*;
-        let has_spare = self.changes.iter().any(|it| matches!(it, Change::Move(_)));
-        for node in 0..self.quorums.replicas as usize + usize::from(has_spare) {
-            for it in state.terms.iter().filter(|it| state.nodes[node].accepts(it)) {
-                let term = it.number;
-                if !it.members.has(node) {
-                    actions.push(Discard { node, term });
-                } else if !self.has_coordinators(it.group.generation) {
-                    actions.extend((0..it.length).map(|index| Follow { node, term, index }));
-                } else if it.length > 0 {
-                    actions.extend(ARCS.map(|arc| Replace { node, term, arc }));
-                } else if it.is_seal {
-                    actions.push(Collect { node, term });
-                }
-            }
-            let later = state.nodes[node].generation + 1..=state.generation();
-            actions.extend(later.map(|generation| Learn { node, generation }));
-            actions.extend((0..state.coordinated.len()).map(|write| Deliver { node, write }));
-            if state.left.failovers > 0 {
-                actions.extend(ARCS.map(|arc| FailOver { node, arc }));
-            }
-            if state.left.restarts > 0 {
-                actions.extend([false, true].map(|keeps_data| Restart { node, keeps_data }));
+        self.nodes().iter().for_each(|node| self.list_node_actions(state, node, actions));
+        for (log, it) in state.logs.iter().enumerate().filter(|it| self.committed(it.1) > 0) {
+            if !it.is_settled {
+                actions.push(Settle { log });
+            } else if state.left.writes > 0 {
+                actions.extend(self.arcs().iter().map(|arc| Write { log, arc }));
             }
         }
-        // Unless one of them moves, the arcs are symmetric, so the first write needs only one.
-        let skips_one = !has_spare && state.left.writes == self.bounds.writes;
-        for arc in ARCS.into_iter().skip(skips_one.into()).filter(|_| state.left.writes > 0) {
-            actions.extend(self.has_coordinators(0).then_some(Coordinate { arc }));
-            actions.extend(state.terms.iter().map(|it| Write { term: it.number, arc }));
+        if state.left.failovers > 0 {
+            actions.extend(state.roster().groups().map(|it| FailOver { arc: it.arcs.first() }));
         }
         match self.next_change(state) {
-            Some(Change::Move(_)) => actions.push(Move),
-            Some(Change::Migrate | Change::Split | Change::Merge) => {
-                actions.extend(ARCS.map(|arc| Seal { arc }));
-                let seals = |arc| state.terms_of(state.latest(arc).group).filter(|it| it.is_seal);
-                for first in seals(0) {
-                    actions.extend(seals(1).map(|it| Regroup { seals: [first.number, it.number] }));
-                }
+            Some(Change::Merge | Change::ForgottenMerge) if state.proposal.is_none() => {
+                actions.push(ProposeMerge);
             }
-            None => {}
+            change => actions.extend(change.map(Decide)),
         }
     }
 
@@ -184,24 +233,24 @@ impl Model for Groups {
         let mut next = state.clone();
         let state = &mut next;
         match action {
-            Action::Write { term, arc } => self.write(state, term, arc),
-            Action::Follow { node, term, index } => state.follow(node, Position { term, index }),
-            Action::Discard { node, term } => self.discard(state, node, term),
-            Action::FailOver { node, arc } => self.fail_over(state, node, arc),
-            Action::Restart { node, keeps_data } => self.restart(state, node, keeps_data),
-            Action::Move => self.change_members(state),
-            Action::Seal { arc } => self.seal(state, arc),
-            Action::Regroup { seals } => self.regroup(state, seals),
-            Action::Learn { node, generation } => {
-                state.nodes[node] = self.learn(state, node, generation);
-                Some(())
+            Action::Elect { roster, arc, voters } => self.elect(state, roster, arc, Set(voters))?,
+            Action::Write { log, arc } => self.write(state, log, arc)?,
+            Action::Follow { node, log, entry } => state.follow(node, log, entry),
+            Action::Discard { node, roster, arc } => self.discard(state, node, roster, arc)?,
+            Action::Hear { node, roster } => self.hear(state, node, roster)?,
+            Action::BackUp { node } => state.back_up(node),
+            Action::Restart { node, kept } => {
+                state.left.restarts -= 1;
+                self.restart(state, node, kept)?;
             }
-            Action::Coordinate { arc } => state.coordinate(arc),
-            Action::Deliver { node, write } => self.deliver(state, node, write),
-            Action::Collect { node, term } => self.collect(state, node, term),
-            Action::Replace { node, term, arc } => self.replace(state, node, term, arc),
-        }?;
-        self.commit(state);
+            Action::Settle { log } => self.settle(state, log)?,
+            Action::FailOver { arc } => self.fail_over(state, arc),
+            Action::Refine { node, arc } => self.refine(state, node, arc)?,
+            Action::ProposeMerge => self.propose_merge(state)?,
+            Action::Decide(change) => self.decide(state, change)?,
+        }
+        self.reply(state);
+        state.prune(self.nodes());
         Some(next)
     }
 

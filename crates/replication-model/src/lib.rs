@@ -8,7 +8,8 @@
 //! may at any moment receive whatever a leader has ever sent. A reply takes effect at once, and its
 //! receiver remembers it although the sender changes, which is the same as a late reply.
 //!
-//! A second model, [`groups`], builds on this one: it moves keys between several groups.
+//! Two models build on this one: [`groups`] moves keys between several groups, and [`migration`] moves
+//! them from coordinators to a group.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 
@@ -16,7 +17,9 @@
 
 mod actions;
 pub mod groups;
+pub mod migration;
 mod observer;
+mod set;
 mod state;
 mod streams;
 #[cfg(test)]
@@ -26,6 +29,11 @@ use stateright::{Model, Property};
 
 pub use actions::Action;
 pub use state::State;
+
+/// Ends a step that is not possible.
+fn require(condition: bool) -> Option<()> {
+    condition.then_some(())
+}
 
 /// The number of replicas, and the quorums of writes and reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,8 @@
 //! Checks every reachable state within several bounds, and that each rule is needed.
 
-use stateright::{Checker, HasDiscoveries, Model};
+use std::hash::Hash;
+
+use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
 use super::*;
 
@@ -17,17 +19,36 @@ const RESTART_AMID_FAILOVERS: Bounds = Bounds { terms: 2, restarts: 1, ..FAILOVE
 const READ_AMID_REPLACEMENT: Bounds = Bounds { reads: 1, replacements: 1, ..FAILOVER };
 const FAILOVER_AMID_REPLACEMENT: Bounds = Bounds { terms: 2, replacements: 1, ..FAILOVER };
 
-/// The invariants that fail, each with the steps that lead there.
-fn violations(model: ReplicatedLog) -> Vec<(&'static str, Vec<Action>)> {
-    let checker = model.checker().finish_when(HasDiscoveries::AnyFailures).spawn_dfs().join();
-    checker.discoveries().into_iter().map(|(name, path)| (name, path.into_actions())).collect()
-}
-
 #[track_caller]
 fn assert_holds(bounds: Bounds) {
     for quorums in [MAJORITIES, WRITE_TO_ALL, PAIR] {
-        assert_eq!(violations(ReplicatedLog { quorums, bounds, without: None }), [], "{quorums:?}");
+        assert_eq!(
+            violations(&check(ReplicatedLog { quorums, bounds, without: None })),
+            [],
+            "{quorums:?}"
+        );
     }
+}
+
+/// Visits the states of a model, until an invariant fails.
+pub(crate) fn check<M>(model: M) -> impl Checker<M>
+where
+    M: Model<State: Hash + Clone + PartialEq + Send + Sync, Action: Clone + PartialEq>
+        + Send
+        + Sync
+        + 'static,
+{
+    model.checker().finish_when(HasDiscoveries::AnyFailures).spawn_dfs().join()
+}
+
+/// The invariants that fail, each with the steps that lead there.
+pub(crate) fn violations<M>(checker: &impl Checker<M>) -> Vec<(&'static str, Vec<M::Action>)>
+where
+    M: Model<State: Clone + PartialEq, Action: Clone + PartialEq>,
+{
+    let mut found = checker.discoveries();
+    found.retain(|name, _| checker.model().property(name).expectation == Expectation::Always);
+    found.into_iter().map(|(name, path)| (name, path.into_actions())).collect()
 }
 
 #[test]
@@ -83,7 +104,7 @@ fn an_invariant_fails_without_any_one_rule() {
         (FenceFormerReaders, WRITE_TO_ALL, READ_AMID_REPLACEMENT),
         (SettleBeforeServing, MAJORITIES, FAILOVER_AMID_REPLACEMENT),
     ] {
-        let found = violations(ReplicatedLog { quorums, bounds, without: Some(rule) });
+        let found = violations(&check(ReplicatedLog { quorums, bounds, without: Some(rule) }));
         assert!(!found.is_empty(), "{rule:?} is not needed");
     }
 }

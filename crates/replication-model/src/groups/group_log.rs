@@ -1,141 +1,153 @@
-//! The log of one group, reduced to what [`ReplicatedLog`](crate::ReplicatedLog) shows of it.
+//! The log of one group, with the positions and bounds of `crates/replication`.
 //!
-//! An election is one step, which any member with all committed entries can win. Earlier leaders then
-//! commit nothing, but still execute and send entries. They confirm reads until a later term commits.
-//! None of this reaches from one group to another.
+//! An election is one step, in which some voters promise and report, and the leader takes the best of
+//! their logs. A copy is one step too. Only promises stop an earlier leader.
 
-use super::state::{ARCS, BOTH_ARCS, Position, Record, Set, State, Term, require};
-use super::{Change, Groups, Rule};
+use super::state::{Group, Keys, Log, Position, Progress, Role, State};
+use super::{Groups, Rule};
+use crate::require;
+use crate::set::Set;
 
 impl Groups {
-    /// Whether the term's leader has begun to execute requests.
-    pub(super) fn has_opened(&self, term: &Term) -> bool {
-        term.committed > 0 && !(term.is_seal && self.has(Rule::SealStopsService))
+    /// The number of entries that the leader knows to be committed.
+    pub(super) fn committed(&self, log: &Log) -> usize {
+        log.acknowledged.iter().take_while(|it| it.count() >= self.quorums.write).count()
+    }
+
+    /// The keys as of the last committed entry, if the leader serves.
+    pub(super) fn served(&self, log: &Log) -> Option<Keys> {
+        require(log.is_settled)?;
+        Some(log.entries[self.committed(log).checked_sub(1)?])
+    }
+
+    /// Whether these voters would promise the group's term, and are enough.
+    pub(super) fn can_fence(&self, state: &State, group: &Group, voters: Set) -> bool {
+        let silent = group.fenced().filter(|node| !voters.has(node)).count();
+        let accepts = |node: usize| {
+            state.nodes[node].pieces[group.arcs.first()].accepts(group.arcs, group.term)
+        };
+        group.voters().includes(voters)
+            && silent < self.quorums.write
+            && (silent < self.quorums.read || group.former.is_none())
+            && voters.iter().all(|node| node == group.leader() || accepts(node))
+    }
+
+    /// A leader adopts the voters' best log, if that reaches N - W + 1 bounds or all have reported.
+    pub(super) fn elect(
+        &self,
+        state: &mut State,
+        roster: usize,
+        arc: usize,
+        voters: Set,
+    ) -> Option<()> {
+        let group = state.rosters[roster].0[arc];
+        self.hear(state, group.leader(), roster)?;
+        let own = state.nodes[group.leader()].pieces[arc];
+        require(own.role == Role::Candidate && own.promise == group.term)?;
+
+        let report = |node: usize| state.nodes[node].pieces[arc].progress;
+        let source = voters.iter().max_by_key(|node| report(*node).data)?;
+        let end = report(source).data.unwrap_or_default();
+        let is_reached = |node| voters.has(node) && report(node).bound.is_some_and(|it| it <= end);
+        let unknown = group.fenced().filter(|node| !is_reached(node));
+        require(unknown.count() < self.quorums.write || voters == group.voters())?;
+
+        for node in voters.iter() {
+            state.nodes[node].update(group.arcs, |it| it.promise(group.term, Role::Follower));
+        }
+        state.lead(&group, end.index + 1, state.nodes[source].keys);
+        Some(())
     }
 
     /// A leader, which may be deposed, executes a write on its shards.
-    pub(super) fn write(&self, state: &mut State, term: u8, arc: usize) -> Option<()> {
-        let term = state.term(term);
-        let leader = state.nodes[term.leader];
-        require(self.has_opened(&term) && leader.accepts(&term))?;
-        require(leader.position(term.group) == Some(term.at(term.length - 1)))?;
-        require(term.group.arcs.has(arc) || !self.has(Rule::ServeOwnArcs))?;
-        state.nodes[term.leader].keys[arc] =
-            state.next_record(leader.keys[arc]).without_tombstone();
-        state.append(term.number);
+    pub(super) fn write(&self, state: &mut State, log: usize, arc: usize) -> Option<()> {
+        let Log { arcs, leader, .. } = state.logs[log];
+        let node = &mut state.nodes[leader?];
+        require(arcs.has(arc) || !self.has(Rule::ServeOwnArcs))?;
+        require(node.pieces[arc].resumes_at == 0 || !self.has(Rule::MergeStopsService))?;
+        node.keys[arc] = node.keys[arc].with(state.left.writes.into());
+        let keys = node.keys;
+        state.left.writes -= 1;
+        state.append(log, keys);
         Some(())
     }
 
-    /// Commits entries, and replies to clients, as early as the log allows.
-    pub(super) fn commit(&self, state: &mut State) {
-        for number in 0..state.terms.len() {
-            let mut term = state.terms[number];
-            while term.committed < term.length
-                && state.terms_of(term.group).all(|it| it.number <= term.number)
-                && state.holders(&term, term.at(term.committed)).count() >= self.quorums.write
-            {
-                term.committed += 1;
-                state.terms[number] = term;
-            }
-            if self.has_opened(&term) {
-                let keys = state.entry(term.at(term.committed - 1));
-                ARCS.into_iter().for_each(|arc| state.revealed[arc].0 |= keys[arc].writes.0);
-            }
-        }
+    /// Whether a node would advance to an entry. Without data or a bound, it needs the leader's last.
+    pub(super) fn can_follow(&self, state: &State, node: usize, log: &Log, entry: u8) -> bool {
+        let piece = state.nodes[node].pieces[log.arcs.first()];
+        let Progress { data, bound } = piece.progress;
+        let named = if self.has(Rule::NameTheGroup) { log.arcs } else { piece.arcs };
+        let is_retired = piece.arcs != log.arcs && piece.promise > log.first.term;
+        log.members.has(node)
+            && (piece.accepts(named, log.first.term)
+                || is_retired && !self.has(Rule::RetireSources))
+            && data < Some(log.at(entry))
+            && (data.and(bound).is_some() || log.leader.is_some() && entry + 1 == log.length)
     }
 
-    /// A member takes over. That cancels a seal, except that of the coordinators.
-    pub(super) fn fail_over(&self, state: &mut State, node: usize, arc: usize) -> Option<()> {
-        let last = state.latest(arc);
-        state.left.failovers -= 1;
-        if self.has_coordinators(last.group.generation) {
-            return state.seal_coordinators(node);
-        }
-        if !self.has(Rule::CollectOnce) {
-            let nodes = state.nodes;
-            for other in nodes.iter().filter(|it| self.has_coordinators(it.generation)) {
-                state.nodes[node].keys[arc] = state.nodes[node].keys[arc].newer(other.keys[arc]);
+    /// Ends the leads whose replicas have moved on. The others reply as early as their logs allow.
+    pub(super) fn reply(&self, state: &mut State) {
+        for log in &mut state.logs {
+            let Some(leader) = log.leader else { continue };
+            let piece = state.nodes[leader].pieces[log.arcs.first()];
+            if piece.role != Role::Leader || piece.promise != log.first.term {
+                (log.leader, log.is_settled, log.acknowledged) = Default::default();
+            } else if let Some(keys) = self.served(log) {
+                log.arcs.iter().for_each(|arc| state.revealed[arc].0 |= keys[arc].0);
             }
         }
-        state.elect(Term::new(state.terms.len(), last.group, last.members, node))
-    }
-
-    /// A learner, which has copied the group, replaces a member.
-    pub(super) fn change_members(&self, state: &mut State) -> Option<()> {
-        let Some(Change::Move(arc)) = self.next_change(state) else { return None };
-        let last = state.latest(arc);
-        let members = Set(last.members.0 ^ Set(1).with(self.quorums.replicas as usize).0);
-        let learner = members.iter().find(|it| !last.members.has(*it))?;
-        let holders = state.holders(&last, state.committed(last.group)?);
-        let leader = holders.iter().find(|it| members.has(*it))?;
-        let term = Term::new(state.terms.len(), last.group, members, leader);
-        require(last.committed > 0 && state.nodes[learner].accepts(&term))?;
-        state.changes_done += 1;
-        state.elect(term)?;
-        state.follow(learner, term.at(0))
     }
 
     /// A former member hears of a settled term without it, and drops the keys.
-    pub(super) fn discard(&self, state: &mut State, node: usize, term: u8) -> Option<()> {
-        let (term, node) = (state.term(term), &mut state.nodes[node]);
-        let has_keys = term.group.arcs.iter().any(|arc| node.keys[arc] != Record::default());
-        require(term.committed > 0 && has_keys)?;
-        let arcs = if self.has(Rule::DropOwnArcs) { term.group.arcs } else { BOTH_ARCS };
-        arcs.iter().for_each(|arc| node.keys[arc] = Record::default());
-        node.set_position(&term, term.group.arcs, None);
-        Some(())
-    }
-
-    /// A node restarts, and takes the roster's groups and terms.
-    pub(super) fn restart(&self, state: &mut State, node: usize, keeps_data: bool) -> Option<()> {
-        let mut next = self.learn(state, node, state.generation());
-        let has_coordinators = self.has_coordinators(next.generation);
-        for term in ARCS.map(|arc| state.latest(arc)) {
-            next.promise(&term);
-            if !keeps_data {
-                next.set_position(&term, term.group.arcs, None);
-                (next.keys, next.is_incomplete) = (Default::default(), has_coordinators);
-            }
-        }
-        if has_coordinators && !self.has(Rule::FenceSurvivesRestart) {
-            next.promise(&state.term(0));
-        }
-        next.collected = Set(0);
-        state.nodes[node] = next;
-        state.left.restarts -= 1;
-        state.losses += u32::from(!keeps_data);
+    pub(super) fn discard(
+        &self,
+        state: &mut State,
+        node: usize,
+        roster: usize,
+        arc: usize,
+    ) -> Option<()> {
+        let group = state.rosters[roster].0[arc];
+        self.hear(state, node, roster)?;
+        let node = &mut state.nodes[node];
+        require(group.former.is_none() && node.pieces[arc].accepts(group.arcs, group.term))?;
+        let dropped = if self.has(Rule::DropOwnArcs) { group.arcs } else { self.arcs() };
+        dropped.iter().for_each(|arc| node.keys[arc] = Set(0));
+        let bound = node.pieces[arc].progress.bound.or(Some(Position::default()));
+        node.update(group.arcs, |it| it.progress = Progress { data: None, bound });
         Some(())
     }
 }
 
 impl State {
-    /// The term's members that have reached a position.
-    fn holders(&self, term: &Term, position: Position) -> Set {
-        term.members.filter(|node| self.nodes[node].position(term.group) >= Some(position))
+    /// Begins the group's term with `keys` at `index`, and returns the place of its log.
+    pub(super) fn lead(&mut self, group: &Group, index: u8, keys: Keys) -> usize {
+        let Group { arcs, members, term, former, .. } = *group;
+        let (leader, is_settled) = (Some(group.leader()), former.is_none());
+        let (first, log) = (Position { term, index }, self.logs.len());
+        self.logs.push(Log { arcs, members, leader, is_settled, first, ..Log::default() });
+        self.nodes[group.leader()].update(arcs, |it| it.role = Role::Leader);
+        self.append(log, keys);
+        log
     }
 
-    /// Begins a term with whatever its leader's shards hold. The entries that it lacks are lost.
-    pub(super) fn elect(&mut self, term: Term) -> Option<()> {
-        require(self.holders(&term, self.committed(term.group)?).has(term.leader))?;
-        self.terms.push(term);
-        self.append(term.number);
-        Some(())
+    fn append(&mut self, log: usize, keys: Keys) {
+        let Log { arcs, leader, length, .. } = self.logs[log];
+        arcs.iter().for_each(|arc| self.logs[log].entries[usize::from(length)][arc] = keys[arc]);
+        self.logs[log].length += 1;
+        self.follow(leader.expect("only a leader appends"), log, length);
     }
 
-    /// Makes the leader's keys the term's next entry.
-    pub(super) fn append(&mut self, term: u8) {
-        let term = &mut self.terms[usize::from(term)];
-        let leader = &mut self.nodes[term.leader];
-        let position = term.append(leader.keys);
-        leader.set_position(term, term.group.arcs, Some(position));
-    }
-
-    /// A member advances to an entry, by the log or by a copy.
-    pub(super) fn follow(&mut self, node: usize, to: Position) -> Option<()> {
-        let (term, keys, node) = (self.term(to.term), self.entry(to), &mut self.nodes[node]);
-        require(node.position(term.group) < Some(to))?;
-        term.group.arcs.iter().for_each(|arc| node.keys[arc] = keys[arc]);
-        node.set_position(&term, term.group.arcs, Some(to));
-        Some(())
+    /// A member advances to an entry, by the log or by a copy, and acknowledges it.
+    pub(super) fn follow(&mut self, node: usize, log: usize, entry: u8) {
+        let (log, own) = (&mut self.logs[log], &mut self.nodes[node]);
+        let (data, entry) = (Some(log.at(entry)), usize::from(entry));
+        log.arcs.iter().for_each(|arc| own.keys[arc] = log.entries[entry][arc]);
+        own.update(own.pieces[log.arcs.first()].arcs, |it| {
+            it.promise(log.first.term, Role::Follower);
+            it.progress = Progress { data, bound: it.progress.bound.max(data) };
+        });
+        if log.leader.is_some() {
+            log.acknowledged[..=entry].iter_mut().for_each(|it| *it = it.with(node));
+        }
     }
 }

@@ -3,7 +3,19 @@
 use stateright::Property;
 
 use super::Groups;
-use super::state::{ARCS, Content, Record, State, Term};
+use super::regrouping::Derivation;
+use super::state::{Keys, Log, State};
+use crate::set::Set;
+
+pub(super) const SERVES: &str = "all groups serve after all changes";
+pub(super) const INHERITS: &str = "the last group begins with a write";
+pub(super) const LOSES: &str = "an election passes over an uncommitted write";
+pub(super) const AT_ENDS: &str = "pieces are at their ends";
+pub(super) const EQUAL: &str = "several pieces are equal";
+pub(super) const EMPTY: &str = "pieces without keys have different bounds";
+pub(super) const DROPPED: &str = "unequal pieces meet a settled term";
+pub(super) const MIXED: &str = "unequal pieces meet an unsettled term";
+pub(super) const LATE: &str = "a message overtakes a regrouping";
 
 pub(super) fn properties() -> Vec<Property<Groups>> {
     vec![
@@ -11,82 +23,79 @@ pub(super) fn properties() -> Vec<Property<Groups>> {
         Property::always("fresh replies", has_fresh_replies),
         Property::always("exact replicas", has_exact_replicas),
         Property::always("enough copies", has_enough_copies),
-        Property::sometimes("a deletion passes all changes", |model, state: &State| {
-            let is_deleted = |it: &Term| it.entries[0][1].content == Content::Missing;
-            let first_seal = state.terms.iter().find(|it| it.is_seal && it.length > 0);
-            is_done(model, state)
-                && first_seal.is_some_and(|it| it.entries[0][1] != Record::FIRST)
-                && is_deleted(&state.latest(1))
+        Property::sometimes(SERVES, |model: &Groups, state| {
+            model.arcs().iter().all(|arc| last_log(model, state, arc).is_some())
         }),
-        Property::sometimes("the last group commits a write", |model, state: &State| {
-            is_done(model, state) && state.latest(1).committed > 1
+        Property::sometimes(INHERITS, |model, state| {
+            last_log(model, state, 0).is_some_and(|it| it.entries[0][0].count() > 1)
         }),
-        Property::sometimes("a member misses a seal", |model, state: &State| {
-            let term = state.latest(1);
-            let mut members = term.members.iter().map(|node| state.nodes[node]);
-            is_done(model, state)
-                && state.losses == 0
-                && members.any(|it| it.accepts(&term) && it.position(term.group).is_none())
+        Property::sometimes(LOSES, |model, state: &State| {
+            last_log(model, state, 0).is_some_and(|it| it.length == 1)
+                && state.nodes.iter().any(|it| !state.revealed[0].includes(it.keys[0]))
         }),
-        Property::sometimes("a node keeps a write that a seal lacks", |model, state: &State| {
-            let mut behind = state.nodes.iter().filter(|it| it.generation < state.generation());
-            is_done(model, state) && behind.any(|it| !state.revealed[1].includes(it.keys[1].writes))
-        }),
-        Property::sometimes("a committed seal is repeated", |model, state: &State| {
-            let is_used = |it: &Term| state.seals.as_flattened().contains(&it.number);
-            is_done(model, state)
-                && state.terms.iter().any(|it| it.is_seal && it.committed > 0 && !is_used(it))
-        }),
-        Property::sometimes("the collecting leader loses its data", |model, state: &State| {
-            let has_lost = |it: &Term| it.length > 0 && state.nodes[it.leader].is_incomplete;
-            is_done(model, state) && state.seals[1][0] > 1 && has_lost(&state.term(1))
+        Property::sometimes(AT_ENDS, |model, state| can_derive(model, state, Derivation::AtEnds)),
+        Property::sometimes(EQUAL, |model, state| can_derive(model, state, Derivation::Equal)),
+        Property::sometimes(EMPTY, |model, state| can_derive(model, state, Derivation::Empty)),
+        Property::sometimes(DROPPED, |model, state| can_derive(model, state, Derivation::Dropped)),
+        Property::sometimes(MIXED, |model, state| can_derive(model, state, Derivation::Mixed)),
+        Property::sometimes(LATE, |_, state: &State| {
+            let node = &state.nodes[1];
+            state.rosters[node.heard.into()..].iter().any(|it| node.is_beyond(&it.0[0]))
         }),
     ]
 }
 
-fn is_done(model: &Groups, state: &State) -> bool {
-    model.next_change(state).is_none()
+/// The log of the arc's latest term, if all changes are done and its leader serves.
+fn last_log<'s>(model: &Groups, state: &'s State, arc: usize) -> Option<&'s Log> {
+    let log = state.logs.iter().find(|it| it.is_of(&state.roster().0[arc]))?;
+    (model.next_change(state).is_none() && model.served(log).is_some()).then_some(log)
 }
 
-/// The last committed state of a key, in each group of any generation that can confirm a read of it.
-fn replies(model: &Groups, state: &State, arc: usize) -> impl Iterator<Item = Record> {
-    let terms = state.terms.iter().filter(move |it| it.group.arcs.has(arc) && model.has_opened(it));
-    terms.filter_map(move |term| {
-        let position = state.committed(term.group).filter(|it| it.term == term.number)?;
-        Some(state.entry(position)[arc])
+/// Whether a member has several pieces of the first arc's latest group, to which this case applies.
+fn can_derive(model: &Groups, state: &State, case: Derivation) -> bool {
+    let group = &state.roster().0[0];
+    let mut nodes = group.members.iter().map(|node| &state.nodes[node]);
+    nodes.any(|it| !it.pieces[0].arcs.includes(group.arcs) && model.derivation(it, group) == case)
+}
+
+/// The arcs and committed keys of each leader that can confirm a read.
+fn replies(model: &Groups, state: &State) -> impl Iterator<Item = (Set, Keys)> {
+    state.logs.iter().filter_map(|log| {
+        let keys = model.served(log)?;
+        let confirms = |node: usize| {
+            state.nodes[node].pieces[log.arcs.first()].accepts(log.arcs, log.first.term)
+        };
+        (log.members.filter(confirms).count() >= model.quorums.read).then_some((log.arcs, keys))
     })
 }
 
 fn has_one_owner(model: &Groups, state: &State) -> bool {
-    let unfenced = state.term(0).members.filter(|node| model.serves_coordinators(state, node));
-    let can_coordinate = unfenced.count() >= model.quorums.read.min(model.quorums.write);
-    ARCS.into_iter()
-        .all(|arc| replies(model, state, arc).count() + usize::from(can_coordinate) <= 1)
+    let add = |owned: u8, (arcs, _): (Set, Keys)| (owned & arcs.0 == 0).then_some(owned | arcs.0);
+    replies(model, state).try_fold(0, add).is_some()
 }
 
 fn has_fresh_replies(model: &Groups, state: &State) -> bool {
-    ARCS.into_iter()
-        .all(|arc| replies(model, state, arc).all(|it| it.writes.includes(state.revealed[arc])))
+    replies(model, state)
+        .all(|(arcs, keys)| arcs.iter().all(|arc| keys[arc].includes(state.revealed[arc])))
 }
 
-fn has_exact_replicas(_: &Groups, state: &State) -> bool {
-    state.nodes.iter().all(|node| {
-        ARCS.into_iter().all(|arc| {
-            let position = node.replica(node.generation, arc).and_then(|it| it.position);
-            position.is_none_or(|it| state.entry(it)[arc] == node.keys[arc])
-        })
+fn has_exact_replicas(model: &Groups, state: &State) -> bool {
+    model.arcs().iter().all(|arc| {
+        let claims = state.nodes.each_ref().map(|it| (it.pieces[arc].progress.data, it.keys[arc]));
+        let agrees = |at, key| claims.iter().all(|it| it.0 != Some(at) || it.1 == key);
+        let is_exact = |log: &Log| {
+            (0..log.length).all(|it| agrees(log.at(it), log.entries[usize::from(it)][arc]))
+        };
+        claims.iter().all(|it| it.0.is_none_or(|at| agrees(at, it.1)))
+            && state.logs.iter().filter(|it| it.arcs.has(arc)).all(is_exact)
     })
 }
 
-/// An election relies on this, so it justifies taking one as a single step in a successor too.
 fn has_enough_copies(model: &Groups, state: &State) -> bool {
-    ARCS.into_iter().all(|arc| {
-        let Term { group, members, .. } = state.latest(arc);
-        let holders = members.filter(|node| {
-            let node = model.learn(state, node, group.generation);
-            node.keys[arc].writes.includes(state.revealed[arc])
-                && (model.has_coordinators(group.generation)
-                    || node.position(group) >= state.committed(group))
+    model.arcs().iter().all(|arc| {
+        let holders = state.roster().0[arc].voters().filter(|node| {
+            let node = &state.nodes[node];
+            node.pieces[arc].progress.data.is_some() && node.keys[arc].includes(state.revealed[arc])
         });
         holders.count() + state.losses >= model.quorums.write
     })

@@ -1,13 +1,14 @@
 //! The coordinators as a source: their writes, and the seal that makes their replicas equal.
 
-use super::state::{ARCS, BOTH_ARCS, CoordinatedWrite, Record, Set, State, Term, require};
-use super::{Groups, Rule};
+use super::state::{ARCS, BOTH_ARCS, CoordinatedWrite, Record, State};
+use super::{Migration, Rule};
+use crate::require;
+use crate::set::Set;
 
-impl Groups {
+impl Migration {
     pub(super) fn serves_coordinators(&self, state: &State, node: usize) -> bool {
-        let replica = state.nodes[node].replica(0, 0).filter(|_| state.term(0).members.has(node));
-        self.has_coordinators(0)
-            && replica.is_some_and(|it| it.promise == 0 || !self.has(Rule::FenceCoordinators))
+        let node = state.nodes[node];
+        !node.runs_group && (node.promise == 0 || !self.has(Rule::FenceCoordinators))
     }
 
     /// A coordinator's record reaches a replica: as a write, a hint or a repair.
@@ -43,16 +44,10 @@ impl Groups {
     }
 
     /// A member takes the leader's record of one key. With the last, it has entered the seal.
-    pub(super) fn replace(
-        &self,
-        state: &mut State,
-        node: usize,
-        term: u8,
-        arc: usize,
-    ) -> Option<()> {
+    pub(super) fn replace(&self, state: &mut State, node: usize, term: u8, arc: usize) {
         let (term, node) = (state.term(term), &mut state.nodes[node]);
         let (record, position) = (term.entries[0][arc], Some(term.at(0)));
-        let has_begun = node.replicas[0]?.iter().any(|it| it.position == position);
+        let has_begun = node.positions.contains(&position);
         if !has_begun {
             node.set_position(&term, BOTH_ARCS, None);
             if !self.has(Rule::ReplaceInPlace) {
@@ -64,25 +59,19 @@ impl Groups {
             false => record.newer(node.keys[arc]),
         };
         node.set_position(&term, Set(0).with(arc), position);
-        Some(())
     }
 }
 
 impl State {
     /// A coordinator, which may not have heard of the migration, begins a write with a new version.
-    pub(super) fn coordinate(&mut self, arc: usize) -> Option<()> {
+    pub(super) fn coordinate(&mut self, arc: usize) {
         let last = self.coordinated.iter().rfind(|it| it.arc == arc);
         let record = self.next_record(last.map_or(Record::FIRST, |it| it.record));
         self.coordinated.push(CoordinatedWrite { arc, record, acknowledged_by: Set(0) });
-        Some(())
     }
 
     /// The roster names a leader to collect the records. No node knows that yet.
-    pub(super) fn seal_coordinators(&mut self, leader: usize) -> Option<()> {
-        let Term { group, members, .. } = self.term(0);
-        require(members.has(leader))?;
-        self.terms
-            .push(Term { is_seal: true, ..Term::new(self.terms.len(), group, members, leader) });
-        Some(())
+    pub(super) fn seal(&mut self, leader: usize) {
+        self.terms.push(self.next_term(leader));
     }
 }
