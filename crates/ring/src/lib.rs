@@ -43,12 +43,14 @@ use md5::{Digest, Md5};
 use ringlane_types::key::hash_tag;
 use xxhash_rust::xxh3::xxh3_64;
 
+mod arcs;
 mod lanes;
 mod preference;
 mod slots;
 #[cfg(test)]
 mod tests;
 
+pub use arcs::{ArcIndex, Arcs, KeyPoints, KeySet, RING_LENGTH};
 use preference::Preference;
 pub use slots::{SLOTS, slot_of, slot_point};
 
