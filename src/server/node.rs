@@ -19,6 +19,18 @@ use ringlane_metrics::stats::ProcessStats;
 use ringlane_sys::doorbell::Doorbell;
 use ringlane_tls::Tls;
 
+/// Makes the strict clusters of a debug build run the replicated log with several groups.
+const GROUPS_VARIABLE: &str = "RINGLANE_TEST_GROUPS";
+
+/// Whether a test asks for several groups. They do not work with warm-restart memory or backed keys yet.
+fn tests_groups(config: &Config) -> bool {
+    cfg!(debug_assertions)
+        && std::env::var_os(GROUPS_VARIABLE).is_some()
+        && config.cluster.as_ref().is_some_and(|cluster| cluster.replication.is_strict())
+        && config.warm.is_none()
+        && config.backed.is_empty()
+}
+
 /// A node's shared state.
 pub struct Node {
     /// The part that the cores use.
@@ -51,7 +63,8 @@ impl Node {
         #[cfg(test)]
         let layers = layers.or_else(|| Some(Arc::new(super::layer_tests::Scramblers)));
         let scripts = scripts::of(&config, host.system_time().as_micros() as u64);
-        let replicated_log = config.has_leader().then(|| LogLimits::of(&config));
+        let replicated_log =
+            (config.has_leader() || tests_groups(&config)).then(|| LogLimits::of(&config));
         let parts = NodeParts { host, layers, scripts, other_files, pools_memory, replicated_log };
         let state = SharedNode::new(config, parts);
         let (recovered, stored, log_sync) = Default::default();

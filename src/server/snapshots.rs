@@ -231,7 +231,7 @@ impl SnapshotWriter {
         (state.is_wanted, state.begun) = (false, state.begun + 1);
         state.status.saving_since = Some(node.clock.now());
         drop(state);
-        let is_one_moment = node.config.cluster.is_none() || node.replication.is_some();
+        let is_one_moment = node.config.cluster.is_none() || node.config.has_leader();
         let was_copying = node.is_copying();
         let mut outcome = self.save(node, is_final);
         // A series of flushes, or one long transaction, may be over by now.

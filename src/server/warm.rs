@@ -206,8 +206,7 @@ impl Mapped {
 
     /// Whether a replica of the log has left the keys of one moment.
     fn has_whole_replica(&self) -> bool {
-        Checkpoint::decode(self.cores[0].recovery_metadata())
-            .is_some_and(|it| it.progress.keys().is_some())
+        Checkpoint::decode(self.cores[0].recovery_metadata()).is_some_and(|it| it.has_keys())
     }
 
     /// The time of the last turn of any core.

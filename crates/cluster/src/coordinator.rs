@@ -112,6 +112,7 @@ mod former_holders;
 mod forwarding;
 mod handoff;
 mod intents;
+mod leaders;
 mod listers;
 mod local_replica;
 mod long_calls;
@@ -129,6 +130,7 @@ mod read_cache;
 mod reading;
 mod recovery;
 mod replica;
+mod replica_counts;
 mod replica_selector;
 mod replicas;
 mod report;
@@ -155,10 +157,12 @@ mod writing;
 
 pub use ack_count::AckCount;
 pub use client_ref::ClientRef;
+pub use leaders::{ServedGroup, ServedKeys};
 pub use listers::Listers;
 pub use not_stored::NotStored;
 pub use queries::{PeerTicket, ReachableMember};
 pub use read_cache::LEASE_MAX;
+pub use replica_counts::CountRequest;
 pub use settings::{CoordinatorCounters, CoordinatorSettings, LeaseSettings};
 
 /// How often an operation in progress is checked.
@@ -270,6 +274,7 @@ pub struct Coordinator {
     read_cache: ReadCache,
     barriers: Barriers,
     queries: queries::Queries,
+    replica_counts: replica_counts::ReplicaCounts,
     stepping_down: stepping_down::SteppingDown,
 
     // The records of this core.
@@ -309,6 +314,7 @@ impl Coordinator {
             read_cache: ReadCache::new(&settings),
             barriers: Barriers::default(),
             queries: queries::Queries::default(),
+            replica_counts: Default::default(),
             stepping_down: stepping_down::SteppingDown::default(),
             replica: LocalReplica::new(settings.hash_secret.clone()),
             intents: Intents::new(me, &settings),
@@ -556,6 +562,7 @@ impl Coordinator {
         } else {
             match &Message::read(bytes) {
                 Ok(message) => self.data_message(from, bytes, message, turn),
+                Err(_) if self.settings.has_groups() && crate::message::is_of_log(bytes) => {}
                 Err(_) => self.counters.malformed += 1,
             }
         }

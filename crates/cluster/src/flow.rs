@@ -31,6 +31,7 @@ use super::frame::{HEAD_BYTES, Sealer};
 use super::message::Message;
 
 mod arriving;
+mod withheld;
 
 pub use arriving::{Arrivals, Gathering};
 
@@ -174,6 +175,7 @@ pub struct Sending {
     owed: [Option<u64>; CLASSES],
     /// Bytes in flight.
     in_flight: usize,
+    withheld: withheld::Withheld,
 }
 
 /// Long messages of one class.
@@ -212,6 +214,7 @@ impl Sending {
             next: 0,
             owed: [None; CLASSES],
             in_flight: 0,
+            withheld: Default::default(),
         }
     }
 
@@ -229,11 +232,12 @@ impl Sending {
     /// which bounds all links of a core together; but each link may always queue one.
     #[inline]
     pub fn is_full(&self, class: Class, bytes: usize, others_max: usize) -> bool {
+        let short = self.short.len() + self.withheld.messages.len();
         if bytes <= LONG_BYTES {
-            return self.short.len() + self.in_flight >= self.queue_bytes_max;
+            return short + self.in_flight >= self.queue_bytes_max;
         }
-        let own = self.short.len() + self.long[class as usize].bytes;
-        own >= self.queue_bytes_max || (self.short.len() >= others_max && own > LONG_BYTES)
+        let own = short + self.long[class as usize].bytes;
+        own >= self.queue_bytes_max || (short >= others_max && own > LONG_BYTES)
     }
 
     /// Whether messages that were held back may be retried.
@@ -249,7 +253,7 @@ impl Sending {
 
     /// Drops everything queued: the link is gone.
     pub fn clear(&mut self) {
-        self.short = Vec::new();
+        (self.short, self.withheld) = Default::default();
         self.owed = [None; CLASSES];
         for long in &mut self.long {
             (long.messages, long.bytes) = (VecDeque::new(), 0);
@@ -258,7 +262,7 @@ impl Sending {
 
     /// Bytes queued or in flight.
     pub fn waiting_bytes(&self) -> usize {
-        self.in_flight + self.short.len() + self.long_bytes()
+        self.in_flight + self.short.len() + self.long_bytes() + self.withheld.messages.len()
     }
 
     /// Records the peer's credit for `class`: `up_to` bytes, counted from the start of the link.

@@ -581,7 +581,7 @@ impl ClusterManager {
     fn agree(&mut self, event: ConsensusEvent, now: Instant, effects: &mut Vec<ManagerEffect>) {
         // A member may be waiting for a dead member's data, which only the next roster ends.
         // The replicated log changes its members at its own pace.
-        let hold = self.consensus.roster().is_some_and(|roster| roster.term().is_none())
+        let hold = self.consensus.roster().is_some_and(|roster| roster.groups().is_empty())
             && self.gone.is_empty()
             && !self.is_rebalanced()
             && !self.may_leave_early()

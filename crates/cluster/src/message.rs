@@ -396,6 +396,11 @@ impl<'b> Message<'b> {
     }
 }
 
+/// Whether a message belongs to the streams or tunnels of the replicated log.
+pub fn is_of_log(message: &[u8]) -> bool {
+    matches!(message.first(), Some(40..=43))
+}
+
 /// Appends what `write` appends, with its length before it.
 #[inline]
 pub fn behind_length(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {

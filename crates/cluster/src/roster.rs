@@ -19,7 +19,7 @@ use super::link::{VERSION, VERSION_MIN};
 use super::quorum::AgreedQuorums;
 use super::version::TieBreaker;
 use ringlane_ring::{
-    NODE_ID_BYTES_MAX, NODES_MAX, Ring, RingError, RingNode, RingParameters, ZONE_BYTES_MAX,
+    Arcs, NODE_ID_BYTES_MAX, NODES_MAX, Ring, RingError, RingNode, RingParameters, ZONE_BYTES_MAX,
 };
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
@@ -28,18 +28,18 @@ mod member_data;
 #[cfg(test)]
 pub(super) mod tests;
 
-pub use group_term::GroupTerm;
+pub use group_term::{GroupTerm, SourceEnd};
 pub use member_data::MemberData;
 
 /// No cluster takes this many decisions; a roster that claims to be later is not followed.
 const EPOCH_MAX: u64 = 1 << 48;
 /// Set in the encoded `next_slot` if a link version follows. Version 17 has no such field.
 const HAS_LINK_VERSION: u16 = 1 << 15;
-/// Set there if the roster ends with a term, as only that of a cluster with the replicated log does.
-const HAS_TERM: u16 = 1 << 14;
+/// Set there if the roster ends with groups, as only that of a cluster with the replicated log does.
+const HAS_GROUPS: u16 = 1 << 14;
 
 const _: () = {
-    assert!(TieBreaker::SLOTS <= HAS_TERM, "no slot has those bits");
+    assert!(TieBreaker::SLOTS <= HAS_GROUPS, "no slot has those bits");
     assert!(NODES_MAX <= TieBreaker::SLOTS as usize, "each member has a slot of its own");
     assert!(NODES_MAX <= u16::MAX as usize, "members are counted in 16 bits");
     assert!(NODE_ID_BYTES_MAX <= u8::MAX as usize, "an id stands behind one byte of length");
@@ -114,12 +114,12 @@ pub enum RosterChange {
         /// The new link version.
         version: u16,
     },
-    /// Begin or settle a term of the replicated log, unless the roster has changed.
-    Term {
-        /// The digest of the roster that the term was derived from.
+    /// Begin or settle terms of the replicated log, unless the roster has changed.
+    Terms {
+        /// The digest of the roster that the terms were derived from.
         parent: u64,
-        /// The term.
-        term: GroupTerm,
+        /// They replace the groups that have their arcs, which splits or merges those if the arcs differ.
+        groups: Vec<GroupTerm>,
     },
 }
 
@@ -135,7 +135,8 @@ pub struct Roster {
     /// The quorums in effect.
     pub quorums: AgreedQuorums,
     link_version: u16,
-    term: Option<Box<GroupTerm>>,
+    /// In the order of their arcs.
+    groups: Vec<GroupTerm>,
     /// The first slot to try for the next member.
     next_slot: u16,
     /// Sorted by id.
@@ -157,7 +158,7 @@ impl Roster {
             lineage,
             quorums,
             link_version,
-            term: None,
+            groups: Vec::new(),
             next_slot: 1,
             members,
             digest: 0,
@@ -178,9 +179,24 @@ impl Roster {
         self.link_version
     }
 
-    /// The latest term of the replicated log, if the cluster runs one.
+    /// The groups of the replicated log, if the cluster runs one.
+    pub fn groups(&self) -> &[GroupTerm] {
+        &self.groups
+    }
+
+    /// The group that has exactly these `arcs`.
+    pub fn group(&self, arcs: &Arcs) -> Option<&GroupTerm> {
+        Some(&self.groups[self.groups.binary_search_by(|group| group.arcs.cmp(arcs)).ok()?])
+    }
+
+    /// The latest term of the replicated log, if all keys form one group.
     pub fn term(&self) -> Option<&GroupTerm> {
-        self.term.as_deref()
+        self.groups.first().filter(|group| group.arcs.is_whole())
+    }
+
+    /// Whether `node` is a member or a former member of any group.
+    pub fn has_replica_on(&self, node: NodeKey) -> bool {
+        self.groups.iter().any(|group| group.term.nodes().contains(&node.into()))
     }
 
     /// Creates the first roster after a full restart of the cluster of this `lineage`, which
@@ -253,8 +269,8 @@ impl Roster {
             RosterChange::Replace { key, boot } => {
                 !self.has(*key, *boot) || !self.others_hold_keys(*key) || self.is_replaced(*key)
             }
-            RosterChange::Term { parent, term } => {
-                self.digest != *parent || self.term() == Some(term)
+            RosterChange::Terms { parent, groups } => {
+                self.digest != *parent || groups.iter().all(|it| self.group(&it.arcs) == Some(it))
             }
             RosterChange::Quorums(wanted) => self.quorums.number >= wanted.number,
             RosterChange::Upgrade { epoch, version } => {
@@ -298,7 +314,11 @@ impl Roster {
                     let replaced = members.find(|member| member.key == *key);
                     replaced.expect("not settled, so a member").weight = 0;
                 }
-                RosterChange::Term { term, .. } => next.term = Some(Box::new(term.clone())),
+                RosterChange::Terms { groups, .. } => {
+                    if let Some(groups) = GroupTerm::succeed(&next.groups, &self.groups, groups) {
+                        next.groups = groups;
+                    }
+                }
                 RosterChange::Quorums(wanted) => next.quorums = *wanted,
                 RosterChange::Upgrade { version, .. } => next.link_version = *version,
                 RosterChange::Remove { key, .. } => {
@@ -311,7 +331,7 @@ impl Roster {
             next.link_version = self.link_version;
         } else if next.quorums == self.quorums
             && next.link_version == self.link_version
-            && next.term == self.term
+            && next.groups == self.groups
         {
             return None;
         }
@@ -335,7 +355,13 @@ impl Roster {
             && keys.windows(2).all(|pair| pair[0] < pair[1]);
         let counted = self.members.len() <= NODES_MAX;
         let places_keys = self.members.iter().any(|member| !member.is_replaced());
-        counted && places_keys && sorted && distinct && self.next_slot < TieBreaker::SLOTS
+        let is_grouped = self.groups.is_empty() || GroupTerm::cover_the_ring(&self.groups);
+        counted
+            && places_keys
+            && is_grouped
+            && sorted
+            && distinct
+            && self.next_slot < TieBreaker::SLOTS
     }
 
     /// The ring on which the members have their points.
@@ -402,7 +428,7 @@ impl Roster {
     pub(crate) fn write_after(&self, former: Option<&Self>, out: &mut impl Writer) {
         out.put_u64(self.epoch);
         out.put_u64(self.parent);
-        let slot_field = self.next_slot | if self.term.is_some() { HAS_TERM } else { 0 };
+        let slot_field = self.next_slot | if self.groups.is_empty() { 0 } else { HAS_GROUPS };
         if self.link_version == VERSION_MIN {
             out.put_u16(slot_field);
         } else {
@@ -425,7 +451,9 @@ impl Roster {
         }
         self.quorums.write_to(out);
         out.put_u64(self.lineage);
-        self.term.iter().for_each(|term| term.write(out));
+        if !self.groups.is_empty() {
+            GroupTerm::write_list(&self.groups, out);
+        }
     }
 
     /// Decodes a roster from a message; rejects rosters that cannot have been decided.
@@ -444,7 +472,7 @@ impl Roster {
             0 => VERSION_MIN,
             _ => read_raised_version(reader)?,
         };
-        let (next_slot, count) = (slot_field & !(HAS_LINK_VERSION | HAS_TERM), reader.u16()?);
+        let (next_slot, count) = (slot_field & !(HAS_LINK_VERSION | HAS_GROUPS), reader.u16()?);
         if next_slot >= TieBreaker::SLOTS || !(1..=NODES_MAX).contains(&(count as usize)) {
             return Err(CodecError::Unknown);
         }
@@ -460,17 +488,15 @@ impl Roster {
         };
         let members = (0..count).map(member).collect::<Result<Vec<_>, _>>()?;
         let (quorums, lineage) = (AgreedQuorums::read_from(reader)?, reader.u64()?);
-        let term = (slot_field & HAS_TERM != 0)
-            .then(|| GroupTerm::read(reader))
-            .transpose()?
-            .map(Box::new);
+        let groups =
+            if slot_field & HAS_GROUPS == 0 { Vec::new() } else { GroupTerm::read_list(reader)? };
         let roster = Self {
             epoch,
             parent,
             lineage,
             quorums,
             link_version,
-            term,
+            groups,
             next_slot,
             members,
             digest: 0,
@@ -496,6 +522,7 @@ impl fmt::Display for Roster {
         }
         match self.term().and_then(|it| self.member(it.term.leader.into())) {
             Some(leader) => write!(f, "; led by {}", leader.id),
+            None if self.groups.len() > 1 => write!(f, "; {} groups", self.groups.len()),
             None => Ok(()),
         }
     }
@@ -554,10 +581,10 @@ impl RosterChange {
                 out.put_u64(*epoch);
                 out.put_u16(*version);
             }
-            RosterChange::Term { parent, term } => {
+            RosterChange::Terms { parent, groups } => {
                 out.put_u8(6);
                 out.put_u64(*parent);
-                term.write(out);
+                GroupTerm::write_list(groups, out);
             }
             RosterChange::Quorums(quorums) => {
                 out.put_u8(4);
@@ -590,7 +617,10 @@ impl RosterChange {
                 epoch: reader.u64()?,
                 version: read_raised_version(reader)?,
             }),
-            6 => Ok(RosterChange::Term { parent: reader.u64()?, term: GroupTerm::read(reader)? }),
+            6 => Ok(RosterChange::Terms {
+                parent: reader.u64()?,
+                groups: GroupTerm::read_list(reader)?,
+            }),
             _ => Err(CodecError::Unknown),
         }
     }

@@ -182,7 +182,7 @@ impl RosterConsensus {
         self.requests.retain(|request| match request.change {
             RosterChange::Replace { .. }
             | RosterChange::Upgrade { .. }
-            | RosterChange::Term { .. } => false,
+            | RosterChange::Terms { .. } => false,
             RosterChange::Remove { key, .. } => key == self.me,
             RosterChange::Add(_) | RosterChange::Quorums(_) => true,
         });
@@ -222,7 +222,7 @@ impl RosterConsensus {
             return;
         }
         // Clients wait for a term, and its proposers take turns by themselves.
-        if matches!(change, RosterChange::Term { .. }) && self.proposal.is_none() {
+        if matches!(change, RosterChange::Terms { .. }) && self.proposal.is_none() {
             self.propose_at = Some(now);
         }
         let until = now.after(REQUEST_LIFETIME);

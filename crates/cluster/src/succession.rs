@@ -1,4 +1,4 @@
-//! Chooses the terms of the replicated log that a node proposes to the roster: the first one,
+//! Chooses the terms of one replica group that a node proposes to the roster: the first one,
 //! failovers, handovers and changes of the members.
 //!
 //! A proposal names the roster that it was derived from, and is void under any other. Safety needs
@@ -11,12 +11,17 @@ use std::time::Duration;
 use crate::identity::{Boot, NodeKey};
 use crate::manager_notice::ManagerNotice;
 use crate::quorum::Replication;
-use crate::roster::{GroupTerm, MemberData, Roster, RosterChange, RosterMember};
+use crate::roster::{GroupTerm, MemberData, Roster, RosterMember};
 use crate::view::View;
 use ringlane_replication::{Members, NodeId, Replica, Term};
-use ringlane_types::key::{Database, Databases, Key};
+use ringlane_ring::Arcs;
 use ringlane_types::scan_cursor::KeyCursor;
 use ringlane_types::time::Instant;
+
+mod regrouping;
+
+use regrouping::Part;
+pub use regrouping::{Grouping, inherit};
 
 /// How long the first candidate waits for a lost leader, and each further one for those before it.
 const FAILOVER_DELAY: Duration = Duration::from_millis(100);
@@ -32,8 +37,13 @@ const BUSY_TIMES: u32 = 6;
 const TERMS_PER_MILLISECOND: u64 = 1 << 10;
 
 /// One node's knowledge of the other nodes, from which it chooses terms.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Succession {
+    grouping: Grouping,
+    /// The keys of the group.
+    arcs: Arcs,
+    /// Where the ring places them, the largest part first.
+    parts: Vec<Part>,
     me: NodeId,
     boot: Boot,
     replication: Replication,
@@ -53,7 +63,7 @@ pub struct Succession {
 }
 
 /// What this node has observed in the roster's current term.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct TermFacts {
     /// A node that has never reached the leader leaves the verdict to gossip. Otherwise two nodes
     /// without a link between them would depose each other for ever.
@@ -67,7 +77,7 @@ struct TermFacts {
     predecessor: Option<Predecessor>,
     /// When this node proposes to lead.
     takeover_at: Option<Instant>,
-    /// The leader that this node's replica has asked for.
+    /// The leader that this node's replica has asked for, or that a departed leader has.
     requested_leader: Option<NodeId>,
 }
 
@@ -90,11 +100,14 @@ pub struct OwnState<'s> {
 }
 
 impl Succession {
-    /// The state of a node that has no roster yet.
-    pub fn new(me: NodeKey, boot: Boot, replication: Replication) -> Self {
+    /// The state of a node that has no roster yet, for a group of all keys.
+    pub fn new(me: NodeKey, boot: Boot, replication: Replication, grouping: Grouping) -> Self {
         let (alive, linked, excluded, forgotten, current) = Default::default();
         let (me, view, is_leaving) = (me.into(), None, false);
         Self {
+            grouping,
+            arcs: Arcs::whole(),
+            parts: Vec::new(),
             me,
             boot,
             replication,
@@ -115,14 +128,19 @@ impl Succession {
         self.view.as_ref().map(|view| view.roster())
     }
 
+    /// The roster's entry for this group; `None` before the first term, and after a regrouping.
+    pub fn group(&self) -> Option<&GroupTerm> {
+        self.roster()?.group(&self.arcs)
+    }
+
     /// The roster's term.
     pub fn term(&self) -> Option<&Term> {
-        self.roster()?.term().map(|it| &it.term)
+        self.group().map(|it| &it.term)
     }
 
     /// The roster's term, if another node leads it and this one can reach that process.
     pub fn reachable_term(&self) -> Option<&Term> {
-        let GroupTerm { term, leader_boot } = self.roster()?.term()?;
+        let GroupTerm { term, leader_boot, .. } = self.group()?;
         let is_reachable = self.reachable_boot(term.leader) == Some(*leader_boot);
         (is_reachable && term.leader != self.me).then_some(term)
     }
@@ -178,6 +196,7 @@ impl Succession {
                 let leader =
                     self.term().and_then(|it| self.roster()?.member(it.leader.into()).cloned());
                 self.view = Some(view.clone());
+                self.parts = self.place();
                 self.has_history |= self.term().is_some_and(|term| term.former.is_none())
                     || view.roster().members().iter().any(|it| has_data(&it));
                 if self.term().map(|term| term.number) != before {
@@ -206,7 +225,8 @@ impl Succession {
             }
             ManagerNotice::Leaving { .. } => self.is_leaving = true,
             ManagerNotice::Restarted { boot, .. } => {
-                *self = Self::new(self.me.into(), boot, self.replication);
+                let new = Self::new(self.me.into(), boot, self.replication, self.grouping);
+                *self = new.for_arcs(self.arcs.clone());
             }
             _ => {}
         }
@@ -268,7 +288,7 @@ impl Succession {
     }
 
     /// The member to which this leader should hand over, because it is stopping, the ring has moved
-    /// the keys away from it, or that member has been promoted.
+    /// the keys away from it, or it prefers that member.
     pub fn successor(&self, replica: &Replica) -> Option<NodeId> {
         let (roster, wanted) = (self.roster()?, self.wanted_members());
         let rank = |node: NodeId| roster.member(node.into()).map(|member| member.rank);
@@ -279,22 +299,29 @@ impl Succession {
                 .is_some_and(|it| roster.member(node.into()) == Some(&it.member))
         };
         let must_go = self.is_leaving || !wanted.contains(&self.me);
+        let is_preferred = |node: NodeId| match self.grouping {
+            Grouping::Single => rank(node) > rank(self.me),
+            Grouping::ByRing => self.parts[0].nodes[0] == node,
+        };
         wanted.into_iter().find(|&node| {
             node != self.me
                 && self.members().contains(&node)
                 && self.is_current(node, replica)
-                && (must_go || rank(node) > rank(self.me) && !has_just_led(node))
+                && (must_go || is_preferred(node) && !has_just_led(node))
         })
     }
 
     /// Whether the log is where the ring places it, as far as this node is concerned.
     pub fn is_settled(&self, replica: &Replica) -> bool {
-        let Some((roster, term)) = self.roster().zip(self.term()) else { return true };
+        let Some((roster, term)) = self.roster().zip(self.term()) else {
+            return !self.is_regrouped();
+        };
         let members = term.members.nodes();
         let has_entered = replica.has_caught_up()
             && replica.progress().data.is_some_and(|it| it.term == term.number);
         term.former.is_none()
             && roster.member(term.leader.into()).is_some()
+            && !self.needs_split()
             && match members.contains(&self.me) {
                 true => has_entered,
                 false => !self.wanted_members().contains(&self.me),
@@ -313,10 +340,11 @@ impl Succession {
             .filter(|term| stays && !term.nodes().contains(&self.me) && self.is_settled(replica))
     }
 
-    /// The change that this node wants now, if any. The caller repeats this until it returns none.
-    pub fn propose(&mut self, own: OwnState<'_>, now: Instant) -> Option<RosterChange> {
-        let roster = self.roster().filter(|_| self.is_admitted())?.clone();
-        let mut term = match roster.term() {
+    /// The term that this node wants now, if any. The caller repeats this until it returns none.
+    pub fn propose(&mut self, own: OwnState<'_>, now: Instant) -> Option<GroupTerm> {
+        let roster = self.roster().filter(|_| self.is_admitted() && !self.is_regrouped())?.clone();
+        let current = roster.group(&self.arcs);
+        let mut term = match current {
             None => self.first_term(&roster, own, now),
             // This node knows a later term: the roster has forgotten it, or a clock has been set back.
             Some(it) if own.replica.promised() > it.term.number => {
@@ -331,11 +359,11 @@ impl Succession {
             (it.term.leader, it.leader_boot) == (term.leader, leader_boot)
                 && term.number <= it.term.number + 1
         };
-        if !roster.term().is_some_and(continues) {
+        if !current.is_some_and(continues) {
             term.number = unused_number(term.number, now);
         }
-        let term = GroupTerm { leader_boot, term };
-        Some(RosterChange::Term { parent: roster.digest(), term })
+        let ends = current.map(|it| it.ends.clone()).unwrap_or_default();
+        Some(GroupTerm { leader_boot, term, arcs: self.arcs.clone(), ends })
     }
 
     /// The term with which a roster begins. After a full restart, nobody knows the last members for
@@ -349,8 +377,20 @@ impl Succession {
         nodes.truncate(wanted.len());
         let mut restored = Vec::from_iter(roster.members().iter().filter(has_data).map(node_of));
         restored.sort_by_key(|it| !nodes.contains(it));
-        let members = self.members_of(nodes)?;
-        let candidates = if restored.is_empty() { wanted } else { restored };
+        let members = self.members_of(nodes.clone())?;
+        // One node proposes the first terms of all groups, also of those that it has no part in.
+        let leader = match self.grouping {
+            Grouping::Single => self.me,
+            Grouping::ByRing => {
+                let mut preferred = wanted.iter().chain(&nodes).copied();
+                preferred.find(|it| nodes.contains(it) && self.reachable_boot(*it).is_some())?
+            }
+        };
+        let candidates = match self.grouping {
+            _ if !restored.is_empty() => restored,
+            Grouping::Single => wanted,
+            Grouping::ByRing => roster.members().iter().map(node_of).collect(),
+        };
         let place = candidates.iter().position(|node| *node == self.me)?;
         self.has_waited(FAILOVER_DELAY * place as u32, now).then_some(())?;
 
@@ -366,7 +406,7 @@ impl Succession {
         let read = if self.has_history { read.min(absent + 1) } else { read };
         let former = Members::superset(holders, write, read)?;
         let number = own.replica.promised().max(now.as_millis() * TERMS_PER_MILLISECOND);
-        let (leader, former, forgotten) = (self.me, Some(former), Vec::new());
+        let (former, forgotten) = (Some(former), Vec::new());
         let previous = Term { number, leader, members, former, forgotten, learner: None };
         Some(self.led_by(leader, &previous))
     }
@@ -439,7 +479,7 @@ impl Succession {
     }
 
     fn as_follower(&mut self, roster: &Roster, current: &GroupTerm, now: Instant) -> Option<Term> {
-        let &GroupTerm { ref term, leader_boot } = current;
+        let &GroupTerm { ref term, leader_boot, .. } = current;
         let is_reachable = self.reachable_boot(term.leader) == Some(leader_boot);
         self.current.has_reached_leader |= is_reachable;
         let is_dead = self.alive.get(&term.leader) != Some(&leader_boot);
@@ -457,7 +497,8 @@ impl Succession {
         let place = present.iter().position(|node| *node == self.me)?;
         let first = if is_lost { FAILOVER_DELAY } else { DEPARTURE_DELAY };
         let is_due = self.has_waited(first + FAILOVER_DELAY * place as u32, now);
-        is_due.then(|| self.led_by(self.me, term))
+        (is_due || self.current.requested_leader == Some(self.me))
+            .then(|| self.led_by(self.me, term))
     }
 
     fn has_waited(&mut self, delay: Duration, now: Instant) -> bool {
@@ -490,10 +531,7 @@ impl Succession {
 
     /// The nodes on which the ring places the group, the preferred one first.
     fn wanted_members(&self) -> Vec<NodeId> {
-        let Some(view) = &self.view else { return Vec::new() };
-        let key = Key { database: Database::FIRST, bytes: b"" };
-        let replicas = view.ring().replicas(view.ring().point_of(key.placed_as(Databases::ALL)));
-        replicas.iter().map(|node| node_of(view.member(*node))).collect()
+        self.parts.first().map(|part| part.nodes.clone()).unwrap_or_default()
     }
 
     /// `nodes` with the agreed quorums; `None` if they are too few.

@@ -20,7 +20,7 @@ use arrayvec::ArrayVec;
 use super::identity::{Boot, NodeKey};
 use super::quorum::Replication;
 use super::roster::{Roster, RosterChange, RosterMember};
-use ringlane_ring::{NodeIndex, Point, REPLICAS_MAX, Ring, RingError, RingParameters};
+use ringlane_ring::{ArcIndex, NodeIndex, Point, REPLICAS_MAX, Ring, RingError, RingParameters};
 
 mod departures;
 
@@ -30,6 +30,7 @@ mod departures;
 pub struct View {
     roster: Arc<Roster>,
     ring: Ring,
+    groups: ArcIndex,
 }
 
 impl View {
@@ -38,7 +39,8 @@ impl View {
         let ring = roster.ring(parameters)?;
         assert!(ring.point_count() > 0, "every key has a place");
         assert!(!roster.members().is_empty());
-        Ok(Self { roster, ring })
+        let groups = ArcIndex::new(roster.groups().iter().map(|group| &group.arcs));
+        Ok(Self { roster, ring, groups })
     }
 
     /// The roster.
@@ -74,6 +76,13 @@ impl View {
         let members = self.roster.members();
         let at = members.iter().position(|member| member.key == key && member.boot == boot)?;
         Some(NodeIndex(at as u16))
+    }
+
+    /// The process that is to lead the group of `point`, if the cluster has groups.
+    #[inline]
+    pub fn leader_at(&self, point: Point) -> Option<(NodeKey, Boot)> {
+        let group = &self.roster.groups()[self.groups.find(point)?];
+        Some((group.term.leader.into(), group.leader_boot))
     }
 
     /// Whether this boot of a node is among the replicas of `point`.

@@ -8,27 +8,56 @@ use ringlane_cluster::message::behind_length;
 use ringlane_cluster::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
 use ringlane_journal::{JournalLayout, JournalRecord, JournalRecords, JournalReplay};
 use ringlane_replication::{NodeId, Position, Progress};
+use ringlane_ring::Arcs;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 /// Where the keys of a standalone node stand: below every entry, and above keys that are incomplete.
 pub(crate) const ADOPTED: Position = Position { term: 0, index: 1 };
 
+/// The optional parts of an encoded checkpoint.
+const HAS_DEFINITIONS: u8 = 1;
+const HAS_SEVERAL_GROUPS: u8 = 2;
+
 /// Where a replica's stored data stands.
 #[derive(Clone, Debug)]
 pub struct Checkpoint {
     /// The cluster whose log the progress refers to.
     pub(crate) lineage: u64,
-    /// What the data holds of that log.
-    pub progress: Progress,
-    /// The nodes that may hold entries, as far as the replica knew.
-    pub(crate) holders: Vec<NodeId>,
+    /// They cover the ring, in the order of their arcs.
+    pub(crate) groups: Vec<GroupCheckpoint>,
     /// The time of the log. Loading must expire no key that was alive then.
     pub time: Instant,
     /// `None` in the write-ahead log, which has records for these.
     pub definitions: Option<Definitions>,
     /// What the cluster manager needs after a restart.
     pub metadata: Option<RecoveryMetadata>,
+}
+
+/// Where the stored keys of one group stand.
+#[derive(Clone, Debug)]
+pub(crate) struct GroupCheckpoint {
+    pub(crate) arcs: Arcs,
+    /// What the data holds of the group's log.
+    pub(crate) progress: Progress,
+    /// The nodes that may hold entries, as far as the replica knew.
+    pub(crate) holders: Vec<NodeId>,
+}
+
+impl GroupCheckpoint {
+    /// That of a group of all keys, whose holders are unknown.
+    pub(crate) fn whole(progress: Progress) -> Self {
+        Self { arcs: Arcs::whole(), progress, holders: Vec::new() }
+    }
+
+    fn write_as(&self, progress: Progress, out: &mut Vec<u8>) {
+        progress.write(out);
+        NodeId::write_list(&self.holders, out);
+    }
+
+    fn read(arcs: Arcs, reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        Ok(Self { arcs, progress: Progress::read(reader)?, holders: NodeId::read_list(reader)? })
+    }
 }
 
 /// The state of a group apart from its keys, in a fixed size.
@@ -44,8 +73,14 @@ pub struct Definitions {
 impl Default for Checkpoint {
     /// The checkpoint of a node without data, which may have had some before.
     fn default() -> Self {
-        let (lineage, holders, time, definitions, metadata) = Default::default();
-        Self { lineage, progress: Progress::LOST, holders, time, definitions, metadata }
+        let (lineage, time, definitions, metadata) = Default::default();
+        Self {
+            lineage,
+            groups: vec![GroupCheckpoint::whole(Progress::LOST)],
+            time,
+            definitions,
+            metadata,
+        }
     }
 }
 
@@ -64,8 +99,10 @@ impl Checkpoint {
     pub fn adopting(metadata: RecoveryMetadata, layout: JournalLayout, next_version: u64) -> Self {
         Self {
             lineage: metadata.lineage,
-            progress: Progress { fallback: Some(ADOPTED), ..Progress::LOST },
-            holders: Vec::new(),
+            groups: vec![GroupCheckpoint::whole(Progress {
+                fallback: Some(ADOPTED),
+                ..Progress::LOST
+            })],
             time: metadata.current_until,
             definitions: Some(Definitions { layout, next_version, library_digest: 0 }),
             metadata: Some(metadata),
@@ -74,14 +111,31 @@ impl Checkpoint {
 
     /// Records the ids of the cluster's members from after this checkpoint. Each may have become a replica.
     pub fn add_holders(&mut self, ids: &[Arc<str>]) {
-        self.holders.extend(ids.iter().map(|id| NodeId::from(NodeKey::of(id))));
-        self.holders.sort_unstable();
-        self.holders.dedup();
+        for GroupCheckpoint { holders, .. } in &mut self.groups {
+            holders.extend(ids.iter().map(|id| NodeId::from(NodeKey::of(id))));
+            holders.sort_unstable();
+            holders.dedup();
+        }
+    }
+
+    /// Whether the keys of any group are at a position of its log.
+    pub fn has_position(&self) -> bool {
+        self.groups.iter().any(|group| group.progress.data.is_some())
+    }
+
+    /// Whether the keys of any group are of one moment, at a position or as a fallback.
+    pub fn has_keys(&self) -> bool {
+        self.groups.iter().any(|group| group.progress.keys().is_some())
+    }
+
+    /// Changes what the data holds of each group's log.
+    pub fn change_progress(&mut self, change: impl Fn(Progress) -> Progress) {
+        self.groups.iter_mut().for_each(|group| group.progress = change(group.progress));
     }
 
     /// Whether the keys are still those that were [adopted](Self::adopting).
     pub fn is_adopted(&self) -> bool {
-        self.progress.fallback == Some(ADOPTED)
+        self.groups.iter().all(|group| group.progress.fallback == Some(ADOPTED))
     }
 
     /// The last checkpoint of a replayed log, or else that of its snapshot.
@@ -102,34 +156,57 @@ impl Checkpoint {
     /// The bytes to store.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.write_as(self.progress, self.definitions.as_ref(), &mut bytes);
+        self.write_as(|group| group.progress, self.definitions.as_ref(), &mut bytes);
         bytes
     }
 
-    /// Appends the checkpoint with two of its fields replaced.
+    /// Appends the checkpoint, with another progress for each group and with other definitions.
     pub(crate) fn write_as(
         &self,
-        progress: Progress,
+        progress: impl Fn(&GroupCheckpoint) -> Progress,
         definitions: Option<&Definitions>,
         out: &mut Vec<u8>,
     ) {
+        let (first, others) = self.groups.split_first().expect("the groups cover the ring");
         out.put(CHECKPOINT_SIGNATURE);
         out.put_u64(self.lineage);
-        progress.write(out);
-        NodeId::write_list(&self.holders, out);
+        first.write_as(progress(first), out);
         out.put_u64(self.time.as_millis());
-        out.put_u8(definitions.is_some().into());
+        let several = if others.is_empty() { 0 } else { HAS_SEVERAL_GROUPS };
+        out.put_u8(definitions.map_or(0, |_| HAS_DEFINITIONS) | several);
+        if !others.is_empty() {
+            first.arcs.write(out);
+            out.put_u32(others.len() as u32);
+        }
+        for group in others {
+            group.arcs.write(out);
+            group.write_as(progress(group), out);
+        }
         definitions.into_iter().for_each(|definitions| definitions.write(out));
         self.metadata.iter().for_each(|metadata| metadata.write(out));
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let (lineage, mut groups) =
+            (reader.u64()?, vec![GroupCheckpoint::read(Arcs::whole(), reader)?]);
+        let (time, parts) = (Instant::from_millis(reader.u64()?), reader.u8()?);
+        if parts & HAS_SEVERAL_GROUPS != 0 {
+            groups[0].arcs = Arcs::read(reader)?;
+            for _ in 0..reader.u32()? {
+                groups.push(GroupCheckpoint::read(Arcs::read(reader)?, reader)?);
+            }
+        }
+        let arcs = groups.iter().map(|group| &group.arcs);
+        if !arcs.clone().is_sorted() || !Arcs::whole().is_divided_into(arcs) {
+            return Err(CodecError::Unknown);
+        }
         Ok(Self {
-            lineage: reader.u64()?,
-            progress: Progress::read(reader)?,
-            holders: NodeId::read_list(reader)?,
-            time: Instant::from_millis(reader.u64()?),
-            definitions: (reader.u8()? != 0).then(|| Definitions::read(reader)).transpose()?,
+            lineage,
+            groups,
+            time,
+            definitions: (parts & HAS_DEFINITIONS != 0)
+                .then(|| Definitions::read(reader))
+                .transpose()?,
             metadata: (reader.left() > 0).then(|| RecoveryMetadata::read(reader)).transpose()?,
         })
     }

@@ -39,7 +39,7 @@ use ringlane_types::time::Instant;
 
 /// A cluster update that a core applies between two turns.
 #[derive(Clone, Debug)]
-enum CoreUpdate {
+pub(crate) enum CoreUpdate {
     /// A link was established or lost.
     Link(LinkEvent),
     /// A notice from the cluster manager to all cores.
@@ -69,7 +69,7 @@ pub(crate) struct CoreCluster {
 impl CoreCluster {
     /// The cluster I/O of core `core`; `None` if it has no coordinator.
     pub(crate) fn new(core: u16, node: &Arc<SharedNode>) -> Option<Self> {
-        let links = links_of(core, node).filter(|_| node.replication.is_none())?;
+        let links = links_of(core, node).filter(|_| !node.config.has_leader())?;
         let (commands, never) = (VecDeque::new(), Instant::default());
         Some(Self {
             core,
@@ -102,12 +102,18 @@ impl CoreCluster {
         }
     }
 
-    /// Executes the control executor's commands and handles link events. True if there were any.
-    pub(crate) fn handle_updates(&mut self, cx: &mut CoreContext<'_>) -> bool {
+    /// Executes the control executor's commands and handles link events. Each is shown to `observe` too. True
+    /// if there were any.
+    pub(crate) fn handle_updates(
+        &mut self,
+        cx: &mut CoreContext<'_>,
+        mut observe: impl FnMut(&CoreUpdate),
+    ) -> bool {
         let (engine, now) = (&mut *cx.engine, cx.now);
         let (mut any, mut has_new_members) = (false, false);
         while let Some(update) = self.next_update() {
             any = true;
+            observe(&update);
             log::debug!(kind = "members"; "core {}: {update:?}", self.core);
             // After a crash, data that lacks the new members would bootstrap a cluster without them.
             if let CoreUpdate::Notice(ManagerNotice::FreshnessWatermark(metadata)) = &update
@@ -168,7 +174,8 @@ impl CoreCluster {
                 CoreMessage::Census(CensusMessage::Counted(requester, ack_count)),
             );
         }
-        if let Some(epoch) = settled {
+        // With groups, only the replicator knows which keys have arrived.
+        if let Some(epoch) = settled.filter(|_| !self.node.has_groups()) {
             report(CoreEvent::Settled { core: self.core, epoch }, mesh);
         }
         true
@@ -207,7 +214,8 @@ impl CoreCluster {
         let now = view.now();
         // Tombstones that do not fit during loading are old: the recovery metadata accounts for
         // them.
-        if now < self.report_at || engine.service() != LoadingState::Full {
+        if now < self.report_at || self.node.has_groups() || engine.service() != LoadingState::Full
+        {
             return;
         }
         self.report_at = now.after(Duration::from_secs(1));

@@ -29,12 +29,15 @@ pub fn publish(
 ) {
     let mut view = view(manager, me, handshake_facts);
     if let Some((log, roster)) = node.replication.as_ref().zip(manager.roster()) {
-        let leader = roster.term().map(|it| NodeKey::from(it.term.leader));
-        rank_first(leader, &mut view.ring_nodes);
-        let replicas = roster.term().map_or(&[][..], |it| it.term.members.nodes());
-        for (share, member) in view.shares.iter_mut().zip(&view.members) {
-            let has_keys = replicas.contains(&member.key.into());
-            *share = if has_keys { 1.0 / replicas.len() as f64 } else { 0.0 };
+        let mut leader = log.status().leader;
+        if node.config.has_leader() {
+            leader = roster.term().map(|it| NodeKey::from(it.term.leader));
+            rank_first(leader, &mut view.ring_nodes);
+            let replicas = roster.term().map_or(&[][..], |it| it.term.members.nodes());
+            for (share, member) in view.shares.iter_mut().zip(&view.members) {
+                let has_keys = replicas.contains(&member.key.into());
+                *share = if has_keys { 1.0 / replicas.len() as f64 } else { 0.0 };
+            }
         }
         let awaited = log.status().outage.clone();
         view.awaits =
@@ -62,8 +65,8 @@ pub fn forgettable(
     let key = manager.forgettable(id, is_forced)?;
     // Only a leader that serves proves that the live replicas have every acknowledged write.
     let is_unproven = node.replication.as_ref().is_some_and(|it| !it.status().has_serving_leader);
-    let term = manager.roster().and_then(|roster| roster.term());
-    if !is_forced && is_unproven && term.is_some_and(|it| it.term.nodes().contains(&key.into())) {
+
+    if !is_forced && is_unproven && manager.roster().is_some_and(|it| it.has_replica_on(key)) {
         return Err(SteeringRefusal::MayHoldOnlyCopies);
     }
     Ok(key)
@@ -162,7 +165,7 @@ fn slot_map(
     let (alive, needed) = alive_and_needed(view, config.replication);
     let (ring, former) = (manager.view()?, node.slot_map());
     let view = if config.is_router() { &with_router(view, me) } else { view };
-    if node.replication.is_some() {
+    if node.config.has_leader() {
         let leader = ring.roster().term()?.term.leader.into();
         return Some(SlotMap::of_leader(view, leader, &config.node_id, alive >= needed, former));
     }

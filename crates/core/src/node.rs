@@ -182,7 +182,7 @@ impl SharedNode {
     /// The shared state of a node that is about to start.
     pub fn new(config: Config, parts: NodeParts) -> Self {
         let NodeParts { host, layers, scripts, other_files, pools_memory, replicated_log } = parts;
-        let shard_capacity_bytes = config.shard_capacity_bytes(pools_memory);
+        let has_log = replicated_log.is_some();
         let page_pool = page_pool(&config, &host, pools_memory);
         let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();
         let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());
@@ -190,7 +190,7 @@ impl SharedNode {
         let clock = Clock::start(host.clone());
         let users = config.auth_file.as_ref().map(|file| file.users.clone());
         Self {
-            shard_capacity_bytes,
+            shard_capacity_bytes: config.shard_capacity_bytes_as(has_log, pools_memory),
             page_pool,
             verbosity: AtomicU32::new(config.verbosity.into()),
             requires_login: AtomicBool::new(users.is_some()),
@@ -208,7 +208,7 @@ impl SharedNode {
             replication: replicated_log
                 .map(|it| Arc::new(SharedReplication::new(it, config.core_count()))),
             connections_numbered: replicated_log.map_or(0, |_| host.random() % FIRST_IDS).into(),
-            logs_changes: replicated_log.is_some() || config.journal.is_some(),
+            logs_changes: has_log || config.journal.is_some(),
             manager_reports: ManagerReports::default(),
             user_news: AtomicU64::new(0),
             audit: Mutex::default(),
@@ -586,6 +586,11 @@ impl SharedNode {
     pub fn has_closed_clients(&self) -> bool {
         self.connections.load(Ordering::Relaxed) == 0
             || self.stopping_for() >= Duration::from_secs(2)
+    }
+
+    /// Whether the node runs the replicated log with several groups.
+    pub(crate) fn has_groups(&self) -> bool {
+        self.replication.is_some() && !self.config.has_leader()
     }
 
     /// Whether the node is shutting down.

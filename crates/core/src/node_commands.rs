@@ -303,7 +303,14 @@ fn complete_command(cx: &mut CoreContext<'_>, command: PendingCommand, mesh: &mu
         Gather::Flush(_) | Gather::GuardedFlush(_) if is_found => {
             AdminReply::Backing(BackingError::DirtyFlush)
         }
-        Gather::Flush(_) => AdminReply::Done,
+        Gather::Flush(flush) => match (flush.failure(), cx.now) {
+            (Some(error), now) => {
+                return cx.finish(to, &|it, mut out| {
+                    ringlane_protocol::encode(it, &error, now, &mut out)
+                });
+            }
+            (None, _) => AdminReply::Done,
+        },
         Gather::GuardedFlush(databases) => return send_off_flush(cx, to, databases, cx.now, mesh),
         Gather::Reassign => reply_to_reassign(reassigned),
         Gather::Redirect(redirect) => return begin_redirect(cx, to, &redirect, is_found),

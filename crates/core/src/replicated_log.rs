@@ -1,5 +1,5 @@
-//! Runs the replicated log on a node: the leader executes as a standalone node does, and the followers
-//! apply its write-ahead log records. All keys form one group.
+//! Runs the replicated log on a node: the leader of a group executes its requests, and the followers apply
+//! the write-ahead log records.
 //!
 //! ```text
 //! leader     LogCore --changes--> Batch --entry--> Replica --> Stream
@@ -7,29 +7,40 @@
 //! follower   LogCore <--records-- Store <--------- Replica <-- Stream
 //! ```
 //!
-//! Each core has a [`LogCore`], and a [`Forwarder`] for the commands of followers' clients. The first core
-//! also runs the [`Replicator`], which owns the other parts.
+//! Each core has a [`LogCore`]. The first core also runs the [`Replicator`], which owns the other parts, with
+//! a `Replica` and a `Store` for each group. If all keys form one group, a [`Forwarder`] carries the commands
+//! of followers' clients. With several groups, the coordinators route each request.
 //! `docs/internals/replicated-log.md` states the protocol.
 
 mod batch;
 mod checkpoints;
 mod copies;
 mod cores;
+mod counts;
 mod demands;
+mod divider;
 mod event_setting;
 mod forwarder;
 mod full_members;
+mod group;
 mod group_state;
+mod groups;
 mod lag;
 mod lease;
+mod ledger;
 mod loaded_scripts;
 mod log_core;
 mod pacing;
 mod part_reader;
+mod post;
+mod regrouper;
 mod remote_clients;
 mod replica_reads;
 mod replicator;
+mod review;
 mod service;
+mod single_group;
+mod spread_core;
 mod store;
 mod stream;
 mod streams;

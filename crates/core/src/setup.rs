@@ -78,7 +78,7 @@ pub fn engine(
     if let Some(cluster) = &config.cluster {
         *engine.asked_keys_mut() = HotKeySampler::new(cluster.hot_keys.window, &hash_secret);
     }
-    if let Some(cluster) = config.cluster.as_ref().filter(|_| node.replication.is_none()) {
+    if let Some(cluster) = config.cluster.as_ref().filter(|it| !it.has_leader()) {
         engine.split_transactions(cluster.split_transactions);
         let settings = CoordinatorSettings {
             transaction_bytes_max: cluster.transaction_bytes_max(config.value_bytes_max()),
@@ -86,6 +86,7 @@ pub fn engine(
             effect_bytes_max: cluster.effect_bytes_max(config.value_bytes_max()),
             ..cluster.coordinator(core, config.core_count(), hash_secret)
         };
+        let settings = if node.has_groups() { settings.with_groups() } else { settings };
         let me = NodeKey::of(&cluster.node_id);
         let mut coordinator = Coordinator::new(me, node.boot, settings);
         coordinator.share_silences(node.silences.clone());
@@ -148,7 +149,7 @@ pub fn script_host(
     hash_secret: HashSecret,
 ) -> Option<Arc<ScriptHost>> {
     let (scripts, config) = (node.scripts.clone()?, &node.config);
-    if node.replication.is_some() {
+    if config.has_leader() {
         scripts.begin_sharing_beside_log();
     } else if config.cluster.is_some() {
         scripts.begin_sharing();

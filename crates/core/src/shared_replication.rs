@@ -14,17 +14,22 @@ use bytes::Bytes;
 use crate::checkpoint::Checkpoint;
 use crate::commits::StoredIndexes;
 use crate::shared_journal::POISON;
+use ringlane_cluster::coordinator::{CountRequest, ServedKeys};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_config::Config;
 use ringlane_engine::Quorums;
 use ringlane_io::Host;
 use ringlane_journal::{JournalLayout, JournalReplay};
 use ringlane_replication::{Limits, NodeId, Position};
+use ringlane_ring::{KeySet, Point};
 use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Instant;
 
 /// The core that runs the replicator.
 pub(crate) const REPLICATOR_CORE: u32 = 0;
+
+/// Names a group within a node, by its first point.
+pub(crate) type GroupKey = Point;
 
 /// The bounds of the replicated log.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +45,8 @@ pub struct LogLimits {
     pub slice_bytes: usize,
     /// How long a confirmed leader serves reads on its own. All nodes need the same.
     pub lease: Duration,
+    /// How long the ring has to stay the same before a regrouping that no replica needs.
+    pub regroup_after: Duration,
 }
 
 impl LogLimits {
@@ -54,6 +61,7 @@ impl LogLimits {
             entry_bytes_max: (2 * config.memory_bytes).clamp(64 << 20, 3 << 30) as usize,
             slice_bytes: 128 << 10,
             lease: Duration::from_millis(40),
+            regroup_after: Duration::from_secs(10),
         }
     }
 }
@@ -61,10 +69,19 @@ impl LogLimits {
 /// A node's part in the replicated log.
 #[derive(Clone, Debug, Default)]
 pub struct LogStatus {
-    /// The leader of the latest term that the node knows.
+    /// The leader of the latest term that the node knows. With several groups, that of the one that has
+    /// been unserved for longest.
     pub leader: Option<NodeKey>,
     /// Whether this node executes requests.
     pub is_serving: bool,
+    /// The number of points of the ring for which it does.
+    pub served_points: u64,
+    /// The number of groups that it knows.
+    pub groups: usize,
+    /// How many groups it has formed from a part of one other group, and from several.
+    pub splits: u64,
+    /// See `splits`.
+    pub merges: u64,
     /// Whether any node is known to have done so within the last two heartbeats.
     pub has_serving_leader: bool,
     /// Set if no leader has served for longer than a failover takes. On the node that is to lead, it
@@ -137,10 +154,14 @@ pub(crate) enum Order {
     Prepare { layout: Box<JournalLayout>, next_version: u64 },
     /// Admit requests.
     Open,
+    /// With several groups, execute the requests for these keys.
+    Serve(ServedKeys),
     /// Send the replies of the turns up to this one, which the entry with this index includes.
     Commit { turn: u64, index: u64 },
     /// Count replicas by these indexes.
     Count(StoredIndexes),
+    /// The reply to a [`Report::Count`].
+    Counted { ticket: u64, replicas: u8 },
     /// Admit commands by these quorums.
     Require(Quorums),
     /// Refuse the writes that add data, or no longer: see [`SharedReplication::are_followers_full`].
@@ -164,13 +185,15 @@ pub(crate) enum Order {
     /// Wait for no more replies of this node.
     GiveUpOn(NodeKey),
     /// Apply records. While the node `is_copying` all keys, a delta may lack its base.
-    Apply { records: Vec<u8>, is_copying: bool },
+    Apply { group: GroupKey, records: Vec<u8>, is_copying: bool },
+    /// Remove the keys of one of several groups.
+    Drop(KeySet),
     /// Take the database numbers of this layout, which a snapshot records.
     Rearrange(Box<JournalLayout>),
     /// Read a part of a copy.
     ReadPart(PartRequest),
     /// Read no more of the copy for this node.
-    EndCopy(NodeId),
+    EndCopy(Subscriber),
 }
 
 /// The replies that may still leave a former leader.
@@ -182,19 +205,26 @@ pub(crate) enum Confirmed {
     None,
 }
 
+/// The receiver of a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Subscriber {
+    pub(crate) group: GroupKey,
+    pub(crate) node: NodeId,
+}
+
 /// Asks a core for the next keys of a copy.
 #[derive(Clone, Debug)]
 pub(crate) struct PartRequest {
     pub(crate) number: u64,
-    pub(crate) subscriber: NodeId,
+    pub(crate) subscriber: Subscriber,
     pub(crate) selection: Selection,
 }
 
 /// What a part of a copy holds.
 #[derive(Clone, Debug)]
 pub(crate) enum Selection {
-    /// The keys from the core's `cursor` on, of all or of those that these deletion records name.
-    Keys { named: Option<Bytes>, cursor: u64 },
+    /// The keys from the core's `cursor` on, of the whole `group` or of those that these deletion records name.
+    Keys { group: KeySet, named: Option<Bytes>, cursor: u64 },
     /// One of the [large keys](PartReply::large_keys), or its beginning.
     LargeKey(KeyBuf),
     /// More of that key, as it was then.
@@ -225,6 +255,8 @@ pub(crate) enum Report {
     },
     /// A turn has ended with changes or replies, which wait for [`Order::Commit`].
     EndOfTurn(u64),
+    /// With several groups, a committed reply waits for more replicas.
+    Count(CountRequest),
     /// No later change of this core is executed at an earlier time.
     Time(Instant),
     /// A snapshot waits for this sender to be dropped, when the write-ahead log has all changes so far.
@@ -236,12 +268,13 @@ pub(crate) enum Report {
     Done,
     /// The core has completed an [`Order::EndReads`].
     ReadsEnded,
-    /// The core has completed an [`Order::Apply`].
+    /// The core has completed an [`Order::Apply`] or an [`Order::Drop`].
     Applied {
+        group: GroupKey,
         is_stored: bool,
     },
     /// The reply to an [`Order::ReadPart`].
-    Part(Box<PartReply>),
+    Part(GroupKey, Box<PartReply>),
 }
 
 /// The state of the replicated log that all cores of a node share.
@@ -269,6 +302,8 @@ pub struct SharedReplication {
     /// When `notify-keyspace-events` was last set on any node, in milliseconds; 0 for the value that this
     /// node has started with. It changes only under the lock of the settings.
     pub(crate) events_version: AtomicU64,
+    /// The number of the last part of any copy. A reply can outlast its group.
+    pub(crate) last_part: AtomicU64,
     /// The number of callers that wait for the running transactions to end.
     pub(crate) holders: AtomicU32,
     /// The time of the log, in milliseconds, at which a follower applies it.
@@ -325,6 +360,7 @@ impl SharedReplication {
             overdrawn_cores: AtomicU32::new(0),
             are_followers_full: AtomicBool::new(false),
             events_version: AtomicU64::new(0),
+            last_part: AtomicU64::new(0),
             holders: AtomicU32::new(0),
             log_millis: AtomicU64::new(0),
             restored: Mutex::default(),

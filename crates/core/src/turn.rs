@@ -63,7 +63,7 @@ pub struct Core {
     mesh: Mesh,
     /// The core's links, on a cluster node.
     cluster: Option<Box<CoreCluster>>,
-    /// The core's parts of the replicated log, which replace `cluster` and `journal`.
+    /// The core's parts of the replicated log, which replace `journal`, and with a leader `cluster`.
     replicating: Option<Box<replicating::Replicating>>,
     /// Whether requests may wait for other nodes or for a database.
     has_remote_work: bool,
@@ -222,7 +222,13 @@ impl Core {
             self.message(self.mesh.control(), message);
         }
         if let Some(cluster) = &mut self.cluster {
-            worked |= cluster.handle_updates(&mut self.core.context());
+            let cx = &mut self.core.context();
+            let node = cx.node;
+            worked |= cluster.handle_updates(cx, |update| {
+                self.replicating
+                    .iter_mut()
+                    .for_each(|it| it.on_update(update, node, &mut self.mesh));
+            });
         }
         self.record_outcome(worked, false);
     }
@@ -414,7 +420,7 @@ impl Core {
         more |= self.core.send(&mut self.sending, &mut self.io);
         if let Some(cluster) = &mut self.cluster {
             cluster.links.set_forward_capacity(self.core.engine().forward_capacity());
-            more |= cluster.flush(&mut self.io, &mut self.mesh);
+            more |= self.replicating.is_none() && cluster.flush(&mut self.io, &mut self.mesh);
         }
         more |= self.await_journal();
         more |= self.core.has_ready()
@@ -490,11 +496,11 @@ impl Core {
                 self.core.on_ack_count(message, &mut cluster.links);
             }
             CoreMessage::Command(command) => {
-                if let Some(replicating) = &mut self.replicating {
-                    return replicating.execute(command, &mut self.core.context(), &mut self.mesh);
+                if let Some(cluster) = &mut self.cluster {
+                    return cluster.accept(command);
                 }
-                let cluster = self.cluster.as_mut().expect("only clusters have commands");
-                cluster.accept(command);
+                let replicating = self.replicating.as_mut().expect("only clusters have commands");
+                replicating.execute(command, &mut self.core.context(), &mut self.mesh);
             }
             message => self.take_notification(from, message),
         }
@@ -529,7 +535,7 @@ impl Core {
     fn wind_down(&mut self) -> bool {
         let hurry = self.node().stopping_for() > Duration::from_secs(3);
         self.core.close_clients(hurry);
-        if let Some(it) = &mut self.replicating {
+        if let Some(it) = self.replicating.as_mut().and_then(|it| it.tunnels.as_mut()) {
             it.forwarder.review(&mut self.core.context(), &mut it.links);
         }
         self.sending.send(&mut self.core.send_context(), &mut self.io);

@@ -263,12 +263,6 @@ pub(super) struct ReplicaRequest<'r, 'b> {
 }
 
 impl ClusterPart {
-    /// Whether this node is the sole replica of `point`.
-    #[inline]
-    pub(super) fn is_sole_replica(&self, point: Point) -> bool {
-        self.coordinator.is_sole_replica(point)
-    }
-
     /// Executes a request for a key with this node as the sole replica, under a version assigned by
     /// the cluster.
     #[inline(never)]

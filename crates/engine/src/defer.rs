@@ -15,6 +15,7 @@ use ringlane_protocol::{Output, ReplyContext, ReplyForm, encode};
 use ringlane_ring::Point;
 use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;
+use ringlane_types::key::Key;
 use ringlane_types::request::{
     ItemRef, NEEDS_SLICES, Operation, ReplyLimit, Request, Response, Value,
 };
@@ -48,10 +49,29 @@ impl Engine {
     /// Which earlier and later requests of its connection a request must not be reordered with.
     #[inline]
     pub(super) fn order_of(&self, request: &Request<'_>, form: ReplyForm) -> Order {
-        let is_serial = matches!(form, ReplyForm::Resp(_))
-            && self.storage.cluster.is_none()
-            && !self.is_backed(request);
-        if is_serial { Order::of(request).serial() } else { Order::of(request) }
+        match form {
+            ReplyForm::Resp(_) if self.storage.cluster.is_some() => self.order_in_cluster(request),
+            ReplyForm::Resp(_) if !self.is_backed(request) => Order::of(request).serial(),
+            _ => Order::of(request),
+        }
+    }
+
+    /// With several groups, a Redis client's requests for one hash tag are ordered like writes of one key.
+    /// A change of leader could otherwise send only the earlier ones back.
+    #[inline(never)]
+    fn order_in_cluster(&self, request: &Request<'_>) -> Order {
+        let has_groups = self.coordinator().is_some_and(|it| it.has_groups());
+        let tag = has_groups.then(|| request.full_key().tag(self.router.pinned()));
+        let Some(bytes) = tag.filter(|tag| *tag != request.key) else { return Order::of(request) };
+        let hash = self.storage.shard.hash_key(Key { bytes, ..request.full_key() });
+        match request.operation.may_change() {
+            true => Order::of(&Request { hash, ..*request }),
+            false => Order::of(&Request {
+                hash,
+                operation: Operation::Delete(Default::default()),
+                ..*request
+            }),
+        }
     }
 
     /// Adds a request that another core or node serves to the pipeline, and sets its reply limit if
@@ -334,7 +354,10 @@ impl Engine {
                 let Some(fewer) = left.checked_sub(1) else { break };
                 left = fewer;
                 point = self.storage.point(request.full_key());
-                point.take_if(|at| self.storage.is_sole_replica(at));
+                point.take_if(|at| {
+                    self.storage
+                        .is_sole_replica(at, deferred.form().consistency(pipeline.consistency))
+                });
             }
             let is_local = owner == self.router.core() && point.is_none();
             let is_local = is_local && !self.is_backed(&request);

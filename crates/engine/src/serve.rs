@@ -210,7 +210,7 @@ impl Engine {
             return Outcome::Pending;
         }
         if let Some(point) = point
-            && !self.storage.is_sole_replica(&point)
+            && !self.storage.is_sole_replica(&point, consistency)
         {
             self.storage.ask_replicas(
                 requester(),
@@ -253,6 +253,8 @@ impl Engine {
         self.admission.loading() == LoadingState::Full
             && !self.admission.is_follower()
             && !shard.is_mid_transaction()
-            && shard.sweep_fields(now, |hash| self.transactions.locks.hold(hash))
+            && shard.sweep_fields(self.transactions.log_time().unwrap_or(now), |hash| {
+                self.transactions.locks.hold(hash)
+            })
     }
 }

@@ -7,6 +7,7 @@
 //! mark       length u32 | bytes
 //! flush      databases u16 | version u64, or 0
 //! clear
+//! drop       length u32 | ring hash, pinned databases and arcs
 //! libraries  edition u64 | length u32 | payload of FUNCTION DUMP
 //! gone       KEY | version of a tombstone u64, or 0                      KEY: database u8 | length u16 | bytes
 //! item       KEY | type u8 | marks u8 | version u64 | [flags u32] [deadline u64] [token u64] | length u32 | content
@@ -22,8 +23,10 @@
 //! `delta` that keeps the version and has no command records its commit to the database.
 //!
 //! Since format 3, a `delta` can also apply to a string, with SETRANGE or without a command, and a
-//! standalone node logs all its `libraries` after each change to one.
+//! standalone node logs all its `libraries` after each change to one. `drop` removes the keys of one of several
+//! replica groups.
 
+use ringlane_ring::KeySet;
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::key::{Database, Databases, Key};
@@ -40,6 +43,7 @@ const LATER_DELTA: u8 = DELTA | IS_LATER_PART;
 const ITEM: u8 = 7;
 const CLEAR: u8 = 8;
 const LIBRARIES: u8 = 9;
+const DROP: u8 = 10;
 const KIND: u8 = 0x0f;
 const IS_LATER_PART: u8 = 0x10;
 const HAS_FLAGS: u8 = 0x20;
@@ -64,6 +68,8 @@ pub enum JournalRecord<'b> {
     Flush(Databases, Option<u64>),
     /// A cluster node drops all its data. Each core logs this before the node accepts new data.
     Clear,
+    /// The keys of this encoded [`KeySet`] are gone.
+    Drop(&'b [u8]),
     /// The node's function libraries.
     Libraries {
         /// Grows with each change in one process, whose cores may log them in any order.
@@ -217,6 +223,10 @@ impl<'b> JournalRecord<'b> {
                 out.put_u64(version.unwrap_or(0));
             }
             Self::Clear => out.put_u8(CLEAR),
+            Self::Drop(keys) => {
+                out.put_u8(DROP);
+                out.put_long(keys);
+            }
             Self::Libraries { edition, dump } => {
                 out.put_u8(LIBRARIES);
                 out.put_u64(edition);
@@ -249,6 +259,9 @@ impl<'b> JournalRecord<'b> {
             MARK => Self::Mark(reader.long()?),
             FLUSH => Self::Flush(Databases::from_bits(reader.u16()?), version(reader)?),
             CLEAR => Self::Clear,
+            DROP => {
+                reader.long().and_then(|keys| KeySet::decode(keys).map(|_| Self::Drop(keys)))?
+            }
             LIBRARIES => Self::Libraries { edition: reader.u64()?, dump: reader.long()? },
             GONE => Self::Key(key(reader)?, KeyState::Gone(version(reader)?)),
             kind @ (DELTA | LATER_DELTA) => {

@@ -131,7 +131,7 @@ impl Replaying {
                     .then_some(JournalRecord::Flush(databases, version));
             }
             // A clear is not atomic, so its records may span segments and cannot be counted.
-            JournalRecord::Clear => {
+            JournalRecord::Clear | JournalRecord::Drop(_) => {
                 self.outcome.marks.clear();
                 return Some(record);
             }

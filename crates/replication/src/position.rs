@@ -51,6 +51,12 @@ impl Progress {
         Self { data: None, fallback: self.keys(), ..self }
     }
 
+    /// The state of a store that has only some of its keys, which is a fallback below every other.
+    #[must_use]
+    pub fn as_last_resort(self) -> Self {
+        Self { data: None, fallback: self.keys().and(Some(Self::ORIGIN)), ..self }
+    }
+
     /// The state of a store whose keys are of no moment.
     #[must_use]
     pub fn without_keys(self) -> Self {

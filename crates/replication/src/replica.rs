@@ -210,6 +210,11 @@ impl Replica {
         matches!(&self.role, Role::Leading(leader) if leader.committed() == self.log.end().index)
     }
 
+    /// Whether this node leads, and `node` has acknowledged all its entries.
+    pub fn is_matched_by(&self, node: NodeId) -> bool {
+        self.acknowledged().any(|it| it.node == node && it.stored == self.log.end().index)
+    }
+
     /// Appends the records of executed requests as one entry, which all replicas apply as a unit.
     /// The barrier also covers the reads among those requests.
     ///

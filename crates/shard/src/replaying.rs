@@ -20,6 +20,7 @@ use crate::loading::LoadOutcome;
 use crate::observers::journal::long_strings::LONG_BYTES;
 use crate::versions::records::LiveRecord;
 use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
+use ringlane_ring::KeySet;
 use ringlane_snapshot::{SavedItem, SavedRecord};
 use ringlane_types::ValueType;
 use ringlane_types::backing::is_dirty;
@@ -29,6 +30,9 @@ use ringlane_types::time::{Deadline, Instant};
 
 /// A deadline that is nearer might pass before the replay ends.
 const REPLAY_MAX: Duration = Duration::from_secs(3600);
+
+/// The keys that one call of [`Shard::drop_keys`] looks at.
+const KEYS_PER_DROP: usize = 512;
 
 /// The version and deadline of each overdue item.
 pub(super) type Overdue = HashMap<KeyBuf, (u64, Deadline)>;
@@ -74,8 +78,36 @@ impl Shard {
             if may_lack { LoadOutcome::Done } else { outcome }
         });
         self.allocator.replace_items_max(items_max);
+        self.collections.replayed_versions().clear();
         self.observers.resume_journal(journal);
         left_out == 0
+    }
+
+    /// Whether a flush by version covers this state of a key, and so every earlier one. The flush can come
+    /// first, from the log of another group.
+    fn is_flushed_state(&self, key: Key<'_>, state: &KeyState<'_>) -> bool {
+        let version = match state {
+            KeyState::Item(item, _) => item.version,
+            KeyState::Amended(delta) => delta.after,
+            KeyState::Gone(_) => return false,
+        };
+        // A coordinator, whose shard follows no log, can also restore an earlier version.
+        self.items.wheel().is_held()
+            && self.versions.has_tombstones()
+            && version <= self.flushed_records(key.database)
+    }
+
+    /// Removes some of `keys`, without logging or announcing that. Begins at `cursor`, which is 0 at
+    /// first, and returns the next one unless all are gone.
+    pub fn drop_keys(&mut self, keys: &KeySet, cursor: u64, time: Instant) -> Option<u64> {
+        let mut found = Vec::new();
+        let next = self.scan_records(cursor, KEYS_PER_DROP, time, |key, _| {
+            if keys.contains(key) {
+                JournalRecord::Key(key, KeyState::Gone(None)).put(&mut found);
+            }
+        });
+        assert!(self.apply_replicated(&found, true, time), "a removal needs no memory");
+        next
     }
 
     fn is_backed(&self, key: Key<'_>) -> bool {
@@ -108,7 +140,10 @@ impl Shard {
             Some((before, head)) if head.is_none_or(|it| it.version != before) => {
                 self.leave_out(&request)
             }
-            _ => self.amend(key, delta, now),
+            _ => {
+                self.record_replayed(key, delta.after);
+                self.amend(key, delta, now)
+            }
         }
     }
 
@@ -136,6 +171,10 @@ impl Shard {
             self.items.run_deferred_free(&mut self.observers);
             self.items.begin_change();
             let change = change.expect("the replay has written it");
+            if matches!(&change, JournalRecord::Key(key, state) if self.is_flushed_state(*key, state))
+            {
+                continue;
+            }
             let outcome = apply(self, &change);
             self.track_replayed(&change, now);
             left_out += u64::from(outcome == LoadOutcome::NoSpace);
@@ -178,6 +217,13 @@ impl Shard {
             JournalRecord::Clear => {
                 self.release_queue();
                 self.flush(Databases::ALL);
+            }
+            JournalRecord::Drop(keys) => {
+                let keys = KeySet::decode(keys).expect("the record has been decoded");
+                let mut next = Some(0);
+                while let Some(cursor) = next {
+                    next = self.drop_keys(&keys, cursor, now);
+                }
             }
             JournalRecord::Turn { .. }
             | JournalRecord::Layout(_)

@@ -122,6 +122,7 @@ fn replay(
         None => node.clock.now(),
     };
     for (engine, batch) in engines.iter_mut().zip(batches) {
+        engine.set_log_time(node.replication.as_ref().map(|_| now));
         let left_out = engine.shard_mut().replay_changes(&batch, now);
         let evicted = engine.shard_mut().end_loading(0, now);
         assert_eq!(left_out + evicted, 0, "the logged data does not fit into the memory");

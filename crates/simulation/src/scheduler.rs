@@ -171,7 +171,13 @@ impl Simulation {
         let mut controls = self.nodes.iter().flatten().filter_map(|node| node.control.as_ref());
         !self.has_faults()
             && controls.all(|control| control.sees_complete(self.member_count))
-            && (self.shape.replicated_log.is_none() || self.leaders().len() == 1)
+            && (self.shape.replicated_log.is_none() || self.is_served())
+    }
+
+    /// Whether the nodes together serve as many points as the ring has.
+    fn is_served(&self) -> bool {
+        let statuses = self.nodes.iter().flatten().filter_map(SimNode::log_status);
+        statuses.map(|it| it.served_points).sum::<u64>() == 1 << u32::BITS
     }
 
     /// The nodes that serve as the leader of the replicated log. One that is deposed may not know it yet.

@@ -28,6 +28,8 @@ pub struct Shape {
     pub turn_chance: f64,
     /// The limits of the replicated log, if the cluster runs that.
     pub replicated_log: Option<LogLimits>,
+    /// Whether that log has a group for each part of the ring, instead of one leader.
+    pub has_groups: bool,
     /// The settings of every node, apart from its name, role and addresses.
     pub config: Config,
 }
@@ -53,6 +55,7 @@ impl Shape {
             moves_cores: false,
             turn_chance: 0.9,
             replicated_log: None,
+            has_groups: false,
             config,
         }
         .with_memory(cores as u64 * (16 << 20))
@@ -91,6 +94,18 @@ impl Shape {
         Self { replicated_log: Some(limits), ..self }
     }
 
+    /// Makes the replicated log spread the keys over several groups, which soon follow the ring.
+    pub fn with_groups(self) -> Self {
+        let limits = self.replicated_log.unwrap_or_else(|| LogLimits::of(&self.config));
+        let limits = LogLimits { regroup_after: OPERATION_TIMEOUT / 2, ..limits };
+        Self { replicated_log: Some(limits), has_groups: true, ..self }
+    }
+
+    /// Whether one node executes all commands.
+    pub fn has_leader(&self) -> bool {
+        self.replicated_log.is_some() && !self.has_groups
+    }
+
     /// The number of cores of each node.
     pub fn cores(&self) -> usize {
         self.config.core_count()
@@ -116,7 +131,7 @@ impl Shape {
             cluster.node_id = format!("n{node}");
             (cluster.listen, cluster.advertise) = (address(node), address(node).into());
             cluster.backed.clone_from(&config.backed);
-            if self.replicated_log.is_some() {
+            if self.has_leader() {
                 (config.pinned_databases, cluster.pinned_databases) =
                     (Databases::ALL, Databases::ALL);
             }

@@ -82,14 +82,13 @@ impl SnapshotWriter {
             Some(_) => fs::read(self.config.directory.join(STOPPED))
                 .is_ok_and(|it| it == checkpoint.encode()),
         };
-        let progress = &mut checkpoint.progress;
+
         if !is_latest || !is_complete {
-            *progress = progress.without_unsynced();
+            checkpoint.change_progress(|it| it.without_unsynced());
         }
         if !is_complete {
             // Any whole copy is better, however old. A later replay must not bring the other keys back.
-            (progress.data, progress.fallback) =
-                (None, progress.keys().and(Some(Default::default())));
+            checkpoint.change_progress(|it| it.as_last_resort());
             let shared = node.replication.as_ref().expect("the node runs the log");
             shared.needs_snapshot.store(node.journal.is_some(), SeqCst);
         }
@@ -153,11 +152,9 @@ impl SnapshotWriter {
         let checkpoint = shared.last_checkpoint();
         // The snapshot of a spare keeps its bound.
         let is_spare = shared.status().is_spare();
-        match (&self.journal, checkpoint.progress) {
-            (Some(journal), progress) if progress.data.is_none() && !is_spare => {
-                _ = journal.settle()
-            }
-            (None, progress) if progress.keys().is_none() && !is_spare => {
+        match &self.journal {
+            Some(journal) if !checkpoint.has_position() && !is_spare => _ = journal.settle(),
+            None if !checkpoint.has_keys() && !is_spare => {
                 log::info!(kind = "snapshot"; "no final snapshot: this node has no whole copy of the keys");
             }
             _ => {
@@ -246,7 +243,8 @@ impl<'n> ReplicaSnapshot<'n> {
             Some(pause) => receive(&pause.checkpoint, node)?.ok_or(Unsaved::Overtaken)?,
             None => shared.last_checkpoint(),
         };
-        if !may_save(shared) {
+        // The copy of one group must not cost a stopping node its other groups.
+        if !(may_save(shared) || is_final && checkpoint.has_position()) {
             return Err(Unsaved::Failed(COPYING.into()));
         }
         let is_serving = !is_final && shared.status().is_serving;
@@ -259,7 +257,7 @@ impl<'n> ReplicaSnapshot<'n> {
         let Self { node, shared, mut checkpoint, .. } = self;
         if !self.is_final {
             // A leader has gone on executing between the checkpoint and the snapshot's moment.
-            checkpoint.progress = checkpoint.progress.as_fallback().without_unsynced();
+            checkpoint.change_progress(|it| it.as_fallback().without_unsynced());
             checkpoint.definitions.iter_mut().for_each(|it| it.layout.shown = summary.shown);
             if node.journal.is_some() {
                 receive(&shared.request_checkpoint(&node.host), node)?;

@@ -102,7 +102,7 @@ impl WarmMemory {
     /// replica has stopped outside any position.
     pub(in crate::server) fn record_saved(&self, node: &Node) {
         let has_position =
-            node.replication.as_ref().is_none_or(|it| it.last_checkpoint().progress.data.is_some());
+            node.replication.as_ref().is_none_or(|it| it.last_checkpoint().has_position());
         if has_position && node.journal.as_ref().is_none_or(|journal| !journal.is_failing()) {
             super::marks::write(&node.config, self.mark, true);
         }
@@ -127,7 +127,7 @@ impl WarmMemory {
     fn restore_replica(&self, metadata: &[u8], engine: &mut Engine, node: &Node) {
         let Some(mut checkpoint) = Checkpoint::decode(metadata) else { return };
         if !self.is_inherited() {
-            checkpoint.progress = checkpoint.progress.without_keys().without_unsynced();
+            checkpoint.change_progress(|it| it.without_keys().without_unsynced());
             // Any snapshot is loaded at a time of its own.
             (checkpoint.definitions, checkpoint.time) = Default::default();
             engine.shard_mut().keep_recovery_metadata(&[]);

@@ -67,6 +67,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         if self.replica.flushes().add(flushed) {
+            self.end_flush_pause();
             self.resolve_tag_lock(turn);
         }
         self.clock.pass(flushed.newest());

@@ -162,6 +162,9 @@ impl Coordinator {
         task: &mut Task,
         turn: &mut Turn<'_, S, O>,
     ) {
+        if let Some(replicas) = self.needs_count(task) {
+            return self.await_count(task, replicas, turn.now);
+        }
         task.set_replied();
         if task.has_repaired {
             self.report_repair(task);

@@ -10,7 +10,8 @@
 //! A member that does not reply cannot block a flush. With W + R > N and fewer than W silent
 //! members, the silent members cannot acknowledge a write alone, and the other replicas make them
 //! retry with a newer version. With more silent members or weaker quorums, the barrier instead
-//! lasts until the clocks have passed the flush's version.
+//! lasts until the clocks have passed the flush's version. With several groups, only a leader can flush its
+//! keys, so a barrier that misses one fails.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -19,6 +20,7 @@ use super::shared::Shared;
 use super::topology::Topology;
 use super::{Effects, Timer, Timers};
 use crate::flushed::Flushed;
+use crate::identity::NodeKey;
 use crate::link::Peer;
 use crate::message::NodeMessage;
 use crate::quorum::Replication;
@@ -44,6 +46,8 @@ pub(super) struct Barriers {
     ended: VecDeque<u32>,
     /// The commands whose barrier has met dirty records.
     dirty: BTreeSet<u32>,
+    /// The commands whose barrier has missed the leader of a group.
+    failed: BTreeSet<u32>,
 }
 
 #[derive(Debug)]
@@ -51,6 +55,8 @@ struct Barrier {
     command: u32,
     version: Version,
     sent_at: Instant,
+    /// The nodes that were asked.
+    asked: Vec<NodeKey>,
     /// The cores whose reply is outstanding, grouped by node.
     awaited: Vec<Peer>,
     /// The number of members that could not be asked.
@@ -58,6 +64,16 @@ struct Barrier {
 }
 
 impl Barrier {
+    /// Whether the leaders of all groups have replied.
+    fn has_all_leaders(&self, topology: &Topology) -> bool {
+        let has_replied = |node: NodeKey| {
+            node == topology.me
+                || self.asked.contains(&node) && self.awaited.iter().all(|it| it.node != node)
+        };
+        let groups = topology.view().map_or(&[][..], |view| view.roster().groups());
+        !groups.is_empty() && groups.iter().all(|group| has_replied(group.term.leader.into()))
+    }
+
     /// When the barrier ends if no further reply arrives.
     fn ends_at(&self, replication: Replication) -> Instant {
         let silent = self.awaited.chunk_by(|a, b| a.node == b.node).count();
@@ -92,6 +108,10 @@ impl Barriers {
         self.dirty.remove(&command)
     }
 
+    pub(super) fn take_failed(&mut self, command: u32) -> bool {
+        self.failed.remove(&command)
+    }
+
     pub(super) fn next_ended(&mut self) -> Option<u32> {
         self.ended.pop_front()
     }
@@ -110,10 +130,16 @@ impl Barriers {
             self.send(command, flushed, shared.topology, now, effects);
         }
         let replication = shared.settings.replication;
-        let Self { by_ticket, ended, .. } = self;
+        let Self { by_ticket, ended, failed, .. } = self;
         by_ticket.retain(|_, barrier| {
             let has_ended = barrier.ends_at(replication) <= now;
             ended.extend(has_ended.then_some(barrier.command));
+            if has_ended
+                && shared.settings.has_groups()
+                && !barrier.has_all_leaders(shared.topology)
+            {
+                failed.insert(barrier.command);
+            }
             !has_ended
         });
         let next = by_ticket.values().map(|barrier| barrier.ends_at(replication)).min();
@@ -145,7 +171,7 @@ impl Barriers {
             }
         }
         let mut awaited = Vec::new();
-        for (node, core_count) in asked {
+        for &(node, core_count) in &asked {
             for peer in (0..core_count).map(|core| Peer { node, core }) {
                 if let Some(out) = effects.buffer_for(peer) {
                     NodeMessage::FlushRequest { ticket, flushed }.write(out);
@@ -153,8 +179,9 @@ impl Barriers {
                 awaited.push(peer);
             }
         }
+        let asked = asked.into_iter().map(|(node, _)| node).collect();
         let barrier =
-            Barrier { command, version: flushed.newest(), sent_at: now, awaited, unasked };
+            Barrier { command, asked, version: flushed.newest(), sent_at: now, awaited, unasked };
         self.by_ticket.insert(ticket, barrier);
     }
 

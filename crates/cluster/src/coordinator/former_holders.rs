@@ -19,6 +19,9 @@ impl Coordinator {
         task: &Task,
         turn: &mut Turn<'_, S, O>,
     ) {
+        if self.settings.has_groups() {
+            return;
+        }
         let holders = self.transfers.former_holders(task.asked.point, &self.topology);
         for (key, &node) in
             task.written_keys().flat_map(|key| holders.iter().map(move |it| (key, it)))

@@ -81,6 +81,10 @@ impl Coordinator {
             }
         }
         let recipient = self.send_forward(task, members, None, turn);
+        if self.settings.has_groups() && matches!(recipient, Recipient::Nobody) {
+            // Another member is about to lead.
+            return Step::Wait;
+        }
         self.counters.forwarded += u64::from(matches!(recipient, Recipient::Sent(_)));
         self.await_recipient(operation, recipient, hot, turn.now)
     }
@@ -182,7 +186,11 @@ impl Coordinator {
         let Operation { task, phase: Phase::Forwarded(forwarded) } = operation else {
             unreachable!("the caller has seen its phase");
         };
-        if looks_further(forwarded, task, &mut self.topology, turn.now) {
+        let has_other_leader = self.settings.has_groups()
+            && task.is_read_only()
+            && task.asked.kind != Kind::ContinueReply
+            && self.topology.members(task.asked.point).iter().all(|it| it.0 != forwarded.to.node);
+        if has_other_leader || looks_further(forwarded, task, &mut self.topology, turn.now) {
             task.begin_round();
             return Step::Route;
         }

@@ -2,9 +2,10 @@
 //! each key once.
 //!
 //! The client's core picks the *listers*: the members that are reachable and have their data. A key
-//! is listed by the first lister in its preference list.
+//! is listed by the first lister in its preference list, or by the leader of its group.
 
 use super::Coordinator;
+use crate::roster::GroupTerm;
 use ringlane_ring::{NodeIndex, Point};
 use ringlane_types::key::Key;
 
@@ -22,6 +23,13 @@ impl Coordinator {
     pub fn can_list(&self, listers: &Listers) -> bool {
         let topology = &self.topology;
         let Some(placement) = &topology.placement else { return false };
+        if let Some(leading) = &topology.leading {
+            let is_ready = |group: &GroupTerm| {
+                group.term.leader != topology.me.into() || leading.serves(group.arcs.first())
+            };
+            return topology.stamp() == listers.stamp
+                && placement.view.roster().groups().iter().all(is_ready);
+        }
         let is_missing =
             |point| topology.pending_transfer(point, 0).is_some() && self.lists_at(listers, point);
         topology.stamp() == listers.stamp
@@ -30,6 +38,10 @@ impl Coordinator {
 
     /// Whether this node lists `key`.
     pub fn lists(&self, listers: &Listers, key: Key<'_>) -> bool {
+        if self.settings.has_groups() {
+            let leader = self.view().and_then(|view| view.leader_at(self.point_of(key)));
+            return leader.is_some_and(|(node, _)| node == self.topology.me);
+        }
         listers.nodes.len() == 1 || self.lists_at(listers, self.point_of(key))
     }
 

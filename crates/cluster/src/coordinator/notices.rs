@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::intents::IntentParts;
+use super::leaders::is_left_to_log;
 use super::operation::{Ending, Progress, Step};
 use super::phase::Phase;
 use super::shared::shared;
@@ -30,6 +31,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         match notice {
+            _ if self.settings.has_groups() && is_left_to_log(&notice) => {}
             ManagerNotice::ViewChanged(view) => self.view_changed(view, turn),
             ManagerNotice::Liveness { node, boot, alive } => self.liveness(node, boot, alive, turn),
             ManagerNotice::Excluded { node, is_excluded } => {
@@ -88,18 +90,23 @@ impl Coordinator {
         assert!(view.ring().parameters().hash == self.settings.ring_hash, "one ring for all");
         self.resolve_tag_lock(turn);
         self.read_cache.lose_track(&mut self.operations, turn.effects);
-        // Former holders of a range receive no more deletions, and copying from them may take any
-        // time. The same applies to the data that a member has restored.
-        turn.store.hold_tombstones(self.topology.minority.since.or(Some(turn.now)));
-        // Without strict quorums, a key that is not found may be on an unreachable node.
-        let may_return = view.roster().members().iter().any(|it| it.data != MemberData::Volatile);
-        if may_return && !self.settings.replication.is_strict() {
-            turn.store.bury_missing_keys();
-        }
         let topology = &mut self.topology;
         let member = view.roster().member(topology.me);
         if let Some(member) = member.filter(|member| member.boot == topology.boot) {
             self.clock.set_tie_breaker(TieBreaker::of_slot(member.slot));
+        }
+        if self.settings.has_groups() {
+            topology.set_view(view);
+            self.recheck(|_| true, turn);
+            return self.begin_queued(turn);
+        }
+        // Former holders of a range receive no more deletions, and copying from them may take any
+        // time. The same applies to the data that a member has restored.
+        turn.store.hold_tombstones(topology.minority.since.or(Some(turn.now)));
+        // Without strict quorums, a key that is not found may be on an unreachable node.
+        let may_return = view.roster().members().iter().any(|it| it.data != MemberData::Volatile);
+        if may_return && !self.settings.replication.is_strict() {
+            turn.store.bury_missing_keys();
         }
         self.settings.replication = self.settings.replication.as_agreed(view.roster().quorums);
         self.replica_selector.on_view(&view, self.settings.router_zone.as_deref());
@@ -206,6 +213,8 @@ impl Coordinator {
         self.resolve_tag_lock(turn);
         if kept.is_none() {
             self.tag_lock.abandon(&mut self.operations);
+        }
+        if kept.is_none() && !self.settings.has_groups() {
             turn.store.clear();
         }
         for id in self.operations.ids(|_| true) {
@@ -219,12 +228,13 @@ impl Coordinator {
         self.clock = former.clock;
         self.barriers = former.barriers;
         self.timers.bring_forward(Timer::Barriers, turn.now);
+        self.replica_counts = former.replica_counts;
         self.queries = former.queries;
         self.timers.bring_forward(Timer::Queries, turn.now);
         self.counters = former.counters;
         self.operations = former.operations;
         assert!(self.view().is_none(), "a new boot is a member of nothing yet");
-        if let Some(recovery_metadata) = kept {
+        if let Some(recovery_metadata) = kept.filter(|_| !self.settings.has_groups()) {
             self.restore(recovery_metadata, turn);
         }
     }

@@ -145,6 +145,7 @@ fn may_be_copied(task: &Task, settings: &CoordinatorSettings) -> bool {
     task.asked.kind == Kind::PlainGet
         && task.asked.consistency.is_configured()
         && !settings.replication.is_strict()
+        && !settings.has_groups()
 }
 
 /// Whether a lease may serve this request.

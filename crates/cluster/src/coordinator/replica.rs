@@ -449,6 +449,8 @@ impl Coordinator {
         }
         if *flushed != Flushed::NOTHING {
             self.flush(flushed, turn);
+        } else {
+            self.expect_flush(turn.now);
         }
         if let Some(ticket) = ticket
             && let Some(out) = turn.effects.buffer_for(from)

@@ -49,6 +49,11 @@ impl Coordinator {
             // Promises of an earlier view may be lost, so its bound may no longer be older than all later writes.
             return Step::End(Ending::NotBegun);
         }
+        if self.settings.has_groups()
+            && let Some(step) = self.route_to_leader(operation, turn)
+        {
+            return step;
+        }
         let members = self.topology.members(operation.task.asked.point);
         if !self.topology.is_among(&members) || operation.task.declined_by == Some(self.topology.me)
         {

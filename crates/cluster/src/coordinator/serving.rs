@@ -22,11 +22,14 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         let asked = forward.operation;
-        let known = self.view().is_some_and(|view| view.stamp() == forward.stamp);
+        // A leader knows whether it serves a key, whatever the view of the sender.
+        let known = self
+            .view()
+            .is_some_and(|view| view.stamp() == forward.stamp || self.settings.has_groups());
         if self.clock.observe(forward.after, turn.now).is_err() || !known {
             return reply_not_begun(from, asked, turn);
         }
-        let alone = self.is_sole_replica(forward.point);
+        let alone = self.executes_at_once(forward.point, forward.consistency);
         match &mut codec::decode_request(forward.request) {
             Ok(request) if !is_sendable(&request.operation) => {
                 reply_not_begun(from, asked, turn);

@@ -65,6 +65,8 @@ pub struct CoordinatorSettings {
     pub pinned: Databases,
     /// `Some` on a router: its zone, or empty for none.
     pub router_zone: Option<Box<str>>,
+    /// The copies and quorums of the replicated log, if that copies the keys. `replication` then names one copy.
+    pub log_replication: Option<Replication>,
 }
 
 impl CoordinatorSettings {
@@ -93,7 +95,20 @@ impl CoordinatorSettings {
             ring_hash: RingHash::default(),
             pinned: Databases::NONE,
             router_zone: None,
+            log_replication: None,
         }
+    }
+
+    /// These settings for a cluster whose keys the replicated log copies.
+    #[must_use]
+    pub fn with_groups(self) -> Self {
+        let replication = Replication::new(1, 1, 1).expect("one copy is valid");
+        Self { replication, log_replication: Some(self.replication), stale_reads: false, ..self }
+    }
+
+    #[inline]
+    pub(super) fn has_groups(&self) -> bool {
+        self.log_replication.is_some()
     }
 
     /// The hash of `key` as used by this node's shards.

@@ -50,6 +50,7 @@ pub(super) fn read_stale<S: ReplicaStore, O: Effects>(
     turn: &mut Turn<'_, S, O>,
 ) -> bool {
     if !accepts_stale(task)
+        || shared.settings.has_groups()
         || !shared.topology.is_among(&shared.topology.members(task.asked.point))
         || tag_lock.holds(task.asked.point)
     {

@@ -5,6 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::leaders::Leading;
 use super::minority::Minority;
 use super::operation::Task;
 use super::{HISTORY_MAX, Members};
@@ -38,6 +39,8 @@ pub(super) struct Topology {
     /// Whether this boot is on the roster in effect.
     pub is_member: bool,
     pub minority: Minority,
+    /// `None` unless the cluster has groups.
+    pub leading: Option<Leading>,
     /// The latest views; the last one is in effect.
     history: VecDeque<Arc<View>>,
     pub peers: Peers,
@@ -73,6 +76,7 @@ impl Topology {
             placement: None,
             is_member: false,
             minority: Minority::default(),
+            leading: settings.has_groups().then(Leading::default),
             history: VecDeque::new(),
             peers,
             reach: HashMap::with_hasher(hasher),
@@ -83,7 +87,8 @@ impl Topology {
     pub(super) fn restarted(self, boot: Boot) -> Self {
         assert!(boot > self.boot, "boots only grow");
         let (history, minority) = Default::default();
-        Self { boot, placement: None, is_member: false, history, minority, ..self }
+        let leading = self.leading.map(|_| Leading::default());
+        Self { boot, placement: None, is_member: false, history, minority, leading, ..self }
     }
 
     /// The view in effect.
@@ -109,9 +114,11 @@ impl Topology {
         }
         let (before, transfers) = self.placement.take().map(|it| (it.view, it.transfers)).unzip();
         let mut transfers = transfers.unwrap_or_default();
-        let transfer =
-            RangeTransfer::between(before, &view, (self.me, self.boot), self.replication);
-        transfers.extend(transfer.map(Arc::new));
+        if self.leading.is_none() {
+            let transfer =
+                RangeTransfer::between(before, &view, (self.me, self.boot), self.replication);
+            transfers.extend(transfer.map(Arc::new));
+        }
         assert!(transfers.is_sorted_by_key(|transfer| transfer.epoch()), "the oldest comes first");
         let latest = transfers.last().map_or(0, |transfer| transfer.epoch());
         assert!(latest <= view.epoch(), "nothing is copied for a view to come");
@@ -161,6 +168,8 @@ impl Topology {
         let Some(placement) = &self.placement else { return false };
         if self.replication.replicas() != 1 || !placement.transfers.is_empty() {
             return false;
+        } else if let Some(leading) = &self.leading {
+            return leading.takes_all_at(point);
         }
         let view = &placement.view;
         let member = view.member(view.ring().owner(point));
@@ -168,10 +177,14 @@ impl Topology {
     }
 
     /// The nodes that hold the keys at `point`. Without strict quorums, the next nodes on the ring
-    /// substitute for unreachable ones (sloppy quorum).
+    /// substitute for unreachable ones (sloppy quorum). With groups, only the leader counts.
     pub(super) fn members(&self, point: Point) -> Members {
         let Some(placement) = &self.placement else { return Members::new() };
         let view = &placement.view;
+        if let Some(leading) = &self.leading {
+            let me = leading.serves(point).then_some((self.me, self.boot));
+            return Members::from_iter(me.or_else(|| view.leader_at(point)));
+        }
         let named = |node| {
             let member = view.member(node);
             (member.key, member.boot)

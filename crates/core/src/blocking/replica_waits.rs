@@ -248,7 +248,7 @@ pub(crate) fn replica_query(
     millis: u64,
 ) -> Result<ReplicaQuery, Vec<u8>> {
     let copies = cx.node.config.cluster.as_ref().map_or(1, |it| it.replication.replicas());
-    let has_log = cx.node.replication.is_some();
+    let has_log = cx.node.config.has_leader();
     let keys = match &mut cx.clients.at(index).session.decoder {
         Decoder::Resp(decoder) if copies > 1 && !has_log => decoder.written_keys().distinct(),
         _ => Some(Vec::new()),

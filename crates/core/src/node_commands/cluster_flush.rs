@@ -12,6 +12,7 @@ use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::version::Version;
 use ringlane_engine::Engine;
 use ringlane_types::key::{Database, Databases};
+use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
 /// A flush in progress.
@@ -19,6 +20,8 @@ pub(crate) struct ClusterFlush {
     databases: Databases,
     delayed_until: Option<Instant>,
     stage: Stage,
+    /// The barrier of this stage has missed the leader of a group.
+    has_failed: bool,
 }
 
 /// What a flush waits for, in order.
@@ -31,9 +34,24 @@ enum Stage {
 }
 
 impl ClusterFlush {
+    /// The error of a flush that has ended, if any.
+    pub(super) fn failure(&self) -> Option<Response<'static>> {
+        self.has_failed.then_some(match self.stage {
+            Stage::RemoteVersions => {
+                Response::QuorumNotReached { needed: 1, reached: 0, is_unapplied: true }
+            }
+            _ => Response::Uncertain,
+        })
+    }
+
     /// A flush that waits for the replies to [`CoreQuery::NextVersion`].
     pub(super) fn new(databases: Databases, at: Instant, now: Instant) -> Self {
-        Self { databases, delayed_until: (at > now).then_some(at), stage: Stage::LocalVersions }
+        Self {
+            databases,
+            delayed_until: (at > now).then_some(at),
+            stage: Stage::LocalVersions,
+            has_failed: false,
+        }
     }
 }
 
@@ -50,6 +68,10 @@ impl NodeCommands {
         let command = &mut self.pending[number as usize];
         let Gather::Flush(flush) = &mut command.kind else { return false };
         assert!(command.waiting == 0, "the previous stage is complete");
+        if engine.coordinator_mut().is_some_and(|it| it.take_failed_barrier(number)) {
+            flush.has_failed = true;
+            return false;
+        }
         // The queries of the first two stages find dirty records.
         command.collected.is_found &= flush.databases.contains(Database::FIRST);
         if command.collected.is_found {
@@ -98,7 +120,9 @@ impl NodeCommands {
 
 /// Issues a version that is newer than all writes of this core.
 pub(crate) fn next_version(engine: &mut Engine, now: Instant) -> Version {
-    engine.coordinator_mut().expect("the node is in a cluster").next_version(now)
+    let coordinator = engine.coordinator_mut().expect("the node is in a cluster");
+    coordinator.expect_flush(now);
+    coordinator.next_version(now)
 }
 
 /// Flushes this core's keys at time `at`, and all of their writes up to `version`.

@@ -73,7 +73,7 @@ pub(super) fn shown_slots(node: &SharedNode, connection: &Connection) -> KeySlot
 
 /// Whether other masters have some of the keys.
 fn is_one_of_many(node: &SharedNode) -> bool {
-    node.config.cluster.is_some() && node.replication.is_none()
+    node.config.cluster.is_some() && !node.config.has_leader()
 }
 
 fn slot_map(node: &SharedNode, connection: &Connection) -> Arc<SlotMap> {

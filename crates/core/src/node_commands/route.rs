@@ -78,8 +78,12 @@ impl Route {
             route.nodes.extend(others.map(|(key, cores)| (Some(key), cores.into())));
             return Some(route);
         }
-        let (mut members, holders, copies) = listing_members(cx, view, members)?;
-        if holders == copies {
+        let has_groups = cx.node.has_groups();
+        let (mut members, holders, copies) = match has_groups {
+            true => (group_leaders(view, members)?, 0, 0),
+            false => listing_members(cx, view, members)?,
+        };
+        if !has_groups && holders == copies {
             // One node has all keys. This node has the client's own writes first.
             let by_cursor = members.iter().find(|it| u32::from(it.index.0) + 1 == cursor.node);
             let own = members.iter().find(|it| it.remote.is_none());
@@ -123,6 +127,15 @@ impl Route {
         let (_, core) = self.place()?;
         Some(KeyCursor { node: self.first_number + self.at as u32, core, position: 0 })
     }
+}
+
+/// Selects the leaders among the reachable `members`; `None` unless that covers all groups.
+fn group_leaders(view: &View, mut members: Vec<ReachableMember>) -> Option<Vec<ReachableMember>> {
+    let groups = view.roster().groups().iter();
+    let leaders = groups.map(|it| view.index_of(it.term.leader.into(), it.leader_boot));
+    let leaders: std::collections::BTreeSet<_> = leaders.collect::<Option<_>>()?;
+    members.retain(|it| leaders.contains(&it.index));
+    (members.len() == leaders.len() && !members.is_empty()).then_some(members)
 }
 
 /// Selects the listers among the reachable `members`. Also returns the number of members that hold

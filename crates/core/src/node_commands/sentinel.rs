@@ -71,7 +71,9 @@ fn healthy_members(cx: &CoreContext<'_>) -> Vec<Instance> {
     let mut nodes: Vec<_> = view.ring_nodes.iter().collect();
     nodes.retain(|node| alive >= needed && node.health != Health::Dead && is_serving(node));
     nodes.sort_by_key(|node| (node.boot, &node.id));
-    if let Some(leader) = cx.node.replication.as_ref().map(|it| it.status().leader) {
+    if let Some(leader) = cx.node.replication.as_ref().map(|it| it.status().leader)
+        && cx.node.config.has_leader()
+    {
         let place = nodes.iter().position(|node| Some(NodeKey::of(&node.id)) == leader);
         let Some(place) = place else { return Vec::new() };
         nodes.swap(0, place);

@@ -58,6 +58,11 @@ impl Batch {
         self.records.len()
     }
 
+    /// A time before which no change of a later entry is executed.
+    pub(super) fn time(&self) -> Instant {
+        self.time
+    }
+
     /// The records of the next entry.
     pub(super) fn whole_records(&self) -> &[u8] {
         &self.records[..self.whole.bytes]
@@ -107,7 +112,8 @@ impl Batch {
                         self.records.extend_from_slice(encoded);
                     }
                 }
-                JournalRecord::Flush(databases, _) => {
+                JournalRecord::Flush(_, Some(_)) => self.records.extend_from_slice(encoded),
+                JournalRecord::Flush(databases, None) => {
                     let first = self.flushes.count(core as usize, databases);
                     if first != Databases::NONE {
                         JournalRecord::Flush(first, None).put(&mut self.records);
@@ -125,8 +131,8 @@ impl Batch {
                 JournalRecord::Layout(_)
                 | JournalRecord::Libraries { .. }
                 | JournalRecord::Mark(_) => {}
-                JournalRecord::Turn { .. } | JournalRecord::Clear => {
-                    unreachable!("a standalone shard logs neither")
+                JournalRecord::Turn { .. } | JournalRecord::Clear | JournalRecord::Drop(_) => {
+                    unreachable!("no request logs these")
                 }
             }
         }

@@ -3,8 +3,9 @@
 
 use std::sync::mpsc::Sender;
 
-use super::store::{Activity, Store};
-use crate::checkpoint::Checkpoint;
+use super::groups::Groups;
+use super::ledger::Ledger;
+use crate::checkpoint::{Checkpoint, GroupCheckpoint};
 use crate::context::CoreContext;
 use crate::shared_journal::POISON;
 use crate::shared_replication::SharedReplication;
@@ -15,8 +16,8 @@ pub(super) struct Checkpoints {
     /// A snapshot that waits for the end of the running round.
     pub(super) snapshot: Option<Sender<Checkpoint>>,
     encoded: Vec<u8>,
-    /// The store's revision that was last encoded, and what the node did then.
-    revision: Option<(u64, Activity)>,
+    /// The ledger's revision that was last encoded.
+    revision: Option<u64>,
 }
 
 impl Checkpoints {
@@ -24,8 +25,8 @@ impl Checkpoints {
     /// node. This must precede the orders of a round, and the acknowledgement of its entries.
     pub(super) fn publish(
         &mut self,
-        store: &Store,
-        activity: Activity,
+        groups: &Groups,
+        ledger: &Ledger,
         cx: &mut CoreContext<'_>,
         shared: &SharedReplication,
     ) {
@@ -33,14 +34,18 @@ impl Checkpoints {
         if !shard.is_persistent() && !is_stopping && self.snapshot.is_none() {
             return;
         }
-        let revision = (store.revision(), activity);
-        if self.revision.replace(revision) != Some(revision) {
+        if self.revision.replace(ledger.revision) != Some(ledger.revision) {
+            let definitions =
+                groups.iter().map(|it| it.store().definitions()).max_by_key(|it| it.next_version);
             self.encoded.clear();
-            store.describe(activity, &mut self.encoded);
+            let held = |row: &GroupCheckpoint| groups.get(row.arcs.first()).in_shards(row.progress);
+            ledger.checkpoint().write_as(held, definitions.as_ref(), &mut self.encoded);
             shard.keep_recovery_metadata(&self.encoded);
         }
         let checkpoint = || Checkpoint::decode(&self.encoded).expect("the store has encoded it");
-        if let Some(snapshot) = self.snapshot.take_if(|_| !store.is_amid_round()) {
+        if let Some(snapshot) =
+            self.snapshot.take_if(|_| !groups.iter().any(|it| it.store().is_amid_round()))
+        {
             // Without a receiver, the node is stopping.
             let _ = snapshot.send(checkpoint());
         }

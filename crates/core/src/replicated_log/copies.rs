@@ -7,15 +7,17 @@
 //! later records follow the last.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::batch::append;
 use super::cores::Cores;
-use crate::shared_replication::{Order, PartReply, PartRequest, Selection};
+use crate::shared_replication::{Order, PartReply, PartRequest, Selection, Subscriber};
 use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
 use ringlane_replication::{NodeId, PartOutcome, PartQuery};
+use ringlane_ring::KeySet;
 use ringlane_types::key::{Key, KeyBuf};
 
 /// A copy's cursor has the core above this many bits, and the core's own cursor below.
@@ -23,11 +25,12 @@ const CORE_SHIFT: u32 = 40;
 /// The most delay that copies make up by running faster than their rate.
 const BURST: Duration = Duration::from_millis(20);
 
-/// The running copies, at most one for each subscriber.
-#[derive(Debug, Default)]
+/// The running copies of one group, at most one for each subscriber.
+#[derive(Debug)]
 pub(super) struct Copies {
+    group: KeySet,
     transfers: BTreeMap<NodeId, Transfer>,
-    last_number: u64,
+
     /// The current uptime, and the bytes per second of all copies together, if they are limited.
     uptime: Duration,
     rate: Option<u64>,
@@ -67,6 +70,15 @@ struct Content {
 }
 
 impl Copies {
+    pub(super) fn new(group: KeySet) -> Self {
+        let (transfers, uptime, rate, resume_at) = Default::default();
+        Self { group, transfers, uptime, rate, resume_at }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.transfers.is_empty()
+    }
+
     pub(super) fn set_pace(&mut self, uptime: Duration, rate: Option<u64>) {
         (self.uptime, self.rate) = (uptime, rate);
     }
@@ -102,8 +114,7 @@ impl Copies {
             return PartOutcome::Last;
         } else if transfer.part.is_none() && (!is_paused || transfer.after_key.is_some()) {
             // Entries wait for the rest of a key, so its pause comes afterwards.
-            self.last_number += 1;
-            transfer.request(self.last_number, query, cores);
+            transfer.request(&self.group, query, cores);
         }
         let Some(content) = transfer.part.take_if(|it| it.is_ready()).and_then(|it| it.content)
         else {
@@ -164,7 +175,10 @@ impl Copies {
         self.transfers.retain(|&subscriber, transfer| {
             let stays = goes_on(subscriber, transfer.session);
             if !stays {
-                cores.order(transfer.core, Order::EndCopy(subscriber));
+                cores.order(
+                    transfer.core,
+                    Order::EndCopy(Subscriber { group: self.group.arcs.first(), node: subscriber }),
+                );
             }
             stays
         });
@@ -177,14 +191,19 @@ impl Copies {
 
 impl Transfer {
     /// Asks a core for the next part.
-    fn request(&mut self, number: u64, query: PartQuery<'_>, cores: &mut Cores<'_>) {
-        let PartQuery { subscriber, cursor, .. } = query;
+    fn request(&mut self, group: &KeySet, query: PartQuery<'_>, cores: &mut Cores<'_>) {
+        let subscriber = Subscriber { group: group.arcs.first(), node: query.subscriber };
+        let (number, cursor) = (cores.shared.last_part.fetch_add(1, SeqCst) + 1, query.cursor);
         let selection = match self.large_keys.last() {
             Some(_) if self.after_key.is_some() => Selection::Rest,
             Some(key) => Selection::LargeKey(key.clone()),
             None => {
                 self.core = (cursor >> CORE_SHIFT) as u32;
-                Selection::Keys { named: self.named.clone(), cursor: cursor % (1 << CORE_SHIFT) }
+                Selection::Keys {
+                    group: group.clone(),
+                    named: self.named.clone(),
+                    cursor: cursor % (1 << CORE_SHIFT),
+                }
             }
         };
         self.part = Some(Part { number, content: None });

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 
-use super::surroundings::{Surroundings, Topic};
+use super::post::{Post, Topic};
 use crate::node::{EventSetting, SharedNode};
 use crate::shared_replication::SharedReplication;
 use ringlane_replication::NodeId;
@@ -34,21 +34,16 @@ impl SentEventSettings {
     }
 
     /// Sends a changed value to the nodes that have not got it.
-    pub(super) fn send(
-        &mut self,
-        node: &SharedNode,
-        log: &SharedReplication,
-        around: &mut Surroundings,
-    ) {
+    pub(super) fn send(&mut self, node: &SharedNode, log: &SharedReplication, post: &mut Post) {
         let version = log.events_version.load(SeqCst);
         if version == 0 {
             return;
         }
         let lacks = |to: &NodeId| self.0.get(to) != Some(&version);
-        for to in Vec::from_iter(around.outboxes.keys().copied().filter(lacks)) {
+        for to in Vec::from_iter(post.outboxes.keys().copied().filter(lacks)) {
             let EventSetting { version, letters } = node.event_setting(log);
             let body = [&version.to_le_bytes(), letters.as_bytes()].concat();
-            if around.offer(to, Topic::Events, &body) {
+            if post.offer(to, Topic::Events, &body) {
                 self.0.insert(to, version);
             }
         }

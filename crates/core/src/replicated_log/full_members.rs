@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::surroundings::{Surroundings, Topic};
+use super::post::{Post, Topic};
 use ringlane_replication::{NodeId, Replica};
 
 /// The reports that a node has received and sent.
@@ -27,15 +27,27 @@ impl FullMembers {
         _ = if body == [1] { self.full.insert(from) } else { self.full.remove(&from) };
     }
 
-    /// Reports to the `members` whether this replica `is_full`, unless they know.
-    pub(super) fn send(&mut self, is_full: bool, members: &[NodeId], around: &mut Surroundings) {
-        for &node in members {
+    /// Reports to these `nodes` whether this one `is_full`, unless they know.
+    pub(super) fn send(&mut self, is_full: bool, nodes: &[NodeId], post: &mut Post) {
+        for &node in nodes {
             if self.notified.contains(&node) != is_full
-                && around.offer(node, Topic::Full, &[is_full.into()])
+                && post.offer(node, Topic::Full, &[is_full.into()])
             {
                 _ = if is_full { self.notified.insert(node) } else { self.notified.remove(&node) };
             }
         }
+    }
+
+    /// Like [`Self::send`], to all nodes.
+    pub(super) fn send_to_all(&mut self, is_full: bool, post: &mut Post) {
+        if is_full || !self.notified.is_empty() {
+            self.send(is_full, &post.nodes(), post);
+        }
+    }
+
+    /// Whether any other node is full.
+    pub(super) fn has_any(&self) -> bool {
+        !self.full.is_empty()
     }
 
     /// Whether the `leader` depends on a full follower for its write quorum.

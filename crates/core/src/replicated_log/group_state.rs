@@ -9,6 +9,8 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::checkpoint::{Checkpoint, Definitions};
+use ringlane_cluster::flushed::Flushed;
+use ringlane_cluster::version::Version;
 use ringlane_journal::{JournalLayout, JournalRecord, JournalReplay};
 use ringlane_scripts::Scripts;
 use ringlane_types::time::Instant;
@@ -19,11 +21,13 @@ pub(super) const HEADER_BYTES: usize = 24;
 const VERSION_MAX: u64 = u64::MAX / 2;
 
 /// The state of a group apart from its keys.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct GroupState {
     pub(super) next_version: u64,
     pub(super) time: Instant,
     pub(super) layout: JournalLayout,
+    /// The flushes by version that the log is known to have.
+    pub(super) flushed: Flushed,
     /// The payload of FUNCTION DUMP; empty if the log has none.
     libraries: Vec<u8>,
     /// 0 for an empty payload.
@@ -45,11 +49,11 @@ impl GroupState {
             return state;
         };
         (state.layout, state.next_version) = (stored.layout, stored.next_version.min(VERSION_MAX));
-        if stored.library_digest != 0 || checkpoint.progress.fallback.is_some() {
+        if stored.library_digest != 0 || checkpoint.has_keys() && !checkpoint.has_position() {
             state.set_libraries(scripts.map(Scripts::dump).unwrap_or_default());
         }
         if state.library_digest != stored.library_digest {
-            checkpoint.progress = checkpoint.progress.as_fallback();
+            checkpoint.change_progress(|it| it.as_fallback());
         }
         state
     }
@@ -83,7 +87,13 @@ impl GroupState {
             }
             JournalRecord::Layout(layout) => self.layout = layout,
             JournalRecord::Libraries { dump, .. } => self.set_libraries(dump.to_vec()),
-            JournalRecord::Key(..) | JournalRecord::Flush(..) | JournalRecord::Clear => {}
+            JournalRecord::Flush(databases, Some(version)) => {
+                self.flushed.add(&Flushed::of(databases, Version(version)));
+            }
+            JournalRecord::Key(..)
+            | JournalRecord::Flush(..)
+            | JournalRecord::Clear
+            | JournalRecord::Drop(_) => {}
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ringlane_replication::{Body, NodeId};
 
 /// The lease that this node may have granted.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct GrantedLease {
     length: Duration,
     /// `None` after a start: an earlier process may have granted it to any node.
@@ -24,6 +24,14 @@ impl GrantedLease {
     pub(super) fn new(length: Duration, uptime: Duration) -> Self {
         let length = length + length / 4;
         Self { length, holder: None, until: uptime + length, is_contested: true }
+    }
+
+    /// The lease for the keys of two groups together.
+    pub(super) fn and(self, other: Self, uptime: Duration) -> Self {
+        let (earlier, later) = if self.until < other.until { (self, other) } else { (other, self) };
+        let holder =
+            later.holder.filter(|it| earlier.until <= uptime || earlier.holder == Some(*it));
+        Self { holder, ..later }
     }
 
     /// Records a message of the current term, before the replica replies to it.

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::surroundings::{Surroundings, Topic};
+use super::post::{Post, Topic};
 use ringlane_replication::NodeId;
 use ringlane_scripts::Scripts;
 use ringlane_types::time::Instant;
@@ -39,13 +39,13 @@ impl LoadedScripts {
         members: &[NodeId],
         leader: Option<NodeId>,
         now: Instant,
-        around: &mut Surroundings,
+        post: &mut Post,
     ) {
         if let Some((_, changes)) = self.scripts.take_changes(now.as_millis()) {
-            members.iter().for_each(|node| _ = around.offer(*node, Topic::Scripts, &changes));
+            members.iter().for_each(|node| _ = post.offer(*node, Topic::Scripts, &changes));
         }
         if let Some(leader) = leader.filter(|it| self.probed.replace(*it) != Some(*it)) {
-            around.offer(leader, Topic::ScriptProbe, &self.scripts.probe(self.merged));
+            post.offer(leader, Topic::ScriptProbe, &self.scripts.probe(self.merged));
         }
     }
 
@@ -56,14 +56,14 @@ impl LoadedScripts {
         topic: Topic,
         message: &[u8],
         now: Instant,
-        around: &mut Surroundings,
+        post: &mut Post,
     ) {
         let reply = self.scripts.merge(message, now.as_millis());
         match topic {
-            Topic::ScriptProbe => _ = around.offer(from, Topic::AllScripts, &reply),
+            Topic::ScriptProbe => _ = post.offer(from, Topic::AllScripts, &reply),
             Topic::AllScripts => self.merged = Scripts::checksum_in(message),
             Topic::Scripts => {}
-            Topic::Log | Topic::Full | Topic::Events => unreachable!("they are not about scripts"),
+            _ => unreachable!("it is not about scripts"),
         }
     }
 }

@@ -1,5 +1,5 @@
 //! A core's side of the replicated log. On the leader it reports its changes and holds its replies until
-//! they are committed. On a follower it applies records.
+//! they are committed. On a follower it applies records. With several groups it does both.
 
 use std::mem;
 use std::sync::atomic::Ordering::SeqCst;
@@ -8,15 +8,19 @@ use std::time::Duration;
 
 use super::batch::KEPT_BYTES;
 use super::cores::Cores;
+use super::counts::UncommittedCounts;
 use super::demands::Demands;
 use super::forwarder::wake_stranded;
 use super::part_reader::PartReader;
+use super::spread_core::{self, Drops};
 use crate::commits::Commits;
 use crate::connection::Connection;
 use crate::context::CoreContext;
+use crate::links::LinkTable;
 use crate::node_view::review_memory;
 use crate::sending::{SendContext, Sending};
 use crate::shared_replication::{Confirmed, Leader, Order, Report, SharedReplication};
+use ringlane_cluster::coordinator::{Coordinator, ServedKeys};
 use ringlane_engine::{Engine, Leadership};
 use ringlane_io::IoQueue;
 use ringlane_journal::{JournalLayout, JournalRecord, JournalReplay};
@@ -42,6 +46,8 @@ enum Role {
 /// One core's end of the replicated log.
 pub(crate) struct LogCore {
     core: u32,
+    has_groups: bool,
+    /// With several groups, its role in those that the node leads.
     role: Role,
     leader: Option<Leader>,
     orders: Receiver<Order>,
@@ -59,6 +65,8 @@ pub(crate) struct LogCore {
     /// The uptime until which the last reads of the replica may go on.
     reads_end_at: Option<Duration>,
     parts: PartReader,
+    drops: Drops,
+    counts: UncommittedCounts,
     is_overdrawn: bool,
 }
 
@@ -71,6 +79,7 @@ impl LogCore {
         engine.begin_journal(true, Databases::NONE);
         let mut log_core = Self {
             core,
+            has_groups: engine.coordinator().is_some(),
             role: Role::Following,
             leader: None,
             orders: shared.orders[core as usize].take_receiver(),
@@ -83,6 +92,8 @@ impl LogCore {
             grace_ends_at: Duration::ZERO,
             reads_end_at: None,
             parts: PartReader::default(),
+            drops: Drops::default(),
+            counts: UncommittedCounts::default(),
             is_overdrawn: false,
         };
         log_core.instruct(engine, shared);
@@ -113,7 +124,10 @@ impl LogCore {
 
     fn instruct(&mut self, engine: &mut Engine, shared: &SharedReplication) {
         engine.heed_journal(self.role >= Role::Sealing, shared.holders.load(SeqCst) > 0);
-        if self.role >= Role::Sealed {
+        if self.has_groups {
+            engine.set_log_time(Some(shared.log_time()));
+            engine.shard_mut().log_for_evicting_replicas();
+        } else if self.role >= Role::Sealed {
             let time = shared.log_time();
             self.time = self.time.max(time);
             engine.set_log_time(Some(time));
@@ -127,6 +141,7 @@ impl LogCore {
         &mut self,
         cx: &mut CoreContext<'_>,
         sending: &mut Sending,
+        links: &mut LinkTable,
         cores: &mut Cores<'_>,
     ) -> bool {
         let mut applied_bytes = 0;
@@ -134,69 +149,90 @@ impl LogCore {
             let Some(order) = self.deferred.take().or_else(|| self.orders.try_recv().ok()) else {
                 return false;
             };
-            match order {
-                Order::Prepare { layout, next_version } => {
-                    self.prepare(*layout, next_version, cx, cores);
-                }
-                Order::Open => {
-                    cx.engine.set_leadership(Leadership::Leading);
-                    cx.engine.tunnels().end_waits();
-                    cx.clients.wake_held_back();
-                }
-                Order::ForwardTo(leader) => self.leader = leader,
-                Order::BeginReads => {
-                    cx.engine.tunnels().set_replica_reads(true);
-                    wake_stranded(cx);
-                }
-                Order::EndReads { grace } => {
-                    cx.engine.tunnels().set_replica_reads(false);
-                    self.reads_end_at = Some(cx.node.clock.uptime() + grace);
-                }
-                Order::GiveUpOn(node) => {
-                    cx.engine.tunnels().give_up_on(node);
-                    wake_stranded(cx);
-                }
-                Order::Commit { turn, index } => self.commit(turn, index, cores.shared),
-                Order::Count(stored) => self.commits.on_stored(stored),
-                Order::Require(quorums) => cx.engine.set_quorums(quorums),
-                Order::ReviewMemory => review_memory(cx.engine, cx.node, &cx.node.settings()),
-                Order::Close { grace } => {
-                    cx.engine.set_leadership(Leadership::Finishing);
-                    (self.role, self.grace_ends_at) =
-                        (Role::Closing, cx.node.clock.uptime() + grace);
-                }
-                Order::Seal => {
-                    self.role = Role::Sealing;
-                    self.instruct(cx.engine, cores.shared);
-                }
-                Order::Abort => self.abort(cx, sending),
-                Order::Follow(confirmed) => {
-                    self.follow(confirmed, cx, sending);
-                    let turn = self.commits.end_turn();
-                    self.commit(turn, u64::MAX, cores.shared);
-                }
+            if let Order::Apply { records, .. } = &order {
                 // A long read can outlast its connection.
-                Order::Apply { .. } if cx.engine.has_locks() || awaits_memory(cx) => {
+                if cx.engine.has_locks() || awaits_memory(cx) {
                     self.deferred = Some(order);
                     return true;
                 }
-                Order::Apply { records, is_copying } => {
-                    applied_bytes += records.len();
-                    let is_stored = self.apply(&records, is_copying, cx, cores.shared);
-                    cores.report(self.core, Report::Applied { is_stored });
-                }
-                Order::Rearrange(layout) => {
-                    cx.engine.take_replayed_layout(&JournalReplay {
-                        layout: *layout,
-                        ..JournalReplay::default()
-                    });
-                    cx.engine.cancel_delayed_flushes();
-                }
-                Order::ReadPart(request) => self.parts.add(request, cx.engine.shard_mut()),
-                Order::EndCopy(subscriber) => self.parts.forget(subscriber, cx.engine.shard_mut()),
+                applied_bytes += records.len();
             }
+            self.carry_out(order, cx, sending, links, cores);
         }
         true
+    }
+
+    fn carry_out(
+        &mut self,
+        order: Order,
+        cx: &mut CoreContext<'_>,
+        sending: &mut Sending,
+        links: &mut LinkTable,
+        cores: &mut Cores<'_>,
+    ) {
+        match order {
+            Order::Prepare { layout, next_version } => {
+                self.prepare(*layout, next_version, cx, cores);
+            }
+            Order::Serve(keys) => spread_core::serve(keys, cx, links),
+            Order::Open => {
+                cx.engine.set_leadership(Leadership::Leading);
+                cx.engine.tunnels().end_waits();
+                cx.clients.wake_held_back();
+            }
+            Order::ForwardTo(leader) => self.leader = leader,
+            Order::BeginReads => {
+                cx.engine.tunnels().set_replica_reads(true);
+                wake_stranded(cx);
+            }
+            Order::EndReads { grace } => {
+                cx.engine.tunnels().set_replica_reads(false);
+                self.reads_end_at = Some(cx.node.clock.uptime() + grace);
+            }
+            Order::GiveUpOn(node) => {
+                cx.engine.tunnels().give_up_on(node);
+                wake_stranded(cx);
+            }
+            Order::Commit { turn, index } => self.commit(turn, index, cores.shared),
+            Order::Count(stored) => self.commits.on_stored(stored),
+            Order::Counted { ticket, replicas } => {
+                cx.engine
+                    .coordinate(cx.now, links, |it, turn| it.on_counted(ticket, replicas, turn))
+            }
+            Order::Require(quorums) => cx.engine.set_quorums(quorums),
+            Order::ReviewMemory => review_memory(cx.engine, cx.node, &cx.node.settings()),
+            Order::Close { grace } => {
+                match self.has_groups {
+                    true => spread_core::serve(ServedKeys::default(), cx, links),
+                    false => cx.engine.set_leadership(Leadership::Finishing),
+                }
+                (self.role, self.grace_ends_at) = (Role::Closing, cx.node.clock.uptime() + grace);
+            }
+            Order::Seal => {
+                self.role = Role::Sealing;
+                self.instruct(cx.engine, cores.shared);
+            }
+            Order::Abort => self.abort(cx, sending, links),
+            Order::Follow(confirmed) => {
+                self.follow(confirmed, cx, sending, links);
+                let turn = self.commits.end_turn();
+                self.commit(turn, u64::MAX, cores.shared);
+            }
+            Order::Apply { group, records, is_copying } => {
+                let is_stored = self.apply(&records, is_copying, cx, cores.shared);
+                cores.report(self.core, Report::Applied { group, is_stored });
+            }
+            Order::Drop(keys) => self.drops.add(keys),
+            Order::Rearrange(layout) => {
+                cx.engine.take_replayed_layout(&JournalReplay {
+                    layout: *layout,
+                    ..JournalReplay::default()
+                });
+                cx.engine.cancel_delayed_flushes();
+            }
+            Order::ReadPart(request) => self.parts.add(request, cx.engine.shard_mut()),
+            Order::EndCopy(subscriber) => self.parts.forget(subscriber, cx.engine.shard_mut()),
+        }
     }
 
     fn apply(
@@ -206,12 +242,15 @@ impl LogCore {
         cx: &mut CoreContext<'_>,
         shared: &SharedReplication,
     ) -> bool {
-        assert_eq!(self.role, Role::Following, "a leader applies no records");
+        assert!(self.has_groups || self.role == Role::Following, "a leader applies no records");
         self.instruct(cx.engine, shared);
+        if self.has_groups {
+            spread_core::take_flushes(records, cx);
+        }
         let shard = cx.engine.shard_mut();
         let time = shard.expiry_time(cx.now);
         // A deposed leader's shard has run on while its successor executed these records.
-        if mem::replace(&mut self.time, shared.log_time()) > self.time {
+        if !self.has_groups && mem::replace(&mut self.time, shared.log_time()) > self.time {
             shard.rewind(time, time);
         }
         shard.apply_replicated(records, is_copying, time)
@@ -227,26 +266,45 @@ impl LogCore {
         assert_eq!(mem::replace(&mut self.role, Role::Leading), Role::Following);
         cx.engine.take_replayed_layout(&JournalReplay { layout, ..JournalReplay::default() });
         cx.engine.begin_journal(true, Databases::NONE);
-        cx.engine.shard_mut().raise_versions(next_version, cx.now);
-        cx.engine.shard_mut().set_scan_tag(cores.shared.scan_tag.load(SeqCst));
-        cx.engine.set_log_time(None);
-        self.instruct(cx.engine, cores.shared);
         cores.report(self.core, Report::Done);
         cores.report(self.core, Report::Time(cx.now));
+        if self.has_groups {
+            let flushes = spread_core::prepare(next_version, cx.engine);
+            self.report_changes(flushes, next_version, 0, cores.shared);
+        } else {
+            cx.engine.shard_mut().raise_versions(next_version, cx.now);
+            cx.engine.shard_mut().set_scan_tag(cores.shared.scan_tag.load(SeqCst));
+            cx.engine.set_log_time(None);
+        }
+        self.instruct(cx.engine, cores.shared);
     }
 
-    fn abort(&self, cx: &mut CoreContext<'_>, sending: &mut Sending) {
+    fn abort(&mut self, cx: &mut CoreContext<'_>, sending: &mut Sending, links: &mut LinkTable) {
         sending.give_up(self.commits.committed(), cx);
         cx.clients.abort_where(|_| true);
+        if self.has_groups {
+            links.drop_withheld(self.commits.committed(), Coordinator::needs_no_commit);
+            self.counts.abort(cx, links);
+        }
     }
 
     /// Closes the connections of subscribers and tracking clients, who would wait in vain.
-    fn follow(&mut self, confirmed: Confirmed, cx: &mut CoreContext<'_>, sending: &mut Sending) {
+    fn follow(
+        &mut self,
+        confirmed: Confirmed,
+        cx: &mut CoreContext<'_>,
+        sending: &mut Sending,
+        links: &mut LinkTable,
+    ) {
         assert_eq!(mem::replace(&mut self.role, Role::Following), Role::Sealed);
         match confirmed {
             Confirmed::All => {}
             Confirmed::Reported => cx.clients.abort_where(|it| it.has_output()),
-            Confirmed::None => return self.abort(cx, sending),
+            Confirmed::None => return self.abort(cx, sending, links),
+        }
+        if self.has_groups {
+            // The coordinators find the next leader.
+            return;
         }
         for index in 0..cx.clients.table().slots() {
             cx.clients.get_mut(index).into_iter().for_each(|it| it.session.decoder.lose_watches());
@@ -276,8 +334,20 @@ impl LogCore {
         if self.role == Role::Following || records.is_empty() && opened.is_none() {
             return;
         }
+        if let Some(coordinator) = cx.engine.coordinator_mut() {
+            next_version = coordinator.next_version(cx.now).0;
+        }
+        self.report_changes(records, next_version, opened.unwrap_or(0), shared);
+    }
+
+    fn report_changes(
+        &mut self,
+        records: Vec<u8>,
+        next_version: u64,
+        opened: i32,
+        shared: &SharedReplication,
+    ) {
         shared.queued_bytes.fetch_add(records.len() as u64, SeqCst);
-        let opened = opened.unwrap_or(0);
         shared.reports.send((self.core, Report::Changes { records, next_version, opened }));
         if self.changed_in.replace(self.commits.turn()).is_none() {
             shared.uncommitted_cores.fetch_add(1, SeqCst);
@@ -293,16 +363,26 @@ impl LogCore {
         io: &mut IoQueue,
     ) {
         self.demands.collect(&mut cx.core);
+        sending.release(self.commits.committed(), self.awaited_turn(&cx.core, shared), cx, io);
+    }
+
+    /// The turn whose commit the output of this one has to wait for, if any.
+    fn awaited_turn(&self, cx: &CoreContext<'_>, shared: &SharedReplication) -> Option<u64> {
         let may_send = self.role == Role::Following
             || self.role == Role::Leading
                 && self.demands.is_empty()
-                && shared.confirms_reads(|| cx.core.node.clock.uptime());
-        sending.release(
-            self.commits.committed(),
-            (!may_send).then_some(self.commits.turn()),
-            cx,
-            io,
-        );
+                && shared.confirms_reads(|| cx.node.clock.uptime());
+        (!may_send).then_some(self.commits.turn())
+    }
+
+    /// Reports a time before which no later change is executed, if that is due.
+    fn report_time(&mut self, cx: &CoreContext<'_>, shared: &SharedReplication) {
+        let time = if self.has_groups { cx.now } else { cx.engine.shard().expiry_time(cx.now) };
+        let is_due = self.role == Role::Leading && time >= self.time.after(TIME_EVERY);
+        if is_due && !cx.engine.shard().is_mid_transaction() {
+            self.time = time;
+            shared.reports.send((self.core, Report::Time(time)));
+        }
     }
 
     /// Asks for the commit of this turn, after its sends. True if the core needs another turn at once.
@@ -310,20 +390,26 @@ impl LogCore {
         &mut self,
         cx: &mut CoreContext<'_>,
         sending: &mut Sending,
+        links: &mut LinkTable,
         cores: &mut Cores<'_>,
     ) -> bool {
         self.hand_over(cx, cores.shared);
+        self.report_time(cx, cores.shared);
         let time = cx.engine.shard().expiry_time(cx.now);
-        if self.role == Role::Leading && time >= self.time.after(TIME_EVERY) {
-            self.time = time;
-            cores.shared.reports.send((self.core, Report::Time(time)));
-        }
+        let is_dropping = self.drops.advance(cx, cores);
         self.parts.advance(cx.engine, time, cores);
-        let is_overdrawn = self.role == Role::Following && cx.engine.shard().is_overdrawn();
+        let is_overdrawn =
+            (self.has_groups || self.role == Role::Following) && cx.engine.shard().is_overdrawn();
         cores.count_overdrawn(&mut self.is_overdrawn, is_overdrawn);
         self.demands.review(&mut self.commits, sending, cx);
         let counted = self.commits.report_counting(&cores.shared.counting_cores);
-        if self.changed_in.max(sending.last_awaited()).max(counted) == Some(self.commits.turn()) {
+        let mut awaited = self.changed_in.max(sending.last_awaited()).max(counted);
+        if self.has_groups {
+            let turn = self.awaited_turn(cx, cores.shared).unwrap_or(0);
+            awaited = awaited.max(links.withhold(turn, self.commits.committed()));
+            awaited = awaited.max(self.counts.advance(&self.commits, cx, cores));
+        }
+        if awaited == Some(self.commits.turn()) {
             cores.report(self.core, Report::EndOfTurn(self.commits.end_turn()));
         }
         if matches!(self.role, Role::Closing | Role::Sealing) {
@@ -335,13 +421,19 @@ impl LogCore {
             self.reads_end_at = None;
             cores.report(self.core, Report::ReadsEnded);
         }
-        sending.awaited().is_some_and(|turn| turn <= self.commits.committed())
+        is_dropping
+            || sending.awaited().is_some_and(|turn| turn <= self.commits.committed())
             || cx.now < self.paused_until && !cores.shared.pauses_clients()
             || !cx.engine.shard().admits_transactions() && cores.shared.holders.load(SeqCst) == 0
     }
 
     fn end_step_if_quiet(&mut self, cx: &mut CoreContext<'_>, cores: &mut Cores<'_>) {
-        if cx.engine.has_transactions() || cx.engine.has_pipelined_writes() {
+        if self.has_groups {
+            if spread_core::is_executing(cx.engine) {
+                return;
+            }
+            self.role = if self.role == Role::Closing { Role::Closed } else { Role::Sealed };
+        } else if cx.engine.has_transactions() || cx.engine.has_pipelined_writes() {
             return;
         } else if self.role == Role::Closing {
             let is_busy = |it: &Connection| it.is_amid_command() || self.demands.contains(it.token);

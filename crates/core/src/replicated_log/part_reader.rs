@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::cores::Cores;
-use crate::shared_replication::{PartReply, PartRequest, Report, Selection};
+use crate::shared_replication::{PartReply, PartRequest, Report, Selection, Subscriber};
 use ringlane_engine::Engine;
 use ringlane_journal::{JournalRecord, JournalRecords};
-use ringlane_replication::NodeId;
+use ringlane_ring::KeySet;
 use ringlane_shard::{KeyCopy, Shard};
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
@@ -21,7 +21,7 @@ pub(super) struct PartReader {
     /// The requests that wait until no transaction has changed a key here.
     requests: VecDeque<PartRequest>,
     /// For each subscriber, the large collection that has been begun.
-    rests: BTreeMap<NodeId, KeyCopy>,
+    rests: BTreeMap<Subscriber, KeyCopy>,
     is_holding: bool,
 }
 
@@ -36,7 +36,7 @@ impl PartReader {
     }
 
     /// Drops all that is kept for `subscriber`.
-    pub(super) fn forget(&mut self, subscriber: NodeId, shard: &mut Shard) {
+    pub(super) fn forget(&mut self, subscriber: Subscriber, shard: &mut Shard) {
         self.requests.retain(|it| it.subscriber != subscriber);
         self.rests.remove(&subscriber).into_iter().for_each(|rest| shard.abandon_copy(rest));
     }
@@ -47,8 +47,9 @@ impl PartReader {
             && (matches!(request.selection, Selection::Rest) || is_between_transactions(engine))
         {
             let request = self.requests.pop_front().expect("one waits");
+            let group = request.subscriber.group;
             let reply = self.read(request, engine, cores.shared.limits.slice_bytes, now);
-            cores.report(engine.config().core, Report::Part(Box::new(reply)));
+            cores.report(engine.config().core, Report::Part(group, Box::new(reply)));
         }
         cores.hold(&mut self.is_holding, !self.requests.is_empty());
     }
@@ -64,11 +65,11 @@ impl PartReader {
         let PartRequest { number, subscriber, selection } = request;
         let mut reply = PartReply { number, ..PartReply::default() };
         let rest = match selection {
-            Selection::Keys { named, cursor } => {
+            Selection::Keys { group, named, cursor } => {
                 let mut part = SmallKeys { reply: &mut reply, engine, bytes, now };
                 reply.next = match named {
                     Some(named) => part.read_named(&named, cursor),
-                    None => part.scan(cursor),
+                    None => part.scan(&group, cursor),
                 };
                 None
             }
@@ -89,6 +90,8 @@ impl PartReader {
 fn is_between_transactions(engine: &Engine) -> bool {
     !engine.has_locks()
         && !engine.shard().has_uncommitted()
+        && !engine.shard().is_mid_transaction()
+        && !engine.shard().has_backlogs()
         && engine.unfinished_keys().next().is_none()
 }
 
@@ -112,11 +115,15 @@ impl SmallKeys<'_> {
         self.reply.records.len() >= self.bytes || !self.reply.large_keys.is_empty()
     }
 
-    /// Adds any keys. Returns the next cursor, unless none is left.
-    fn scan(&mut self, mut cursor: u64) -> Option<u64> {
+    /// Adds any keys of the `group`. Returns the next cursor, unless none is left.
+    fn scan(&mut self, group: &KeySet, mut cursor: u64) -> Option<u64> {
         let (shard, now) = (self.engine.shard(), self.now);
         for _ in 0..STEPS_MAX {
-            cursor = shard.scan_records(cursor, KEYS_PER_STEP, now, |key, _| self.add(key))?;
+            cursor = shard.scan_records(cursor, KEYS_PER_STEP, now, |key, _| {
+                if group.contains(key) {
+                    self.add(key);
+                }
+            })?;
             if self.is_full() {
                 break;
             }

@@ -7,69 +7,86 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::Sender;
 
 use super::copies::keys_of;
 use super::cores::Cores;
 use super::group_state::{GroupState, put_header};
-use crate::checkpoint::{Checkpoint, Definitions};
-use crate::node::SharedNode;
-use crate::shared_journal::SharedJournal;
-use crate::shared_replication::{Order, REPLICATOR_CORE, Restored, SharedReplication};
-use ringlane_config::Fsync;
-use ringlane_journal::{JournalLane, JournalRecord, JournalRecords, JournalTurn, KeyState};
+use super::ledger::Ledger;
+use crate::checkpoint::Definitions;
+use crate::shared_replication::{GroupKey, Order, SharedReplication};
+use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
 use ringlane_replication::{Change, NotStored, Progress};
+use ringlane_ring::{Arcs, KeyPoints, KeySet};
 use ringlane_scripts::Scripts;
 use ringlane_types::hash::core_of;
 use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::time::Instant;
 
-/// What may happen between two descriptions of the shards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Activity {
-    Following,
-    /// Requests change the keys.
-    Executing,
-    /// They also get their replies, because the write quorum is 1.
-    CommittingAlone,
+/// What the stores of all groups know of their node.
+#[derive(Clone)]
+pub(super) struct Shards {
+    pub(super) core_count: usize,
+    pub(super) hash_seed: u64,
+    pub(super) points: KeyPoints,
+    pub(super) slice_bytes: usize,
+    pub(super) has_disk: bool,
+    /// `None` unless the log carries the function libraries.
+    pub(super) scripts: Option<Arc<Scripts>>,
 }
 
-/// The changes on their way to the shards and the disk.
+/// What the shards hold of a group, in the terms of [`LogStatus`](crate::shared_replication::LogStatus).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Condition {
+    pub(super) is_copying: bool,
+    pub(super) is_empty: bool,
+}
+
+impl Condition {
+    /// That of two groups together.
+    pub(super) fn and(self, other: Self) -> Self {
+        Self {
+            is_copying: self.is_copying || other.is_copying,
+            is_empty: self.is_empty && other.is_empty,
+        }
+    }
+}
+
+/// A group's changes on their way to the shards and the disk.
 pub(super) struct Store {
+    keys: KeySet,
+    shards: Shards,
     /// As of the last change, whether or not that has been applied.
     state: GroupState,
-    /// As of the last change that has been applied.
-    checkpoint: Checkpoint,
     /// As of the last round that has begun.
     definitions: Definitions,
-    /// Grows with each change of what [`Self::describe`] writes.
-    revision: u64,
+    time: Instant,
+    condition: Condition,
+    /// The changes so far leave no key.
+    has_no_keys: bool,
     next: Option<Round>,
     /// The records of the next round.
     steps: VecDeque<Step>,
-    core_count: usize,
     running: Option<Round>,
     /// The orders of the running round, until they are [sent](Self::send_orders).
     orders: Vec<(u32, Order)>,
-    /// A snapshot is about to begin, so the cores get no further round.
-    pub(super) is_paused: bool,
     /// Clients may be reading the shards, so the cores get no further round.
     pub(super) has_readers: bool,
     /// All keys are being copied.
     is_copying: bool,
     /// The keys that were removed, and have yet to be copied.
     awaited_keys: BTreeSet<KeyBuf>,
-    disk: Option<Disk>,
-    scripts: Option<Arc<Scripts>>,
+
     /// The progress that is durable once the write-ahead log is synced up to a position.
     unsynced: VecDeque<(u64, Progress)>,
-    hash_seed: u64,
-    slice_bytes: usize,
 }
 
-/// A part of the log, as one slice for each core.
-type Step = Vec<Vec<u8>>;
+enum Step {
+    /// A part of the log, as one slice for each core.
+    Slices(Vec<Vec<u8>>),
+    /// The removal of all keys of one of several groups.
+    Drop,
+}
 
 struct Round {
     progress: Progress,
@@ -98,77 +115,79 @@ struct Round {
     has_failed: bool,
 }
 
-struct Disk {
-    journal: Arc<SharedJournal>,
-    lane: JournalLane,
-    shared: Arc<SharedReplication>,
-}
-
 impl Store {
-    /// The store of a node whose shards hold what it has loaded, if anything.
-    pub(super) fn new(node: &SharedNode, shared: &Arc<SharedReplication>, hash_seed: u64) -> Self {
-        let Restored { mut checkpoint, replay } = shared.take_restored();
-        let state = GroupState::restore(&mut checkpoint, replay, node.scripts.as_deref());
-        let mut opening = Vec::new();
-        state.put_definitions(&mut opening);
-        put_header(state.next_version, state.time, &mut opening);
-        let mut store = Self {
+    /// The store of the group of `arcs`, whose keys are in the shards as of this `state`, if at all.
+    pub(super) fn new(arcs: Arcs, state: GroupState, shards: Shards) -> Self {
+        Self {
+            keys: KeySet { points: shards.points, arcs },
+            shards,
             definitions: state.definitions(),
-            revision: 0,
+            time: state.time,
             state,
-            checkpoint,
+            condition: Condition::default(),
+            has_no_keys: false,
             next: None,
             steps: VecDeque::new(),
-            core_count: node.config.core_count(),
             running: None,
             orders: Vec::new(),
-            is_paused: false,
             has_readers: false,
-            scripts: node.scripts.clone(),
             is_copying: false,
             awaited_keys: BTreeSet::new(),
-            disk: node.journal.clone().map(|journal| Disk {
-                journal,
-                lane: Default::default(),
-                shared: shared.clone(),
-            }),
             unsynced: VecDeque::new(),
-            hash_seed,
-            slice_bytes: shared.limits.slice_bytes,
-        };
-        store.persist(opening);
-        store.rearrange();
+        }
+    }
+
+    /// The store of a group that takes its `arcs` from the idle `sources`.
+    pub(super) fn succeeding(arcs: Arcs, sources: &[&Self]) -> Self {
+        let mut store = Self::new(arcs, sources[0].state.clone(), sources[0].shards.clone());
+        (store.state.flushed, store.condition.is_empty, store.has_no_keys) =
+            (Default::default(), true, true);
+        for source in sources {
+            assert!(source.is_idle(), "a source has stored all its changes");
+            store.state.next_version = store.state.next_version.max(source.state.next_version);
+            store.state.time = store.state.time.min(source.state.time);
+            store.condition = store.condition.and(source.condition);
+            store.has_no_keys &= source.has_no_keys;
+        }
+        (store.definitions, store.time) = (store.state.definitions(), store.state.time);
         store
+    }
+
+    pub(super) fn keys(&self) -> &KeySet {
+        &self.keys
+    }
+
+    pub(super) fn key(&self) -> GroupKey {
+        self.keys.arcs.first()
     }
 
     pub(super) fn state(&self) -> &GroupState {
         &self.state
     }
 
-    pub(super) fn checkpoint(&self) -> &Checkpoint {
-        &self.checkpoint
+    pub(super) fn definitions(&self) -> Definitions {
+        self.definitions
     }
 
-    /// Changes what is stored beside the data.
-    pub(super) fn change_checkpoint(&mut self, change: impl FnOnce(&mut Checkpoint)) {
-        change(&mut self.checkpoint);
-        self.persist(Vec::new());
+    pub(super) fn condition(&self) -> Condition {
+        self.condition
     }
 
-    pub(super) fn revision(&self) -> u64 {
-        self.revision
+    /// The time at which the cores have to apply their records.
+    pub(super) fn time(&self) -> Instant {
+        self.time
     }
 
-    /// Appends the checkpoint of what the shards hold.
-    pub(super) fn describe(&self, activity: Activity, out: &mut Vec<u8>) {
-        let progress = self.checkpoint.progress;
-        let progress = match activity {
-            _ if self.is_amid_round() => progress.without_keys(),
-            Activity::Following => progress,
-            Activity::Executing => progress.as_fallback(),
-            Activity::CommittingAlone => progress.as_fallback().without_unsynced(),
-        };
-        self.checkpoint.write_as(progress, Some(&self.definitions), out);
+    /// Records that no later entry was executed before this `time`.
+    pub(super) fn pass_time(&mut self, time: Instant) {
+        if self.running.is_none() && self.next.is_none() {
+            self.time = self.time.max(time);
+        }
+    }
+
+    /// Replaces the node's function libraries with those of the log, if it carries them.
+    pub(super) fn load_libraries(&self) {
+        self.state.load_libraries(self.shards.scripts.as_ref());
     }
 
     /// Whether the shards may hold a part of a transaction.
@@ -194,10 +213,9 @@ impl Store {
         self.running.is_none() && self.next.is_none() && self.unsynced.is_empty()
     }
 
-    /// Whether more than `bytes_max` wait for the cores, or the disk does not keep up.
+    /// Whether more than `bytes_max` wait for the cores.
     pub(super) fn is_full(&self, bytes_max: u64) -> bool {
         self.next.as_ref().is_some_and(|round| round.bytes as u64 > bytes_max)
-            || self.disk.as_ref().is_some_and(|disk| disk.journal.is_full())
     }
 
     /// Adds a change to the next round. Every record of another node enters here.
@@ -209,28 +227,32 @@ impl Store {
             Change::Clear | Change::Discard => {
                 self.is_copying = matches!(change, Change::Clear);
                 self.awaited_keys.clear();
-                JournalRecord::Clear.put(&mut clearing);
-                GroupState::default().put_definitions(&mut clearing);
+                self.put_clearing(&mut clearing);
                 &clearing
             }
         };
         for (record, encoded) in JournalRecords::new(records).with_encoding() {
-            match record.map_err(|_| NotStored)? {
+            let record = record.map_err(|_| NotStored)?;
+            match record {
                 JournalRecord::Key(..) | JournalRecord::Flush(..)
                     if matches!(change, Change::Executed(_)) => {}
                 JournalRecord::Key(key, state) if self.lacks_base(key, &state) => {}
                 JournalRecord::Key(key, _) => {
-                    let core = core_of(key.bytes, self.hash_seed, self.core_count as u32);
+                    let Shards { points, hash_seed, core_count, .. } = self.shards;
+                    let core = core_of(key.placed_as(points.pinned), hash_seed, core_count as u32);
                     self.stage(core as usize, encoded);
                 }
                 JournalRecord::Flush(..) | JournalRecord::Clear => {
-                    (0..self.core_count).for_each(|core| self.stage(core, encoded));
+                    (0..self.shards.core_count).for_each(|core| self.stage(core, encoded));
                 }
-                other => {
-                    has_libraries |= matches!(other, JournalRecord::Libraries { .. });
-                    self.state.apply(&other);
-                }
+                JournalRecord::Drop(_) => self.steps.push_back(Step::Drop),
+                other => has_libraries |= matches!(other, JournalRecord::Libraries { .. }),
             }
+            self.state.apply(&record);
+        }
+        self.has_no_keys = matches!(change, Change::Clear | Change::Discard);
+        if !matches!(change, Change::Executed(_) | Change::Apply(_)) {
+            self.state.flushed = Default::default();
         }
         let round = self.next.get_or_insert_with(|| Round::new(progress, self.state.time));
         (round.progress, round.bytes) = (progress, round.bytes + records.len());
@@ -243,7 +265,7 @@ impl Store {
             round.has_layout |= self.state.layout.shown != layout;
             round.has_libraries |= has_libraries;
         }
-        if self.disk.is_some() {
+        if self.shards.has_disk {
             round.records.extend_from_slice(records);
         }
         if let Change::Remove(keys) = change {
@@ -253,9 +275,20 @@ impl Store {
         Ok(())
     }
 
+    /// Appends the records that remove all that the node has of the group.
+    fn put_clearing(&self, out: &mut Vec<u8>) {
+        if self.keys.arcs.is_whole() {
+            JournalRecord::Clear.put(out);
+            GroupState::default().put_definitions(out);
+        } else if !self.has_no_keys {
+            JournalRecord::Drop(&self.keys.encode()).put(out);
+        }
+    }
+
     /// Has the next round repeat all that is not in a snapshot, since earlier segments may be removed.
-    pub(super) fn add_snapshot(&mut self, snapshot: Sender<()>) {
-        let progress = self.running.as_ref().map_or(self.checkpoint.progress, |it| it.progress);
+    pub(super) fn add_snapshot(&mut self, snapshot: Sender<()>, ledger: &Ledger) {
+        let progress =
+            self.running.as_ref().map_or(ledger.group(self.key()).progress, |it| it.progress);
         let round = self.next.get_or_insert_with(|| Round::new(progress, self.state.time));
         put_header(self.state.next_version, self.state.time, &mut round.records);
         self.state.put_definitions(&mut round.records);
@@ -274,10 +307,18 @@ impl Store {
     }
 
     fn stage(&mut self, core: usize, record: &[u8]) {
-        if self.steps.back().is_none_or(|step| step[core].len() + record.len() > self.slice_bytes) {
-            self.steps.push_back(vec![Vec::new(); self.core_count]);
+        match self.steps.back_mut() {
+            Some(Step::Slices(slices))
+                if slices[core].len() + record.len() <= self.shards.slice_bytes =>
+            {
+                slices[core].extend_from_slice(record);
+            }
+            _ => {
+                let mut slices = vec![Vec::new(); self.shards.core_count];
+                slices[core].extend_from_slice(record);
+                self.steps.push_back(Step::Slices(slices));
+            }
         }
-        self.steps.back_mut().expect("one has been added")[core].extend_from_slice(record);
     }
 
     /// Records that a core has applied a slice.
@@ -291,32 +332,17 @@ impl Store {
     ///
     /// # Errors
     /// If a record could not be applied. The store has then [given up](Self::give_up).
-    pub(super) fn advance(&mut self, shared: &SharedReplication) -> Result<(), NotStored> {
+    pub(super) fn advance(
+        &mut self,
+        ledger: &mut Ledger,
+        shared: &SharedReplication,
+    ) -> Result<(), NotStored> {
         loop {
-            if let Some(round) = &mut self.running {
-                round.take_step(&mut self.orders);
-            }
+            self.take_step();
             if let Some(round) = self.running.take_if(|round| round.slices_left == 0) {
-                if round.has_failed {
-                    self.give_up(shared);
-                    if round.is_copying {
-                        self.drop_failed_copy();
-                    }
-                    return Err(NotStored);
-                }
-                if self.checkpoint.progress.data.is_none() && round.progress.data.is_some()
-                    || round.drops_keys
-                {
-                    let mut status = shared.status();
-                    status.is_empty = round.ends_empty;
-                    status.is_copying = round.progress.data.is_none()
-                        && (!round.ends_empty || round.ends_failed_copy);
-                }
-                (self.checkpoint.progress, self.checkpoint.time) = (round.progress, round.time);
-                let position = self.persist(round.records);
-                self.unsynced.push_back((position, round.progress));
+                self.end_round(round, ledger, shared)?;
             }
-            let may_begin = if self.is_paused || self.has_readers {
+            let may_begin = if ledger.is_paused || self.has_readers {
                 self.is_applied()
             } else {
                 self.running.is_none()
@@ -324,28 +350,77 @@ impl Store {
             let Some(mut round) = self.next.take_if(|_| may_begin) else {
                 return Ok(());
             };
-            shared.set_log_time(round.time);
-            (self.definitions, self.revision) = (self.state.definitions(), self.revision + 1);
+            (self.definitions, self.time) = (self.state.definitions(), round.time);
+            ledger.revision += 1;
             if round.drops_keys {
-                let mut status = shared.status();
-                status.discontinuities += 1;
-                status.is_copying |= round.begins_copy;
-                status.is_empty = false;
+                shared.status().discontinuities += 1;
+                self.condition.is_copying |= round.begins_copy;
+                self.condition.is_empty = false;
             }
             if round.has_layout {
                 self.rearrange();
             }
             if round.has_libraries {
-                self.state.load_libraries(self.scripts.as_ref());
+                self.load_libraries();
             }
             round.steps = std::mem::take(&mut self.steps);
             self.running = Some(round);
         }
     }
 
-    fn rearrange(&mut self) {
+    /// Orders the next step of the running round, if the cores have applied the last.
+    fn take_step(&mut self) {
+        let Some(round) = self.running.as_mut().filter(|it| it.slices_left == 0 && !it.has_failed)
+        else {
+            return;
+        };
+        let (group, is_copying, before) =
+            (self.keys.arcs.first(), round.is_copying, self.orders.len());
+        match round.steps.pop_front() {
+            Some(Step::Slices(slices)) => {
+                for (core, records) in (0..).zip(slices).filter(|(_, records)| !records.is_empty())
+                {
+                    self.orders.push((core, Order::Apply { group, records, is_copying }));
+                }
+            }
+            Some(Step::Drop) => {
+                let cores = 0..self.shards.core_count as u32;
+                self.orders.extend(cores.map(|core| (core, Order::Drop(self.keys.clone()))));
+            }
+            None => {}
+        }
+        round.slices_left = self.orders.len() - before;
+    }
+
+    fn end_round(
+        &mut self,
+        round: Round,
+        ledger: &mut Ledger,
+        shared: &SharedReplication,
+    ) -> Result<(), NotStored> {
+        if round.has_failed {
+            self.give_up(ledger, shared);
+            if round.is_copying {
+                self.drop_failed_copy(ledger);
+            }
+            return Err(NotStored);
+        }
+        let has_data = round.progress.data.is_some();
+        if ledger.group(self.key()).progress.data.is_none() && has_data || round.drops_keys {
+            let is_copying = !has_data && (!round.ends_empty || round.ends_failed_copy);
+            self.condition = Condition { is_copying, is_empty: round.ends_empty };
+        }
+        // The shards have one time, which is that of the slowest group.
+        let time = if self.keys.arcs.is_whole() { round.time } else { shared.log_time() };
+        ledger.advance(self.key(), round.progress, time);
+        self.unsynced.push_back((ledger.persist(round.records), round.progress));
+        Ok(())
+    }
+
+    /// Has the cores number their databases as the log does.
+    pub(super) fn rearrange(&mut self) {
         let order = Order::Rearrange(Box::new(self.state.layout));
-        self.orders.extend((0..self.core_count as u32).map(|core| (core, order.clone())));
+        self.orders.extend((0..self.shards.core_count as u32).map(|core| (core, order.clone())));
     }
 
     /// Has the cores apply the round that has begun.
@@ -354,63 +429,31 @@ impl Store {
     }
 
     /// Drops the changes that wait, because the shards hold no position of the log.
-    pub(super) fn give_up(&mut self, shared: &SharedReplication) {
+    pub(super) fn give_up(&mut self, ledger: &mut Ledger, shared: &SharedReplication) {
         shared.status().store_failures += 1;
         shared.status().discontinuities += 1;
-        shared.status().is_copying = true;
+        (self.condition.is_copying, self.has_no_keys) = (true, false);
         self.next = None;
         self.steps.clear();
-        self.change_checkpoint(|it| it.progress = it.progress.without_keys());
+        ledger.change_group(self.key(), |it| it.progress = it.progress.without_keys());
     }
 
     /// Empties the shards until the next attempt. A snapshot can then replace the write-ahead log, to
     /// which each attempt adds.
-    fn drop_failed_copy(&mut self) {
-        self.add(Change::Discard, self.checkpoint.progress).expect("nothing is added");
+    fn drop_failed_copy(&mut self, ledger: &Ledger) {
+        self.add(Change::Discard, ledger.group(self.key()).progress).expect("nothing is added");
         self.next.as_mut().expect("it has the change").ends_failed_copy = true;
     }
 
-    /// Hands records and the checkpoint to the write-ahead log. Returns the position to wait for.
-    fn persist(&mut self, mut records: Vec<u8>) -> u64 {
-        self.revision += 1;
-        let Some(Disk { journal, lane, shared }) = &mut self.disk else { return 0 };
-        let (mut mark, mut progress) = (Vec::new(), self.checkpoint.progress);
-        if journal.config.fsync != Fsync::Always {
-            progress = progress.without_unsynced();
-        }
-        if shared.needs_snapshot.load(SeqCst) {
-            progress = progress.as_fallback();
-        }
-        self.checkpoint.write_as(progress, None, &mut mark);
-        JournalRecord::Mark(&mark).put(&mut records);
-        journal.append(lane, &JournalTurn { records: &records, ..JournalTurn::default() });
-        if journal.config.fsync == Fsync::Always { journal.queue.handed() } else { 0 }
-    }
-
     /// The latest progress that has become durable since the last call. The core is woken for the next.
-    pub(super) fn take_durable(&mut self) -> Option<Progress> {
-        let waiting =
-            self.disk.as_ref().filter(|_| self.unsynced.back().is_some_and(|it| it.0 > 0));
-        let synced = waiting.map_or(0, |disk| disk.journal.await_sync(REPLICATOR_CORE as usize));
+    pub(super) fn take_durable(&mut self, ledger: &Ledger) -> Option<Progress> {
+        let synced = if self.unsynced.back()?.0 > 0 { ledger.await_sync() } else { 0 };
         let count = self.unsynced.partition_point(|(position, _)| *position <= synced);
         self.unsynced.drain(..count).next_back().map(|(_, progress)| progress)
     }
 }
 
 impl Round {
-    /// Orders the next step, if the cores have applied the last.
-    fn take_step(&mut self, orders: &mut Vec<(u32, Order)>) {
-        if self.slices_left == 0
-            && !self.has_failed
-            && let Some(step) = self.steps.pop_front()
-        {
-            for (core, records) in (0..).zip(step).filter(|(_, records)| !records.is_empty()) {
-                self.slices_left += 1;
-                orders.push((core, Order::Apply { records, is_copying: self.is_copying }));
-            }
-        }
-    }
-
     fn new(progress: Progress, time: Instant) -> Self {
         Self {
             progress,

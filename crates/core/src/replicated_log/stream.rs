@@ -16,7 +16,7 @@ use bytes::{Buf, Bytes};
 
 use super::batch::KEPT_BYTES;
 use ringlane_cluster::flow::LONG_BYTES;
-use ringlane_cluster::message::{Messages, behind_length};
+use ringlane_cluster::message::{Messages, behind_length, is_of_log};
 use ringlane_engine::forwarding::TUNNEL;
 use ringlane_types::wire::{Reader, Writer};
 
@@ -140,6 +140,8 @@ impl Inbox {
                 }
                 Ok(&[KEEP_ALIVE, is_serving]) => self.has_served |= is_serving != 0,
                 Ok([TUNNEL, ..]) => self.has_forwarded = true,
+                // It is for the coordinator.
+                Ok(other) if !is_of_log(other) => {}
                 _ => return Err(BrokenStream),
             }
         }

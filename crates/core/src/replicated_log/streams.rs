@@ -14,12 +14,23 @@ use ringlane_types::time::Instant;
 /// The sending halves. They are apart, because a replica fills them while it reads a message.
 pub(super) type Outboxes = BTreeMap<NodeId, Outbox>;
 
+/// What has become of a message.
+pub(super) enum Delivery {
+    Taken,
+    /// It stays in its stream, and holds up those behind it.
+    Waits,
+    /// Its link has to be closed.
+    Malformed,
+}
+
 /// The streams of all linked nodes.
 #[derive(Default)]
 pub(super) struct Streams {
     inboxes: BTreeMap<NodeId, Inbox>,
     pacing: Pacing,
     flush_at: Option<Instant>,
+    /// The keep-alive that is due, which says whether this leader serves.
+    keep_alive: Option<bool>,
     /// The nodes whose link has to be closed.
     broken: BTreeSet<NodeId>,
 }
@@ -57,23 +68,27 @@ impl Streams {
         }
     }
 
-    /// The oldest message of each node.
-    pub(super) fn fronts(&self) -> impl Iterator<Item = (NodeId, &[u8])> {
-        self.inboxes.iter().filter_map(|(node, inbox)| Some((*node, inbox.front()?)))
-    }
-
-    /// Removes the oldest message of `node`.
-    pub(super) fn pop(&mut self, node: NodeId) {
-        self.inboxes.get_mut(&node).expect("it has a message").pop();
-    }
-
-    /// Has the link to `node` closed, because a message was malformed.
-    pub(super) fn reject(&mut self, node: NodeId) {
-        self.broken.insert(node);
+    /// Passes each node's messages to `take`, until one has to wait.
+    pub(super) fn deliver(&mut self, mut take: impl FnMut(NodeId, &[u8]) -> Delivery) {
+        for (&node, inbox) in &mut self.inboxes {
+            while let Some(message) = inbox.front() {
+                match take(node, message) {
+                    Delivery::Taken => {}
+                    Delivery::Waits => break,
+                    Delivery::Malformed => _ = self.broken.insert(node),
+                }
+                inbox.pop();
+            }
+        }
     }
 
     /// Shows all nodes that this leader runs, and whether it `is_serving`.
-    pub(super) fn keep_alive(&self, is_serving: bool, links: &mut LinkTable) {
+    pub(super) fn keep_alive(&mut self, is_serving: bool) {
+        self.keep_alive = Some(is_serving);
+    }
+
+    fn send_keep_alive(&mut self, links: &mut LinkTable) {
+        let Some(is_serving) = self.keep_alive.take() else { return };
         for node in self.inboxes.keys() {
             if let PeerBuffer::Open(out) =
                 links.request_buffer(replicator_of(*node), Class::Request, 0)
@@ -100,6 +115,7 @@ impl Streams {
     ) -> bool {
         let mut has_gained = false;
         self.flush_at = None;
+        self.send_keep_alive(links);
         for (node, inbox) in &mut self.inboxes {
             let outbox = outboxes.get_mut(node).expect("a link has both halves");
             self.broken.extend(outbox.check().is_err().then_some(*node));

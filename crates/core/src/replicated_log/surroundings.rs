@@ -5,51 +5,20 @@ use bytes::Bytes;
 use super::copies::Copies;
 use super::cores::Cores;
 use super::group_state::put_header;
+use super::post::{Post, Topic};
 use super::store::Store;
-use super::stream::Outbox;
-use super::streams::Outboxes;
 use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
 use ringlane_replication::{
     Change, Effects, Event, Message, NodeId, NotStored, PartOutcome, PartQuery, Progress,
 };
 use ringlane_types::wire::Writer;
 
-/// What a message on a stream is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Topic {
-    Log,
-    /// Changes of the loaded scripts.
-    Scripts,
-    ScriptProbe,
-    /// The reply to a probe.
-    AllScripts,
-    /// Whether the sender is about to run out of memory.
-    Full,
-    /// The setting `notify-keyspace-events`.
-    Events,
-}
-
-impl Topic {
-    /// The topic and the body of a message, if it is from the cluster with this `lineage`.
-    pub(super) fn of(message: &[u8], lineage: u64) -> Option<(Self, &[u8])> {
-        let (topic, body) = message.strip_prefix(&lineage.to_le_bytes())?.split_first()?;
-        let topics = [
-            Self::Log,
-            Self::Scripts,
-            Self::ScriptProbe,
-            Self::AllScripts,
-            Self::Full,
-            Self::Events,
-        ];
-        Some((*topics.get(usize::from(*topic))?, body))
-    }
-}
-
 /// What a replica acts on.
 pub(super) struct Surroundings {
     pub(super) store: Store,
     pub(super) copies: Copies,
-    pub(super) outboxes: Outboxes,
+    /// Names the group in messages.
+    pub(super) digest: u64,
     /// What the replica has reported since the replicator last looked.
     pub(super) events: Vec<Event>,
 }
@@ -57,58 +26,55 @@ pub(super) struct Surroundings {
 /// The surroundings of a replica during one call.
 pub(super) struct ReplicaEffects<'e, 'c> {
     around: &'e mut Surroundings,
+    post: &'e mut Post,
     cores: &'e mut Cores<'c>,
 }
 
 impl Surroundings {
     pub(super) fn new(store: Store) -> Self {
-        Self { store, copies: Copies::default(), outboxes: Outboxes::new(), events: Vec::new() }
+        let (copies, digest) = (Copies::new(store.keys().clone()), store.keys().arcs.digest());
+        Self { store, copies, digest, events: Vec::new() }
     }
 
-    /// Sends a message. False if the stream is full, or there is none.
-    pub(super) fn offer(&mut self, to: NodeId, topic: Topic, body: &[u8]) -> bool {
-        let has_capacity = self.outboxes.get(&to).is_some_and(Outbox::has_capacity);
-        if has_capacity {
-            self.send(to, topic, |out| out.put(body), &Bytes::new());
-        }
-        has_capacity
-    }
-
-    /// A message follows the id of its cluster: nodes of two clusters can have links until one yields.
-    fn send(&mut self, to: NodeId, topic: Topic, write: impl FnOnce(&mut Vec<u8>), tail: &Bytes) {
-        if let Some(outbox) = self.outboxes.get_mut(&to) {
-            outbox.push_with(tail, |out| {
-                out.put_u64(self.store.checkpoint().lineage);
-                out.put_u8(topic as u8);
-                write(out);
-            });
-        }
-    }
-
-    pub(super) fn with<'e, 'c>(&'e mut self, cores: &'e mut Cores<'c>) -> ReplicaEffects<'e, 'c> {
-        ReplicaEffects { around: self, cores }
+    pub(super) fn with<'e, 'c>(
+        &'e mut self,
+        post: &'e mut Post,
+        cores: &'e mut Cores<'c>,
+    ) -> ReplicaEffects<'e, 'c> {
+        ReplicaEffects { around: self, post, cores }
     }
 }
 
 impl Effects for ReplicaEffects<'_, '_> {
     fn send(&mut self, to: NodeId, message: &Message<'_>) {
-        self.around.send(to, Topic::Log, |out| message.write(out), &Bytes::new());
+        let write = |out: &mut Vec<u8>| {
+            out.put_u64(self.around.digest);
+            message.write(out);
+        };
+        self.post.send(to, Topic::Log, write, &Bytes::new());
     }
 
     fn send_records(&mut self, to: NodeId, message: &Message<'_>, records: &Bytes) {
-        self.around.send(to, Topic::Log, |out| _ = message.write_head(out), records);
+        let write = |out: &mut Vec<u8>| {
+            out.put_u64(self.around.digest);
+            _ = message.write_head(out);
+        };
+        self.post.send(to, Topic::Log, write, records);
     }
 
     fn is_linked(&self, node: NodeId) -> bool {
-        self.around.outboxes.contains_key(&node)
+        self.post.outboxes.contains_key(&node)
     }
 
     fn has_capacity(&mut self, to: NodeId) -> bool {
-        self.around.outboxes.get(&to).is_some_and(Outbox::has_capacity)
+        self.post.has_capacity(to)
     }
 
     fn store(&mut self, change: Change<'_>, progress: Progress) -> Result<(), NotStored> {
+        let is_whole = self.around.store.keys().arcs.is_whole();
         match change {
+            Change::Clear if !is_whole => self.cores.shared.status().full_copies += 1,
+            Change::Discard if !is_whole => {}
             Change::Clear => {
                 log::info!(kind = "members"; "this replica has no log to continue: copying all keys");
                 self.cores.shared.status().full_copies += 1;
@@ -132,6 +98,8 @@ impl Effects for ReplicaEffects<'_, '_> {
                 JournalRecord::Key(key, KeyState::Gone(None)).put(keys);
                 true
             }
+            // A flush by version holds in the whole cluster, whichever log has it.
+            Ok(JournalRecord::Flush(_, version)) => version.is_some(),
             other => matches!(other, Ok(JournalRecord::Turn { .. } | JournalRecord::Mark(_))),
         })
     }

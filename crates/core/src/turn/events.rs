@@ -32,7 +32,9 @@ impl Core {
                 return self.handle_log_link(event, neighbours);
             };
             let CoreContext { engine, now, .. } = self.core.context();
+            let mut replicator = self.replicating.as_mut().and_then(|it| it.replicator.as_mut());
             cluster.links.handle(event, &mut self.io, |links, from, body| {
+                replicator.iter_mut().for_each(|it| it.on_frame(from, body));
                 engine.frame(from, body, now, links);
             });
             return true;

@@ -43,8 +43,10 @@ impl Core {
         }
         if let Some(replicating) = &mut self.replicating {
             replicating.on_heartbeat(&mut self.core.context());
-            replicating.hot_keys.send(self.core.engine(), self.core.view(), &mut self.mesh);
-            self.core.statistics().record_links(&replicating.links);
+        }
+        if let Some(tunnels) = self.replicating.as_mut().and_then(|it| it.tunnels.as_mut()) {
+            tunnels.hot_keys.send(self.core.engine(), self.core.view(), &mut self.mesh);
+            self.core.statistics().record_links(&tunnels.links);
             self.core.review_cluster_clients(&mut self.mesh);
         }
         if let Some(cluster) = &mut self.cluster {

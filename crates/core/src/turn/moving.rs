@@ -23,7 +23,7 @@ impl Core {
     pub(crate) fn cancel_io(&mut self, io: &mut IoQueue) {
         self.core.context().clients.cancel_io(io);
         self.cluster.iter().for_each(|cluster| cluster.links.cancel_io(io));
-        self.replicating.iter().for_each(|it| it.links.cancel_io(io));
+        self.replicating.iter().flat_map(|it| &it.tunnels).for_each(|it| it.links.cancel_io(io));
     }
 
     /// Puts requests back that the back end has not been given, ahead of the later ones.

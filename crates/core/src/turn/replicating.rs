@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::{Core, HEARTBEAT_MILLIS};
-use crate::cluster_io::{execute_command, flush_links, links_of};
+use crate::cluster_io::{CoreCluster, CoreUpdate, execute_command, flush_links, links_of};
 use crate::context::CoreContext;
 use crate::core_message::CoreCommand;
 use crate::hot_key_reports::HotKeyReports;
@@ -27,28 +27,70 @@ const SILENT_HEARTBEATS_MIN: u32 = 4;
 pub(super) struct Replicating {
     pub(super) shared: Arc<SharedReplication>,
     pub(super) log: LogCore,
+    pub(super) replicator: Option<Replicator>,
+    /// `None` with several groups, whose links are those of the coordinator.
+    pub(super) tunnels: Option<TunnelLinks>,
+    /// The uptime around which the replicator counts its next heartbeat.
+    heartbeat_at: Duration,
+}
+
+/// The links of a core in a cluster with a leader, which has no coordinator.
+pub(super) struct TunnelLinks {
     pub(super) forwarder: Forwarder,
     pub(super) links: LinkTable,
-    pub(super) replicator: Option<Replicator>,
     pub(super) hot_keys: HotKeyReports,
+}
+
+fn links_in<'l>(
+    tunnels: &'l mut Option<TunnelLinks>,
+    cluster: &'l mut Option<Box<CoreCluster>>,
+) -> &'l mut LinkTable {
+    let of_coordinator = cluster.as_mut().map(|it| &mut it.links);
+    tunnels.as_mut().map(|it| &mut it.links).or(of_coordinator).expect("a cluster node has links")
 }
 
 impl Replicating {
     /// `None` unless the node runs the replicated log, and has loaded its data.
     pub(super) fn new(engine: &mut Engine, node: &SharedNode) -> Option<Self> {
         let shared = node.replication.clone()?;
-        engine.set_leadership(Leadership::Following);
+        if node.config.has_leader() {
+            engine.set_leadership(Leadership::Following);
+        }
         if engine.service() != LoadingState::Full {
             return None;
         }
         let config = engine.config();
         let replicator = (config.core == REPLICATOR_CORE)
             .then(|| Replicator::new(node, &shared, config.hash_seed));
-        let links = links_of(config.core as u16, node)?;
-        engine.allow_stale_reads(node.config.cluster.as_ref()?.stale_reads);
-        apply_timeout(engine, node);
-        let (log, forwarder) = (LogCore::new(engine, &shared), Forwarder::default());
-        Some(Self { log, forwarder, shared, links, replicator, hot_keys: HotKeyReports::default() })
+        let mut tunnels = None;
+        if node.config.has_leader() {
+            let (forwarder, hot_keys) = Default::default();
+            tunnels = Some(TunnelLinks {
+                forwarder,
+                links: links_of(config.core as u16, node)?,
+                hot_keys,
+            });
+            engine.allow_stale_reads(node.config.cluster.as_ref()?.stale_reads);
+            apply_timeout(engine, node);
+        }
+        Some(Self {
+            log: LogCore::new(engine, &shared),
+            shared,
+            replicator,
+            tunnels,
+            heartbeat_at: Duration::ZERO,
+        })
+    }
+
+    /// Passes a notice or the event of a link on to the replicator.
+    pub(super) fn on_update(&mut self, update: &CoreUpdate, node: &SharedNode, mesh: &mut Mesh) {
+        let Some(replicator) = &mut self.replicator else { return };
+        match update {
+            CoreUpdate::Notice(notice) => replicator.on_notice(notice, node),
+            CoreUpdate::Link(event) => {
+                replicator.on_link(*event, &mut Cores { shared: &self.shared, mesh })
+            }
+        }
     }
 
     pub(super) fn execute(
@@ -57,9 +99,9 @@ impl Replicating {
         cx: &mut CoreContext<'_>,
         mesh: &mut Mesh,
     ) {
-        let notice = execute_command(command, &mut self.links);
-        if let Some((replicator, notice)) = self.replicator.as_mut().zip(notice) {
-            replicator.on_notice(&notice, cx.node);
+        let tunnels = self.tunnels.as_mut().expect("the core has no coordinator");
+        if let Some(notice) = execute_command(command, &mut tunnels.links) {
+            self.on_update(&CoreUpdate::Notice(notice), cx.node, mesh);
         }
         self.take_link_events(cx, mesh);
         mesh.notify(REPLICATOR_CORE);
@@ -69,8 +111,14 @@ impl Replicating {
         // A needless failover costs less than a node that is wrongly declared dead, so it comes sooner.
         let silence = cx.node.config.cluster.as_ref().expect("it replicates").dead_after / 2;
         let silent_max = (silence.as_millis() as u32 / HEARTBEAT_MILLIS).max(SILENT_HEARTBEATS_MIN);
-        if let Some(replicator) = &mut self.replicator {
-            replicator.on_heartbeat(silent_max, cx, &self.shared, &mut self.links);
+        // A core with deadlines beats faster, and would take a leader without any for silent.
+        let (uptime, period) =
+            (cx.node.clock.uptime(), Duration::from_millis(HEARTBEAT_MILLIS.into()));
+        if let Some(replicator) =
+            self.replicator.as_mut().filter(|_| uptime + period / 2 >= self.heartbeat_at)
+        {
+            self.heartbeat_at = self.heartbeat_at.max(uptime) + period;
+            replicator.on_heartbeat(silent_max, cx, &self.shared);
         }
         apply_timeout(cx.engine, cx.node);
         cx.engine.record_tunnels();
@@ -83,10 +131,11 @@ impl Replicating {
 
     fn take_link_events(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) {
         let cores = &mut Cores { shared: &self.shared, mesh };
-        while let Some(event) = self.links.next_event() {
+        let Some(TunnelLinks { forwarder, links, .. }) = &mut self.tunnels else { return };
+        while let Some(event) = links.next_event() {
             self.replicator.iter_mut().for_each(|it| it.on_link(event, cores));
-            self.forwarder.on_link(event, cx);
-            self.forwarder.route_to(self.log.leader(), cx);
+            forwarder.on_link(event, cx);
+            forwarder.route_to(self.log.leader(), cx);
         }
     }
 }
@@ -116,8 +165,12 @@ impl Core {
         event: IoEvent<'_>,
         neighbours: &mut dyn Neighbours,
     ) -> bool {
-        let Some(replicating) = &mut self.replicating else { return false };
-        let Replicating { forwarder, links, replicator, .. } = &mut **replicating;
+        let Some(Replicating { tunnels: Some(tunnels), replicator, .. }) =
+            self.replicating.as_deref_mut()
+        else {
+            return false;
+        };
+        let TunnelLinks { forwarder, links, .. } = tunnels;
         let outbound =
             &mut Outbound { mesh: &mut self.mesh, links: None, neighbours: Some(neighbours) };
         links.handle(event, &mut self.io, |links, from, frame| {
@@ -131,15 +184,16 @@ impl Core {
     pub(super) fn replicate(&mut self) -> bool {
         let Some(replicating) = &mut self.replicating else { return false };
         replicating.take_link_events(&mut self.core.context(), &mut self.mesh);
-        let Replicating { shared, log, forwarder, replicator, .. } = &mut **replicating;
+        let Replicating { shared, log, tunnels, replicator, .. } = &mut **replicating;
         let cores = &mut Cores { shared, mesh: &mut self.mesh };
         if let Some(replicator) = replicator {
             replicator.advance(self.core.view(), cores);
             replicator.dispatch(&mut self.core.context(), cores);
         }
-        let more =
-            log.obey(&mut self.core.context(), &mut self.sending, cores) | self.core.announce();
-        forwarder.route_to(log.leader(), &mut self.core.context());
+        let links = links_in(tunnels, &mut self.cluster);
+        let more = log.obey(&mut self.core.context(), &mut self.sending, links, cores)
+            | self.core.announce();
+        tunnels.iter().for_each(|it| it.forwarder.route_to(log.leader(), &mut self.core.context()));
         self.core.end_part(StallCause::Cluster);
         more
     }
@@ -148,13 +202,15 @@ impl Core {
     #[inline(never)]
     pub(super) fn release_committed(&mut self) {
         let Some(replicating) = &mut self.replicating else { return };
-        let Replicating { shared, log, forwarder, links, .. } = &mut **replicating;
+        let Replicating { shared, log, tunnels, .. } = &mut **replicating;
         log.hand_over(&mut self.core.context(), shared);
-        self.core.count_replicas(log.commits());
-        if self.core.engine().is_follower() {
-            self.core.restart_waits(&mut self.mesh);
+        if let Some(TunnelLinks { forwarder, links, .. }) = tunnels {
+            self.core.count_replicas(log.commits());
+            if self.core.engine().is_follower() {
+                self.core.restart_waits(&mut self.mesh);
+            }
+            forwarder.review(&mut self.core.context(), links);
         }
-        forwarder.review(&mut self.core.context(), links);
         log.release(&mut self.sending, &mut self.core.send_context(), shared, &mut self.io);
     }
 
@@ -162,10 +218,14 @@ impl Core {
     #[inline(never)]
     pub(super) fn end_replicating(&mut self) -> bool {
         let Some(replicating) = &mut self.replicating else { return false };
-        let Replicating { shared, log, forwarder, links, replicator, .. } = &mut **replicating;
+        let Replicating { shared, log, tunnels, replicator, .. } = &mut **replicating;
         let cores = &mut Cores { shared, mesh: &mut self.mesh };
-        let mut more = log.end_turn(&mut self.core.context(), &mut self.sending, cores);
-        forwarder.flush(&mut self.core.context(), &mut self.sending, links, &mut self.io);
+        let links = links_in(tunnels, &mut self.cluster);
+        let mut more = log.end_turn(&mut self.core.context(), &mut self.sending, links, cores);
+        if let Some(TunnelLinks { forwarder, links, .. }) = tunnels {
+            forwarder.flush(&mut self.core.context(), &mut self.sending, links, &mut self.io);
+        }
+        let links = links_in(tunnels, &mut self.cluster);
         more |=
             replicator.as_mut().is_some_and(|it| it.flush(self.core.view().now(), shared, links));
         let (core, node) = (self.number as u16, self.core.view().node());

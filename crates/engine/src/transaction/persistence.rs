@@ -60,10 +60,11 @@ impl Engine {
         self.transactions.journaling = Some(Box::new(journaling));
     }
 
-    /// Makes the keys a replica that expires by this time of the log. `None` ends that.
+    /// Makes the keys a replica that expires by this time of the log. `None` ends that. With a coordinator,
+    /// only some keys follow the log, so requests execute as before.
     pub fn set_log_time(&mut self, time: Option<Instant>) {
-        self.admission.is_replica = time.is_some();
-        self.storage.shard.set_replica(time.is_some());
+        self.admission.is_replica = time.is_some() && self.storage.cluster.is_none();
+        self.storage.shard.set_replica(self.admission.is_replica);
         self.transactions.lock_times.log_time = time;
         self.storage.shard.hold_expiry(self.transactions.lock_times.earliest());
     }

@@ -161,3 +161,11 @@ fn encode(request: &Request<'_>, out: &mut Vec<u8>) {
     out.resize(codec::encoded_request_bytes(request), 0);
     codec::encode_request(request, out);
 }
+
+impl super::Transactions {
+    /// The time of the replicated log, if some keys follow it.
+    #[inline]
+    pub(crate) fn log_time(&self) -> Option<Instant> {
+        self.lock_times.log_time
+    }
+}

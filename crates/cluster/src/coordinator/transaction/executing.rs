@@ -261,7 +261,8 @@ impl StepRunner<'_> {
         turn.store.use_key(key);
         let known = turn.held_version(key);
         let at = transaction.discover(rank, key, known);
-        *is_trial |= !self.topology.is_sole_replica(self.topology.point_of(key));
+        *is_trial |= !self.settings.has_groups()
+            && !self.topology.is_sole_replica(self.topology.point_of(key));
         // A write under this version must be newer than all that it replaces.
         let is_overtaken = known >= work.version;
         // A key with a backlog is waited for before the next run.

@@ -1,0 +1,436 @@
+//! Runs a node's replica of one group: passes it the roster's terms and the messages of other nodes, and
+//! stores its changes.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::cores::Cores;
+use super::lag::Lag;
+use super::lease::GrantedLease;
+use super::ledger::Ledger;
+use super::post::{Post, Topic};
+use super::store::Store;
+use super::streams::Delivery;
+use super::surroundings::Surroundings;
+use crate::checkpoint::ADOPTED;
+use crate::node_view::NodeView;
+use crate::shared_replication::GroupKey;
+use ringlane_cluster::identity::Boot;
+use ringlane_cluster::manager_notice::ManagerNotice;
+use ringlane_cluster::succession::{Grouping, Succession};
+use ringlane_config::ClusterConfig;
+use ringlane_replication::{Event, Limits, Message, NodeId, Position, Replica, Start};
+use ringlane_ring::{Arcs, RING_LENGTH};
+use ringlane_types::time::Instant;
+use ringlane_types::wire::{CodecError, Reader, Writer};
+
+mod leading;
+
+use leading::Leading;
+
+/// The pause before a replica whose store has failed tries again. It doubles up to the maximum.
+const RETRY_MIN: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(16);
+/// Sessions are numbered from the time of the start, so that they follow those of earlier replicas.
+const SESSIONS_PER_MILLISECOND: u64 = 1 << 16;
+
+/// The parts of the replicator that all groups share.
+pub(super) struct GroupContext<'g, 'c> {
+    pub(super) me: NodeId,
+    pub(super) grouping: Grouping,
+    pub(super) post: &'g mut Post,
+    pub(super) ledger: &'g mut Ledger,
+    pub(super) cores: &'g mut Cores<'c>,
+    pub(super) view: &'g NodeView,
+    pub(super) uptime: Duration,
+}
+
+impl<'g> GroupContext<'g, '_> {
+    pub(super) fn config(&self) -> &'g ClusterConfig {
+        self.view.settings().cluster.as_ref().expect("it replicates")
+    }
+}
+
+/// One group on one node, which need not be a member.
+pub(super) struct Group {
+    /// `None` until the roster has admitted this process, and while the roster has no such group.
+    replica: Option<Replica>,
+    /// The promise of the replicas that this boot has had for these keys.
+    promised: Option<u64>,
+    /// This node has proposed to merge the keys in this term, and executes in no lower one.
+    least_term: u64,
+    /// The replica has to end: the roster has regrouped its keys, the node has given that roster up, or the
+    /// node stops.
+    is_outdated: bool,
+    /// The replica has yet to learn of the latest roster.
+    has_new_roster: bool,
+    pub(super) succession: Succession,
+    pub(super) around: Surroundings,
+    /// The heartbeats since any leader was known to serve the group.
+    pub(super) unserved_for: u32,
+    leading: Leading,
+    lag: Lag,
+    lease: GrantedLease,
+    /// The messages that wait for the end of a lease or of this leader, so that other groups need not.
+    parked: VecDeque<(NodeId, Vec<u8>)>,
+    parked_bytes: usize,
+    retry_at: Option<Instant>,
+    retry_pause: Duration,
+}
+
+impl Group {
+    pub(super) fn new(store: Store, succession: &Succession, lease: GrantedLease) -> Self {
+        Self {
+            replica: None,
+            promised: None,
+            least_term: 0,
+            is_outdated: false,
+            has_new_roster: true,
+            succession: succession.for_arcs(store.keys().arcs.clone()),
+            around: Surroundings::new(store),
+            unserved_for: 0,
+            leading: Leading::default(),
+            lag: Lag::default(),
+            lease,
+            parked: VecDeque::new(),
+            parked_bytes: 0,
+            retry_at: None,
+            retry_pause: RETRY_MIN,
+        }
+    }
+
+    /// The group that takes its `arcs` from `sources` that have ended, with their promises and leases.
+    pub(super) fn succeeding(arcs: Arcs, sources: &[&Self], uptime: Duration) -> Self {
+        let store = Store::succeeding(arcs, &Vec::from_iter(sources.iter().map(|it| it.store())));
+        let lease = sources.iter().fold(sources[0].lease, |all, it| all.and(it.lease, uptime));
+        let promised = sources.iter().try_fold(0, |all, it| Some(it.promised?.max(all)));
+        let least_term = sources.iter().map(|it| it.least_term).fold(0, u64::max);
+        Self { promised, least_term, ..Self::new(store, &sources[0].succession, lease) }
+    }
+
+    pub(super) fn key(&self) -> GroupKey {
+        self.store().key()
+    }
+
+    pub(super) fn arcs(&self) -> &Arcs {
+        &self.store().keys().arcs
+    }
+
+    pub(super) fn store(&self) -> &Store {
+        &self.around.store
+    }
+
+    pub(super) fn replica(&self) -> Option<&Replica> {
+        self.replica.as_ref()
+    }
+
+    /// The replica, if it knows the latest roster and goes on under that.
+    pub(super) fn current_replica(&self) -> Option<&Replica> {
+        self.replica().filter(|_| !self.is_outdated && !self.has_new_roster)
+    }
+
+    /// Has the replica end, as soon as its changes are stored.
+    pub(super) fn outdate(&mut self) {
+        self.is_outdated = self.replica.is_some();
+    }
+
+    pub(super) fn is_outdated(&self) -> bool {
+        self.is_outdated
+    }
+
+    /// Whether nothing changes the group's keys, or is on its way to the disk.
+    pub(super) fn has_ended(&self) -> bool {
+        self.replica.is_none() && self.store().is_idle()
+    }
+
+    /// Ends an outdated replica, if that is possible now. True if it has.
+    pub(super) fn end_if_outdated(&mut self, cores: &mut Cores<'_>) -> bool {
+        let ends = self.is_outdated && !self.is_executing() && self.store().is_idle();
+        if let Some(replica) = self.replica.take_if(|_| ends) {
+            (self.promised, self.has_new_roster) = (Some(replica.promised()), true);
+            (self.is_outdated, self.leading, self.parked, self.parked_bytes) = Default::default();
+            self.around.copies.retain(|_, _| false, cores);
+        }
+        ends
+    }
+
+    /// Begins a boot, which knows no promise of its predecessors, and so has to expect this `lease`.
+    pub(super) fn begin_boot(&mut self, lease: GrantedLease) {
+        (self.promised, self.lease) = (None, lease);
+    }
+
+    pub(super) fn on_notice(&mut self, notice: &ManagerNotice) {
+        self.succession.on_notice(notice);
+        self.has_new_roster |= matches!(notice, ManagerNotice::ViewChanged(_));
+        if matches!(notice, ManagerNotice::Restarted { .. }) || self.succession.is_regrouped() {
+            self.outdate();
+        }
+    }
+
+    /// Handles a new link to this `boot` of a node, or with `None` the loss of the link.
+    pub(super) fn on_link(
+        &mut self,
+        node: NodeId,
+        boot: Option<Boot>,
+        post: &mut Post,
+        cores: &mut Cores<'_>,
+    ) {
+        self.succession.on_link(node, boot);
+        self.begin_again_with(node, post, cores);
+    }
+
+    fn begin_again_with(&mut self, node: NodeId, post: &mut Post, cores: &mut Cores<'_>) {
+        self.parked.retain(|(from, _)| *from != node);
+        if let Some(replica) = self.replica.as_mut().filter(|_| !self.is_outdated) {
+            replica.on_link(node, &mut self.around.with(post, cores));
+        }
+    }
+
+    /// How long the replica must get no message and no term.
+    pub(super) fn lease_wait(&mut self, uptime: Duration) -> Option<Duration> {
+        self.lease.wait(uptime)
+    }
+
+    /// Passes the roster's term to the replica, unless the cores have to stop or a lease has to end first.
+    /// True if it has.
+    pub(super) fn take_roster(&mut self, cx: &mut GroupContext<'_, '_>) -> bool {
+        if !self.has_new_roster || self.is_outdated || self.succession.is_regrouped() {
+            return false;
+        }
+        if self.replica.is_none() {
+            self.replica = Some(self.start_replica(cx));
+        }
+        let (key, is_executing) = (self.key(), self.is_executing());
+        if let Some((replica, term)) = self.replica.as_mut().zip(self.succession.term()) {
+            let must_wait = match is_executing {
+                true => replica.is_deposed_by(term),
+                false => {
+                    term.number > replica.promised() && !self.lease.admits(term.leader, cx.uptime)
+                }
+            };
+            if must_wait {
+                return false;
+            }
+            let holders = self.succession.holders(&cx.ledger.group(key).holders);
+            if cx.ledger.group(key).holders != holders {
+                cx.ledger.change_group(key, |it| it.holders = holders);
+            }
+            replica.on_term(term, &mut self.around.with(cx.post, cx.cores));
+        }
+        self.has_new_roster = false;
+        true
+    }
+
+    fn start_replica(&self, cx: &mut GroupContext<'_, '_>) -> Replica {
+        if cx.grouping == Grouping::ByRing {
+            for node in cx.post.nodes() {
+                cx.post.send(
+                    node,
+                    Topic::Started,
+                    |out| out.put_u64(self.around.digest),
+                    &Bytes::new(),
+                );
+            }
+        }
+        let progress = cx.ledger.group(self.key()).progress;
+        let of_roster = self.succession.term().filter(|_| self.promised.is_none());
+        let term = self.known_term(cx.ledger).max(of_roster.map_or(0, |term| term.number));
+        let first_session = cx.view.now().as_millis() * SESSIONS_PER_MILLISECOND;
+        Replica::new(Start { node: cx.me, term, progress, first_session }, self.limits(cx))
+    }
+
+    /// The highest term that the ended replicas have promised or stored.
+    pub(super) fn known_term(&self, ledger: &Ledger) -> u64 {
+        let progress = ledger.group(self.key()).progress;
+        progress.keys().max(progress.bound).unwrap_or_default().term.max(self.promised.unwrap_or(0))
+    }
+
+    /// The group's part of the node's backlog, which is its part of the node's keys.
+    fn limits(&self, cx: &GroupContext<'_, '_>) -> Limits {
+        let nodes = self.succession.roster().map_or(0, |roster| roster.members().len());
+        let spread = (nodes as f64 / f64::from(cx.config().replication.replicas())).max(1.0);
+        let part = (self.arcs().len() as f64 / RING_LENGTH as f64 * spread).min(1.0);
+        let limits = cx.cores.shared.limits.replica;
+        Limits { backlog_bytes_max: (limits.backlog_bytes_max as f64 * part) as u64, ..limits }
+    }
+
+    /// Whether the store takes no more changes for now.
+    pub(super) fn is_full(&self, cx: &GroupContext<'_, '_>) -> bool {
+        self.store().is_full(cx.cores.shared.limits.queued_bytes_max) || cx.ledger.is_full()
+    }
+
+    /// Handles a message about this group.
+    pub(super) fn on_message(
+        &mut self,
+        from: NodeId,
+        topic: Topic,
+        body: &[u8],
+        cx: &mut GroupContext<'_, '_>,
+    ) -> Result<Delivery, CodecError> {
+        match topic {
+            _ if self.replica.is_none() || self.is_outdated => {}
+            Topic::Started => self.begin_again_with(from, cx.post, cx.cores),
+            Topic::Resigned => self.succession.request_leader(Reader::new(body).u64()?, cx.me),
+            Topic::Time => self.on_time(&mut Reader::new(body))?,
+            _ if self.is_full(cx) => return Ok(Delivery::Waits),
+            _ if self.parked_bytes as u64 > cx.cores.shared.limits.queued_bytes_max => {
+                return Ok(Delivery::Waits);
+            }
+            _ => {
+                let message = Message::read(body)?;
+                if !self.parked.is_empty() || !self.offer(from, &message, cx) {
+                    self.parked_bytes += body.len();
+                    self.parked.push_back((from, body.to_vec()));
+                }
+            }
+        }
+        Ok(Delivery::Taken)
+    }
+
+    /// Passes on the messages that have waited. A new leader's comes first, so that its predecessor cannot
+    /// renew the lease.
+    pub(super) fn take_parked(&mut self, cx: &mut GroupContext<'_, '_>) {
+        while let Some((from, body)) = self.parked.pop_front() {
+            if !self.offer(from, &Message::read(&body).expect("it has been decoded"), cx) {
+                return self.parked.push_front((from, body));
+            }
+        }
+        self.parked_bytes = 0;
+    }
+
+    /// Passes a message to the replica. False if it has to wait.
+    fn offer(
+        &mut self,
+        from: NodeId,
+        message: &Message<'_>,
+        cx: &mut GroupContext<'_, '_>,
+    ) -> bool {
+        let is_executing = self.is_executing();
+        let is_concerned = |it: &&mut Replica| !self.is_outdated && message.term >= it.promised();
+        let Some(replica) = self.replica.as_mut().filter(is_concerned) else { return true };
+        let is_later = message.term > replica.promised();
+        if self.lease.wait(cx.uptime).is_some()
+            || is_later && (is_executing || !self.lease.admits(from, cx.uptime))
+        {
+            return false;
+        }
+        self.lease.on_message(from, &message.body, cx.uptime);
+        replica.on_message(from, message, &mut self.around.with(cx.post, cx.cores));
+        true
+    }
+
+    /// Reports to all nodes that this one serves the group, and executes no later entry before this `time`.
+    /// An idle group would otherwise keep the shards of its followers from expiring any key.
+    pub(super) fn send_time(&mut self, time: Instant, post: &mut Post) {
+        let Some(end) = self.replica().and_then(|replica| replica.progress().data) else { return };
+        let body =
+            [self.around.digest, end.term, end.index, time.as_millis()].map(u64::to_le_bytes);
+        post.nodes()
+            .into_iter()
+            .for_each(|node| _ = post.offer(node, Topic::Time, body.as_flattened()));
+        self.around.store.pass_time(time);
+    }
+
+    fn on_time(&mut self, body: &mut Reader<'_>) -> Result<(), CodecError> {
+        let (end, millis) = (Position { term: body.u64()?, index: body.u64()? }, body.u64()?);
+        self.unserved_for = 0;
+        if self.replica().is_some_and(|replica| replica.progress().data == Some(end)) {
+            self.around.store.pass_time(Instant::from_millis(millis));
+        }
+        Ok(())
+    }
+
+    /// Whether `node` may get further entries for the keys that it has.
+    pub(super) fn is_followed_on(&self, node: NodeId) -> bool {
+        !self.store().condition().is_empty
+            && self
+                .succession
+                .term()
+                .is_none_or(|it| it.members.nodes().contains(&node) || it.learner == Some(node))
+    }
+
+    /// Stores and acknowledges changes, and goes on with the copies at this `rate`, if any.
+    pub(super) fn store_changes(&mut self, rate: Option<u64>, cx: &mut GroupContext<'_, '_>) {
+        if self.around.store.advance(cx.ledger, cx.cores.shared).is_err() {
+            return self.on_store_failed(cx);
+        }
+        let durable = self.around.store.take_durable(cx.ledger);
+        let Some(replica) = &mut self.replica else { return };
+        self.around.copies.set_pace(cx.uptime, rate);
+        let effects = &mut self.around.with(cx.post, cx.cores);
+        durable.into_iter().for_each(|progress| replica.on_stored(progress, effects));
+        replica.on_capacity(effects);
+        self.around.copies.drop_unclaimed();
+        self.around.copies.retain(|node, session| replica.is_copying_to(node, session), cx.cores);
+    }
+
+    fn on_store_failed(&mut self, cx: &mut GroupContext<'_, '_>) {
+        let bound = cx.ledger.group(self.key()).progress.bound;
+        let replica = self.replica.as_mut().expect("only a replica adds records");
+        replica.on_store_failed(bound, &mut self.around.with(cx.post, cx.cores));
+    }
+
+    /// Handles what the replica has reported. True if there was anything.
+    pub(super) fn take_events(&mut self, now: Instant) -> bool {
+        let has_any = !self.around.events.is_empty();
+        for event in self.around.events.drain(..) {
+            match event {
+                Event::NeedsTerm { term, leader } => self.succession.request_leader(term, leader),
+                Event::CanSettle { .. } => {}
+                Event::DataLost { fallback: Some(ADOPTED) } => {
+                    log::warn!(kind = "members";
+                        "the cluster starts from a snapshot that it has not written itself: it has no \
+                         write from after that snapshot");
+                }
+                Event::DataLost { .. } if !self.succession.has_history() => {
+                    log::info!(kind = "members"; "no node has data: the cluster starts empty");
+                }
+                Event::DataLost { .. } => {
+                    log::warn!(kind = "members";
+                        "too few replicas have all their data: acknowledged writes may be lost");
+                }
+                Event::StoreFailed => {
+                    log::warn!(kind = "not-stored";
+                        "this replica cannot store the log, and counts for no quorum until it has \
+                         copied all keys: check that its --memory and --max-item-size are those of \
+                         the leader");
+
+                    self.retry_at = Some(now.after(self.retry_pause));
+                    self.retry_pause = (2 * self.retry_pause).min(RETRY_MAX);
+                }
+            }
+        }
+        has_any
+    }
+
+    /// Has a replica whose store has failed catch up again, and one that is not needed drop its keys.
+    pub(super) fn review_keys(&mut self, cx: &mut GroupContext<'_, '_>) {
+        let is_current = self.current_replica().is_some();
+        let applied = cx.ledger.group(self.key()).progress.data;
+        let Some(replica) = self.replica.as_mut().filter(|_| is_current) else { return };
+        if applied.is_some() && replica.progress().data.is_some() {
+            (self.retry_at, self.retry_pause) = (None, RETRY_MIN);
+        } else if self.retry_at.take_if(|at| *at <= cx.view.now()).is_some() {
+            replica.catch_up(&mut self.around.with(cx.post, cx.cores));
+        }
+        if let Some(term) = self.succession.term_without_me(replica) {
+            replica.retire(term, &mut self.around.with(cx.post, cx.cores));
+        }
+    }
+
+    /// The epoch up to which this node has what it should have of the group, given what it has `reported`.
+    pub(super) fn settled_epoch(&self, reported: u64, ledger: &Ledger) -> u64 {
+        let Some(replica) = self.current_replica() else { return reported };
+        let epoch = self.succession.roster().map_or(0, |roster| roster.epoch);
+        // A member that copies again must not look like one on which a stop can rely.
+        let [received, applied] = [replica.progress(), ledger.group(self.key()).progress]
+            .map(|progress| progress.data.map(|position| position.term));
+        match self.succession.is_settled(replica) && received == applied {
+            true => epoch,
+            false if received.and(applied).is_some() => reported,
+            false => reported.min(epoch.saturating_sub(1)),
+        }
+    }
+}

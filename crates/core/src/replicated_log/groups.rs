@@ -1,0 +1,215 @@
+//! The groups of a node, which cover the ring. They begin as its checkpoint has them, and then follow the
+//! roster's splits and merges.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::group::{Group, GroupContext};
+use super::lease::GrantedLease;
+use crate::checkpoint::GroupCheckpoint;
+use crate::shared_replication::GroupKey;
+use ringlane_cluster::manager_notice::ManagerNotice;
+use ringlane_cluster::roster::{GroupTerm, Roster};
+use ringlane_cluster::succession::{Grouping, Succession, inherit};
+use ringlane_replication::{Change, Progress};
+use ringlane_ring::Arcs;
+
+/// All groups, as one node knows them.
+pub(super) struct Groups {
+    /// In the order of their arcs.
+    all: Vec<Group>,
+    by_digest: BTreeMap<u64, usize>,
+    /// The roster has admitted this boot. Earlier rosters may be older than the node's data.
+    has_joined: bool,
+    /// The groups have yet to be compared with the latest roster.
+    has_new_roster: bool,
+    /// The terms without which this node cannot take part in some groups.
+    needed_terms: Vec<GroupTerm>,
+}
+
+impl Groups {
+    pub(super) fn new(all: Vec<Group>) -> Self {
+        let (by_digest, has_joined, has_new_roster, needed_terms) = Default::default();
+        let mut groups = Self { all, by_digest, has_joined, has_new_roster, needed_terms };
+        groups.arrange();
+        groups
+    }
+
+    fn arrange(&mut self) {
+        self.all.sort_by_key(Group::key);
+        assert!(
+            Arcs::whole().is_divided_into(self.all.iter().map(Group::arcs)),
+            "each key has one group"
+        );
+        self.by_digest = self.iter().map(|group| group.around.digest).zip(0..).collect();
+    }
+
+    pub(super) fn iter(&self) -> std::slice::Iter<'_, Group> {
+        self.all.iter()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> std::slice::IterMut<'_, Group> {
+        self.all.iter_mut()
+    }
+
+    /// The group of the ring's first point, which is the only one in a cluster with a leader.
+    pub(super) fn first(&self) -> &Group {
+        &self.all[0]
+    }
+
+    pub(super) fn first_mut(&mut self) -> &mut Group {
+        &mut self.all[0]
+    }
+
+    pub(super) fn get(&self, key: GroupKey) -> &Group {
+        &self.all[self.all.binary_search_by_key(&key, Group::key).expect("the group exists")]
+    }
+
+    pub(super) fn get_mut(&mut self, key: GroupKey) -> &mut Group {
+        self.find(key).expect("the group exists")
+    }
+
+    pub(super) fn find(&mut self, key: GroupKey) -> Option<&mut Group> {
+        let at = self.all.binary_search_by_key(&key, Group::key).ok()?;
+        Some(&mut self.all[at])
+    }
+
+    /// The group that a message names.
+    pub(super) fn named(&mut self, digest: u64) -> Option<&mut Group> {
+        Some(&mut self.all[*self.by_digest.get(&digest)?])
+    }
+
+    /// What every group knows of the nodes.
+    pub(super) fn nodes(&self) -> &Succession {
+        &self.first().succession
+    }
+
+    pub(super) fn roster(&self) -> Option<&Arc<Roster>> {
+        self.nodes().roster()
+    }
+
+    pub(super) fn has_joined(&self) -> bool {
+        self.has_joined
+    }
+
+    pub(super) fn needed_terms(&self) -> &[GroupTerm] {
+        &self.needed_terms
+    }
+
+    pub(super) fn on_notice(&mut self, notice: &ManagerNotice) {
+        self.iter_mut().for_each(|group| group.on_notice(notice));
+        match notice {
+            ManagerNotice::ViewChanged(_) => {
+                (self.has_new_roster, self.needed_terms) = (true, Vec::new())
+            }
+            ManagerNotice::Restarted { .. } => self.has_joined = false,
+            _ => {}
+        }
+    }
+
+    /// Brings the groups and their replicas up to the roster, as far as that is possible now. True if
+    /// anything has changed.
+    pub(super) fn take_roster(&mut self, cx: &mut GroupContext<'_, '_>) -> bool {
+        let mut has_changed = false;
+        if !self.has_joined {
+            if !self.nodes().is_admitted() || !self.iter().all(Group::has_ended) {
+                return false;
+            }
+            self.join(cx);
+            has_changed = true;
+        }
+        if self.has_new_roster
+            && self.iter().all(|it| it.has_ended() || !it.succession.is_regrouped())
+        {
+            self.regroup(cx);
+            (self.has_new_roster, has_changed) = (false, true);
+        }
+        self.iter_mut().fold(has_changed, |any, group| group.take_roster(cx) | any)
+    }
+
+    /// Begins a boot. Keys of another cluster are worth nothing.
+    fn join(&mut self, cx: &mut GroupContext<'_, '_>) {
+        let lineage = self.roster().expect("it has admitted this node").lineage;
+        if cx.ledger.checkpoint().lineage != lineage {
+            let groups = vec![GroupCheckpoint::whole(Progress::LOST)];
+            cx.ledger.change(|it| (it.lineage, it.groups) = (lineage, groups));
+            if cx.grouping == Grouping::ByRing {
+                // One flush spares each group its search of the shards.
+                let mut whole =
+                    Group::succeeding(Arcs::whole(), &Vec::from_iter(&self.all), cx.uptime);
+                whole.around.store.add(Change::Discard, Progress::LOST).expect("nothing is added");
+                self.all = vec![whole];
+                self.arrange();
+            }
+        }
+        let lease = GrantedLease::new(cx.cores.shared.limits.lease, cx.uptime);
+        self.iter_mut().for_each(|group| group.begin_boot(lease));
+        (cx.post.lineage, self.has_joined) = (lineage, true);
+    }
+
+    /// Replaces the groups that the roster no longer has, and stores the result as one checkpoint.
+    fn regroup(&mut self, cx: &mut GroupContext<'_, '_>) {
+        let roster = self.roster().expect("it has admitted this node").clone();
+        // A group's messages can overtake the roster that has formed it again. Regrouping by an earlier
+        // roster would drop what this node has acknowledged since.
+        for successor in
+            roster.groups().iter().filter(|it| !self.by_digest.contains_key(&it.arcs.digest()))
+        {
+            let sources =
+                self.all.iter().filter(|it| !it.arcs().intersection(&successor.arcs).is_empty());
+            let known = sources.map(|it| it.known_term(cx.ledger)).fold(0, u64::max);
+            if known > successor.term.number {
+                self.needed_terms.push(successor.renumbered(known, cx.view.now()));
+            }
+        }
+        if !self.needed_terms.is_empty() {
+            return;
+        }
+        let sources = Vec::from_iter(self.all.extract_if(.., |it| it.succession.is_regrouped()));
+        if sources.is_empty() {
+            return;
+        }
+        let mut rows = Vec::from_iter(self.iter().map(|it| cx.ledger.group(it.key()).clone()));
+        let arcs = Arcs::union(sources.iter().map(Group::arcs));
+        for successor in roster.groups().iter().filter(|it| arcs.contains(it.arcs.first())) {
+            self.succeed(successor, &sources, &mut rows, cx);
+        }
+        self.arrange();
+        rows.sort_by_key(|row| row.arcs.first());
+        cx.ledger.change(|it| it.groups = rows);
+    }
+
+    /// Forms the group `successor` from its pieces of the `sources`, and adds its row. If those cannot
+    /// be one group, each stays apart, without a replica.
+    fn succeed(
+        &mut self,
+        successor: &GroupTerm,
+        sources: &[Group],
+        rows: &mut Vec<GroupCheckpoint>,
+        cx: &GroupContext<'_, '_>,
+    ) {
+        let row_of = |source: &Group| cx.ledger.group(source.key());
+        let (sources, pieces): (Vec<_>, Vec<_>) = (sources.iter())
+            .map(|it| (it, (it.arcs().intersection(&successor.arcs), row_of(it).progress)))
+            .filter(|(_, (arcs, _))| !arcs.is_empty())
+            .unzip();
+        let mut add = |arcs: &Arcs, progress, sources: &[&Group]| {
+            let holders = BTreeSet::from_iter(sources.iter().flat_map(|it| &row_of(it).holders));
+            let holders = holders.into_iter().copied().collect();
+            rows.push(GroupCheckpoint { arcs: arcs.clone(), progress, holders });
+            self.all.push(Group::succeeding(arcs.clone(), sources, cx.uptime));
+        };
+        if let Some(progress) = inherit(successor, &pieces) {
+            add(&successor.arcs, progress, &sources);
+            let status = &mut *cx.cores.shared.status();
+            *(if sources.len() == 1 { &mut status.splits } else { &mut status.merges }) += 1;
+        } else {
+            pieces
+                .iter()
+                .zip(sources)
+                .for_each(|((arcs, progress), it)| add(arcs, *progress, &[it]));
+            let parts = pieces.into_iter().map(|(arcs, _)| arcs);
+            self.needed_terms.extend(successor.renumbered(0, cx.view.now()).split(parts));
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Puts the messages of all groups and topics on the streams to other nodes.
+//!
+//! ```text
+//! message   cluster id u64 | topic u8 | [digest of a group's arcs u64] | body
+//! ```
+
+use bytes::Bytes;
+
+use super::stream::Outbox;
+use super::streams::Outboxes;
+use ringlane_replication::NodeId;
+use ringlane_types::wire::Writer;
+
+/// What a message on a stream is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Topic {
+    Log,
+    /// Changes of the loaded scripts.
+    Scripts,
+    ScriptProbe,
+    /// The reply to a probe.
+    AllScripts,
+    /// Whether the sender is about to run out of memory.
+    Full,
+    /// The setting `notify-keyspace-events`.
+    Events,
+    /// The sender has started its replica of a group, and has dropped any earlier message about that.
+    Started,
+    /// The time that an idle group's log has reached.
+    Time,
+    /// The sender has stopped leading a group, and cannot propose the receiver because it has left the roster.
+    Resigned,
+}
+
+impl Topic {
+    /// The topic and the body of a message, if it is from the cluster with this `lineage`.
+    pub(super) fn of(message: &[u8], lineage: u64) -> Option<(Self, &[u8])> {
+        let (topic, body) = message.strip_prefix(&lineage.to_le_bytes())?.split_first()?;
+        let topics = [
+            Self::Log,
+            Self::Scripts,
+            Self::ScriptProbe,
+            Self::AllScripts,
+            Self::Full,
+            Self::Events,
+            Self::Started,
+            Self::Time,
+            Self::Resigned,
+        ];
+        Some((*topics.get(usize::from(*topic))?, body))
+    }
+}
+
+/// The sending side of a node's streams.
+#[derive(Default)]
+pub(super) struct Post {
+    /// The id of the cluster. Nodes of two clusters can have links until one yields.
+    pub(super) lineage: u64,
+    pub(super) outboxes: Outboxes,
+}
+
+impl Post {
+    /// The nodes that have a stream.
+    pub(super) fn nodes(&self) -> Vec<NodeId> {
+        self.outboxes.keys().copied().collect()
+    }
+
+    pub(super) fn has_capacity(&self, to: NodeId) -> bool {
+        self.outboxes.get(&to).is_some_and(Outbox::has_capacity)
+    }
+
+    /// Sends a message. False if the stream is full, or there is none.
+    pub(super) fn offer(&mut self, to: NodeId, topic: Topic, body: &[u8]) -> bool {
+        let has_capacity = self.has_capacity(to);
+        if has_capacity {
+            self.send(to, topic, |out| out.put(body), &Bytes::new());
+        }
+        has_capacity
+    }
+
+    /// Sends what `write` encodes and then the `tail`, if there is a stream.
+    pub(super) fn send(
+        &mut self,
+        to: NodeId,
+        topic: Topic,
+        write: impl FnOnce(&mut Vec<u8>),
+        tail: &Bytes,
+    ) {
+        if let Some(outbox) = self.outboxes.get_mut(&to) {
+            outbox.push_with(tail, |out| {
+                out.put_u64(self.lineage);
+                out.put_u8(topic as u8);
+                write(out);
+            });
+        }
+    }
+}

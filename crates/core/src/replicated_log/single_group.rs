@@ -1,0 +1,127 @@
+//! What the replicator does only in a cluster with a leader: routes the tunnels, allows reads without the
+//! leader, and passes scripts and settings on. With several groups, the coordinators have those jobs.
+
+use super::event_setting::SentEventSettings;
+use super::group::{Group, GroupContext};
+use super::loaded_scripts::LoadedScripts;
+use super::post::Topic;
+use super::replica_reads::ReplicaReads;
+use super::service::grace_of;
+use crate::node::SharedNode;
+use crate::shared_replication::{Leader, Order};
+use ringlane_cluster::identity::NodeKey;
+use ringlane_engine::Quorums;
+use ringlane_replication::NodeId;
+
+/// The state of a node whose keys all form one group.
+pub(super) struct SingleGroup {
+    /// Where the cores forward to.
+    leader: Option<Leader>,
+    /// What the cores require of a command.
+    quorums: Option<Quorums>,
+    reads: ReplicaReads,
+    event_setting: SentEventSettings,
+    scripts: Option<LoadedScripts>,
+}
+
+impl SingleGroup {
+    pub(super) fn new(node: &SharedNode) -> Self {
+        let (leader, quorums, reads, event_setting) = Default::default();
+        Self {
+            leader,
+            quorums,
+            reads,
+            event_setting,
+            scripts: node.scripts.clone().map(LoadedScripts::new),
+        }
+    }
+
+    pub(super) fn on_heartbeat(&mut self) {
+        self.reads.on_heartbeat();
+        self.scripts.iter_mut().for_each(LoadedScripts::on_heartbeat);
+    }
+
+    pub(super) fn on_link(&mut self, node: NodeId) {
+        self.event_setting.on_link(node);
+    }
+
+    pub(super) fn on_frame(&mut self, from: NodeKey) {
+        if self.leader.is_some_and(|leader| leader.node == from) {
+            self.reads.on_leader();
+        }
+    }
+
+    /// Handles a message about scripts or settings.
+    pub(super) fn on_message(
+        &mut self,
+        from: NodeId,
+        topic: Topic,
+        body: &[u8],
+        cx: &mut GroupContext<'_, '_>,
+    ) {
+        if topic == Topic::Events {
+            self.event_setting.on_message(body, cx.view.node(), cx.cores.shared);
+        } else if let Some(scripts) = &mut self.scripts {
+            scripts.on_message(from, topic, body, cx.view.now(), cx.post);
+        }
+    }
+
+    /// Sends the changes of scripts and settings.
+    pub(super) fn send(&mut self, group: &Group, cx: &mut GroupContext<'_, '_>) {
+        if group.replica().is_none() {
+            return;
+        }
+        if let Some((scripts, term)) = self.scripts.as_mut().zip(group.succession.term()) {
+            let leader = self.leader.map(|it| it.node.into());
+            scripts.send(term.members.nodes(), leader, cx.view.now(), cx.post);
+        }
+        self.event_setting.send(cx.view.node(), cx.cores.shared, cx.post);
+    }
+
+    /// Records that a core has ended its reads of the replica.
+    pub(super) fn on_reads_ended(&mut self, group: &mut Group) {
+        self.reads.on_ended();
+        group.around.store.has_readers = self.reads.may_be_running();
+    }
+
+    /// Lets the cores read the replica while it has no leader, unless this node `is_serving`.
+    pub(super) fn offer_reads(
+        &mut self,
+        group: &mut Group,
+        is_serving: bool,
+        cx: &mut GroupContext<'_, '_>,
+    ) {
+        if is_serving && !group.is_cut_off() {
+            self.reads.on_leader();
+        }
+        let are_readable = !group.needs_shards()
+            && group.replica().is_some_and(|it| it.has_caught_up())
+            && !group.is_outdated()
+            && group.store().is_applied()
+            && group.succession.members().contains(&cx.me);
+        self.reads.advance(are_readable, grace_of(cx.config().operation_timeout), cx.cores);
+        group.around.store.has_readers = self.reads.may_be_running();
+    }
+
+    /// Passes a change of the leader or of its quorums on to the cores.
+    pub(super) fn review(&mut self, group: &Group, cx: &mut GroupContext<'_, '_>) {
+        let mut status = cx.cores.shared.status();
+        status.leader = group.succession.term().map(|term| term.leader.into());
+        status.position = cx.ledger.group(group.key()).progress.data;
+        drop(status);
+        let term = group.succession.reachable_term().filter(|_| !group.is_executing());
+        let leader = term.map(|term| Leader { node: term.leader.into(), term: term.number });
+        let former = std::mem::replace(&mut self.leader, leader);
+        if former != leader {
+            cx.cores.order_all(&Order::ForwardTo(leader));
+            if let Some(former) = former.filter(|it| group.succession.seems_hung(it.node.into())) {
+                cx.cores.order_all(&Order::GiveUpOn(former.node));
+            }
+        }
+        if let Some(quorums) = group.quorums()
+            && self.quorums.replace(quorums) != Some(quorums)
+        {
+            cx.cores.order_all(&Order::Require(quorums));
+        }
+    }
+}
