@@ -40,6 +40,8 @@ enum Limits {
     Cluster,
     /// A cluster that runs the replicated log.
     Log,
+    /// The same with several groups.
+    Groups,
 }
 
 #[derive(Debug)]
@@ -84,7 +86,7 @@ impl Limits {
     fn shape(self, eviction: Eviction) -> Shape {
         let mut shape = match self {
             Self::Node => Shape::new(1, 2),
-            Self::Cluster => Shape::new(4, 1),
+            Self::Cluster | Self::Groups => Shape::new(4, 1),
             Self::Log => Shape::new(4, 2),
         };
         let cores = shape.cores() as u64;
@@ -105,7 +107,11 @@ impl Limits {
             cluster.rebalance_bytes_per_second = 1 << 20;
         }
         let shape = shape.with_memory(cores * SHARD_BYTES as u64);
-        if self == Self::Log { shape.with_replicated_log() } else { shape }
+        match self {
+            Self::Log => shape.with_replicated_log(),
+            Self::Groups => shape.with_groups(),
+            Self::Node | Self::Cluster => shape,
+        }
     }
 }
 
@@ -118,13 +124,18 @@ impl Check for Limits {
     }
 
     fn case_count(&self) -> u64 {
-        PARTS * if *self == Self::Node { Eviction::NAMES.len() as u64 } else { 2 }
+        PARTS
+            * match self {
+                Self::Node => Eviction::NAMES.len() as u64,
+                Self::Cluster | Self::Log => 2,
+                Self::Groups => 1,
+            }
     }
 
     fn generate(&self, number: u64, random: &mut Random) -> Case<Setup, Step> {
         let element_bytes = pick(&[1000, 3000, 20_000], random);
         let vocabulary = Vocabulary {
-            prefix: if *self == Self::Cluster { "{t}" } else { "" }.into(),
+            prefix: if matches!(self, Self::Cluster | Self::Groups) { "{t}" } else { "" }.into(),
             elements: SHARD_BYTES / element_bytes,
             element_bytes,
             repeats_max: SHARD_BYTES / 4 / element_bytes,
@@ -292,4 +303,11 @@ fn replicated_log() {
     cpu::take_slot();
     let changes = ["Join", "Leave", "Crash", "Partition", "recovery"];
     explore(&Limits::Log).assert_covers(EXERCISED.into_iter().chain(changes));
+}
+
+#[test]
+fn several_groups() {
+    cpu::take_slot();
+    let changes = ["Join", "Leave", "Crash", "Partition", "recovery"];
+    explore(&Limits::Groups).assert_covers(EXERCISED.into_iter().chain(changes));
 }

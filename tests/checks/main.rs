@@ -14,6 +14,7 @@ mod commands;
 mod cost;
 mod explore;
 mod forwarding;
+mod groups;
 mod known_failures;
 mod limits;
 mod places;

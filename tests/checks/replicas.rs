@@ -23,10 +23,14 @@ mod large_keys;
 mod learners;
 
 const CLIENTS: usize = 4;
+/// With several groups, each command is sent for three tags in place of this one.
+const TAG: &str = "{t}";
 /// A TTL that ends during a case, unless a later command extends it.
 const SHORT_TTL: Duration = Duration::from_millis(400);
 
-struct Replicas;
+struct Replicas {
+    has_groups: bool,
+}
 
 #[derive(Debug)]
 struct Setup {
@@ -60,16 +64,17 @@ impl Check for Replicas {
     type Step = Step;
 
     fn name(&self) -> String {
-        "replicas".into()
+        if self.has_groups { "replicas of several groups" } else { "replicas" }.into()
     }
 
     fn case_count(&self) -> u64 {
-        24
+        if self.has_groups { 8 } else { 24 }
     }
 
     fn generate(&self, _: u64, random: &mut Random) -> Case<Setup, Step> {
         let (elements, element_bytes) = pick(&[(5, 8), (40, 200), (600, 20)], random);
-        let vocabulary = Vocabulary { elements, element_bytes, ..Vocabulary::small("") };
+        let prefix = if self.has_groups { TAG } else { "" };
+        let vocabulary = Vocabulary { elements, element_bytes, ..Vocabulary::small(prefix) };
         let fills = KeyType::ALL.into_iter().flat_map(|it| [Step::Fill(it, 0), Step::Fill(it, 1)]);
         let mut steps = Vec::from_iter(fills);
         for _ in 0..3 {
@@ -93,6 +98,7 @@ impl Check for Replicas {
         shape.moves_cores = setup.moves_cores;
         let shape = if setup.has_disk { shape.with_disk() } else { shape };
         let shape = if setup.has_small_limits { shape.with_small_log() } else { shape };
+        let shape = if self.has_groups { shape.with_groups() } else { shape };
         let mut group = Group::form(setup.seed, shape);
         let mut clients: [Option<Connection>; CLIENTS] = Default::default();
         let mut readers = Vec::new();
@@ -107,11 +113,15 @@ impl Check for Replicas {
                 readers.push(reader);
             }
             let pipeline = step.begin(&mut group, &setup.vocabulary);
+            let pipeline = if self.has_groups { for_each_tag(&pipeline) } else { pipeline };
             send(&mut clients[client], client, &pipeline, &mut group.simulation);
         }
         clients.into_iter().chain(readers).flatten().for_each(|it| it.close(&group.simulation));
         group.await_health();
         group.simulation.pass(4 * SHORT_TTL);
+        if self.has_groups {
+            group.promote(0);
+        }
         if let Err(difference) = group.compare_replicas() {
             report.fail("replicas differ", difference);
         }
@@ -124,6 +134,16 @@ impl Check for Replicas {
     }
 }
 
+fn for_each_tag(pipeline: &[Words]) -> Vec<Words> {
+    let with = |tag: u8| {
+        let mut copy = pipeline.to_vec();
+        let keys = copy.iter_mut().flatten().filter(|word| word.starts_with(TAG.as_bytes()));
+        keys.for_each(|key| key[1] = tag);
+        copy
+    };
+    b"abc".map(with).concat()
+}
+
 /// Counts the copies of the nodes that run the replicated log. None may have failed to apply it.
 pub fn report_log(simulation: &Simulation, report: &mut Report) {
     for status in simulation.nodes.iter().flatten().filter_map(|node| node.log_status()) {
@@ -132,6 +152,8 @@ pub fn report_log(simulation: &Simulation, report: &mut Report) {
         }
         // A new node begins with a copy.
         (1..status.full_copies).for_each(|_| report.count("full copy"));
+        (0..status.splits).for_each(|_| report.count("split"));
+        (0..status.merges).for_each(|_| report.count("merge"));
         (0..status.partial_copies).for_each(|_| report.count("partial copy"));
     }
 }
@@ -162,7 +184,11 @@ fn write(vocabulary: &Vocabulary, random: &mut Random) -> Step {
         0 => Step::Text(pick(&["FLUSHDB", "SWAPDB 0 1", "FUNCTION FLUSH"], random).into()),
         1 => Step::LoadFunction,
         2..12 => Step::Text(format!("PEXPIRE {key} {ttl}")),
-        12..16 => Step::Text(format!("HPEXPIRE Hash{number} {ttl} FIELDS 2 f0 f{}", ttl % 5)),
+        12..16 => Step::Text(format!(
+            "HPEXPIRE {}Hash{number} {ttl} FIELDS 2 f0 f{}",
+            vocabulary.prefix,
+            ttl % 5
+        )),
         16..36 => Step::Text(format!("PERSIST {key}")),
         36..56 => Step::Fill(key_type, number),
         56..90 => Step::Multi(commands),
@@ -230,5 +256,15 @@ fn send(
 #[test]
 fn all_replicas_have_the_same_data() {
     cpu::take_slot();
-    explore(&Replicas).assert_covers(["full copy", "partial copy", "replica read"]);
+    explore(&Replicas { has_groups: false }).assert_covers([
+        "full copy",
+        "partial copy",
+        "replica read",
+    ]);
+}
+
+#[test]
+fn all_replicas_of_several_groups_have_the_same_data() {
+    cpu::take_slot();
+    explore(&Replicas { has_groups: true }).assert_covers(["full copy", "split", "merge"]);
 }

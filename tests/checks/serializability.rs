@@ -69,6 +69,22 @@ fn faults_of_the_replicated_log() {
     run(&Simulated::LogFaults, ["SET", "EXEC", "Crash", "Restart", "Partition"]);
 }
 
+#[test]
+fn several_groups() {
+    cpu::take_slot();
+    let more = ["Crash", "Partition", "Join", "full copy", "split", "merge"];
+    run(&Simulated::Groups, EXERCISED.split(' ').chain(more));
+}
+
+#[test]
+fn faults_of_several_groups() {
+    cpu::take_slot();
+    run(
+        &Simulated::GroupFaults,
+        ["SET", "EXEC", "Crash", "Restart", "Partition", "split", "merge"],
+    );
+}
+
 #[cfg(feature = "server")]
 #[test]
 fn one_real_node() {

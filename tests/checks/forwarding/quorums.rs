@@ -13,7 +13,7 @@ use crate::replicas::group::Group;
 
 impl Group {
     /// Sends text, and returns what arrives shortly.
-    pub(super) fn text(&mut self, socket: &OwnedFd, requests: &str) -> String {
+    pub fn text(&mut self, socket: &OwnedFd, requests: &str) -> String {
         let mut replies = Vec::new();
         if !requests.is_empty() {
             self.simulation.net.write(socket, requests.as_bytes());

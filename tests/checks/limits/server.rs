@@ -48,7 +48,7 @@ impl Server {
     /// Sends a pipeline on a new connection. `None` if that is closed or gets no reply.
     pub fn call(&mut self, pipeline: &[Words]) -> Option<Vec<RedisReply>> {
         self.calls += 1;
-        if self.simulation.shape.replicated_log.is_some() {
+        if self.simulation.shape.has_leader() {
             self.simulation.wait_for("one node leads", |it| it.leaders().len() == 1).ok()?;
             self.node = self.simulation.leaders()[0];
         }

@@ -529,3 +529,16 @@ fn cursors_carry_the_term_so_that_no_two_leaders_draw_the_same_tag() {
         assert_eq!([KeyCursor::of(keys).node.into(), members >> 32], [tag; 2]);
     }
 }
+
+#[test]
+fn backed_keys_do_not_shorten_the_patience_with_a_leader() {
+    let mut shape = three_nodes();
+    shape.config.backed = vec!["b:=behind".parse().unwrap()];
+    shape.config.cluster.as_mut().unwrap().dead_after = 3 * SECOND;
+    let mut group = form(shape);
+    group.simulation.pass(SECOND);
+    let epoch = group.simulation.epoch();
+    group.simulation.inject(Fault::Pause, 0, SECOND / 2);
+    group.simulation.pass(2 * SECOND);
+    assert_eq!(group.simulation.epoch(), epoch);
+}

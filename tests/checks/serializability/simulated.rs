@@ -21,11 +21,22 @@ pub enum Simulated {
     Log,
     /// The same with few clients and always with faults, so that a long run tries many more of those.
     LogFaults,
+    /// Like `Log` and `LogFaults`, with several groups.
+    Groups,
+    GroupFaults,
 }
 
 impl Simulated {
     fn has_log(self) -> bool {
-        matches!(self, Self::Log | Self::LogFaults)
+        !matches!(self, Self::Node | Self::Cluster)
+    }
+
+    fn has_groups(self) -> bool {
+        matches!(self, Self::Groups | Self::GroupFaults)
+    }
+
+    fn has_few_clients(self) -> bool {
+        matches!(self, Self::LogFaults | Self::GroupFaults)
     }
 
     fn planner(self, number: u64, nodes: usize, random: &mut Random) -> Planner {
@@ -43,12 +54,12 @@ impl Simulated {
             waves: 4,
             wave_time: if is_cluster { OPERATION_TIMEOUT } else { Duration::from_millis(20) },
             groups_per_wave: if is_cluster { 12 } else { 8 },
-            has_long_values: self != Self::Cluster && number.is_multiple_of(5),
+            has_long_values: matches!(self, Self::Node | Self::Log) && number.is_multiple_of(5),
             faults,
             changes_size: is_cluster,
             has_log,
         };
-        if self == Self::LogFaults {
+        if self.has_few_clients() {
             let wave_time = OPERATION_TIMEOUT / pick(&[1, 1, 2, 8], random);
             Planner { wave_time, groups_per_wave: 1, has_long_values: false, ..planner }
         } else if number.is_multiple_of(4) {
@@ -81,14 +92,22 @@ impl Check for Simulated {
     }
 
     fn case_count(&self) -> u64 {
-        if matches!(self, Self::Node | Self::LogFaults) { 60 } else { 40 }
+        match self {
+            Self::Node | Self::LogFaults => 60,
+            Self::Cluster | Self::Log => 40,
+            Self::Groups | Self::GroupFaults => 20,
+        }
     }
 
     fn generate(&self, number: u64, random: &mut Random) -> Case<Setup, Step> {
         let (is_cluster, has_log) = (*self != Self::Node, self.has_log());
         let setup = Setup {
             seed: random.random(),
-            nodes: if is_cluster { pick(&[3, 3, 4], random) } else { 1 },
+            nodes: if is_cluster {
+                pick(if self.has_groups() { &[3, 4, 5] } else { &[3, 3, 4] }, random)
+            } else {
+                1
+            },
             routers: usize::from(is_cluster && random.random_bool(0.15)),
             cores: random.random_range(if is_cluster {
                 1..=2 + usize::from(has_log)
@@ -124,7 +143,7 @@ impl Check for Simulated {
             let [replicas, write, read] = setup.quorums;
             cluster.replication = ClusterConfig::replication(replicas, write, read).expect("valid");
         }
-        if *self == Self::LogFaults {
+        if self.has_few_clients() {
             shape = shape.with_memory(setup.cores as u64 * (2 << 20));
         }
         if self.has_log() {
@@ -134,12 +153,13 @@ impl Check for Simulated {
                 shape.with_replicated_log()
             };
         }
+        let shape = if self.has_groups() { shape.with_groups() } else { shape };
         let mut shape = if setup.has_disk { shape.with_disk() } else { shape };
         if self.has_log() && setup.seed.is_multiple_of(3) {
             shape.config.journal.iter_mut().for_each(|it| it.fsync = Fsync::EverySecond);
         }
         let mut simulation = Simulation::form(setup.seed, shape, tracer()).unwrap();
-        if self.has_log() {
+        if simulation.shape.has_leader() {
             // It leads if the ring has made it a member.
             simulation.promote(0);
             // The handover would close the subscribers of the case.
@@ -168,7 +188,7 @@ impl Target for Simulation {
     }
 
     fn needs_hash_tags(&self) -> bool {
-        self.shape.is_cluster() && self.shape.replicated_log.is_none()
+        self.shape.is_cluster() && !self.shape.has_leader()
     }
 
     fn connect(&mut self, node: usize) -> Option<OwnedFd> {

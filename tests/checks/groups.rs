@@ -1,0 +1,205 @@
+//! With several groups, no regrouping loses a write or leaves a key behind.
+//!
+//! A client changes keys all over the ring, while nodes join, leave and are promoted. The power of one node
+//! or of all fails just after a decision of the roster, so that their disks disagree about the groups.
+
+mod cases;
+mod cluster;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rand::RngExt;
+use ringlane_harness::cpu;
+use ringlane_protocol::resp::RedisReply;
+use ringlane_simulation::{Fault, Simulation, TICK};
+
+use crate::commands::pick;
+use crate::explore::{Case, Check, Random, Report, explore};
+use crate::replicas::report_log;
+use cluster::{Cluster, SECOND};
+
+const KEYS: usize = 40;
+
+struct Regroupings;
+
+#[derive(Debug)]
+struct Setup {
+    seed: u64,
+    nodes: usize,
+    cores: usize,
+    has_small_limits: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    /// Adds an element to each list from this one on, in steps of three.
+    Push(usize),
+    Delete(usize),
+    Join,
+    Leave(usize),
+    Promote(usize),
+    /// Waits for this many decisions of the roster, and then for some ticks.
+    Await {
+        decisions: u64,
+        ticks: u32,
+    },
+    Fault(Fault, usize, Duration),
+    PowerCut,
+}
+
+/// The lengths that each list may have, given the writes of unknown outcome.
+struct Lengths(Vec<BTreeSet<i64>>);
+
+impl Check for Regroupings {
+    type Setup = Setup;
+    type Step = Step;
+
+    fn name(&self) -> String {
+        "regroupings".into()
+    }
+
+    fn case_count(&self) -> u64 {
+        16
+    }
+
+    fn generate(&self, _: u64, random: &mut Random) -> Case<Setup, Step> {
+        let (nodes, mut steps) =
+            (random.random_range(3..=5), Vec::from_iter((0..3).map(Step::Push)));
+        for _ in 0..3 {
+            let [one, other] = [(); 2].map(|()| random.random_range(0..nodes));
+            let fault = pick(&[Fault::Crash, Fault::Partition, Fault::Pause], random);
+            let fault = Step::Fault(fault, other, SECOND.mul_f64(random.random_range(0.0..3.0)));
+            let change = match random.random_range(0..4) {
+                0 => Step::Join,
+                1 => Step::Leave(one),
+                _ => Step::Promote(one),
+            };
+            let mut events = vec![change];
+            events.extend(random.random_bool(0.6).then_some(fault));
+            events.extend(random.random_bool(0.6).then_some(Step::PowerCut));
+            for event in events {
+                let [pushed, deleted] = [3, KEYS].map(|end| random.random_range(0..end));
+                let (decisions, ticks) = (random.random_range(1..4), random.random_range(0..20));
+                steps.extend([
+                    event,
+                    Step::Push(pushed),
+                    Step::Delete(deleted),
+                    Step::Await { decisions, ticks },
+                ]);
+            }
+        }
+        let (seed, cores, has_small_limits) =
+            (random.random(), random.random_range(1..=2), random.random());
+        Case { setup: Setup { seed, nodes, cores, has_small_limits }, steps }
+    }
+
+    fn run(&self, setup: &Setup, steps: &[Step], report: &mut Report) {
+        let shape = Cluster::shape(setup.nodes, setup.cores).with_disk();
+        let shape =
+            if setup.has_small_limits { shape.with_small_log().with_groups() } else { shape };
+        let (mut cluster, mut lengths) =
+            (Cluster::form(setup.seed, shape), Lengths(vec![[0].into(); KEYS]));
+        for (number, step) in steps.iter().enumerate() {
+            match *step {
+                Step::Push(first) => lengths.push(first, number, &mut cluster, report),
+                Step::Delete(key) => lengths.delete(key, number, &mut cluster),
+                _ => disturb(step, &mut cluster.simulation, report),
+            }
+        }
+        if cluster.simulation.wait_for("", Simulation::is_healthy).is_err() {
+            // After a full restart, the cluster rightly waits for a member whose departure it has not stored.
+            cluster.simulation.recall_undrained();
+            let gone = Vec::from_iter(
+                (0..setup.nodes).filter(|node| cluster.simulation.nodes[*node].is_none()),
+            );
+            gone.into_iter().for_each(|node| _ = cluster.simulation.forget(node));
+        }
+        cluster.settle();
+        let found = cluster.call_all(0, (0..KEYS).map(|key| format!("LLEN {key}")));
+        for (key, (found, allowed)) in found.iter().zip(&lengths.0).enumerate() {
+            if !matches!(found, RedisReply::Number(length) if allowed.contains(length)) {
+                report.fail(
+                    "a write is lost or repeated",
+                    format!("{key}: {found:?}, not {allowed:?}"),
+                );
+            }
+        }
+        let (count, stored) =
+            (found.iter().filter(|it| **it != RedisReply::Number(0)).count(), cluster.items());
+        if stored.iter().sum::<u64>() != 3 * count as u64 {
+            report.fail(
+                "a key lacks a copy or has one too many",
+                format!("{count} keys: {stored:?}"),
+            );
+        }
+        report_log(&cluster.simulation, report);
+    }
+}
+
+impl Lengths {
+    fn push(&mut self, first: usize, client: usize, cluster: &mut Cluster, report: &mut Report) {
+        let keys = (first..KEYS).step_by(3);
+        let replies = cluster.try_all(client, keys.clone().map(|key| format!("RPUSH {key} x")));
+        for (at, key) in keys.enumerate() {
+            let (allowed, reply) = (&mut self.0[key], replies.as_ref().ok().map(|it| &it[at]));
+            let Some(&RedisReply::Number(length)) = reply else {
+                allowed.extend(allowed.clone().iter().map(|length| length + 1));
+                continue;
+            };
+            if !allowed.contains(&(length - 1)) {
+                report.fail(
+                    "a write is lost or repeated",
+                    format!("{key}: {length} after {allowed:?}"),
+                );
+            }
+            *allowed = [length].into();
+            report.count("RPUSH");
+        }
+    }
+
+    fn delete(&mut self, key: usize, client: usize, cluster: &mut Cluster) {
+        if let Ok([RedisReply::Number(_)]) =
+            cluster.try_all(client, [format!("DEL {key}")]).as_deref()
+        {
+            self.0[key].clear();
+        }
+        self.0[key].insert(0);
+    }
+}
+
+fn disturb(step: &Step, simulation: &mut Simulation, report: &mut Report) {
+    match *step {
+        Step::Join => _ = simulation.grow(),
+        Step::Leave(node) => _ = simulation.member_count() > 3 && simulation.leave(node),
+        Step::Promote(node) if simulation.nodes[node].is_some() => simulation.promote(node),
+        Step::Await { decisions, ticks } => {
+            let (epoch, until) = (simulation.epoch() + decisions, simulation.net.now() + SECOND);
+            simulation
+                .wait_for("time passes", |it| it.epoch() >= epoch || it.net.now() > until)
+                .unwrap();
+            simulation.pass(ticks * TICK);
+        }
+        Step::Fault(fault, node, length) => _ = simulation.inject(fault, node, length),
+        Step::PowerCut => {
+            let statuses = simulation.nodes.iter().flatten().filter_map(|node| node.log_status());
+            let groups = BTreeSet::from_iter(statuses.map(|status| status.groups));
+            report.count(if groups.len() > 1 {
+                "power cut amid a regrouping"
+            } else {
+                "power cut"
+            });
+            report_log(simulation, report);
+            (0..simulation.nodes.len())
+                .for_each(|node| _ = simulation.inject(Fault::Crash, node, TICK));
+            simulation.pass(SECOND);
+        }
+        Step::Promote(_) | Step::Push(_) | Step::Delete(_) => {}
+    }
+}
+
+#[test]
+fn regroupings_keep_all_keys() {
+    cpu::take_slot();
+    explore(&Regroupings).assert_covers(["RPUSH", "split", "merge", "power cut amid a regrouping"]);
+}

@@ -1,0 +1,277 @@
+//! Scripted cases of a cluster with several groups.
+
+use ringlane_config::ClusterConfig;
+use ringlane_protocol::resp::RedisReply::{self, Number};
+use ringlane_simulation::{Connection, Fault, Shape};
+
+use super::cluster::{Cluster, SECOND};
+use crate::commands::{error_of, words};
+use crate::replicas::group::Group;
+
+const KEYS: usize = 60;
+
+fn form(shape: Shape) -> Cluster {
+    Cluster::form(ringlane_seeded::seed(), shape)
+}
+
+/// A command for each key, which takes the place of `#`.
+fn for_all(command: &str) -> impl Iterator<Item = String> {
+    (0..KEYS).map(move |key| command.replace('#', &key.to_string()))
+}
+
+impl Cluster {
+    #[track_caller]
+    fn expect_all(&mut self, node: usize, command: &str, number: i64) {
+        assert_eq!(self.call_all(node, for_all(command)), [number; KEYS].map(Number), "{command}");
+    }
+
+    #[track_caller]
+    fn call(&mut self, node: usize, command: &str) -> RedisReply {
+        self.call_all(node, [command.to_owned()]).remove(0)
+    }
+
+    fn cut_power(&mut self) {
+        (0..self.simulation.nodes.len())
+            .for_each(|node| _ = self.simulation.inject(Fault::Crash, node, SECOND));
+        self.settle();
+    }
+}
+
+#[test]
+fn every_node_leads_a_part_and_stores_only_its_share() {
+    let mut cluster = form(Shape { routers: 1, ..Cluster::shape(5, 2) });
+    cluster.expect_all(5, "INCR #", 1);
+    cluster.settle();
+    assert_eq!(cluster.simulation.leaders(), [0, 1, 2, 3, 4]);
+    assert_eq!(cluster.items().iter().sum::<u64>(), 3 * KEYS as u64);
+    assert!(cluster.items().iter().all(|items| *items < KEYS as u64));
+    for node in [0, 5] {
+        assert_eq!(cluster.call(node, "DBSIZE"), Number(KEYS as i64));
+        assert_eq!(cluster.call(node, "KEYS *").list().len(), KEYS);
+    }
+}
+
+#[test]
+fn planned_changes_fail_no_request_and_leave_no_surplus_group() {
+    let (mut cluster, mut count) = (form(Cluster::shape(3, 2).with_disk()), 0);
+    assert_eq!(cluster.each(|it| it.groups), [3; 3]);
+    for change in 0..5 {
+        match change {
+            0 | 1 => _ = cluster.simulation.grow(),
+            2 => assert!(cluster.simulation.inject(Fault::Restart, 1, SECOND)),
+            _ => assert!(cluster.simulation.leave(change - 2)),
+        }
+        let until = cluster.simulation.net.now() + 2 * SECOND;
+        while cluster.simulation.net.now() < until || cluster.simulation.has_faults() {
+            count += 1;
+            cluster.expect_all(0, "INCR #", count);
+            cluster.simulation.pass(SECOND / 50);
+        }
+        cluster.settle();
+    }
+    assert_eq!(cluster.each(|it| it.groups), [3; 3]);
+    assert_eq!(cluster.items(), [KEYS as u64; 3]);
+}
+
+#[test]
+fn neither_a_merge_nor_a_restart_copies_keys() {
+    let mut cluster = form(Cluster::shape(3, 1).with_disk());
+    cluster.expect_all(0, "RPUSH # a", 1);
+    cluster.simulation.inject(Fault::Restart, 1, 4 * SECOND);
+    cluster.simulation.pass(3 * SECOND);
+    cluster.expect_all(0, "RPUSH # b", 2);
+    cluster.settle();
+    let copies = cluster.each(|it| it.full_copies);
+    assert_eq!(copies[1], 0);
+    cluster.simulation.promote(1);
+    cluster.settle();
+    assert_eq!(
+        (cluster.each(|it| it.groups), cluster.each(|it| it.full_copies)),
+        (vec![1; 3], copies)
+    );
+    cluster.expect_all(0, "LLEN #", 2);
+}
+
+#[test]
+fn keys_that_have_moved_away_do_not_return_from_the_disk() {
+    let mut cluster = form(Cluster::shape(3, 2).with_disk());
+    cluster.expect_all(0, "INCR #", 1);
+    cluster.simulation.grow();
+    cluster.settle();
+    (0..4).for_each(|node| cluster.simulation.crash(node));
+    (0..4).for_each(|node| cluster.simulation.start(node));
+    assert_eq!(cluster.items().iter().sum::<u64>(), 3 * KEYS as u64);
+    cluster.settle();
+    cluster.expect_all(3, "INCR #", 2);
+}
+
+#[test]
+fn a_flush_reaches_every_log_and_no_replica_loses_its_place() {
+    let mut cluster = form(Cluster::shape(4, 2).with_disk());
+    let writers = Vec::from_iter(
+        (1..4).filter_map(|node| Connection::open(&mut cluster.simulation, node, 0)),
+    );
+    let pushes = Vec::from_iter((0..3).flat_map(|_| for_all("RPUSH # new")).map(|it| words(&it)));
+    cluster.expect_all(0, "RPUSH # old", 1);
+    writers.iter().for_each(|writer| writer.send(&cluster.simulation, &pushes));
+    cluster.call(0, "FLUSHALL");
+    cluster.settle();
+    assert_eq!(cluster.each(|it| it.store_failures), [0; 4]);
+    let lengths = cluster.call_all(0, for_all("LLEN #"));
+    assert!(lengths.iter().any(|it| matches!(it, Number(1..9))), "the flush has met no write");
+    writers.into_iter().for_each(|writer| writer.close(&cluster.simulation));
+    cluster.cut_power();
+    cluster.expect_all(0, "LREM # 0 old", 0);
+    assert_eq!(cluster.call_all(0, for_all("LLEN #")), lengths);
+}
+
+#[test]
+fn followers_expire_keys_by_the_time_of_their_logs() {
+    let mut cluster = form(Cluster::shape(3, 1));
+    cluster.expect_all(0, "RPUSH # a", 1);
+    cluster.expect_all(0, "PEXPIRE # 5000", 1);
+    cluster.simulation.inject(Fault::Partition, 2, 8 * SECOND);
+    cluster.simulation.pass(3 * SECOND);
+    cluster.expect_all(0, "PERSIST #", 1);
+    cluster.settle();
+    assert_eq!(
+        (cluster.items(), cluster.each(|it| it.store_failures)),
+        (vec![KEYS as u64; 3], vec![0; 3])
+    );
+    // No entry follows these, so only the leaders' reports advance the time.
+    cluster.call_all(0, for_all("SET # a PX 100"));
+    cluster.simulation.pass(3 * SECOND);
+    assert_eq!(cluster.items(), [0; 3]);
+}
+
+#[test]
+fn blocked_clients_and_subscribers_outlast_a_handover() {
+    let mut cluster = form(Cluster::shape(3, 2));
+    cluster.simulation.promote(0);
+    cluster.settle();
+    let clients = ["BLPOP queue 0", "SUBSCRIBE news"].map(|command| {
+        let client = Connection::open(&mut cluster.simulation, 0, 1).unwrap();
+        client.send(&cluster.simulation, &[words(command)]);
+        client
+    });
+    cluster.simulation.promote(1);
+    cluster.settle();
+    assert_eq!(
+        [cluster.call(2, "RPUSH queue job"), cluster.call(2, "PUBLISH news job")],
+        [Number(1), Number(1)]
+    );
+    cluster.settle();
+    for mut client in clients {
+        let replies = client.receive(&cluster.simulation).unwrap();
+        assert_eq!(replies.last().unwrap().list().last().unwrap().text(), "job");
+        client.close(&cluster.simulation);
+    }
+}
+
+#[test]
+fn a_forwarded_write_has_no_reply_before_its_commit() {
+    let mut cluster = form(Shape { routers: 1, ..Cluster::shape(3, 1) });
+    cluster.simulation.promote(0);
+    cluster.settle();
+    [1, 2]
+        .into_iter()
+        .for_each(|node| _ = cluster.simulation.inject(Fault::Pause, node, SECOND / 5));
+    let begun = cluster.simulation.net.now();
+    assert_eq!(cluster.call(3, "INCR key"), Number(1));
+    assert!(cluster.simulation.net.now() - begun >= SECOND / 5);
+}
+
+#[test]
+fn a_group_without_its_write_quorum_refuses_only_writes() {
+    let mut shape = Cluster::shape(3, 1);
+    shape.config.cluster.as_mut().unwrap().replication =
+        ClusterConfig::replication(3, 3, 1).unwrap();
+    let mut cluster = form(shape);
+    cluster.simulation.promote(0);
+    cluster.settle();
+    cluster.expect_all(1, "RPUSH # a", 1);
+    cluster.simulation.crash(2);
+    cluster.simulation.pass(SECOND);
+    let refusals = cluster.try_all(1, for_all("RPUSH # b")).unwrap();
+    assert!(refusals.iter().all(|it| error_of(it).is_some_and(|it| it.starts_with("NOREPLICAS"))));
+    cluster.expect_all(1, "LLEN #", 1);
+}
+
+#[test]
+fn wait_counts_the_followers_of_every_written_key() {
+    let mut cluster = form(Cluster::shape(4, 2));
+    let wait = |cluster: &mut Cluster| {
+        cluster.call_all(0, for_all("INCR #").chain(["WAIT 2 300".into()])).pop()
+    };
+    assert_eq!(wait(&mut cluster), Some(Number(2)));
+    cluster.simulation.crash(3);
+    cluster.simulation.pass(2 * SECOND);
+    assert_eq!(wait(&mut cluster), Some(Number(1)));
+}
+
+#[test]
+fn every_node_reports_a_group_without_a_quorum() {
+    let mut cluster = form(Cluster::shape(5, 1).with_disk());
+    [3, 4]
+        .into_iter()
+        .for_each(|node| _ = cluster.simulation.inject(Fault::Crash, node, 6 * SECOND));
+    cluster.simulation.pass(5 * SECOND);
+    assert_eq!(cluster.each(|it| it.outage.is_some()), [true; 3]);
+    assert!(!cluster.simulation.may_forget(0, 3, false));
+    let replies = cluster.try_all(0, for_all("INCR #")).unwrap();
+    assert!(replies.contains(&Number(1)) && replies.iter().any(|it| error_of(it).is_some()));
+    cluster.settle();
+    assert_eq!(cluster.each(|it| it.outage.is_some()), [false; 5]);
+}
+
+#[test]
+fn the_consistency_all_waits_for_every_replica() {
+    for node in [0, 1] {
+        let mut group = Group { simulation: form(Cluster::shape(3, 2)).simulation };
+        group.promote(0);
+        group.simulation.pass(2 * SECOND);
+        let socket = group.simulation.connect_client(node).unwrap();
+        assert_eq!(group.text(&socket, "consistency all\r\n"), "OK\r\n");
+        group.simulation.inject(Fault::Pause, 2, SECOND / 3);
+        assert_eq!(group.text(&socket, "set k 0 0 1\r\nv\r\n"), "");
+        assert_eq!(group.call("EXISTS k"), Number(1));
+        group.simulation.pass(SECOND / 3);
+        assert_eq!(group.text(&socket, ""), "STORED\r\n");
+        group.simulation.crash(2);
+        group.simulation.pass(SECOND / 20);
+        assert!(group.text(&socket, "delete k\r\n").ends_with("needed 3, reached 2\r\n"));
+        assert_eq!(group.call("EXISTS k"), Number(1));
+    }
+}
+
+#[test]
+fn a_flush_that_misses_a_leader_is_refused() {
+    let mut cluster = form(Cluster::shape(3, 1));
+    cluster.expect_all(0, "INCR #", 1);
+    let mut group = Group { simulation: cluster.simulation };
+    for (flush, error) in
+        [("flush_all\r\n", "SERVER_ERROR quorum"), ("*1\r\n$8\r\nFLUSHALL\r\n", "-NOREPLICAS")]
+    {
+        let socket = group.simulation.connect_client(0).unwrap();
+        group.simulation.inject(Fault::Pause, 1, SECOND / 3);
+        assert_eq!(group.text(&socket, flush), "");
+        group.simulation.pass(SECOND);
+        assert!(group.text(&socket, "").starts_with(error));
+    }
+    Cluster { simulation: group.simulation }.expect_all(1, "INCR #", 2);
+}
+
+#[test]
+fn a_node_that_leaves_stays_until_no_group_needs_it() {
+    let mut shape = Cluster::shape(4, 1).with_memory(32 << 20);
+    let settings = shape.config.cluster.as_mut().unwrap();
+    (settings.rebalance_bytes_per_second, settings.leave_timeout) = (1 << 20, 60 * SECOND);
+    let mut cluster = form(Shape { routers: 1, ..shape });
+    cluster.expect_all(0, "SETRANGE # 199999 x", 200_000);
+    assert!(cluster.simulation.leave(3));
+    cluster.simulation.pass(SECOND);
+    // The coordinators review their ranges whenever a node comes or goes.
+    cluster.simulation.inject(Fault::Crash, 4, SECOND / 10);
+    cluster.simulation.wait_for("it exits", |it| it.nodes[3].is_none()).unwrap();
+    assert_eq!(cluster.items()[..3], [KEYS as u64; 3]);
+}
