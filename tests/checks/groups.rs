@@ -48,8 +48,15 @@ enum Step {
     PowerCut,
 }
 
-/// The lengths that each list may have, given the writes of unknown outcome.
-struct Lengths(Vec<BTreeSet<i64>>);
+/// What the client knows of a list. A write of unknown outcome may take effect once, at any later time.
+#[derive(Clone, Copy, Debug, Default)]
+struct List {
+    length: i64,
+    open_pushes: i64,
+    has_open_deletion: bool,
+}
+
+struct Lists([List; KEYS]);
 
 impl Check for Regroupings {
     type Setup = Setup;
@@ -98,12 +105,12 @@ impl Check for Regroupings {
         let shape = Cluster::shape(setup.nodes, setup.cores).with_disk();
         let shape =
             if setup.has_small_limits { shape.with_small_log().with_groups() } else { shape };
-        let (mut cluster, mut lengths) =
-            (Cluster::form(setup.seed, shape), Lengths(vec![[0].into(); KEYS]));
+        let (mut cluster, mut lists) =
+            (Cluster::form(setup.seed, shape), Lists([List::default(); KEYS]));
         for (number, step) in steps.iter().enumerate() {
             match *step {
-                Step::Push(first) => lengths.push(first, number, &mut cluster, report),
-                Step::Delete(key) => lengths.delete(key, number, &mut cluster),
+                Step::Push(first) => lists.push(first, number, &mut cluster, report),
+                Step::Delete(key) => lists.delete(key, number, &mut cluster),
                 _ => disturb(step, &mut cluster.simulation, report),
             }
         }
@@ -117,13 +124,9 @@ impl Check for Regroupings {
         }
         cluster.settle();
         let found = cluster.call_all(0, (0..KEYS).map(|key| format!("LLEN {key}")));
-        for (key, (found, allowed)) in found.iter().zip(&lengths.0).enumerate() {
-            if !matches!(found, RedisReply::Number(length) if allowed.contains(length)) {
-                report.fail(
-                    "a write is lost or repeated",
-                    format!("{key}: {found:?}, not {allowed:?}"),
-                );
-            }
+        for (key, found) in found.iter().enumerate() {
+            let &RedisReply::Number(length) = found else { panic!("{found:?} is no length") };
+            lists.observe(key, length, report);
         }
         let (count, stored) =
             (found.iter().filter(|it| **it != RedisReply::Number(0)).count(), cluster.items());
@@ -137,34 +140,36 @@ impl Check for Regroupings {
     }
 }
 
-impl Lengths {
+impl Lists {
+    fn observe(&mut self, key: usize, length: i64, report: &mut Report) {
+        let list = &mut self.0[key];
+        let base = if list.has_open_deletion && length < list.length { 0 } else { list.length };
+        if !(base..=base + list.open_pushes).contains(&length) {
+            report.fail("a write is lost or repeated", format!("{key}: {length} after {list:?}"));
+        }
+        (list.length, list.open_pushes) = (length, list.open_pushes - (length - base));
+    }
+
     fn push(&mut self, first: usize, client: usize, cluster: &mut Cluster, report: &mut Report) {
         let keys = (first..KEYS).step_by(3);
         let replies = cluster.try_all(client, keys.clone().map(|key| format!("RPUSH {key} x")));
+        cluster.simulation.trace(|| format!("pushes from {first}: {replies:?}"));
         for (at, key) in keys.enumerate() {
-            let (allowed, reply) = (&mut self.0[key], replies.as_ref().ok().map(|it| &it[at]));
-            let Some(&RedisReply::Number(length)) = reply else {
-                allowed.extend(allowed.clone().iter().map(|length| length + 1));
-                continue;
-            };
-            if !allowed.contains(&(length - 1)) {
-                report.fail(
-                    "a write is lost or repeated",
-                    format!("{key}: {length} after {allowed:?}"),
-                );
+            if let Ok(&RedisReply::Number(length)) = replies.as_ref().map(|it| &it[at]) {
+                self.observe(key, length - 1, report);
+                self.0[key].length += 1;
+                report.count("RPUSH");
+            } else {
+                self.0[key].open_pushes += 1;
             }
-            *allowed = [length].into();
-            report.count("RPUSH");
         }
     }
 
     fn delete(&mut self, key: usize, client: usize, cluster: &mut Cluster) {
-        if let Ok([RedisReply::Number(_)]) =
-            cluster.try_all(client, [format!("DEL {key}")]).as_deref()
-        {
-            self.0[key].clear();
+        match cluster.try_all(client, [format!("DEL {key}")]).as_deref() {
+            Ok([RedisReply::Number(_)]) => self.0[key].length = 0,
+            _ => self.0[key].has_open_deletion = true,
         }
-        self.0[key].insert(0);
     }
 }
 
