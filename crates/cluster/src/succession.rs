@@ -51,6 +51,8 @@ pub struct Succession {
     /// The boots that gossip reports alive, and those to which the log has a link.
     alive: BTreeMap<NodeId, Boot>,
     linked: BTreeMap<NodeId, Boot>,
+    /// The last boot of each member that gossip has reported dead.
+    dead: BTreeMap<NodeId, Boot>,
     /// The nodes that fail their health checks.
     excluded: BTreeSet<NodeId>,
     /// The nodes of the term that an operator has declared lost.
@@ -68,6 +70,9 @@ struct TermFacts {
     /// A node that has never reached the leader leaves the verdict to gossip. Otherwise two nodes
     /// without a link between them would depose each other for ever.
     has_reached_leader: bool,
+    /// This node was on the roster when the term began. Other members then knew its leader, so they judge one
+    /// that gossip has never reported to this node.
+    has_seen_beginning: bool,
     /// The heartbeats of this node since the leader's last frame; `None` before its first. Unlike
     /// time, they do not pass while this node itself is paused.
     silent_heartbeats: Option<u32>,
@@ -102,7 +107,7 @@ pub struct OwnState<'s> {
 impl Succession {
     /// The state of a node that has no roster yet, for a group of all keys.
     pub fn new(me: NodeKey, boot: Boot, replication: Replication, grouping: Grouping) -> Self {
-        let (alive, linked, excluded, forgotten, current) = Default::default();
+        let (alive, linked, dead, excluded, forgotten, current) = Default::default();
         let (me, view, is_leaving) = (me.into(), None, false);
         Self {
             grouping,
@@ -114,6 +119,7 @@ impl Succession {
             view,
             alive,
             linked,
+            dead,
             excluded,
             forgotten,
             hung: None,
@@ -195,20 +201,24 @@ impl Succession {
                 let before = self.term().map(|term| term.number);
                 let leader =
                     self.term().and_then(|it| self.roster()?.member(it.leader.into()).cloned());
+                let has_seen_beginning = self.is_admitted();
+                self.dead.retain(|node, _| view.roster().member((*node).into()).is_some());
                 self.view = Some(view.clone());
                 self.parts = self.place();
                 self.has_history |= self.term().is_some_and(|term| term.former.is_none())
                     || view.roster().members().iter().any(|it| has_data(&it));
                 if self.term().map(|term| term.number) != before {
                     let predecessor = leader.map(|member| Predecessor { member, heartbeats: 0 });
-                    self.current = TermFacts { predecessor, ..TermFacts::default() };
+                    self.current =
+                        TermFacts { predecessor, has_seen_beginning, ..TermFacts::default() };
                 }
             }
             ManagerNotice::Liveness { node, boot, alive: true } => {
                 self.alive.insert(node.into(), boot);
                 self.forgotten.remove(&node.into());
             }
-            ManagerNotice::Liveness { node, alive: false, .. } => {
+            ManagerNotice::Liveness { node, boot, alive: false } => {
+                self.dead.insert(node.into(), boot);
                 self.alive.remove(&node.into());
             }
             ManagerNotice::Excluded { node, is_excluded: true } => {
@@ -482,9 +492,12 @@ impl Succession {
         let &GroupTerm { ref term, leader_boot, .. } = current;
         let is_reachable = self.reachable_boot(term.leader) == Some(leader_boot);
         self.current.has_reached_leader |= is_reachable;
-        let is_dead = self.alive.get(&term.leader) != Some(&leader_boot);
-        let is_lost = !is_reachable && (is_dead || self.current.has_reached_leader);
         let has_left = !roster.has(term.leader.into(), leader_boot);
+        let [alive, dead] = [&self.alive, &self.dead].map(|boots| boots.get(&term.leader).copied());
+        let may_judge =
+            alive.max(dead) >= Some(leader_boot) || has_left || !self.current.has_seen_beginning;
+        let is_dead = may_judge && alive != Some(leader_boot);
+        let is_lost = !is_reachable && (is_dead || self.current.has_reached_leader);
 
         // A node that is cut off would depose a healthy leader on its return.
         let is_present = |it: &&RosterMember| self.reachable_boot(node_of(it)) == Some(it.boot);

@@ -542,3 +542,18 @@ fn backed_keys_do_not_shorten_the_patience_with_a_leader() {
     group.simulation.pass(2 * SECOND);
     assert_eq!(group.simulation.epoch(), epoch);
 }
+
+#[test]
+fn a_node_that_starts_without_a_way_to_the_leader_causes_no_endless_failovers() {
+    let mut group = form(three_nodes().with_disk());
+    group.simulation.crash(1);
+    group.simulation.inject(Fault::Cut(1), 0, 20 * SECOND);
+    group.simulation.start(1);
+    group.simulation.pass(3 * SECOND);
+    let epoch = group.simulation.epoch();
+    group.simulation.pass(5 * SECOND);
+    assert_eq!(group.simulation.epoch(), epoch);
+    let leader = group.leader();
+    group.simulation.crash(leader);
+    assert_eq!(group.call("INCR key"), Number(1));
+}
