@@ -62,7 +62,7 @@ impl Arcs {
         self.0.partition_point(|bound| *bound <= point.0.into()) % 2 == 1
     }
 
-    /// The lowest point, which tells the set from all that are disjoint from it.
+    /// The lowest point, which distinguishes the set from all that are disjoint from it.
     ///
     /// # Panics
     /// If the set is empty.

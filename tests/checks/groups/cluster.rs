@@ -41,9 +41,15 @@ impl Cluster {
         panic!("the groups keep changing");
     }
 
-    /// A figure of each node that runs.
-    pub fn each<T>(&self, figure: impl Fn(LogStatus) -> T) -> Vec<T> {
-        self.simulation.nodes.iter().flatten().filter_map(SimNode::log_status).map(figure).collect()
+    /// A statistic of each node that runs.
+    pub fn each<T>(&self, statistic: impl Fn(LogStatus) -> T) -> Vec<T> {
+        self.simulation
+            .nodes
+            .iter()
+            .flatten()
+            .filter_map(SimNode::log_status)
+            .map(statistic)
+            .collect()
     }
 
     /// The items in the shards of each node that runs.

@@ -28,6 +28,7 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 
 mod leading;
 
+pub(super) use leading::Goal;
 use leading::Leading;
 
 /// The pause before a replica whose store has failed tries again. It doubles up to the maximum.

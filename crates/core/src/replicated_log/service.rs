@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::batch::{Batch, Turn};
 use super::divider::Divider;
-use super::group::{Group, GroupContext};
+use super::group::{Goal, Group, GroupContext};
 use super::groups::Groups;
 use crate::commits::StoredIndexes;
 use crate::shared_replication::{Confirmed, GroupKey, Order, Report};
@@ -32,19 +32,6 @@ const BYTES_PER_SECOND_MIN: usize = 8 << 20;
 /// How long a change of role waits for a slow client, given the operation `timeout`.
 pub(super) fn grace_of(timeout: Duration) -> Duration {
     timeout / 5
-}
-
-/// What the node should do if its replica leads, the most urgent last.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Goal {
-    #[default]
-    Serve,
-    /// Stop once the requests in progress have their replies.
-    HandOver,
-    /// Stop, because too few members take part to confirm any reply.
-    Suspend,
-    /// Stop at once: there is another leader.
-    StepDown,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
