@@ -46,7 +46,7 @@ impl Shard {
     /// Applies a batch of replayed changes, and returns the number of changes that did not fit. The
     /// change feed reports none of them.
     pub fn replay_changes(&mut self, batch: &[u8], now: Instant) -> u64 {
-        self.replay_each(batch, now, |shard, change| shard.replay(change, now))
+        self.replay_each(batch, false, now, |shard, change| shard.replay(change, now))
     }
 
     /// Applies a leader's records at the `time` of its log, without logging them. False if a key is now
@@ -56,7 +56,9 @@ impl Shard {
         let journal = self.observers.suspend_journal(&mut self.items, &self.versions);
         // The leader enforces the item limit, and spreads the keys over its cores differently.
         let items_max = self.allocator.replace_items_max(u64::MAX);
-        let left_out = self.replay_each(batch, time, |shard, change| {
+        // In a cluster with a leader, the subscribers are all on that node.
+        let is_announced = self.versions.has_tombstones() && !is_copying;
+        let left_out = self.replay_each(batch, is_announced, time, |shard, change| {
             shard.save_before(change, time);
             let (outcome, deadline) = match *change {
                 // The delta of a backed key stands for its commit, which the caller tracks.
@@ -161,11 +163,12 @@ impl Shard {
     fn replay_each(
         &mut self,
         batch: &[u8],
+        is_announced: bool,
         now: Instant,
         mut apply: impl FnMut(&mut Self, &JournalRecord<'_>) -> LoadOutcome,
     ) -> u64 {
         self.observers.resolve_changes(&self.items, &self.versions);
-        let (feed, mut left_out) = (self.observers.suspend_feed(), 0);
+        let (mut feed, mut left_out) = (self.observers.suspend_feed(), 0);
         let overdraft = self.allocator.allow_overdraft(Overdraft::Restore);
         for change in JournalRecords::new(batch) {
             self.items.run_deferred_free(&mut self.observers);
@@ -175,13 +178,37 @@ impl Shard {
             {
                 continue;
             }
+            if is_announced
+                && feed.is_some()
+                && let JournalRecord::Key(key, state) = change
+            {
+                self.observers.resume_feed(feed);
+                self.observers.resolve_changes(&self.items, &self.versions);
+                // Such a removal is an eviction, which only its own node reports.
+                if !matches!(state, KeyState::Gone(None)) {
+                    self.observers.record_replica(
+                        key.bytes,
+                        self.items.hash_key(key),
+                        now,
+                        &mut self.items,
+                        &self.versions,
+                    );
+                }
+                feed = self.observers.suspend_feed();
+            }
             let outcome = apply(self, &change);
             self.track_replayed(&change, now);
             left_out += u64::from(outcome == LoadOutcome::NoSpace);
         }
-        self.maintain(now, 1024);
+        if is_announced {
+            self.observers.resume_feed(feed);
+            self.observers.resolve_changes(&self.items, &self.versions);
+            self.maintain(now, 1024);
+        } else {
+            self.maintain(now, 1024);
+            self.observers.resume_feed(feed);
+        }
         self.allocator.allow_overdraft(overdraft);
-        self.observers.resume_feed(feed);
         self.has_work = true;
         left_out
     }
