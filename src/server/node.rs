@@ -22,13 +22,12 @@ use ringlane_tls::Tls;
 /// Makes the strict clusters of a debug build run the replicated log with several groups.
 const GROUPS_VARIABLE: &str = "RINGLANE_TEST_GROUPS";
 
-/// Whether a test asks for several groups. They do not work with warm-restart memory or backed keys yet.
+/// Whether a test asks for several groups. They do not work with warm-restart memory yet.
 fn tests_groups(config: &Config) -> bool {
     cfg!(debug_assertions)
         && std::env::var_os(GROUPS_VARIABLE).is_some()
         && config.cluster.as_ref().is_some_and(|cluster| cluster.replication.is_strict())
         && config.warm.is_none()
-        && config.backed.is_empty()
 }
 
 /// A node's shared state.

@@ -102,9 +102,11 @@ mod backing;
 mod batching;
 mod blind_writes;
 mod catch_up;
+mod chains;
 mod client_ref;
 mod clients;
 mod commands;
+mod committing;
 mod completion;
 mod congested;
 mod flushing;
@@ -113,6 +115,7 @@ mod forwarding;
 mod handoff;
 mod intents;
 mod leaders;
+mod leading;
 mod listers;
 mod local_replica;
 mod long_calls;
@@ -130,7 +133,6 @@ mod read_cache;
 mod reading;
 mod recovery;
 mod replica;
-mod replica_counts;
 mod replica_selector;
 mod replicas;
 mod report;
@@ -157,12 +159,12 @@ mod writing;
 
 pub use ack_count::AckCount;
 pub use client_ref::ClientRef;
-pub use leaders::{ServedGroup, ServedKeys};
+pub use committing::CountRequest;
+pub use leading::GroupQuorums;
 pub use listers::Listers;
 pub use not_stored::NotStored;
 pub use queries::{PeerTicket, ReachableMember};
 pub use read_cache::LEASE_MAX;
-pub use replica_counts::CountRequest;
 pub use settings::{CoordinatorCounters, CoordinatorSettings, LeaseSettings};
 
 /// How often an operation in progress is checked.
@@ -199,6 +201,11 @@ pub trait Effects {
     /// been suspended since.
     fn present_time(&self, now: Instant) -> Instant {
         now
+    }
+
+    /// Returns the monotonic time by which a leader's lease ends. Without a clock, no lease lasts.
+    fn uptime(&self) -> Duration {
+        Duration::MAX
     }
 
     /// Returns the program for a script step's arguments, or `None` if this node does not run it.
@@ -274,7 +281,8 @@ pub struct Coordinator {
     read_cache: ReadCache,
     barriers: Barriers,
     queries: queries::Queries,
-    replica_counts: replica_counts::ReplicaCounts,
+    chains: chains::Chains,
+    count_requests: Vec<CountRequest>,
     stepping_down: stepping_down::SteppingDown,
 
     // The records of this core.
@@ -314,7 +322,8 @@ impl Coordinator {
             read_cache: ReadCache::new(&settings),
             barriers: Barriers::default(),
             queries: queries::Queries::default(),
-            replica_counts: Default::default(),
+            chains: chains::Chains::new(hasher()),
+            count_requests: Vec::new(),
             stepping_down: stepping_down::SteppingDown::default(),
             replica: LocalReplica::new(settings.hash_secret.clone()),
             intents: Intents::new(me, &settings),
@@ -384,6 +393,11 @@ impl Coordinator {
         self.topology.point_of(key)
     }
 
+    /// How keys are mapped to their points.
+    pub fn key_points(&self) -> ringlane_ring::KeyPoints {
+        self.topology.points
+    }
+
     /// Like [`Coordinator::point_of`] for each of `keys`, as they are [placed](Key::placed_as), but cheaper.
     #[inline]
     pub fn points_of<const N: usize>(&self, keys: &[&[u8]]) -> ArrayVec<Point, N> {
@@ -401,7 +415,7 @@ impl Coordinator {
     /// Whether each key is on a single node. Then the caller keeps a connection's requests for a key in order.
     #[inline]
     pub fn keeps_one_copy(&self) -> bool {
-        self.settings.replication.replicas() == 1
+        self.settings.quorums().replicas() == 1
     }
 
     /// Shares what this core knows of silent nodes with the other cores that have `silences`.
@@ -445,7 +459,12 @@ impl Coordinator {
         // Half, so that the message around the request need not be measured.
         let may_be_overtaken =
             self.settings.replication.replicas() > 1 || bytes > crate::flow::LONG_BYTES / 2;
-        let mut may_start = self.clients.admit(requester, request.full_key(), id, may_be_overtaken);
+        let mut may_start = if self.settings.has_groups() {
+            self.chains.enter(&mut operation.task, &mut self.operations);
+            true
+        } else {
+            self.clients.admit(requester, request.full_key(), id, may_be_overtaken)
+        };
         if may_start && operation.task.is_batchable {
             let hash = self.settings.hash(request.full_key()).to_bits();
             may_start = self.clients.batches().try_lead(hash, requester);
@@ -510,7 +529,7 @@ impl Coordinator {
 
     /// How many replicas must take part in a request.
     fn needed(&self, kind: Kind, consistency: Consistency) -> u8 {
-        let replication = self.settings.replication;
+        let replication = self.settings.quorums();
         match kind.may_change() {
             true => replication.writes_for(consistency),
             false => replication.reads_for(consistency),

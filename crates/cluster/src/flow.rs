@@ -31,7 +31,6 @@ use super::frame::{HEAD_BYTES, Sealer};
 use super::message::Message;
 
 mod arriving;
-mod withheld;
 
 pub use arriving::{Arrivals, Gathering};
 
@@ -175,7 +174,6 @@ pub struct Sending {
     owed: [Option<u64>; CLASSES],
     /// Bytes in flight.
     in_flight: usize,
-    withheld: withheld::Withheld,
 }
 
 /// Long messages of one class.
@@ -214,7 +212,6 @@ impl Sending {
             next: 0,
             owed: [None; CLASSES],
             in_flight: 0,
-            withheld: Default::default(),
         }
     }
 
@@ -232,12 +229,11 @@ impl Sending {
     /// which bounds all links of a core together; but each link may always queue one.
     #[inline]
     pub fn is_full(&self, class: Class, bytes: usize, others_max: usize) -> bool {
-        let short = self.short.len() + self.withheld.messages.len();
         if bytes <= LONG_BYTES {
-            return short + self.in_flight >= self.queue_bytes_max;
+            return self.short.len() + self.in_flight >= self.queue_bytes_max;
         }
-        let own = short + self.long[class as usize].bytes;
-        own >= self.queue_bytes_max || (short >= others_max && own > LONG_BYTES)
+        let own = self.short.len() + self.long[class as usize].bytes;
+        own >= self.queue_bytes_max || (self.short.len() >= others_max && own > LONG_BYTES)
     }
 
     /// Whether messages that were held back may be retried.
@@ -253,7 +249,7 @@ impl Sending {
 
     /// Drops everything queued: the link is gone.
     pub fn clear(&mut self) {
-        (self.short, self.withheld) = Default::default();
+        self.short = Vec::new();
         self.owed = [None; CLASSES];
         for long in &mut self.long {
             (long.messages, long.bytes) = (VecDeque::new(), 0);
@@ -262,7 +258,7 @@ impl Sending {
 
     /// Bytes queued or in flight.
     pub fn waiting_bytes(&self) -> usize {
-        self.in_flight + self.short.len() + self.long_bytes() + self.withheld.messages.len()
+        self.in_flight + self.short.len() + self.long_bytes()
     }
 
     /// Records the peer's credit for `class`: `up_to` bytes, counted from the start of the link.

@@ -55,16 +55,56 @@ impl OperationId {
     pub(crate) const SLOT_BITS: u32 = 20;
 }
 
+/// The role in which a node gets a [`Forward`]. Only a cluster with several groups uses the last three.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// A replica that coordinates the request.
+    Coordinator {
+        /// Digest of the sender's roster.
+        stamp: u64,
+    },
+    /// The leader of the key's group.
+    Leader,
+    /// That leader, if it has executed this earlier request of the sender.
+    LeaderAfter(OperationId),
+    /// Any member of the group, for a read that does without the leader.
+    Replica,
+}
+
+impl Route {
+    /// Its bits in the consistency byte.
+    const MASK: u8 = 0x60;
+
+    /// Those bits, and a number.
+    fn to_fields(self) -> (u8, u64) {
+        match self {
+            Self::Coordinator { stamp } => (0, stamp),
+            Self::Leader => (0x20, 0),
+            Self::LeaderAfter(id) => (0x40, id.0),
+            Self::Replica => (0x60, 0),
+        }
+    }
+
+    fn from_fields(code: u8, number: u64) -> Self {
+        match code & Self::MASK {
+            0 => Self::Coordinator { stamp: number },
+            0x20 => Self::Leader,
+            0x40 => Self::LeaderAfter(OperationId(number)),
+            _ => Self::Replica,
+        }
+    }
+}
+
 /// A request that another node is asked to coordinate.
 #[derive(Clone, Copy, Debug)]
 pub struct Forward<'b> {
     /// The sender's operation.
     pub operation: OperationId,
-    /// Digest of the sender's roster.
-    pub stamp: u64,
+    /// What the sender takes the receiver for.
+    pub route: Route,
     /// How many replicas must take part.
     pub consistency: Consistency,
-    /// Where the request's key is on the ring of that roster. The sender knows it already, and
+    /// Where the request's key is on the ring. The sender knows it already, and
     /// computing it again by MD5 would be a tenth of the cost of a forwarded get.
     pub point: Point,
     /// A version that the write must exceed: the sender has already tried the write under that
@@ -261,13 +301,14 @@ impl<'b> Message<'b> {
                 out.put_u64(ticket);
             }
             Message::Forward(forward) => {
-                let Forward { operation, stamp, consistency, point, after, is_fixed, request } =
+                let Forward { operation, route, consistency, point, after, is_fixed, request } =
                     forward;
                 let start = out.len();
                 out.put_u8(tag::FORWARD);
                 out.put_u64(operation.0);
-                out.put_u64(stamp);
-                out.put_u8(consistency as u8 | if is_fixed { FIXED } else { 0 });
+                let (bits, number) = route.to_fields();
+                out.put_u64(number);
+                out.put_u8(consistency as u8 | bits | if is_fixed { FIXED } else { 0 });
                 out.put_u32(point.0);
                 out.put_u64(after.0);
                 debug_assert!(out.len() - start == FORWARD_HEAD_BYTES, "`key_of` looks behind it");
@@ -368,14 +409,14 @@ impl<'b> Message<'b> {
             }
             tag::MERGED => Message::Merged { ticket: reader.u64()? },
             tag::FORWARD => {
-                let (operation, stamp) = (OperationId(reader.u64()?), reader.u64()?);
+                let (operation, number) = (OperationId(reader.u64()?), reader.u64()?);
                 let code = reader.u8()?;
-                let consistency =
-                    Consistency::from_code(code & !FIXED).ok_or(CodecError::Unknown)?;
+                let consistency = Consistency::from_code(code & !(FIXED | Route::MASK))
+                    .ok_or(CodecError::Unknown)?;
                 let (point, after) = (Point(reader.u32()?), Version(reader.u64()?));
                 Message::Forward(Forward {
                     operation,
-                    stamp,
+                    route: Route::from_fields(code, number),
                     consistency,
                     point,
                     after,

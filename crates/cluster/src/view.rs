@@ -81,8 +81,13 @@ impl View {
     /// The process that is to lead the group of `point`, if the cluster has groups.
     #[inline]
     pub fn leader_at(&self, point: Point) -> Option<(NodeKey, Boot)> {
-        let group = &self.roster.groups()[self.groups.find(point)?];
-        Some((group.term.leader.into(), group.leader_boot))
+        self.group_at(point).map(|group| (group.term.leader.into(), group.leader_boot))
+    }
+
+    /// The group of `point`, if the roster has groups.
+    #[inline]
+    pub fn group_at(&self, point: Point) -> Option<&crate::roster::GroupTerm> {
+        Some(&self.roster.groups()[self.groups.find(point)?])
     }
 
     /// Whether this boot of a node is among the replicas of `point`.

@@ -452,7 +452,6 @@ impl LinkTable {
                     }
                 }
             }
-            link.sending.clear_collected();
             let long_bytes = link.sending.long_bytes();
             self.long_bytes =
                 self.long_bytes - mem::replace(&mut link.long_bytes, long_bytes) + long_bytes;

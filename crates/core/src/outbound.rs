@@ -18,6 +18,7 @@ use ringlane_shard::Shard;
 use ringlane_types::channel::Publication;
 use ringlane_types::request::{Consistency, Request};
 use ringlane_types::time::Instant;
+use std::time::Duration;
 
 /// The other cores of a core's thread. [`Outbox`] documents each method.
 pub(super) trait Neighbours {
@@ -67,6 +68,11 @@ impl PeerOutbox for Outbound<'_> {
     fn present_time(&self, now: Instant) -> Instant {
         self.links.as_ref().map_or(now, |links| links.present_time(now))
     }
+
+    #[inline]
+    fn uptime(&self) -> Duration {
+        self.links.as_ref().map_or(Duration::MAX, |links| links.uptime())
+    }
 }
 
 /// Sends a connection's requests to other cores.
@@ -104,6 +110,11 @@ impl PeerOutbox for ConnectionOutbox<'_, '_> {
     #[inline]
     fn present_time(&self, now: Instant) -> Instant {
         self.outbound.present_time(now)
+    }
+
+    #[inline]
+    fn uptime(&self) -> Duration {
+        self.outbound.uptime()
     }
 }
 

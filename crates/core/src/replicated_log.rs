@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Each core has a [`LogCore`]. The first core also runs the [`Replicator`], which owns the other parts, with
-//! a `Replica` and a `Store` for each group. If all keys form one group, a [`Forwarder`] carries the commands
+//! a `Replica`, a `Store` and a `Service` for each group. If all keys form one group, a [`Forwarder`] carries the commands
 //! of followers' clients. With several groups, the coordinators route each request.
 //! `docs/internals/replicated-log.md` states the protocol.
 
@@ -39,6 +39,7 @@ mod replica_reads;
 mod replicator;
 mod review;
 mod service;
+mod single_core;
 mod single_group;
 mod spread_core;
 mod store;

@@ -14,14 +14,16 @@ use bytes::Bytes;
 use crate::checkpoint::Checkpoint;
 use crate::commits::StoredIndexes;
 use crate::shared_journal::POISON;
-use ringlane_cluster::coordinator::{CountRequest, ServedKeys};
+use ringlane_cluster::coordinator::{CountRequest, GroupQuorums};
+use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::identity::NodeKey;
+use ringlane_cluster::message::OperationId;
 use ringlane_config::Config;
 use ringlane_engine::Quorums;
 use ringlane_io::Host;
 use ringlane_journal::{JournalLayout, JournalReplay};
 use ringlane_replication::{Limits, NodeId, Position};
-use ringlane_ring::{KeySet, Point};
+use ringlane_ring::{Arcs, KeySet, Point};
 use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Instant;
 
@@ -150,31 +152,18 @@ pub(crate) struct Leader {
 /// An instruction of the replicator to a core.
 #[derive(Clone, Debug)]
 pub(crate) enum Order {
-    /// Log changes, and hold replies until they are committed. [`Report::Done`] follows.
-    Prepare { layout: Box<JournalLayout>, next_version: u64 },
-    /// Admit requests.
-    Open,
-    /// With several groups, execute the requests for these keys.
-    Serve(ServedKeys),
-    /// Send the replies of the turns up to this one, which the entry with this index includes.
-    Commit { turn: u64, index: u64 },
+    /// An instruction about a group that this node leads.
+    Lead(GroupKey, LeaderOrder),
+    /// With several groups, stale reads may use the keys of these.
+    Readable(Vec<Arcs>),
     /// Count replicas by these indexes.
     Count(StoredIndexes),
     /// The reply to a [`Report::Count`].
-    Counted { ticket: u64, replicas: u8 },
+    Counted { operation: OperationId, replicas: u8 },
     /// Admit commands by these quorums.
     Require(Quorums),
     /// Refuse the writes that add data, or no longer: see [`SharedReplication::are_followers_full`].
     ReviewMemory,
-    /// Hold new requests back. [`Report::Done`] follows when the others have ended. Clients that are
-    /// too slow to finish theirs within the `grace` lose their connections.
-    Close { grace: Duration },
-    /// Change no more keys. [`Report::Done`] follows the last change.
-    Seal,
-    /// Close all connections without their replies.
-    Abort,
-    /// Follow the log, and close the connections whose replies are not confirmed.
-    Follow(Confirmed),
     /// Forward commands to this leader. Without one they wait.
     ForwardTo(Option<Leader>),
     /// Execute the reads that accept a replica's value.
@@ -194,6 +183,36 @@ pub(crate) enum Order {
     ReadPart(PartRequest),
     /// Read no more of the copy for this node.
     EndCopy(Subscriber),
+}
+
+/// An instruction of a group's service to a core.
+#[derive(Clone, Debug)]
+pub(crate) enum LeaderOrder {
+    /// Log changes, and hold replies until they are committed. [`LeaderReport::Done`] follows.
+    Prepare(Box<LogStart>),
+    /// Admit requests.
+    Open,
+    /// With several groups, execute requests by these quorums, or let them wait.
+    Serve(Option<GroupQuorums>),
+    /// Send the replies of the turns up to this one, which the entry with this index includes. The lease lasts until this uptime.
+    Commit { turn: u64, index: u64, lease_until: Duration },
+    /// Hold new requests back. [`LeaderReport::Done`] follows when the others have ended, for which they have the `grace`.
+    Close { grace: Duration },
+    /// Change no more keys. [`LeaderReport::Done`] follows the last change.
+    Seal,
+    /// Give up the requests in progress.
+    Abort,
+    /// Follow the log, and give up the replies that are not confirmed.
+    Follow(Confirmed),
+}
+
+/// The state of a group's log when a leader begins to execute.
+#[derive(Clone, Debug)]
+pub(crate) struct LogStart {
+    pub(crate) arcs: Arcs,
+    pub(crate) layout: JournalLayout,
+    pub(crate) next_version: u64,
+    pub(crate) flushed: Flushed,
 }
 
 /// The replies that may still leave a former leader.
@@ -244,28 +263,31 @@ pub(crate) struct PartReply {
     pub(crate) has_rest: bool,
 }
 
+/// A message of a core to the service of a group.
+#[derive(Debug)]
+pub(crate) enum LeaderReport {
+    /// Records, and the [change in open transactions](ringlane_journal::JournalTurn::opened).
+    Changes { records: Vec<u8>, next_version: u64, opened: i32 },
+    /// A turn has ended with changes or replies, which wait for [`LeaderOrder::Commit`].
+    EndOfTurn(u64),
+    /// No later change of this core is executed at an earlier time.
+    Time(Instant),
+    /// The core has completed an order.
+    Done,
+}
+
 /// A message of a core to the replicator.
 #[derive(Debug)]
 pub(crate) enum Report {
-    /// Records, and the [change in open transactions](ringlane_journal::JournalTurn::opened).
-    Changes {
-        records: Vec<u8>,
-        next_version: u64,
-        opened: i32,
-    },
-    /// A turn has ended with changes or replies, which wait for [`Order::Commit`].
-    EndOfTurn(u64),
+    /// A message about a group that this node leads.
+    Led(GroupKey, LeaderReport),
     /// With several groups, a committed reply waits for more replicas.
     Count(CountRequest),
-    /// No later change of this core is executed at an earlier time.
-    Time(Instant),
     /// A snapshot waits for this sender to be dropped, when the write-ahead log has all changes so far.
     Checkpoint(Sender<()>),
     /// A [`Pause`] begins, or ends.
     Pause(Sender<Checkpoint>),
     Resume,
-    /// The core has completed an order of the leader.
-    Done,
     /// The core has completed an [`Order::EndReads`].
     ReadsEnded,
     /// The core has completed an [`Order::Apply`] or an [`Order::Drop`].
@@ -421,6 +443,14 @@ impl SharedReplication {
         let (sender, checkpoint) = mpsc::channel();
         self.report_from_outside(Report::Pause(sender), host);
         Pause { shared: self, host, checkpoint }
+    }
+
+    /// Queues a report of `core` about a `group`, without waking the replicator.
+    pub(crate) fn report_led(&self, core: u32, group: GroupKey, report: LeaderReport) {
+        if let LeaderReport::Changes { records, .. } = &report {
+            self.queued_bytes.fetch_add(records.len() as u64, SeqCst);
+        }
+        self.reports.send((core, Report::Led(group, report)));
     }
 
     fn report_from_outside(&self, report: Report, host: &Host) {

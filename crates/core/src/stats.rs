@@ -121,7 +121,7 @@ impl Statistics {
     ) -> CoreStats {
         let commands = command_stats(cx.engine).clone();
         let cluster = match &cx.node.replication {
-            Some(shared) => Some(Box::new(self.log_stats(cx.engine, shared))),
+            Some(shared) => Some(Box::new(self.log_stats(cx.engine, shared, cx.now))),
             None => self.cluster_stats(cx.engine, cx.now),
         };
         let shard = cx.engine.shard();
@@ -196,25 +196,34 @@ impl Statistics {
     }
 
     /// The replicated log's statistics, under the names of their counterparts with coordinators.
-    fn log_stats(&self, engine: &mut Engine, shared: &SharedReplication) -> CoreClusterStats {
-        let TunnelCounters { forwarded, replica_reads, interrupted } = engine.tunnels().counters;
+    fn log_stats(
+        &self,
+        engine: &mut Engine,
+        shared: &SharedReplication,
+        now: Instant,
+    ) -> CoreClusterStats {
         let is_replicator = engine.config().core == REPLICATOR_CORE;
         let status = if is_replicator { shared.status().clone() } else { LogStatus::default() };
-        CoreClusterStats {
-            counters: CoordinatorCounters {
+        let mut stats = *self.cluster_stats(engine, now).unwrap_or_default();
+        if engine.coordinator().is_none() {
+            let TunnelCounters { forwarded, replica_reads, interrupted } =
+                engine.tunnels().counters;
+            stats.counters = CoordinatorCounters {
                 forwarded,
                 stale_reads: replica_reads,
                 uncertain: interrupted,
                 quorum_failures: engine.quorum_failures(),
-                filled_bytes: status.copied_bytes,
                 ..CoordinatorCounters::default()
-            },
+            };
+        }
+        stats.counters.filled_bytes += status.copied_bytes;
+        CoreClusterStats {
             oldest_hint: status.lags_since,
             link_bytes: self.link_bytes as u64,
             link_counters: self.link_counters,
             arriving: u8::from(status.is_copying).into(),
             transfers: status.is_copying.into(),
-            ..CoreClusterStats::default()
+            ..stats
         }
     }
 

@@ -177,7 +177,7 @@ impl Engine {
             self.waiters().await_unlock(id);
         } else {
             match self.storage.point(request.full_key()) {
-                Some(point) if !self.storage.is_sole_replica(&point, consistency) => {
+                Some(point) if !self.storage.is_sole_replica(&point) => {
                     let asked = ReplicaRequest { request, consistency, point };
                     self.storage.ask_replicas(Waiters::requester(id), asked, now, links);
                 }

@@ -95,6 +95,11 @@ pub trait PeerOutbox {
         true
     }
 
+    /// Returns the monotonic time.
+    fn uptime(&self) -> Duration {
+        Duration::MAX
+    }
+
     /// Returns the current time within a turn that began at `now`.
     fn present_time(&self, now: Instant) -> Instant {
         now
@@ -184,6 +189,11 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
     #[inline]
     fn present_time(&self, now: Instant) -> Instant {
         self.links.present_time(now)
+    }
+
+    #[inline]
+    fn uptime(&self) -> Duration {
+        self.links.uptime()
     }
 
     fn script(&mut self, step: Arguments<'_>, database: Database) -> Option<Box<dyn Program>> {

@@ -50,28 +50,26 @@ impl Engine {
     #[inline]
     pub(super) fn order_of(&self, request: &Request<'_>, form: ReplyForm) -> Order {
         match form {
-            ReplyForm::Resp(_) if self.storage.cluster.is_some() => self.order_in_cluster(request),
+            ReplyForm::Resp(_) if self.storage.cluster.is_some() => {
+                match self.coordinator().is_some_and(|it| it.has_groups()) {
+                    true => self.order_by_tag(request),
+                    false => Order::of(request),
+                }
+            }
             ReplyForm::Resp(_) if !self.is_backed(request) => Order::of(request).serial(),
             _ => Order::of(request),
         }
     }
 
-    /// With several groups, a Redis client's requests for one hash tag are ordered like writes of one key.
-    /// A change of leader could otherwise send only the earlier ones back.
+    /// With several groups, a Redis client's requests for one hash tag are ordered like those for one key.
     #[inline(never)]
-    fn order_in_cluster(&self, request: &Request<'_>) -> Order {
-        let has_groups = self.coordinator().is_some_and(|it| it.has_groups());
-        let tag = has_groups.then(|| request.full_key().tag(self.router.pinned()));
-        let Some(bytes) = tag.filter(|tag| *tag != request.key) else { return Order::of(request) };
-        let hash = self.storage.shard.hash_key(Key { bytes, ..request.full_key() });
-        match request.operation.may_change() {
-            true => Order::of(&Request { hash, ..*request }),
-            false => Order::of(&Request {
-                hash,
-                operation: Operation::Delete(Default::default()),
-                ..*request
-            }),
+    fn order_by_tag(&self, request: &Request<'_>) -> Order {
+        let bytes = request.full_key().tag(self.router.pinned());
+        if bytes.len() == request.key.len() {
+            return Order::of(request);
         }
+        let hash = self.storage.shard.hash_key(Key { bytes, ..request.full_key() });
+        Order::of(&Request { hash, ..*request })
     }
 
     /// Adds a request that another core or node serves to the pipeline, and sets its reply limit if
@@ -354,10 +352,7 @@ impl Engine {
                 let Some(fewer) = left.checked_sub(1) else { break };
                 left = fewer;
                 point = self.storage.point(request.full_key());
-                point.take_if(|at| {
-                    self.storage
-                        .is_sole_replica(at, deferred.form().consistency(pipeline.consistency))
-                });
+                point.take_if(|at| self.storage.is_sole_replica(at));
             }
             let is_local = owner == self.router.core() && point.is_none();
             let is_local = is_local && !self.is_backed(&request);

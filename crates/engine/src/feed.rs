@@ -404,13 +404,7 @@ impl Engine {
             let ParsedRequest { request, reply_context, owner } = &*asked;
             let is_own = *owner == self.router.core();
             let point = if IS_CLUSTERED && is_own { points.next() } else { None };
-            let is_here = is_own
-                && point.is_none_or(|point| {
-                    self.storage.is_sole_replica(
-                        point,
-                        reply_context.form.consistency(pipeline.consistency),
-                    )
-                });
+            let is_here = is_own && point.is_none_or(|point| self.storage.is_sole_replica(point));
             self.traffic.forwarded += u64::from(!is_own);
             if is_here
                 && pipeline.is_empty()

@@ -210,7 +210,7 @@ impl Engine {
             return Outcome::Pending;
         }
         if let Some(point) = point
-            && !self.storage.is_sole_replica(&point, consistency)
+            && !self.storage.is_sole_replica(&point)
         {
             self.storage.ask_replicas(
                 requester(),

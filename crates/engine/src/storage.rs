@@ -16,7 +16,7 @@ use ringlane_cluster::coordinator::{ClientRef, Coordinator, Turn};
 use ringlane_ring::Point;
 use ringlane_shard::Shard;
 use ringlane_types::key::Key;
-use ringlane_types::request::{Consistency, Request, Response};
+use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
 
 /// The outcome of a request.
@@ -85,8 +85,8 @@ impl Storage {
     /// standalone node. Otherwise other nodes participate, and responses are copies that come
     /// later.
     #[inline]
-    pub(super) fn is_sole_replica(&self, point: &Point, consistency: Consistency) -> bool {
-        self.coordinator().is_none_or(|it| it.executes_at_once(*point, consistency))
+    pub(super) fn is_sole_replica(&self, point: &Point) -> bool {
+        self.coordinator().is_none_or(|it| it.is_sole_replica(*point))
     }
 
     /// Whether a forwarded request may execute after later requests for its key, unless those are

@@ -15,7 +15,7 @@ impl Session {
         keys: impl IntoIterator<Item = Key<'k>>,
     ) {
         if let Decoder::Resp(decoder) = &mut self.decoder
-            && coordinator.is_some_and(|it| !it.keeps_one_copy() || it.has_groups())
+            && coordinator.is_some_and(|coordinator| !coordinator.keeps_one_copy())
         {
             keys.into_iter().for_each(|key| decoder.written_keys().record(key));
         }

@@ -79,7 +79,7 @@ pub const ZONE_BYTES_MAX: usize = 32;
 const LANES_KEYS_MIN: usize = 3;
 
 /// A position on the ring.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Point(pub u32);
 
 /// The hash function for ids and keys. All nodes of a cluster must use the same one.

@@ -253,9 +253,12 @@ fn a_flush_that_misses_a_leader_is_refused() {
         [("flush_all\r\n", "SERVER_ERROR quorum"), ("*1\r\n$8\r\nFLUSHALL\r\n", "-NOREPLICAS")]
     {
         let socket = group.simulation.connect_client(0).unwrap();
-        group.simulation.inject(Fault::Pause, 1, SECOND / 3);
+        // Without a majority, no other node takes their groups over.
+        [1, 2]
+            .into_iter()
+            .for_each(|node| _ = group.simulation.inject(Fault::Pause, node, 3 * SECOND / 2));
         assert_eq!(group.text(&socket, flush), "");
-        group.simulation.pass(SECOND);
+        group.simulation.pass(4 * SECOND);
         assert!(group.text(&socket, "").starts_with(error));
     }
     Cluster { simulation: group.simulation }.expect_all(1, "INCR #", 2);

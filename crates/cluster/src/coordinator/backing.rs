@@ -18,6 +18,12 @@ impl Coordinator {
 
     /// Whether the record of `key` with `version` can no longer be undone, and is complete.
     pub fn is_decided(&self, key: Key<'_>, version: Version) -> bool {
+        if self.settings.has_groups() {
+            let point = self.point_of(key);
+            let group = self.topology.leading.at(point);
+            return group.is_some_and(|it| !it.has_uncommitted(point))
+                && !self.tag_lock.holds(point);
+        }
         let is_in_transaction = (self.tag_lock.is_active() || !self.intents.is_empty()) && {
             let point = self.point_of(key);
             self.tag_lock.holds(point) || self.intents.is_undecided(point, version)
@@ -44,6 +50,9 @@ impl Coordinator {
         };
         match is_awaited {
             true => self.topology.linked().for_each(|(node, _)| send(node)),
+            false if self.settings.has_groups() => {
+                self.topology.present_in_group(self.point_of(key)).iter().for_each(|it| send(it.0))
+            }
             false => self.topology.members(self.point_of(key)).iter().for_each(|it| send(it.0)),
         }
     }

@@ -2,6 +2,7 @@
 //! WAIT, BLPOP, PUBLISH, FLUSHALL and CLIENT TRACKING.
 
 use super::ack_count::AckCount;
+use super::leading::Waiter;
 use super::{ClientRef, Coordinator, Effects, Turn};
 use crate::flushed::Flushed;
 use crate::link::{Peer, PeerBuffer};
@@ -67,8 +68,8 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         if self.replica.flushes().add(flushed) {
-            self.end_flush_pause();
             self.resolve_tag_lock(turn);
+            self.topology.leading.iter_mut().for_each(|group| group.push(None, Waiter::Flush));
         }
         self.clock.pass(flushed.newest());
         self.replica.flush(flushed, turn.store);
@@ -94,6 +95,34 @@ impl Coordinator {
     /// [`Coordinator::next_ended_barrier`] returns `command` after a later tick.
     pub fn begin_barrier(&mut self, command: u32, flushed: Flushed, now: Instant) {
         self.barriers.begin(command, flushed, &mut self.timers, now);
+    }
+
+    /// With several groups, holds requests back for a flush of `origin`, or with `None` of this node.
+    pub fn begin_flush_pause(&mut self, origin: Option<Peer>, now: Instant) {
+        if self.settings.has_groups() {
+            self.barriers.pause(origin, now);
+        }
+    }
+
+    /// Ends that pause. False if there was none, or it has not lasted.
+    pub fn end_flush_pause(&mut self, origin: Option<Peer>, now: Instant) -> bool {
+        let has_lasted = self.barriers.end_pause(origin, now);
+        if has_lasted {
+            self.wake_waiting();
+        }
+        has_lasted
+    }
+
+    /// Lets the other nodes go on after a first barrier that no second one follows.
+    pub fn cancel_flush(&mut self) {
+        if self.settings.has_groups() {
+            self.barriers.cancel(&mut self.timers);
+        }
+    }
+
+    /// Whether the barrier of a flush `command` has missed the leader of a group. True once.
+    pub fn take_failed_barrier(&mut self, command: u32) -> bool {
+        self.barriers.take_failed(command)
     }
 
     /// The next command whose barrier has ended.

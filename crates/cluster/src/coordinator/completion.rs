@@ -49,6 +49,12 @@ impl Coordinator {
             }
             Phase::Writing(_) => return self.give_up_write(operation, turn),
             Phase::Executing => unreachable!("only its slices act on it"),
+            Phase::Committing(_) => {
+                let needed = self
+                    .needed(task.asked.kind, task.asked.consistency)
+                    .max(self.settings.quorums().larger_quorum());
+                return Step::End(Ending::Short { needed, reached: 1 });
+            }
             Phase::Fetching(fetch) => fetch.needed(),
             // An intent or a lease has kept this node's own record from counting.
             Phase::Reading(read) if read.replicas.replied() >= read.needed().into() => {
@@ -162,9 +168,6 @@ impl Coordinator {
         task: &mut Task,
         turn: &mut Turn<'_, S, O>,
     ) {
-        if let Some(replicas) = self.needs_count(task) {
-            return self.await_count(task, replicas, turn.now);
-        }
         task.set_replied();
         if task.has_repaired {
             self.report_repair(task);

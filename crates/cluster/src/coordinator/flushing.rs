@@ -10,15 +10,18 @@
 //! A member that does not reply cannot block a flush. With W + R > N and fewer than W silent
 //! members, the silent members cannot acknowledge a write alone, and the other replicas make them
 //! retry with a newer version. With more silent members or weaker quorums, the barrier instead
-//! lasts until the clocks have passed the flush's version. With several groups, only a leader can flush its
-//! keys, so a barrier that misses one fails.
+//! lasts until the clocks have passed the flush's version.
+//!
+//! With several groups, a core *pauses* its requests between the two barriers. A write in between would keep a
+//! collection alive on the leader that its followers have flushed. The core replies to the second barrier when its logs
+//! have committed the flush, and only if the pause has lasted. A barrier that misses any leader fails.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::shared::Shared;
 use super::topology::Topology;
-use super::{Effects, Timer, Timers};
+use super::{CHECK_EVERY, Effects, PeerTicket, Timer, Timers};
 use crate::flushed::Flushed;
 use crate::identity::NodeKey;
 use crate::link::Peer;
@@ -31,6 +34,9 @@ use ringlane_types::time::Instant;
 const REPLY_TIMEOUT: Duration = Duration::from_millis(250);
 /// How far the cluster time of an unreachable member is assumed to lag at most.
 const CLOCK_UNCERTAINTY: Duration = Duration::from_millis(250);
+/// How long the first barrier waits for the leaders of all groups, and how long they wait for the second.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The link version that introduced [`NodeMessage::FlushRequest`].
 const BARRIER_LINK_VERSION: u16 = 18;
 
@@ -48,6 +54,25 @@ pub(super) struct Barriers {
     dirty: BTreeSet<u32>,
     /// The commands whose barrier has missed the leader of a group.
     failed: BTreeSet<u32>,
+    /// The flushes that have ended after their first barrier, until the other nodes have been notified.
+    cancelled: usize,
+    pauses: Vec<Pause>,
+    uncommitted: Vec<HeldReply>,
+}
+
+/// A core's wait for a flush whose version is being chosen.
+#[derive(Debug)]
+struct Pause {
+    /// The core of its client; `None` for any core of this node.
+    origin: Option<Peer>,
+    until: Instant,
+}
+
+/// A reply to a second barrier that waits for the logs.
+#[derive(Debug)]
+struct HeldReply {
+    to: PeerTicket,
+    until: Instant,
 }
 
 #[derive(Debug)]
@@ -68,6 +93,7 @@ impl Barrier {
     fn has_all_leaders(&self, topology: &Topology) -> bool {
         let has_replied = |node: NodeKey| {
             node == topology.me
+                && (self.version == Version::NONE || has_committed_flushes(topology))
                 || self.asked.contains(&node) && self.awaited.iter().all(|it| it.node != node)
         };
         let groups = topology.view().map_or(&[][..], |view| view.roster().groups());
@@ -86,7 +112,72 @@ impl Barrier {
     }
 }
 
+/// Whether each group that the roster has this node lead has committed this core's flushes.
+fn has_committed_flushes(topology: &Topology) -> bool {
+    let groups = topology.view().map_or(&[][..], |view| view.roster().groups());
+    let mut own = groups.iter().filter(|group| group.term.leader == topology.me.into());
+    own.all(|group| {
+        topology.leading.at(group.arcs.first()).is_some_and(|it| it.has_committed_flushes())
+    })
+}
+
 impl Barriers {
+    pub(super) fn pause(&mut self, origin: Option<Peer>, now: Instant) {
+        self.pauses.retain(|pause| now < pause.until);
+        self.pauses.push(Pause { origin, until: now.after(PAUSE_MAX) });
+    }
+
+    /// Ends the pause for a flush of `origin`. False if it has not lasted until now.
+    pub(super) fn end_pause(&mut self, origin: Option<Peer>, now: Instant) -> bool {
+        let at = self.pauses.iter().position(|pause| pause.origin == origin && now < pause.until);
+        at.map(|at| self.pauses.remove(at)).is_some()
+    }
+
+    #[inline]
+    pub(super) fn pauses_requests(&self, now: Instant) -> bool {
+        self.pauses.iter().any(|pause| now < pause.until)
+    }
+
+    /// Has the next tick end the pauses of the other nodes, for a flush that gets no second barrier.
+    pub(super) fn cancel(&mut self, timers: &mut Timers) {
+        self.cancelled += 1;
+        timers.bring_forward(Timer::Barriers, Instant::default());
+    }
+
+    /// Sends the reply `to` a second barrier once the flush is committed, if that is before `until`.
+    pub(super) fn reply_after_commit(&mut self, to: PeerTicket, until: Instant) {
+        self.uncommitted.push(HeldReply { to, until });
+    }
+
+    /// Has the next tick continue what waits for the commit of a flush.
+    pub(super) fn on_commit(&self, timers: &mut Timers) {
+        if !self.uncommitted.is_empty() || !self.by_ticket.is_empty() {
+            timers.bring_forward(Timer::Barriers, Instant::default());
+        }
+    }
+
+    /// Sends the cancellations, and the replies whose flush is committed.
+    fn send_held(&mut self, shared: &Shared<'_>, now: Instant, effects: &mut impl Effects) {
+        let mut send = |to, message: NodeMessage<'_>| {
+            effects.buffer_for(to).into_iter().for_each(|out| message.write(out))
+        };
+        for _ in 0..std::mem::take(&mut self.cancelled) {
+            shared
+                .topology
+                .linked_cores()
+                .for_each(|to| send(to, NodeMessage::Flush { flushed: Flushed::NOTHING }));
+        }
+        self.uncommitted.retain(|reply| now < reply.until);
+        if !self.uncommitted.is_empty() && has_committed_flushes(shared.topology) {
+            for HeldReply { to, .. } in self.uncommitted.drain(..) {
+                send(
+                    to.peer,
+                    NodeMessage::FlushReply { ticket: to.ticket, newest: shared.clock.newest() },
+                );
+            }
+        }
+    }
+
     /// Starts a barrier for `command`. Its requests are sent at the next tick.
     pub(super) fn begin(
         &mut self,
@@ -129,20 +220,30 @@ impl Barriers {
         for (command, flushed) in std::mem::take(&mut self.unsent) {
             self.send(command, flushed, shared.topology, now, effects);
         }
-        let replication = shared.settings.replication;
+        self.send_held(shared, now, effects);
+        let (settings, soon) = (shared.settings, now.after(CHECK_EVERY));
+        let mut next = (!self.uncommitted.is_empty()).then_some(soon);
         let Self { by_ticket, ended, failed, .. } = self;
         by_ticket.retain(|_, barrier| {
-            let has_ended = barrier.ends_at(replication) <= now;
-            ended.extend(has_ended.then_some(barrier.command));
-            if has_ended
-                && shared.settings.has_groups()
-                && !barrier.has_all_leaders(shared.topology)
-            {
-                failed.insert(barrier.command);
+            let lacks_leader = settings.has_groups() && !barrier.has_all_leaders(shared.topology);
+            let timeout = if barrier.version == Version::NONE {
+                LEADER_TIMEOUT
+            } else {
+                settings.retention.operation
+            };
+            let due = if lacks_leader {
+                barrier.sent_at.after(timeout).min(soon)
+            } else {
+                barrier.ends_at(settings.quorums())
+            };
+            if due <= now {
+                ended.push_back(barrier.command);
+                failed.extend(lacks_leader.then_some(barrier.command));
+            } else {
+                next = Some(next.map_or(due, |next| next.min(due)));
             }
-            !has_ended
+            due > now
         });
-        let next = by_ticket.values().map(|barrier| barrier.ends_at(replication)).min();
         shared.timers.set(Timer::Barriers, next);
     }
 
@@ -197,7 +298,7 @@ impl Barriers {
         let Some(barrier) = self.by_ticket.get_mut(&ticket) else { return };
         if shared.clock.observe(newest, now).is_ok() {
             barrier.awaited.retain(|peer| *peer != from);
-            let ends_at = barrier.ends_at(shared.settings.replication);
+            let ends_at = barrier.ends_at(shared.settings.quorums());
             shared.timers.bring_forward(Timer::Barriers, ends_at);
         }
     }

@@ -82,7 +82,8 @@ impl Coordinator {
         }
         let recipient = self.send_forward(task, members, None, turn);
         if self.settings.has_groups() && matches!(recipient, Recipient::Nobody) {
-            // Another member is about to lead.
+            // The link is about to return, or another member to lead.
+            task.declined_by = None;
             return Step::Wait;
         }
         self.counters.forwarded += u64::from(matches!(recipient, Recipient::Sent(_)));
@@ -159,7 +160,7 @@ impl Coordinator {
                 };
                 let message = Message::Forward(Forward {
                     operation: task.round_id(),
-                    stamp: self.topology.stamp(),
+                    route: self.route_of(task),
                     consistency: task.asked.consistency,
                     point: task.asked.point,
                     after: task.versioning.fixed().unwrap_or(task.version),
@@ -186,11 +187,7 @@ impl Coordinator {
         let Operation { task, phase: Phase::Forwarded(forwarded) } = operation else {
             unreachable!("the caller has seen its phase");
         };
-        let has_other_leader = self.settings.has_groups()
-            && task.is_read_only()
-            && task.asked.kind != Kind::ContinueReply
-            && self.topology.members(task.asked.point).iter().all(|it| it.0 != forwarded.to.node);
-        if has_other_leader || looks_further(forwarded, task, &mut self.topology, turn.now) {
+        if looks_further(forwarded, task, &self.settings, &mut self.topology, turn.now) {
             task.begin_round();
             return Step::Route;
         }
@@ -437,7 +434,13 @@ impl Coordinator {
             ForwardOutcome::Unknown | ForwardOutcome::Outdated | ForwardOutcome::NotBegun => {
                 task.begin_round();
                 operation.phase = Phase::Waiting;
-                Step::Wait
+                if task.reads_any_replica {
+                    task.declined_by = Some(from.node);
+                }
+                // No predecessor is left to wake it.
+                let is_due = std::mem::take(&mut task.chain.has_followed)
+                    && task.chain.predecessor.is_none();
+                if is_due { Step::Route } else { Step::Wait }
             }
         }
     }

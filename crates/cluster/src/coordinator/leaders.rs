@@ -1,95 +1,52 @@
 //! Routes requests to the leaders of their groups, in a cluster whose keys the replicated log copies.
 //!
 //! To the coordinator, such a cluster keeps one copy of each key, at its group's leader. It forwards,
-//! executes and lists as with one replica. The core holds all its output back until the log has committed
-//! the turn.
+//! executes and lists as with one replica, and then [waits for the commit](super::committing).
 
 use std::time::Duration;
 
+use super::chains::may_go;
+use super::leading::GroupQuorums;
 use super::operation::{Ending, Kind, Operation, Origin, Step, Task};
-use super::phase::Phase;
-use super::{AckCount, CHECK_EVERY, Coordinator, Effects, Turn};
+use super::phase::{Forwarded, Phase};
+use super::shared::shared;
+use super::stale::{accepts_stale, is_impatient, looks_further, read_stale};
+use super::{CHECK_EVERY, Coordinator, Effects, Members, Timer, Turn};
 use crate::manager_notice::ManagerNotice;
-use crate::message::NodeMessage;
-use crate::quorum::Replication;
+use crate::message::{Forward, Route};
 use crate::store::ReplicaStore;
-use ringlane_ring::{ArcIndex, Arcs, Point};
-use ringlane_types::codec;
-use ringlane_types::request::Consistency;
 use ringlane_types::time::Instant;
 
-/// How long requests wait for a flush that has been announced. It may be a delayed one, or be refused.
-const FLUSH_PAUSE_MAX: Duration = Duration::from_millis(400);
+/// A write gives up on a leader that has been replaced, if that has been silent for this long.
+const DEPOSED_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The keys for which a node executes requests.
-#[derive(Clone, Debug, Default)]
-pub struct ServedKeys {
-    groups: Vec<ServedGroup>,
-    index: ArcIndex,
-}
-
-/// A group that a node leads.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServedGroup {
-    /// Its keys.
-    pub arcs: Arcs,
-    /// The quorums in effect.
-    pub replication: Replication,
-    /// The members that the leader reaches, and that store its log.
-    pub storing: u8,
-}
-
-impl ServedKeys {
-    /// The keys of these `groups`.
-    pub fn new(groups: Vec<ServedGroup>) -> Self {
-        Self { index: ArcIndex::new(groups.iter().map(|group| &group.arcs)), groups }
-    }
-
+impl GroupQuorums {
+    /// The error of a `task` for which too few members take part.
     #[inline]
-    fn group_at(&self, point: Point) -> Option<&ServedGroup> {
-        Some(&self.groups[self.index.find(point)?])
-    }
-}
-
-impl ServedGroup {
-    /// The replicas that have to store what `task` reveals; 0 if they only have to confirm the leader.
-    fn needed_by(&self, task: &Task) -> u8 {
+    fn shortfall(self, task: &Task) -> Option<Ending> {
         let (replication, consistency) = (self.replication, task.asked.consistency);
-        match task.is_read_only() {
+        let stored = match task.is_read_only() {
             true if replication.reads_for(consistency) <= replication.read_quorum() => 0,
             true => replication.reads_for(consistency),
             false => replication.writes_for(consistency).max(replication.write_quorum()),
-        }
-    }
-}
-
-/// What one core may execute.
-#[derive(Debug, Default)]
-pub(super) struct Leading {
-    keys: ServedKeys,
-    paused_until: Option<Instant>,
-}
-
-impl Leading {
-    /// Whether any request for the keys at `point` may execute now.
-    #[inline]
-    pub(super) fn takes_all_at(&self, point: Point) -> bool {
-        let is_writable = |it: &ServedGroup| it.storing >= it.replication.write_quorum();
-        self.paused_until.is_none() && self.keys.group_at(point).is_some_and(is_writable)
-    }
-
-    /// Whether this core serves the group of `point`, if only for reads.
-    pub(super) fn serves(&self, point: Point) -> bool {
-        self.keys.group_at(point).is_some()
+        };
+        let short =
+            |needed, reached| (reached < needed).then_some(Ending::Short { needed, reached });
+        short(stored, self.storing).or(short(replication.read_quorum(), self.reachable))
     }
 }
 
 /// Whether a notice is about which records a node keeps, which the log decides by itself.
 pub(super) fn is_left_to_log(notice: &ManagerNotice) -> bool {
-    use ManagerNotice::{Excluded, Flushed, Liveness, Restarted, ViewChanged};
+    use ManagerNotice::{Excluded, Flushed, Liveness, Restarted, Shortfall, ViewChanged};
     !matches!(
         notice,
-        ViewChanged(_) | Liveness { .. } | Excluded { .. } | Flushed(_) | Restarted { .. }
+        ViewChanged(_)
+            | Liveness { .. }
+            | Excluded { .. }
+            | Flushed(_)
+            | Restarted { .. }
+            | Shortfall(_)
     )
 }
 
@@ -100,96 +57,174 @@ impl Coordinator {
         self.settings.has_groups()
     }
 
-    /// Whether a message may be sent although its turn was not committed. It reveals no data, and its
-    /// receiver would not notice its loss.
-    pub fn needs_no_commit(message: &[u8]) -> bool {
-        use NodeMessage::{Changed, Flush, Track, Wait};
-        NodeMessage::is_one(message)
-            && matches!(
-                NodeMessage::read(message),
-                Ok(Changed { .. } | Flush { .. } | Track | Wait(_))
-            )
+    /// Has the next tick route all operations that wait.
+    pub(super) fn wake_waiting(&mut self) {
+        self.chains.woken.extend(self.operations.ids(|it| matches!(it.phase, Phase::Waiting)));
+        self.timers.bring_forward(Timer::Barriers, Instant::default());
     }
 
-    /// Executes the requests for these `keys` from now on, and begins no others.
-    pub fn serve<S: ReplicaStore, O: Effects>(
-        &mut self,
-        keys: ServedKeys,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        self.topology.leading.as_mut().expect("the cluster has groups").keys = keys;
-        self.recheck(|operation| matches!(operation.phase, Phase::Waiting), turn);
-        self.begin_queued(turn);
-    }
-
-    /// Whether a request that has begun may still read or change the store.
-    pub fn is_executing(&self) -> bool {
-        let has_begun = |operation: &Operation| {
-            matches!(operation.phase, Phase::Reading(_) | Phase::Executing | Phase::Writing(_))
-        };
-        self.tag_lock.is_active() || !self.operations.ids(has_begun).is_empty()
-    }
-
-    /// Holds requests back until the flush arrives whose version is about to be chosen. A write in between
-    /// would keep a collection alive here that the followers may have flushed.
-    pub fn expect_flush(&mut self, now: Instant) {
-        if let Some(leading) = &mut self.topology.leading {
-            leading.paused_until = Some(now.after(FLUSH_PAUSE_MAX));
-        }
-    }
-
-    /// Whether the barrier of a flush `command` has missed the leader of a group. True once.
-    pub fn take_failed_barrier(&mut self, command: u32) -> bool {
-        self.barriers.take_failed(command)
-    }
-
-    pub(super) fn end_flush_pause(&mut self) {
-        self.topology.leading.iter_mut().for_each(|leading| leading.paused_until = None);
-    }
-
-    /// Like [`Self::is_sole_replica`], unless a request's `consistency` may need a count of replicas.
+    /// Whether a forwarded read can get its reply at once, and so needs no operation.
     #[inline]
-    pub fn executes_at_once(&self, point: Point, consistency: Consistency) -> bool {
-        self.is_sole_replica(point) && (!self.has_groups() || consistency.is_configured())
+    pub(super) fn confirms_read<S, O: Effects>(
+        &mut self,
+        forward: &Forward<'_>,
+        turn: &Turn<'_, S, O>,
+    ) -> bool {
+        let group = self.topology.leading.at(forward.point).filter(|it| it.quorums.is_some());
+        forward.consistency.is_configured()
+            && !self.barriers.pauses_requests(turn.now)
+            && !self.tag_lock.holds(forward.point)
+            && !self.read_cache.has_leases(turn.now)
+            && group.is_some_and(|it| it.confirms_reads(|| turn.effects.uptime()))
     }
 
-    /// The replicas that an executed `task` needs, if a commit does not show that it has them.
-    pub(super) fn needs_count(&self, task: &Task) -> Option<u8> {
-        let (replication, consistency) = (self.settings.log_replication?, task.asked.consistency);
-        let is_due = !consistency.is_configured()
-            && task.asked.kind != Kind::ContinueReply
-            && codec::reply_too_large(&task.response).is_none();
-        Some(replication.writes_for(consistency))
-            .filter(|it| is_due && *it > replication.write_quorum())
-    }
-
-    /// Forwards, delays or refuses an operation. `None` if it may execute here.
+    /// Executes, forwards, delays or refuses an operation.
     pub(super) fn route_to_leader<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
-    ) -> Option<Step> {
-        let (leading, asked) = (self.topology.leading.as_mut()?, operation.task.asked);
-        leading.paused_until.take_if(|until| *until <= turn.now);
-        if let Some(group) =
-            leading.keys.group_at(asked.point).filter(|_| leading.paused_until.is_none())
+    ) -> Step {
+        let (task, me) = (&mut operation.task, (self.topology.me, self.topology.boot));
+        let asked = task.asked;
+        if task.chain.is_overtaken {
+            return Step::End(Ending::Short {
+                needed: self.needed(asked.kind, asked.consistency),
+                reached: 0,
+            });
+        } else if task.reads_any_replica || is_impatient(task, &self.settings, turn.now) {
+            return self.read_any_replica(operation, turn);
+        }
+        let Some(quorums) = self.topology.leading.at(asked.point).and_then(|it| it.quorums) else {
+            return self.route_elsewhere(operation, turn);
+        };
+        if !may_go(task, None, &self.operations) || self.barriers.pauses_requests(turn.now) {
+            return Step::Wait;
+        }
+        let of_minority = self.topology.minority.write_refusal.filter(|_| !task.is_read_only());
+        if let Some(ending) = quorums.shortfall(task).or(of_minority) {
+            return Step::End(ending);
+        } else if self.tag_lock.holds(asked.point) {
+            return self.tag_lock.park(operation);
+        }
+        match asked.origin {
+            Origin::Client(_) => self.counters.coordinated += 1,
+            _ => self.counters.served += 1,
+        }
+        match asked.kind {
+            Kind::AckCount => self.await_commit(operation, turn),
+            _ => self.execute_write(operation, &Members::from_iter([me]), turn),
+        }
+    }
+
+    /// Routes an operation whose group this core does not serve.
+    fn route_elsewhere<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let task = &mut operation.task;
+        let leader = self.view().and_then(|view| view.leader_at(task.asked.point));
+        let Some((node, boot)) =
+            leader.filter(|(node, boot)| self.topology.is_present(*node, *boot))
+        else {
+            return self.await_leader(operation, turn);
+        };
+        // A lease serves only the first request of a chain.
+        if task.is_hot && task.chain.predecessor.is_some()
+            || !may_go(task, Some(node), &self.operations)
         {
-            let (needed, reached, task) =
-                (group.needed_by(&operation.task), group.storing, &mut operation.task);
-            if asked.kind == Kind::AckCount {
-                self.await_count(task, AckCount::asked_by(task).replicas.min(reached), turn.now);
-                return Some(Step::End(Ending::Replied));
+            return Step::Wait;
+        } else if std::mem::take(&mut task.is_hot)
+            && self.read_cache.reply_by_lease(
+                task,
+                false,
+                &mut self.clients,
+                &mut shared!(self),
+                turn,
+            )
+        {
+            return Step::End(Ending::Replied);
+        }
+        task.chain.has_followed = task.chain.predecessor.is_some();
+        self.forward(operation, &Members::from_iter([(node, boot)]), turn)
+    }
+
+    /// Waits for a leader, unless too few members are left for any to serve the request.
+    fn await_leader<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let (task, replication) = (&operation.task, self.settings.quorums());
+        let present = self.topology.present_in_group(task.asked.point).len() as u8;
+        let is_grouped = self.view().is_some_and(|view| !view.roster().groups().is_empty());
+        let quorums = GroupQuorums { replication, reachable: present, storing: present };
+        let arrived = task.asked.until.before(self.settings.retention.operation);
+        match (quorums.shortfall(task).filter(|_| is_grouped), task.asked.origin) {
+            _ if task.chain.predecessor.is_some() => Step::Wait,
+            (Some(_), _) if accepts_stale(task, &self.settings) => {
+                self.read_any_replica(operation, turn)
             }
-            return (reached < needed).then_some(Step::End(Ending::Short { needed, reached }));
+            (Some(ending), Origin::Client(_)) => Step::End(ending),
+            (None, Origin::Client(_)) => Step::Wait,
+            _ if turn.now.since(arrived) < CHECK_EVERY => Step::Wait,
+            // Only the client's node can say at the deadline that the request has had no effect.
+            _ => Step::End(Ending::NotBegun),
         }
-        let leader = self.topology.members(asked.point);
-        if !self.topology.is_among(&leader) {
-            return Some(self.forward(operation, &leader, turn));
+    }
+
+    /// Serves a read without the leader, from this node's replica or from another.
+    fn read_any_replica<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let task = &mut operation.task;
+        task.reads_any_replica = true;
+        if task.chain.predecessor.is_some() {
+            return Step::Wait;
+        } else if read_stale(task, &self.tag_lock, &mut shared!(self), turn) {
+            return Step::End(Ending::Executed);
         }
-        // Only the client's node can say at the deadline that the request has had no effect.
-        let arrived = asked.until.before(self.settings.retention.operation);
-        let waits =
-            matches!(asked.origin, Origin::Client(_)) || turn.now.since(arrived) < CHECK_EVERY;
-        Some(if waits { Step::Wait } else { Step::End(Ending::NotBegun) })
+        let members = self.topology.present_in_group(task.asked.point);
+        self.forward(operation, &members, turn)
+    }
+
+    /// What the receiver of a forwarded `task` has to be.
+    #[inline]
+    pub(super) fn route_of(&self, task: &Task) -> Route {
+        match task.chain.predecessor.and_then(|id| self.operations.get(id)) {
+            _ if !self.settings.has_groups() => Route::Coordinator { stamp: self.topology.stamp() },
+            _ if task.reads_any_replica || task.asked.kind == Kind::ContinueReply => Route::Replica,
+            Some(predecessor) => Route::LeaderAfter(predecessor.task.round_id()),
+            None => Route::Leader,
+        }
+    }
+
+    /// Checks a `task` whose leader may be gone, or may have been replaced since it was `forwarded`.
+    pub(super) fn check_leader(
+        &mut self,
+        task: &mut Task,
+        forwarded: &Forwarded,
+        now: Instant,
+    ) -> Step {
+        let (Forwarded { to, sent_at, .. }, topology) = (*forwarded, &mut self.topology);
+        let is_replaced =
+            topology.members(task.asked.point).iter().all(|(node, _)| *node != to.node);
+        let is_gone = !topology.peers.is_present(to.node);
+        if !task.is_read_only() {
+            let since = now.before(DEPOSED_PATIENCE);
+            let is_deposed = is_replaced && sent_at <= since && topology.peers.is_silent(to, since);
+            return if is_gone || is_deposed { Step::End(Ending::Uncertain) } else { Step::Wait };
+        }
+        let needs_leader = !task.reads_any_replica && task.asked.kind != Kind::ContinueReply;
+        if is_gone
+            || is_replaced && needs_leader
+            || looks_further(forwarded, task, &self.settings, topology, now)
+        {
+            task.begin_round();
+            return Step::Route;
+        }
+        Step::Wait
     }
 }

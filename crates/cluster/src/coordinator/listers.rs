@@ -23,9 +23,10 @@ impl Coordinator {
     pub fn can_list(&self, listers: &Listers) -> bool {
         let topology = &self.topology;
         let Some(placement) = &topology.placement else { return false };
-        if let Some(leading) = &topology.leading {
+        if self.settings.has_groups() {
             let is_ready = |group: &GroupTerm| {
-                group.term.leader != topology.me.into() || leading.serves(group.arcs.first())
+                group.term.leader != topology.me.into()
+                    || topology.leading.serves(group.arcs.first())
             };
             return topology.stamp() == listers.stamp
                 && placement.view.roster().groups().iter().all(is_ready);

@@ -63,8 +63,10 @@ impl Coordinator {
                 release_tombstones(replicated, &self.settings, &mut self.anti_entropy, turn)
             }
             ManagerNotice::Shortfall(shortfall) => {
-                self.topology.minority.update(shortfall, self.settings.replication, turn.now);
-                turn.store.hold_tombstones(self.topology.minority.since);
+                self.topology.minority.update(shortfall, self.settings.quorums(), turn.now);
+                turn.store.hold_tombstones(
+                    self.topology.minority.since.filter(|_| !self.settings.has_groups()),
+                );
             }
             ManagerNotice::Redundant => {
                 self.resolve_tag_lock(turn);
@@ -88,14 +90,17 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         assert!(view.ring().parameters().hash == self.settings.ring_hash, "one ring for all");
-        self.resolve_tag_lock(turn);
+        if !self.settings.has_groups() {
+            self.resolve_tag_lock(turn);
+        }
         self.read_cache.lose_track(&mut self.operations, turn.effects);
         let topology = &mut self.topology;
         let member = view.roster().member(topology.me);
         if let Some(member) = member.filter(|member| member.boot == topology.boot) {
             self.clock.set_tie_breaker(TieBreaker::of_slot(member.slot));
         }
-        if self.settings.has_groups() {
+        if let Some(quorums) = &mut self.settings.log_replication {
+            *quorums = quorums.as_agreed(view.roster().quorums);
             topology.set_view(view);
             self.recheck(|_| true, turn);
             return self.begin_queued(turn);
@@ -228,7 +233,6 @@ impl Coordinator {
         self.clock = former.clock;
         self.barriers = former.barriers;
         self.timers.bring_forward(Timer::Barriers, turn.now);
-        self.replica_counts = former.replica_counts;
         self.queries = former.queries;
         self.timers.bring_forward(Timer::Queries, turn.now);
         self.counters = former.counters;

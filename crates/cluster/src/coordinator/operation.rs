@@ -10,6 +10,7 @@ use super::super::message::OperationId;
 use super::super::record::RecordBuf;
 use super::super::version::Version;
 use super::ClientRef;
+use super::chains::ChainLink;
 use super::phase::Phase;
 use super::transaction_keys::{Decision, Transaction};
 use ringlane_ring::Point;
@@ -155,6 +156,11 @@ pub(super) struct Task {
     pub have_replicas_differed: bool,
     /// The operation has executed a blind write in a strict cluster, and counts in `blind_writes`.
     pub is_blind_write: bool,
+    /// A lease may serve the request.
+    pub is_hot: bool,
+    /// With several groups, the read does without the leader.
+    pub reads_any_replica: bool,
+    pub chain: ChainLink,
     /// The newest version issued for the operation. Replicas may hold a write under it.
     pub version: Version,
     pub versioning: Versioning,
@@ -194,6 +200,9 @@ impl Task {
             has_repaired: false,
             have_replicas_differed: false,
             is_blind_write: false,
+            is_hot: false,
+            reads_any_replica: false,
+            chain: ChainLink::default(),
             version: Version::NONE,
             versioning: Versioning::Open,
             attempts: 0,
@@ -437,7 +446,7 @@ impl Operation {
             Phase::Fetching(fetch) => fetch.holders.has_asked(node),
             Phase::Reading(read) => read.replicas.has_asked(node),
             Phase::Writing(write) => write.replicas.has_asked(node),
-            Phase::Waiting | Phase::Queued | Phase::Executing => false,
+            Phase::Waiting | Phase::Queued | Phase::Executing | Phase::Committing(_) => false,
         }
     }
 

@@ -30,6 +30,19 @@ pub(super) enum Phase {
     Writing(Write),
     /// Another node's core executes the request.
     Forwarded(Forwarded),
+    /// The leader of its group has executed the request, and keeps the reply back.
+    Committing(Commit),
+}
+
+/// What a leader's reply waits for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Commit {
+    /// The commit of its turn.
+    Log,
+    /// More replicas than the write quorum.
+    Count,
+    /// The holders of leases on its keys.
+    Leases,
 }
 
 impl Phase {

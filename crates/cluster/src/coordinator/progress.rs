@@ -4,7 +4,7 @@
 use super::congested::check_replicas;
 use super::intents::Intent;
 use super::operation::{Ending, Operation, Origin, Progress, Step};
-use super::phase::{Congested, Phase};
+use super::phase::{Commit, Congested, Phase};
 use super::scheduler::hedging::may_be_hedged;
 use super::shared::shared;
 use super::stale::is_impatient;
@@ -98,6 +98,9 @@ impl Coordinator {
             let awaited = operation.awaited().filter(|_| progress == Progress::Waits);
             self.replica_selector.recount(&mut operation.task.counted, awaited);
         }
+        if self.settings.has_groups() {
+            self.chains.review(&operation, progress, &mut self.operations);
+        }
         self.tag_lock.review_reservation(&operation, &mut self.timers);
         self.operations.give_back(operation, progress);
         progress
@@ -125,6 +128,10 @@ impl Coordinator {
                 }
             } else if let Some((hash, firsts)) = self.clients.batches().take_due() {
                 self.begin_batches(hash, &firsts, turn);
+            } else if let Some(id) = self.chains.woken.pop_front() {
+                if self.operations.get(id).is_some_and(|it| matches!(it.phase, Phase::Waiting)) {
+                    self.with(id, turn, Self::check);
+                }
             } else {
                 break;
             }
@@ -209,7 +216,13 @@ impl Coordinator {
         let Operation { task, phase } = operation;
         match phase {
             Phase::Queued | Phase::Waiting => Step::Route,
+            Phase::Forwarded(forwarded) if self.settings.has_groups() => {
+                self.check_leader(task, forwarded, turn.now)
+            }
             Phase::Forwarded(_) => self.check_forwarded(operation, turn),
+            Phase::Committing(Commit::Leases) => self.await_holders(operation, turn.now),
+            Phase::Committing(_) if is_impatient(task, &self.settings, turn.now) => Step::Route,
+            Phase::Committing(_) => Step::Wait,
             Phase::Congested(Congested { with, stamp: its_stamp }) => {
                 let may_wait = self.topology.peers.may_be_asked(with.node, turn.now);
                 if may_wait && *its_stamp == stamp { Step::Wait } else { Step::Route }

@@ -144,15 +144,13 @@ impl ReadCache {
 fn may_be_copied(task: &Task, settings: &CoordinatorSettings) -> bool {
     task.asked.kind == Kind::PlainGet
         && task.asked.consistency.is_configured()
-        && !settings.replication.is_strict()
-        && !settings.has_groups()
+        && !settings.quorums().is_strict()
 }
 
 /// Whether a lease may serve this request.
 #[inline]
 fn may_be_leased(task: &Task, settings: &CoordinatorSettings, topology: &Topology) -> bool {
-    settings.replication.is_strict()
-        && matches!(task.asked.kind, Kind::PlainGet | Kind::LeaseRead)
+    settings.quorums().is_strict() && matches!(task.asked.kind, Kind::PlainGet | Kind::LeaseRead)
         && task.asked.consistency.is_configured()
         && !settings.leases.duration.is_zero()
         // The clock of a joining node may run much slower than those of the members. A router

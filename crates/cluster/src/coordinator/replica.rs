@@ -449,8 +449,20 @@ impl Coordinator {
         }
         if *flushed != Flushed::NOTHING {
             self.flush(flushed, turn);
-        } else {
-            self.expect_flush(turn.now);
+        }
+        match ticket {
+            Some(_) if *flushed == Flushed::NOTHING => self.begin_flush_pause(Some(from), turn.now),
+            None if *flushed == Flushed::NOTHING => _ = self.end_flush_pause(Some(from), turn.now),
+            Some(ticket) if self.settings.has_groups() => {
+                if self.end_flush_pause(Some(from), turn.now) {
+                    self.barriers.reply_after_commit(
+                        PeerTicket { peer: from, ticket },
+                        self.until(turn.now),
+                    );
+                }
+                return;
+            }
+            _ => {}
         }
         if let Some(ticket) = ticket
             && let Some(out) = turn.effects.buffer_for(from)

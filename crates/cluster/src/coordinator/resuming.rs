@@ -210,10 +210,17 @@ impl Coordinator {
         message: &LeaseMessage<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
+        if matches!(message, LeaseMessage::Lease { .. }) && self.barriers.pauses_requests(turn.now)
+        {
+            return;
+        }
         for id in self.read_cache.on_lease_message(from, message, &mut shared!(self), turn) {
             self.with(id, turn, |this, operation, turn| match &operation.phase {
                 Phase::Writing(_) => this.evaluate_acks(operation, turn),
                 Phase::Reading(read) if read.is_write_back => this.read(operation, 0, turn),
+                Phase::Committing(super::phase::Commit::Leases) => {
+                    this.await_holders(operation, turn.now)
+                }
                 _ => Step::Wait,
             });
         }

@@ -16,7 +16,9 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
         let task = &mut operation.task;
-        if self.read_cache.count_leasable(task, &self.settings, &self.topology, turn.now) {
+        task.is_hot =
+            self.read_cache.count_leasable(task, &self.settings, &self.topology, turn.now);
+        if task.is_hot && !self.settings.has_groups() {
             let is_locked = self.tag_lock.holds(task.asked.point);
             let shared = &mut shared!(self);
             if self.read_cache.reply_by_lease(task, is_locked, &mut self.clients, shared, turn) {
@@ -49,10 +51,8 @@ impl Coordinator {
             // Promises of an earlier view may be lost, so its bound may no longer be older than all later writes.
             return Step::End(Ending::NotBegun);
         }
-        if self.settings.has_groups()
-            && let Some(step) = self.route_to_leader(operation, turn)
-        {
-            return step;
+        if self.settings.has_groups() {
+            return self.route_to_leader(operation, turn);
         }
         let members = self.topology.members(operation.task.asked.point);
         if !self.topology.is_among(&members) || operation.task.declined_by == Some(self.topology.me)

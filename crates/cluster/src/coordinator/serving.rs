@@ -5,7 +5,7 @@ use super::operation::{Ending, Kind, Origin, RequestInfo, Step, Versioning};
 use super::transaction_keys::Transaction;
 use super::{Coordinator, Effects, Turn};
 use crate::link::Peer;
-use crate::message::{Forward, ForwardOutcome, Message, OperationId};
+use crate::message::{Forward, ForwardOutcome, Message, OperationId, Route};
 use crate::store::ReplicaStore;
 use crate::version::Version;
 use ringlane_types::call::KeyCommand;
@@ -23,22 +23,37 @@ impl Coordinator {
     ) {
         let asked = forward.operation;
         // A leader knows whether it serves a key, whatever the view of the sender.
-        let known = self
-            .view()
-            .is_some_and(|view| view.stamp() == forward.stamp || self.settings.has_groups());
+        let has_groups = self.settings.has_groups();
+        let known = match forward.route {
+            Route::Coordinator { stamp } => {
+                !has_groups && self.view().is_some_and(|view| view.stamp() == stamp)
+            }
+            Route::LeaderAfter(predecessor) => self.chains.has_executed(from, predecessor),
+            Route::Leader | Route::Replica => has_groups,
+        };
         if self.clock.observe(forward.after, turn.now).is_err() || !known {
             return reply_not_begun(from, asked, turn);
         }
-        let alone = self.executes_at_once(forward.point, forward.consistency);
+        let mut alone = |request: &Request<'_>| match has_groups {
+            true => {
+                !request.operation.may_change()
+                    && !turn.store.has_backlogs()
+                    && self.confirms_read(forward, turn)
+            }
+            false => self.is_sole_replica(forward.point),
+        };
         match &mut codec::decode_request(forward.request) {
             Ok(request) if !is_sendable(&request.operation) => {
                 reply_not_begun(from, asked, turn);
             }
-            Ok(request) if alone && replies_at_once(&request.operation) => {
+            Ok(request) if alone(request) && replies_at_once(&request.operation) => {
                 // Another node hashes with another seed.
                 request.hash = self.settings.hash(request.full_key());
                 if reply_must_wait(from, request, &self.settings, turn) {
                     return self.begin_forwarded(from, forward, request, true, turn);
+                }
+                if has_groups {
+                    self.chains.record_executed(from, asked);
                 }
                 self.reply_as_sole_replica(from, asked, request, turn);
             }
@@ -67,6 +82,7 @@ impl Coordinator {
         let Some(mut operation) = self.operations.begin(asked) else {
             return reply_not_begun(from, forward.operation, turn);
         };
+        operation.task.reads_any_replica = forward.route == Route::Replica;
         if forward.is_fixed {
             operation.task.versioning = Versioning::Fixed(forward.after);
         }

@@ -15,6 +15,9 @@ use ringlane_ring::RingHash;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Databases, Key};
 
+/// The longest lease on a hot key of a group. With its margins, it fits into half of the leader's own lease.
+const GROUP_LEASE_MAX: Duration = Duration::from_millis(14);
+
 /// Settings of one core's coordinator.
 #[derive(Clone, Debug)]
 pub struct CoordinatorSettings {
@@ -103,7 +106,15 @@ impl CoordinatorSettings {
     #[must_use]
     pub fn with_groups(self) -> Self {
         let replication = Replication::new(1, 1, 1).expect("one copy is valid");
-        Self { replication, log_replication: Some(self.replication), stale_reads: false, ..self }
+        let leases =
+            LeaseSettings { duration: self.leases.duration.min(GROUP_LEASE_MAX), ..self.leases };
+        Self { replication, log_replication: Some(self.replication), leases, ..self }
+    }
+
+    /// The copies and quorums that clients get, whatever copies the keys.
+    #[inline]
+    pub(super) fn quorums(&self) -> Replication {
+        self.log_replication.unwrap_or(self.replication)
     }
 
     #[inline]

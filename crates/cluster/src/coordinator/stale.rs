@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_millis(250);
 /// Whether a read that accepts a stale value has waited long enough for its quorum.
 pub(super) fn is_impatient(task: &Task, settings: &CoordinatorSettings, now: Instant) -> bool {
     let arrived = task.asked.until.before(settings.retention.operation);
-    accepts_stale(task) && now.since(arrived) >= PATIENCE
+    accepts_stale(task, settings) && now.since(arrived) >= PATIENCE
 }
 
 /// Whether a read that accepts a stale value gives up on the nodes that it was forwarded to,
@@ -30,11 +30,12 @@ pub(super) fn is_impatient(task: &Task, settings: &CoordinatorSettings, now: Ins
 pub(super) fn looks_further(
     forwarded: &Forwarded,
     task: &Task,
+    settings: &CoordinatorSettings,
     topology: &mut Topology,
     now: Instant,
 ) -> bool {
     let gives_up =
-        accepts_stale(task) && now.since(forwarded.sent_at) >= PATIENCE + 2 * CHECK_EVERY;
+        accepts_stale(task, settings) && now.since(forwarded.sent_at) >= PATIENCE + 2 * CHECK_EVERY;
     for asked in [Some(forwarded.to), forwarded.hedge].into_iter().flatten().filter(|_| gives_up) {
         topology.peers.record_if_silent(asked, forwarded.sent_at, now);
     }
@@ -49,11 +50,12 @@ pub(super) fn read_stale<S: ReplicaStore, O: Effects>(
     shared: &mut Shared<'_>,
     turn: &mut Turn<'_, S, O>,
 ) -> bool {
-    if !accepts_stale(task)
-        || shared.settings.has_groups()
-        || !shared.topology.is_among(&shared.topology.members(task.asked.point))
-        || tag_lock.holds(task.asked.point)
-    {
+    let (topology, point) = (&shared.topology, task.asked.point);
+    let is_replica = || match shared.settings.has_groups() {
+        true => topology.leading.readable.find(point).is_some(),
+        false => topology.is_among(&topology.members(point)),
+    };
+    if !accepts_stale(task, shared.settings) || !is_replica() || tag_lock.holds(point) {
         return false;
     }
     let (key, tag) = (task.key.get(), shared.intents.tag(task.asked.point));
@@ -76,18 +78,21 @@ pub(super) fn read_stale<S: ReplicaStore, O: Effects>(
     let mut found = Vec::new();
     turn.store.execute(&request, Version::NONE, turn.now, &mut found);
     let mut response = codec::decode_response(&found).expect("encoded by the store");
+    let is_marked = task.asked.consistency == Consistency::Stale;
     if let Response::Hit(hit) = &mut response {
-        hit.marks = hit.marks.with(Marks::UNCONFIRMED, true);
+        hit.marks = hit.marks.with(Marks::UNCONFIRMED, is_marked);
     }
     task.response.resize(found.len(), 0);
     codec::encode_response(&response, &mut task.response);
-    shared.counters.stale_reads += 1;
+    shared.counters.stale_reads += u64::from(is_marked);
     true
 }
 
-fn accepts_stale(task: &Task) -> bool {
-    let kind = task.asked.kind;
-    task.asked.consistency == Consistency::Stale
+/// Whether any replica may serve `task` in the end. With several groups, even a read of one replica tries the leader first.
+#[inline]
+pub(super) fn accepts_stale(task: &Task, settings: &CoordinatorSettings) -> bool {
+    let (kind, consistency) = (task.asked.kind, task.asked.consistency);
+    (consistency == Consistency::Stale || consistency == Consistency::One && settings.has_groups())
         && !kind.may_change()
-        && kind != Kind::ContinueReply
+        && !matches!(kind, Kind::ContinueReply | Kind::AckCount)
 }

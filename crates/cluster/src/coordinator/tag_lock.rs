@@ -76,6 +76,12 @@ impl TagLock {
         self.point == Some(point)
     }
 
+    /// The held tag, while its keys are partly changed.
+    #[inline]
+    pub(super) fn held_for_job(&self) -> Option<Point> {
+        self.point.filter(|_| self.job.is_some())
+    }
+
     /// Whether `task` would write to a tag that another operation has reserved.
     #[inline]
     pub(super) fn is_reserved_against(&self, task: &Task) -> bool {
@@ -204,7 +210,7 @@ impl TagLock {
     pub(super) fn review_reservation(&mut self, operation: &Operation, timers: &mut Timers) {
         let Operation { task, phase } = operation;
         if let Some(at) = self.reserved.iter().position(|(_, id)| *id == task.id)
-            && (task.replied || matches!(phase, Phase::Forwarded(_)))
+            && (task.replied || matches!(phase, Phase::Forwarded(_) | Phase::Committing(_)))
         {
             self.reserved.swap_remove(at);
             self.wake_parked(timers);
@@ -221,7 +227,9 @@ impl TagLock {
     ) -> bool {
         let is_held = |key| self.holds(topology.point_of(key));
         let is_frozen = |id| operations.get(id).is_some_and(|it| self.freezes(it));
-        if NodeMessage::is_one(bytes) {
+        if crate::message::is_of_log(bytes) {
+            false
+        } else if NodeMessage::is_one(bytes) {
             use NodeMessage::*;
             let message = NodeMessage::read(bytes);
             !matches!(message, Ok(Flush { .. } | FlushRequest { .. } | FlushReply { .. }))

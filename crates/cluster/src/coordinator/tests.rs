@@ -195,7 +195,7 @@ impl Bench {
         codec::encode_request(&request, &mut bytes);
         self.hear(&Message::Forward(Forward {
             operation: OperationId(9),
-            stamp,
+            route: crate::message::Route::Coordinator { stamp },
             consistency: Consistency::Configured,
             point: RingHash::Md5.point_of(b"k"),
             after: self.after,

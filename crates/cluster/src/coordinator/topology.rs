@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::leaders::Leading;
+use super::leading::Leading;
 use super::minority::Minority;
 use super::operation::Task;
 use super::{HISTORY_MAX, Members};
@@ -15,8 +15,8 @@ use crate::peers::Peers;
 use crate::quorum::Replication;
 use crate::roster::MemberData;
 use crate::view::{Placement, RangeTransfer, View};
-use ringlane_ring::{Point, RingHash};
-use ringlane_types::key::{Databases, Key};
+use ringlane_ring::{KeyPoints, Point};
+use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
 /// How another node can be reached.
@@ -33,14 +33,13 @@ pub(super) struct Topology {
     pub me: NodeKey,
     pub boot: Boot,
     pub replication: Replication,
-    pinned: Databases,
-    ring_hash: RingHash,
+    pub points: KeyPoints,
     pub placement: Option<Placement>,
     /// Whether this boot is on the roster in effect.
     pub is_member: bool,
     pub minority: Minority,
-    /// `None` unless the cluster has groups.
-    pub leading: Option<Leading>,
+    has_groups: bool,
+    pub leading: Leading,
     /// The latest views; the last one is in effect.
     history: VecDeque<Arc<View>>,
     pub peers: Peers,
@@ -71,12 +70,12 @@ impl Topology {
             me,
             boot,
             replication: settings.replication,
-            pinned: settings.pinned,
-            ring_hash: settings.ring_hash,
+            points: KeyPoints { hash: settings.ring_hash, pinned: settings.pinned },
             placement: None,
             is_member: false,
             minority: Minority::default(),
-            leading: settings.has_groups().then(Leading::default),
+            has_groups: settings.has_groups(),
+            leading: Leading::default(),
             history: VecDeque::new(),
             peers,
             reach: HashMap::with_hasher(hasher),
@@ -84,11 +83,11 @@ impl Topology {
     }
 
     /// The same links and peers, seen by the next `boot` of this node, which has no view.
-    pub(super) fn restarted(self, boot: Boot) -> Self {
+    pub(super) fn restarted(mut self, boot: Boot) -> Self {
         assert!(boot > self.boot, "boots only grow");
         let (history, minority) = Default::default();
-        let leading = self.leading.map(|_| Leading::default());
-        Self { boot, placement: None, is_member: false, history, minority, leading, ..self }
+        self.leading.iter_mut().for_each(|group| group.quorums = None);
+        Self { boot, placement: None, is_member: false, history, minority, ..self }
     }
 
     /// The view in effect.
@@ -114,7 +113,7 @@ impl Topology {
         }
         let (before, transfers) = self.placement.take().map(|it| (it.view, it.transfers)).unzip();
         let mut transfers = transfers.unwrap_or_default();
-        if self.leading.is_none() {
+        if !self.has_groups {
             let transfer =
                 RangeTransfer::between(before, &view, (self.me, self.boot), self.replication);
             transfers.extend(transfer.map(Arc::new));
@@ -166,10 +165,8 @@ impl Topology {
     #[inline]
     pub(super) fn is_sole_replica(&self, point: Point) -> bool {
         let Some(placement) = &self.placement else { return false };
-        if self.replication.replicas() != 1 || !placement.transfers.is_empty() {
+        if self.replication.replicas() != 1 || !placement.transfers.is_empty() || self.has_groups {
             return false;
-        } else if let Some(leading) = &self.leading {
-            return leading.takes_all_at(point);
         }
         let view = &placement.view;
         let member = view.member(view.ring().owner(point));
@@ -181,8 +178,8 @@ impl Topology {
     pub(super) fn members(&self, point: Point) -> Members {
         let Some(placement) = &self.placement else { return Members::new() };
         let view = &placement.view;
-        if let Some(leading) = &self.leading {
-            let me = leading.serves(point).then_some((self.me, self.boot));
+        if self.has_groups {
+            let me = self.leading.serves(point).then_some((self.me, self.boot));
             return Members::from_iter(me.or_else(|| view.leader_at(point)));
         }
         let named = |node| {
@@ -202,6 +199,20 @@ impl Topology {
         let standing: Members =
             view.ring().walk(point).map(named).filter(here).take(replicas.len()).collect();
         if standing.is_empty() { listed } else { standing }
+    }
+
+    /// The members of the group of `point` that can be asked, this node included.
+    pub(super) fn present_in_group(&self, point: Point) -> Members {
+        let group = self.view().and_then(|view| view.group_at(point));
+        let nodes =
+            group.iter().flat_map(|it| it.term.members.nodes()).map(|it| NodeKey::from(*it));
+        let present = |node| match node == self.me {
+            true => Some((node, self.boot)),
+            false => {
+                self.facts(node).filter(|_| self.peers.is_present(node)).map(|it| (node, it.boot))
+            }
+        };
+        nodes.filter_map(present).take(ringlane_ring::REPLICAS_MAX).collect()
     }
 
     /// Whether this node is among `members`.
@@ -288,7 +299,7 @@ impl Topology {
     /// The position of `key` on the ring.
     #[inline]
     pub(super) fn point_of(&self, key: Key<'_>) -> Point {
-        self.ring_hash.point_of(self.placed_as(key))
+        self.points.of(key)
     }
 
     /// The core of `node` that owns `key`.
@@ -300,7 +311,7 @@ impl Topology {
     /// The bytes of `key` that determine its nodes and cores.
     #[inline]
     pub(super) fn placed_as<'k>(&self, key: Key<'k>) -> &'k [u8] {
-        key.placed_as(self.pinned)
+        key.placed_as(self.points.pinned)
     }
 
     /// Whether this boot of a node can be reached, whatever its circuit breaker says.

@@ -34,7 +34,9 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        if operation.task.have_replicas_differed || self.read_cache.has_leases(turn.now) {
+        if self.settings.has_groups() {
+            return self.await_commit(operation, turn);
+        } else if operation.task.have_replicas_differed || self.read_cache.has_leases(turn.now) {
             return self.begin_write_back(operation, turn);
         }
         Step::End(Ending::Executed)

@@ -153,6 +153,9 @@ impl Coordinator {
         let version = task.version;
         task.begin_round();
         task.attempts += 1;
+        if self.settings.has_groups() {
+            return self.await_commit(operation, turn);
+        }
         let is_guarded = self.settings.is_guarded(task.asked.kind);
         assert!(version != Version::NONE && base.is_some() == is_guarded);
         let here = State::Replied(Ack::Applied);

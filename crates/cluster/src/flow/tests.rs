@@ -97,7 +97,7 @@ fn message(class: Class, bytes: usize, number: u8) -> Vec<u8> {
         Class::Request => Message::Fetch { operation, epoch: 1, key: b"k".into() }.write(&mut out),
         Class::Forward => Message::Forward(crate::message::Forward {
             operation,
-            stamp: 0,
+            route: crate::message::Route::Coordinator { stamp: 0 },
             consistency: Consistency::Configured,
             point: Point(0),
             after: Version::NONE,
@@ -334,26 +334,4 @@ proptest! {
         let _ = FrameBody::read(&body);
         let _ = FrameBody::read(&[&MARK.to_le_bytes()[..], &body].concat());
     }
-}
-
-#[test]
-fn withheld_messages_keep_their_order_and_fill_the_queue_while_others_pass() {
-    let mut way = Way::new(MESSAGE_MAX);
-    let turn = |way: &mut Way, turn, committed| {
-        let awaited = way.sending.withhold(turn, committed);
-        way.say(b"-");
-        way.step(true);
-        way.sending.clear_collected();
-        (Vec::from_iter(way.arrived.drain(..).map(|message| message[4])), awaited)
-    };
-    way.say(b"a");
-    assert_eq!(turn(&mut way, 1, 0), (b"-".into(), Some(1)));
-    way.say(b"b");
-    assert_eq!(turn(&mut way, 0, 0).0, b"-");
-    [&b"c"[..], &vec![b'd'; QUEUE]].into_iter().for_each(|message| way.say(message));
-    assert_eq!(turn(&mut way, 2, 1), (b"ab-".into(), Some(2)));
-    assert!(way.sending.is_full(Class::Request, 1, usize::MAX));
-    way.sending.drop_withheld(|message| message == b"c");
-    assert!(!way.sending.is_full(Class::Request, 1, usize::MAX));
-    assert_eq!(turn(&mut way, 3, 1), (b"c-".into(), None));
 }

@@ -33,7 +33,7 @@ fn all() -> Vec<Message<'static>> {
         Message::Merged { ticket: 6 },
         Message::Forward(Forward {
             operation,
-            stamp,
+            route: crate::message::Route::Coordinator { stamp },
             consistency: Consistency::All,
             point: Point(10),
             after: Version(6),
@@ -183,7 +183,7 @@ fn the_key_to_fetch_from_memory_is_that_of_the_message() {
         let mut message = Vec::new();
         Message::Forward(Forward {
             operation: OperationId(1),
-            stamp: 3,
+            route: crate::message::Route::Coordinator { stamp: 3 },
             consistency: Consistency::All,
             point: Point(10),
             after: Version(6),

@@ -32,4 +32,9 @@ impl PeerOutbox for LinkTable {
     fn present_time(&self, _now: Instant) -> Instant {
         self.clock.now()
     }
+
+    #[inline]
+    fn uptime(&self) -> std::time::Duration {
+        self.clock.uptime()
+    }
 }

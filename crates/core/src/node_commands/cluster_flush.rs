@@ -31,13 +31,15 @@ enum Stage {
     RemoteVersions,
     LocalFlush(Version),
     RemoteFlush,
+    /// It has been refused, and the cores of this node end their pause.
+    Cancelled,
 }
 
 impl ClusterFlush {
     /// The error of a flush that has ended, if any.
     pub(super) fn failure(&self) -> Option<Response<'static>> {
         self.has_failed.then_some(match self.stage {
-            Stage::RemoteVersions => {
+            Stage::Cancelled => {
                 Response::QuorumNotReached { needed: 1, reached: 0, is_unapplied: true }
             }
             _ => Response::Uncertain,
@@ -68,17 +70,26 @@ impl NodeCommands {
         let command = &mut self.pending[number as usize];
         let Gather::Flush(flush) = &mut command.kind else { return false };
         assert!(command.waiting == 0, "the previous stage is complete");
-        if engine.coordinator_mut().is_some_and(|it| it.take_failed_barrier(number)) {
-            flush.has_failed = true;
-            return false;
-        }
+        let coordinator = engine.coordinator_mut().expect("the node is in a cluster");
+        flush.has_failed |= coordinator.take_failed_barrier(number);
         // The queries of the first two stages find dirty records.
         command.collected.is_found &= flush.databases.contains(Database::FIRST);
-        if command.collected.is_found {
-            return false;
-        }
-        let coordinator = engine.coordinator_mut().expect("the node is in a cluster");
+        let mut query_all = |query: CoreQuery| {
+            (0..core_count)
+                .for_each(|core| mesh.send(core, CoreMessage::Query(number, query.clone())));
+            core_count as usize
+        };
         (flush.stage, command.waiting) = match flush.stage {
+            Stage::RemoteFlush | Stage::Cancelled => return false,
+            stage if flush.has_failed || command.collected.is_found => {
+                if matches!(stage, Stage::RemoteVersions) {
+                    coordinator.cancel_flush();
+                }
+                (
+                    Stage::Cancelled,
+                    query_all(CoreQuery::FlushUpTo(Databases::NONE, now, Version::NONE)),
+                )
+            }
             Stage::LocalVersions => {
                 coordinator.pass_version(command.collected.newest);
                 coordinator.begin_barrier(number, Flushed::NOTHING, now);
@@ -88,21 +99,20 @@ impl NodeCommands {
                 let version = coordinator.next_version(now);
                 // Not the current time: another core's turn may have begun earlier.
                 let at = flush.delayed_until.unwrap_or_default();
-                let query = CoreQuery::FlushUpTo(flush.databases, at, version);
-                for core in 0..core_count {
-                    mesh.send(core, CoreMessage::Query(number, query.clone()));
-                }
-                (Stage::LocalFlush(version), core_count as usize)
+                (
+                    Stage::LocalFlush(version),
+                    query_all(CoreQuery::FlushUpTo(flush.databases, at, version)),
+                )
             }
             Stage::LocalFlush(version) => {
                 let is_due = flush.delayed_until.is_none_or(|at| at <= now);
                 if !is_due {
+                    coordinator.cancel_flush();
                     return false;
                 }
                 coordinator.begin_barrier(number, Flushed::of(flush.databases, version), now);
                 (Stage::RemoteFlush, 1)
             }
-            Stage::RemoteFlush => return false,
         };
         true
     }
@@ -121,7 +131,7 @@ impl NodeCommands {
 /// Issues a version that is newer than all writes of this core.
 pub(crate) fn next_version(engine: &mut Engine, now: Instant) -> Version {
     let coordinator = engine.coordinator_mut().expect("the node is in a cluster");
-    coordinator.expect_flush(now);
+    coordinator.begin_flush_pause(None, now);
     coordinator.next_version(now)
 }
 
@@ -133,5 +143,6 @@ pub(crate) fn flush_up_to(
     version: Version,
 ) -> CoreReply {
     cx.engine.flush_everywhere_at(databases, at, version, cx.now);
+    cx.engine.coordinator_mut().expect("the node is in a cluster").end_flush_pause(None, cx.now);
     CoreReply::Done
 }

@@ -1,55 +1,13 @@
 //! Counts the members of a group that hold a reply, for the coordinators of a node with several groups.
 
-use std::collections::VecDeque;
-
 use super::cores::Cores;
 use super::groups::Groups;
-use crate::commits::Commits;
-use crate::context::CoreContext;
-use crate::links::LinkTable;
-use crate::shared_replication::{Order, Report};
+use crate::shared_replication::Order;
 use ringlane_cluster::coordinator::CountRequest;
 use ringlane_replication::Position;
 use ringlane_types::time::Instant;
 
-/// A core's requests, each with the turn that has to be committed before it is counted.
-#[derive(Default)]
-pub(super) struct UncommittedCounts(VecDeque<(u64, CountRequest)>);
-
-impl UncommittedCounts {
-    /// Adds the requests of this turn, and passes on those that are committed. Returns the last turn that
-    /// any waits for.
-    pub(super) fn advance(
-        &mut self,
-        commits: &Commits,
-        cx: &mut CoreContext<'_>,
-        cores: &mut Cores<'_>,
-    ) -> Option<u64> {
-        self.collect(commits.turn(), cx);
-        let committed = self.0.partition_point(|(turn, _)| *turn <= commits.committed());
-        for (_, request) in self.0.drain(..committed) {
-            cores.report(cx.engine.config().core, Report::Count(request));
-        }
-        self.0.back().map(|(turn, _)| *turn)
-    }
-
-    fn collect(&mut self, turn: u64, cx: &mut CoreContext<'_>) {
-        let coordinator = cx.engine.coordinator_mut().expect("groups have coordinators");
-        self.0.extend(coordinator.take_count_requests().map(|request| (turn, request)));
-    }
-
-    /// Fails all requests, because their turns may never be committed.
-    pub(super) fn abort(&mut self, cx: &mut CoreContext<'_>, links: &mut LinkTable) {
-        self.collect(0, cx);
-        for (_, CountRequest { ticket, .. }) in self.0.drain(..) {
-            cx.engine.coordinate(cx.now, links, |coordinator, turn| {
-                coordinator.on_counted(ticket, 0, turn)
-            });
-        }
-    }
-}
-
-/// The replicator's counts in progress.
+/// The replicator's counts in progress. Each belongs to an operation, which bounds them.
 #[derive(Default)]
 pub(super) struct Counts(Vec<Count>);
 
@@ -75,7 +33,7 @@ impl Counts {
             let (replicas, request) = (count.replicas(groups).unwrap_or(0), count.request);
             let waits = replicas < request.replicas && now < request.until;
             if !waits {
-                cores.order(count.core, Order::Counted { ticket: request.ticket, replicas });
+                cores.order(count.core, Order::Counted { operation: request.operation, replicas });
             }
             waits
         });

@@ -1,56 +1,75 @@
-//! Divides what a node has executed into an entry for each group that it leads.
+//! Divides the changes of one core among the logs of the groups that its node leads.
 
-use super::group_state::HEADER_BYTES;
-use super::store::Store;
+use std::mem;
+
+use crate::shared_replication::GroupKey;
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::version::Version;
 use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
-use ringlane_ring::{ArcIndex, KeyPoints};
+use ringlane_ring::{ArcIndex, Arcs, Point};
+use ringlane_types::key::{Databases, Key};
 
-/// The next entries of the groups that a node leads.
-#[derive(Debug)]
+/// The changes that a core has yet to report.
+#[derive(Debug, Default)]
 pub(super) struct Divider {
-    points: KeyPoints,
+    logs: Vec<GroupLog>,
     index: ArcIndex,
-    entries: Vec<NextEntry>,
+    /// The tag of the transaction that is between two slices, and the records of that tag since it began.
+    held: Option<(Point, Vec<u8>)>,
 }
 
 #[derive(Debug)]
-struct NextEntry {
+struct GroupLog {
+    arcs: Arcs,
     records: Vec<u8>,
-    /// The flushes that the group's log has.
+    /// The flushes that the log has.
     flushed: Flushed,
 }
 
 impl Divider {
-    /// The divider for the groups of these `stores`, of which there is at least one.
-    pub(super) fn new(stores: &[&Store]) -> Self {
-        let entry =
-            |store: &&Store| NextEntry { records: Vec::new(), flushed: store.state().flushed };
-        Self {
-            points: stores[0].keys().points,
-            index: ArcIndex::new(stores.iter().map(|store| &store.keys().arcs)),
-            entries: stores.iter().map(entry).collect(),
-        }
+    pub(super) fn add(&mut self, arcs: Arcs, flushed: Flushed) {
+        self.logs.push(GroupLog { arcs, records: Vec::new(), flushed });
+        self.index = ArcIndex::new(self.logs.iter().map(|log| &log.arcs));
     }
 
-    /// Gives each record of the node's `entry` to its group, and a flush to all that lack it.
-    pub(super) fn divide(&mut self, entry: &[u8]) {
-        let Some((header, records)) = entry.split_at_checked(HEADER_BYTES) else { return };
+    pub(super) fn remove(&mut self, group: GroupKey) {
+        let log = self.logs.remove(self.index.find(group).expect("the group has been added"));
+        assert!(log.records.is_empty(), "its last changes have been reported");
+        self.index = ArcIndex::new(self.logs.iter().map(|log| &log.arcs));
+    }
+
+    /// Gives each of the `records` to its group. Those of the `held` tag wait, so that an entry has whole transactions.
+    pub(super) fn divide(
+        &mut self,
+        records: &[u8],
+        held: Option<Point>,
+        point_of: impl Fn(Key<'_>) -> Point,
+    ) {
+        if let Some((point, records)) = self.held.take_if(|(point, _)| Some(*point) != held) {
+            let at = self.index.find(point).expect("no transaction outlasts its leader");
+            self.logs[at].records.extend(records);
+        }
         for (record, encoded) in JournalRecords::new(records).with_encoding() {
-            match record.expect("a core has written it") {
-                JournalRecord::Key(key, state) => match self.index.find(self.points.of(key)) {
-                    Some(at) => self.entries[at].add(header, encoded),
-                    // A shard also evicts and expires the keys that it follows.
-                    None => assert!(matches!(state, KeyState::Gone(None)), "only a leader writes"),
-                },
-                JournalRecord::Flush(databases, version) => {
-                    let version = Version(version.expect("a cluster flushes by version"));
-                    for entry in &mut self.entries {
-                        if entry.flushed.add(&Flushed::of(databases, version)) {
-                            entry.add(header, encoded);
-                        }
+            match record.expect("the shard has written it") {
+                JournalRecord::Key(key, state) => {
+                    let point = point_of(key);
+                    if held == Some(point) {
+                        self.held.get_or_insert((point, Vec::new())).1.extend_from_slice(encoded);
+                    } else if let Some(at) = self.index.find(point) {
+                        self.logs[at].records.extend_from_slice(encoded);
+                    } else {
+                        // A shard also evicts and expires the keys that it follows, and takes a sidecar's reports about them.
+                        debug_assert!(
+                            matches!(state, KeyState::Gone(_) | KeyState::Amended(_)),
+                            "only a leader writes"
+                        );
                     }
+                }
+                JournalRecord::Flush(databases, version) => {
+                    self.add_flush(
+                        databases,
+                        Version(version.expect("a cluster flushes by version")),
+                    );
                 }
                 // The coordinators share the function libraries, and swap no databases.
                 _ => {}
@@ -58,17 +77,17 @@ impl Divider {
         }
     }
 
-    /// Takes the entry of the group at this position, which is empty without any record.
-    pub(super) fn take(&mut self, at: usize) -> Vec<u8> {
-        std::mem::take(&mut self.entries[at].records)
-    }
-}
-
-impl NextEntry {
-    fn add(&mut self, header: &[u8], record: &[u8]) {
-        if self.records.is_empty() {
-            self.records.extend_from_slice(header);
+    /// Gives a flush to all logs that lack it.
+    pub(super) fn add_flush(&mut self, databases: Databases, version: Version) {
+        for log in &mut self.logs {
+            if log.flushed.add(&Flushed::of(databases, version)) {
+                JournalRecord::Flush(databases, Some(version.0)).put(&mut log.records);
+            }
         }
-        self.records.extend_from_slice(record);
+    }
+
+    /// Takes the records of each group, even if there are none.
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = (GroupKey, Vec<u8>)> {
+        self.logs.iter_mut().map(|log| (log.arcs.first(), mem::take(&mut log.records)))
     }
 }

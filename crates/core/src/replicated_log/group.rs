@@ -28,6 +28,7 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 
 mod leading;
 
+use super::service::Service;
 pub(super) use leading::Goal;
 use leading::Leading;
 
@@ -72,6 +73,8 @@ pub(super) struct Group {
     /// The heartbeats since any leader was known to serve the group.
     pub(super) unserved_for: u32,
     leading: Leading,
+    /// Exists while the cores execute the group's requests.
+    pub(super) service: Option<Box<Service>>,
     lag: Lag,
     lease: GrantedLease,
     /// The messages that wait for the end of a lease or of this leader, so that other groups need not.
@@ -93,6 +96,7 @@ impl Group {
             around: Surroundings::new(store),
             unserved_for: 0,
             leading: Leading::default(),
+            service: None,
             lag: Lag::default(),
             lease,
             parked: VecDeque::new(),
@@ -322,9 +326,10 @@ impl Group {
         true
     }
 
-    /// Reports to all nodes that this one serves the group, and executes no later entry before this `time`.
+    /// Reports to all nodes that this one serves the group, and executes no later entry before a time.
     /// An idle group would otherwise keep the shards of its followers from expiring any key.
-    pub(super) fn send_time(&mut self, time: Instant, post: &mut Post) {
+    pub(super) fn send_time(&mut self, post: &mut Post) {
+        let Some(time) = self.service.as_deref().map(Service::time) else { return };
         let Some(end) = self.replica().and_then(|replica| replica.progress().data) else { return };
         let body =
             [self.around.digest, end.term, end.index, time.as_millis()].map(u64::to_le_bytes);
@@ -350,6 +355,13 @@ impl Group {
                 .succession
                 .term()
                 .is_none_or(|it| it.members.nodes().contains(&node) || it.learner == Some(node))
+    }
+
+    /// Whether the shards of `node` have whole keys of the group, which have been current since its start.
+    pub(super) fn is_readable_on(&self, node: NodeId) -> bool {
+        self.replica().is_some_and(|it| it.has_caught_up() && it.progress().data.is_some())
+            && self.store().has_whole_keys()
+            && self.succession.members().contains(&node)
     }
 
     /// Stores and acknowledges changes, and goes on with the copies at this `rate`, if any.

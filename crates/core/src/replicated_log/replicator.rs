@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::mpsc::{Receiver, Sender};
+use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use super::checkpoints::Checkpoints;
@@ -25,10 +25,11 @@ use crate::links::LinkTable;
 use crate::manager_reports::ManagerReport;
 use crate::node::SharedNode;
 use crate::node_view::NodeView;
-use crate::shared_replication::{Order, Report, Restored, SharedReplication};
+use crate::shared_replication::{LeaderReport, Order, Report, Restored, SharedReplication};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::link::{LinkEvent, Peer};
 use ringlane_cluster::manager_notice::ManagerNotice;
+use ringlane_cluster::message::{Messages, is_of_log};
 use ringlane_cluster::succession::{Grouping, Succession};
 use ringlane_replication::{NodeId, Replica};
 use ringlane_ring::KeyPoints;
@@ -54,14 +55,13 @@ pub(crate) struct Replicator {
 /// The parts of the replicator that act within a [`GroupContext`].
 struct Work {
     groups: Groups,
-    service: Service,
     review: Review,
     streams: Streams,
     single: Option<SingleGroup>,
     full_members: FullMembers,
     counts: Counts,
-    /// A snapshot that waits until the service has logged this many bytes.
-    snapshot: Option<(u64, Sender<()>)>,
+    /// The digests of the groups that the cores may use for stale reads.
+    readable: Vec<u64>,
     /// The node stops, and has no clients left.
     is_stopping: bool,
     /// When a lease ends, or a copy may go on.
@@ -101,13 +101,12 @@ impl Replicator {
         ledger.persist(opening);
         let work = Work {
             groups,
-            service: Service::default(),
             review: Review::default(),
             streams: Streams::default(),
             single: has_leader.then(|| SingleGroup::new(node)),
             full_members: FullMembers::default(),
             counts: Counts::default(),
-            snapshot: None,
+            readable: Vec::new(),
             is_stopping: false,
             resume_at: None,
         };
@@ -140,26 +139,26 @@ impl Replicator {
         cx: &CoreContext<'_>,
         shared: &SharedReplication,
     ) {
-        let Work { groups, service, review, streams, single, .. } = &mut self.work;
+        let Work { groups, review, streams, single, .. } = &mut self.work;
         review.is_due = true;
         single.iter_mut().for_each(SingleGroup::on_heartbeat);
-        let lags_since =
-            groups.iter_mut().filter_map(|it| it.on_heartbeat(service.is_open(), cx.now)).min();
+        let lags_since = groups.iter_mut().filter_map(|it| it.on_heartbeat(cx.now)).min();
+        let is_serving = groups.iter().any(Group::is_open);
         for group in groups.iter_mut() {
             if let Some(leader) = group.succession.on_heartbeat(silent_max) {
                 cx.node.report_to_manager(ManagerReport::Silent(leader.into()));
             }
             if group.succession.is_leader(self.me) {
-                streams.keep_alive(service.is_open());
+                streams.keep_alive(is_serving);
             }
-            if single.is_none() && group.is_executing() {
-                group.send_time(service.time(), &mut self.post);
+            if single.is_none() {
+                group.send_time(&mut self.post);
             }
         }
         // A router knows no groups, so any leader that serves has to do.
         let is_any_served = streams.take_served() && (single.is_some() || !groups.has_joined());
         for group in groups.iter_mut() {
-            let is_served = is_any_served || service.is_open() && group.is_executing();
+            let is_served = is_any_served || group.is_open();
             group.unserved_for = if is_served { 0 } else { group.unserved_for.saturating_add(1) };
         }
         let worst = groups
@@ -216,7 +215,12 @@ impl Replicator {
             work.groups
                 .iter_mut()
                 .for_each(|it| work.review.is_due |= it.succession.on_frame(node));
-            work.streams.receive(node, frame, &mut self.post.outboxes, self.entry_bytes_max);
+            // With several groups, the other messages are for the coordinator.
+            let is_own = |it: &Result<&[u8], _>| {
+                self.grouping == Grouping::Single || it.map_or(true, is_of_log)
+            };
+            let messages = Messages::new(frame).filter(is_own);
+            work.streams.receive(node, messages, &mut self.post.outboxes, self.entry_bytes_max);
         }
     }
 
@@ -227,10 +231,10 @@ impl Replicator {
         shared: &SharedReplication,
         links: &mut LinkTable,
     ) -> bool {
-        let Work { groups, service, streams, single, .. } = &mut self.work;
+        let Work { groups, streams, single, .. } = &mut self.work;
         // With several groups, a stream also carries the acknowledgements that its receiver waits for.
         let is_paced =
-            single.is_some() && service.is_open() && shared.counting_cores.load(SeqCst) == 0;
+            single.is_some() && groups.first().is_open() && shared.counting_cores.load(SeqCst) == 0;
         let leader = groups.first().replica().filter(|_| is_paced);
         let followers =
             leader.into_iter().flat_map(Replica::acknowledged).filter(|it| it.node != self.me);
@@ -284,10 +288,10 @@ impl Replicator {
     }
 
     fn take_reports(&mut self, cores: &mut Cores<'_>) {
-        let Work { groups, service, single, snapshot, counts, .. } = &mut self.work;
+        let Work { groups, single, counts, .. } = &mut self.work;
         let mut bytes = 0;
         for (core, report) in self.reports.try_iter() {
-            if let Report::Changes { records, .. } = &report {
+            if let Report::Led(_, LeaderReport::Changes { records, .. }) = &report {
                 bytes += records.len() as u64;
             }
             match report {
@@ -295,16 +299,20 @@ impl Replicator {
                     groups.get_mut(group).around.store.on_applied(is_stored)
                 }
                 Report::Part(group, reply) => {
-                    if let Some((group, unlogged)) =
-                        groups.find(group).zip(service.unlogged_bytes())
+                    if let Some(group) = groups.find(group)
+                        && let Some(offset) =
+                            group.service.as_deref().map_or(Some(0), Service::unlogged_bytes)
                     {
-                        let offset = if group.is_executing() { unlogged } else { 0 };
                         group.around.copies.on_part(*reply, offset);
                     }
                 }
-                Report::Checkpoint(sender) => {
-                    let unlogged = service.unlogged_bytes().unwrap_or(0) as u64;
-                    *snapshot = Some((service.logged_bytes() + unlogged, sender));
+                Report::Checkpoint(snapshot) => {
+                    for group in groups.iter_mut() {
+                        match &mut group.service {
+                            Some(service) => service.delay_snapshot(snapshot.clone()),
+                            None => group.around.store.add_snapshot(snapshot.clone(), &self.ledger),
+                        }
+                    }
                 }
                 Report::Pause(sender) => {
                     (self.checkpoints.snapshot, self.ledger.is_paused) = (Some(sender), true)
@@ -314,7 +322,11 @@ impl Replicator {
                 Report::ReadsEnded => {
                     single.iter_mut().for_each(|it| it.on_reads_ended(groups.first_mut()))
                 }
-                report => service.on_report(core, report),
+                Report::Led(group, report) => {
+                    if let Some(service) = groups.find(group).and_then(|it| it.service.as_mut()) {
+                        service.on_report(core, report);
+                    }
+                }
             }
         }
         let SharedReplication { queued_bytes, limits, .. } = cores.shared;
@@ -341,20 +353,28 @@ impl Work {
             .flat_map(|it| [it.lease_wait(cx.uptime), it.around.copies.pause()]);
         self.resume_at =
             waits.flatten().min().map(|wait| now.after(wait + Duration::from_millis(1)));
-        if let Some(single) = &mut self.single {
-            single.offer_reads(self.groups.first_mut(), self.service.is_open(), cx);
-        }
         self.limit_growth(cx);
-        let is_full = self.groups.iter().filter(|group| group.is_executing()).any(|group| {
-            let is_behind =
-                group.replica().is_some_and(|it| !it.may_execute()) || group.is_full(cx);
-            self.service.is_open() && is_behind
-                || group.is_cut_off()
-                || group.goal() == Goal::Suspend
-        });
+        let Some(single) = &mut self.single else { return self.admit_requests(cx) };
+        let group = self.groups.first_mut();
+        single.offer_reads(group, cx);
+        let is_full = group.is_open() && group.is_behind(cx)
+            || group.is_executing() && (group.is_cut_off() || group.goal() == Goal::Suspend);
         if cx.cores.shared.is_full.load(SeqCst) != is_full {
             cx.cores.shared.is_full.store(is_full, SeqCst);
             cx.cores.wake_all();
+        }
+    }
+
+    /// With several groups, reports to the cores which of them execute requests, and which serve stale reads.
+    fn admit_requests(&mut self, cx: &mut GroupContext<'_, '_>) {
+        self.groups
+            .iter_mut()
+            .for_each(|group| group.with_service(cx, |it, group, cx| it.admit_requests(group, cx)));
+        let readable = self.groups.iter().filter(|group| group.is_readable_on(cx.me));
+        let digests = readable.clone().map(|group| group.around.digest);
+        if !digests.clone().eq(self.readable.iter().copied()) {
+            self.readable = digests.collect();
+            cx.cores.order_all(&Order::Readable(readable.map(Group::arcs).cloned().collect()));
         }
     }
 
@@ -375,18 +395,18 @@ impl Work {
             it.is_full(cx) || it.replica().is_none() && !it.has_ended()
         };
         let blocked = self.groups.iter().filter(|it| is_blocked(it, cx)).count();
-        self.service.append(&mut self.groups, cx);
+        self.groups.iter_mut().for_each(|group| group.with_service(cx, Service::append));
         self.store_changes(cx);
-        has_changed |= self.service.advance(&mut self.groups, cx);
         for group in self.groups.iter_mut() {
+            has_changed |= group.advance_service(cx);
             has_changed |= group.take_events(cx.view.now()) | group.end_if_outdated(cx.cores);
         }
         if has_changed || self.review.is_due {
-            self.review.run(&mut self.groups, &self.service, cx);
+            self.review.run(&mut self.groups, cx);
             self.single.iter_mut().for_each(|single| single.review(self.groups.first(), cx));
             return true;
         }
-        self.service.is_entry_due()
+        self.groups.iter().any(|it| it.service.as_deref().is_some_and(Service::is_entry_due))
             || blocked > 0 && self.groups.iter().filter(|it| is_blocked(it, cx)).count() < blocked
     }
 
@@ -419,19 +439,11 @@ impl Work {
     }
 
     fn store_changes(&mut self, cx: &mut GroupContext<'_, '_>) {
-        let service = &self.service;
-        let is_logged = |bytes| {
-            service.unlogged_bytes().is_some_and(|it| it == 0 || service.logged_bytes() >= bytes)
-        };
-        let snapshot = self.snapshot.take_if(|(bytes, _)| is_logged(*bytes));
         let copying = self.groups.iter().filter(|group| !group.around.copies.is_empty()).count();
         let rate = cx.config().rebalance_bytes_per_second.div_ceil(copying.max(1) as u64);
         for group in self.groups.iter_mut() {
-            snapshot
-                .iter()
-                .for_each(|(_, it)| group.around.store.add_snapshot(it.clone(), cx.ledger));
             // Clients wait for a copy without which no quorum exists.
-            group.store_changes((service.is_open() && group.is_executing()).then_some(rate), cx);
+            group.store_changes(group.is_open().then_some(rate), cx);
         }
     }
 

@@ -1,17 +1,13 @@
 //! Decides what a node should do next about its groups, and reports that to the cluster manager.
 
-use super::group::{Group, GroupContext};
+use super::group::GroupContext;
 use super::groups::Groups;
 use super::regrouper::Regrouper;
-use super::service::Service;
 use crate::core_message::{CoreEvent, CoreMessage};
 use crate::manager_reports::ManagerReport;
-use crate::shared_replication::Order;
-use ringlane_cluster::coordinator::{ServedGroup, ServedKeys};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::roster::RosterChange;
 use ringlane_cluster::succession::Grouping;
-use ringlane_engine::Quorums;
 use ringlane_types::time::Instant;
 
 /// When the next review is due, and what the last has reported.
@@ -20,7 +16,6 @@ pub(super) struct Review {
     pub(super) is_due: bool,
     due_at: Option<Instant>,
     regrouper: Regrouper,
-    served: Vec<ServedGroup>,
     settled_epoch: u64,
 }
 
@@ -41,27 +36,19 @@ impl Review {
         }
     }
 
-    pub(super) fn run(
-        &mut self,
-        groups: &mut Groups,
-        service: &Service,
-        cx: &mut GroupContext<'_, '_>,
-    ) {
+    pub(super) fn run(&mut self, groups: &mut Groups, cx: &mut GroupContext<'_, '_>) {
         for group in groups.iter_mut() {
             group.review_keys(cx);
-            group.review_goal(service.commit_by(), cx);
+            group.review_goal(cx);
         }
         self.propose(groups, cx);
         let deadlines = groups.iter().filter_map(|group| group.succession.next_deadline());
         (self.is_due, self.due_at) = (false, deadlines.filter(|at| *at > cx.view.now()).min());
-        let served = groups.iter().filter(|group| service.is_open() && group.is_executing());
+        let served = groups.iter().filter(|group| group.is_open());
         let mut status = cx.cores.shared.status();
-        (status.is_serving, status.groups) = (service.is_open(), groups.iter().len());
-        status.served_points = served.clone().map(|group| group.arcs().len()).sum();
+        status.served_points = served.map(|group| group.arcs().len()).sum();
+        (status.is_serving, status.groups) = (status.served_points > 0, groups.iter().len());
         drop(status);
-        if cx.grouping == Grouping::ByRing {
-            self.serve(served, cx);
-        }
         let epochs = groups.iter().map(|group| group.settled_epoch(self.settled_epoch, cx.ledger));
         let epoch = epochs.min().expect("the groups cover the ring");
         if std::mem::replace(&mut self.settled_epoch, epoch) != epoch {
@@ -74,7 +61,10 @@ impl Review {
 
     /// Proposes all terms together, since each decision voids the other proposals.
     fn propose(&mut self, groups: &mut Groups, cx: &GroupContext<'_, '_>) {
-        let mut terms = self.regrouper.review(groups, cx).to_vec();
+        let mut terms = match cx.grouping {
+            Grouping::Single => Vec::new(),
+            Grouping::ByRing => self.regrouper.review(groups, cx).to_vec(),
+        };
         terms.extend(groups.iter_mut().filter_map(|group| group.propose(cx)));
         terms.extend_from_slice(groups.needed_terms());
         let Some(roster) = groups.roster() else { return };
@@ -82,22 +72,6 @@ impl Review {
         if terms.len() >= if roster.groups().is_empty() { groups.iter().len() } else { 1 } {
             let change = RosterChange::Terms { parent: roster.digest(), groups: terms };
             cx.view.node().report_to_manager(ManagerReport::Proposal(change));
-        }
-    }
-
-    /// Has the coordinators execute the requests of these `groups`.
-    fn serve<'g>(
-        &mut self,
-        groups: impl Iterator<Item = &'g Group>,
-        cx: &mut GroupContext<'_, '_>,
-    ) {
-        let served = Vec::from_iter(groups.filter_map(|group| {
-            let Quorums { replication, storing, .. } = group.quorums()?;
-            Some(ServedGroup { arcs: group.arcs().clone(), replication, storing })
-        }));
-        if self.served != served {
-            cx.cores.order_all(&Order::Serve(ServedKeys::new(served.clone())));
-            self.served = served;
         }
     }
 }

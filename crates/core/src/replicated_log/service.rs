@@ -1,25 +1,25 @@
-//! Starts and stops the execution of requests on a leader's cores, and commits their replies.
+//! Starts and stops the execution of one group's requests on its leader's cores, and commits their replies.
 //!
 //! ```text
-//! Following -> Preparing -> Open -> Closing -> Sealing -> Confirming -> Following
+//! Preparing -> Open -> Closing -> Sealing -> Confirming -> Ended
 //! ```
 //!
-//! The replica learns of another leader only in `Following`. By then every change to the shards is in
+//! The replica learns of another leader only after the end. By then every change to the shards is in
 //! an entry, so the log knows which keys to take back.
-//!
-//! The phases are those of the whole node. It passes through all of them to add or give up any group.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use super::batch::{Batch, Turn};
-use super::divider::Divider;
 use super::group::{Goal, Group, GroupContext};
-use super::groups::Groups;
+use super::group_state::GroupState;
 use crate::commits::StoredIndexes;
-use crate::shared_replication::{Confirmed, GroupKey, Order, Report};
+use crate::shared_replication::{Confirmed, GroupKey, LeaderOrder, LeaderReport, LogStart, Order};
+use ringlane_cluster::coordinator::GroupQuorums;
 use ringlane_cluster::succession::Grouping;
+use ringlane_engine::Quorums;
 use ringlane_replication::{Barrier, Outcome, Replica};
 use ringlane_types::scan_cursor::KeyCursor;
 use ringlane_types::time::Instant;
@@ -37,28 +37,28 @@ pub(super) fn grace_of(timeout: Duration) -> Duration {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
     #[default]
-    Following,
     Preparing,
     Open,
     Closing,
     Sealing,
     Confirming,
-}
-
-/// A group whose requests the cores execute.
-#[derive(Debug)]
-struct Led {
-    group: GroupKey,
-    /// The uptime until which no other node can serve it.
-    lease_until: Duration,
+    Ended,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Awaited {
-    /// A barrier of the group at this place among those that are led.
-    Barrier(usize, Barrier),
+    Barrier(Barrier),
     /// A turn, which is committed with the barriers before it.
     Turn(Turn),
+}
+
+impl Awaited {
+    fn outcome(self, group: &Group) -> Outcome {
+        match self {
+            Self::Barrier(barrier) => group.outcome(barrier),
+            Self::Turn(_) => Outcome::Confirmed,
+        }
+    }
 }
 
 /// A step towards the commit of some turns.
@@ -71,16 +71,20 @@ struct Waiting {
     until: Duration,
 }
 
-/// The leader's side of the replicator.
+/// The leader's side of a group.
 #[derive(Debug, Default)]
 pub(super) struct Service {
     phase: Phase,
     /// For each core, whether it has completed the order of this phase.
     done: Vec<bool>,
-    led: Vec<Led>,
+    group: GroupKey,
     batch: Batch,
-    /// `None` in a cluster with a leader.
-    divider: Option<Divider>,
+    /// The uptime until which no other node can serve the group.
+    lease_until: Duration,
+    /// With several groups, what the cores execute by.
+    served: Option<GroupQuorums>,
+    /// A snapshot that waits until this many bytes are logged.
+    snapshot: Option<(u64, Sender<()>)>,
     /// The index of the last barrier that was confirmed.
     index: u64,
     logged_bytes: u64,
@@ -91,13 +95,36 @@ pub(super) struct Service {
     stored: StoredIndexes,
     is_holding: bool,
     closed_at: Duration,
-    /// The clients have lost their connections, and with them the outcome of their requests.
+    /// The requests in progress have been given up.
     is_aborted: bool,
     /// The shards have changes that no entry can hold.
     has_diverged: bool,
 }
 
 impl Service {
+    /// Has the cores prepare to execute the requests of a `group` that is ready.
+    pub(super) fn start(group: &mut Group, cx: &mut GroupContext<'_, '_>) -> Self {
+        group.begin_executing();
+        if let Some(replica) = group.replica().filter(|_| cx.grouping == Grouping::Single) {
+            cx.cores.shared.scan_tag.store(KeyCursor::tag_of(replica.promised()), SeqCst);
+            cx.cores.shared.lease_micros.store(0, SeqCst);
+        }
+        cx.ledger.revision += 1;
+        let GroupState { layout, next_version, flushed, .. } = *group.store().state();
+        let start = LogStart { arcs: group.arcs().clone(), layout, next_version, flushed };
+        let mut service = Self {
+            group: group.key(),
+            batch: Batch::new(cx.cores.count(), layout),
+            ..Self::default()
+        };
+        service.phase = service.begin(Phase::Preparing, LeaderOrder::Prepare(Box::new(start)), cx);
+        service
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.phase == Phase::Ended
+    }
+
     /// Whether the cores admit requests.
     pub(super) fn is_open(&self) -> bool {
         self.phase == Phase::Open
@@ -109,7 +136,7 @@ impl Service {
     }
 
     /// Whether no change and no reply waits for a commit.
-    pub(super) fn is_quiet(&self) -> bool {
+    fn is_quiet(&self) -> bool {
         self.unlogged_bytes() == Some(0) && !self.batch.is_awaited() && self.waiting.is_empty()
     }
 
@@ -123,9 +150,16 @@ impl Service {
         self.commit_by
     }
 
-    /// Bytes of all changes that have become entries.
-    pub(super) fn logged_bytes(&self) -> u64 {
-        self.logged_bytes
+    /// Keeps a `snapshot` waiting until all changes so far are in entries.
+    pub(super) fn delay_snapshot(&mut self, snapshot: Sender<()>) {
+        self.snapshot = Some((self.logged_bytes + self.batch.len() as u64, snapshot));
+    }
+
+    /// Takes the snapshot that need not wait any longer.
+    pub(super) fn take_snapshot(&mut self) -> Option<Sender<()>> {
+        let (bytes, _) = self.snapshot.as_ref()?;
+        let is_due = self.has_ended() || !self.has_diverged && self.logged_bytes >= *bytes;
+        self.snapshot.take_if(|_| is_due).map(|(_, snapshot)| snapshot)
     }
 
     /// Whether replies wait for the next entry, and for no earlier one.
@@ -135,40 +169,31 @@ impl Service {
 
     /// Handles a report about execution. Those from before a core was prepared, or from after the last
     /// entry, hold only evictions, which each replica decides for itself.
-    pub(super) fn on_report(&mut self, core: u32, report: Report) {
+    pub(super) fn on_report(&mut self, core: u32, report: LeaderReport) {
         let is_logged = match self.phase {
-            Phase::Following | Phase::Confirming => false,
+            Phase::Confirming | Phase::Ended => false,
             Phase::Preparing => self.done[core as usize],
             Phase::Open | Phase::Closing | Phase::Sealing => true,
         };
         match report {
-            Report::Done => self.done[core as usize] = true,
+            LeaderReport::Done => self.done[core as usize] = true,
             _ if !is_logged => {}
-            Report::Changes { records, next_version, opened } => {
+            LeaderReport::Changes { records, next_version, opened } => {
                 self.batch.add_changes(core, records, next_version, opened);
             }
-            Report::EndOfTurn(number) => self.batch.add_turn(Turn { core, number }),
-            Report::Time(time) => self.batch.set_time(core, time),
-            Report::Applied { .. }
-            | Report::Part(..)
-            | Report::Checkpoint(_)
-            | Report::Count(_)
-            | Report::Pause(_)
-            | Report::Resume
-            | Report::ReadsEnded => {
-                unreachable!("they are about the store")
-            }
+            LeaderReport::EndOfTurn(number) => self.batch.add_turn(Turn { core, number }),
+            LeaderReport::Time(time) => self.batch.set_time(core, time),
         }
     }
 
-    /// Appends entries if replies wait for them.
-    pub(super) fn append(&mut self, groups: &mut Groups, cx: &mut GroupContext<'_, '_>) {
+    /// Appends an entry if replies wait for it.
+    pub(super) fn append(&mut self, group: &mut Group, cx: &mut GroupContext<'_, '_>) {
         let limits = &cx.cores.shared.limits;
         let bytes_max = limits.entry_bytes_max;
         if self.batch.len() > bytes_max && !std::mem::replace(&mut self.has_diverged, true) {
             log::error!(kind = "members";
                 "a transaction has logged more than {bytes_max} bytes, and cannot be replicated");
-            groups.iter_mut().for_each(|group| group.around.copies.drop_current());
+            group.around.copies.drop_current();
         }
         if self.has_diverged {
             self.batch.discard();
@@ -178,29 +203,23 @@ impl Service {
             self.waiting.iter().rev().take_while(|it| cx.uptime < it.since + GATHER_MAX);
         let gathers = self.is_open()
             && self.batch.len() < limits.slice_bytes
-            && recent.any(|it| self.outcome(it.awaited, groups) == Outcome::Pending);
+            && recent.any(|it| it.awaited.outcome(group) == Outcome::Pending);
         if gathers || !self.batch.is_awaited() {
             return;
         }
         self.logged_bytes += self.batch.whole_records().len() as u64;
-        for led in &self.led {
-            groups.get_mut(led.group).around.copies.on_entry(self.batch.whole_records(), bytes_max);
-        }
-        let mut whole = Vec::new();
-        let turns = self.batch.cut(&mut whole);
-        let transfer = Duration::from_secs((whole.len() / BYTES_PER_SECOND_MIN) as u64);
+        group.around.copies.on_entry(self.batch.whole_records(), bytes_max);
+        let mut entry = Vec::new();
+        let turns = self.batch.cut(&mut entry);
+        let transfer = Duration::from_secs((entry.len() / BYTES_PER_SECOND_MIN) as u64);
         self.commit_by = self.commit_by.max(cx.uptime + cx.config().operation_timeout + transfer);
         let (since, until) = (cx.uptime, self.commit_by);
-        self.divider.iter_mut().for_each(|divider| divider.divide(&whole));
-        for (at, led) in self.led.iter().enumerate() {
-            let entry =
-                self.divider.as_mut().map_or_else(|| std::mem::take(&mut whole), |it| it.take(at));
-            // A write to one group needs no message about the others, while their leases last.
-            let is_leased = self.divider.is_some() && since + limits.lease / 2 < led.lease_until;
-            if !entry.is_empty() || !is_leased {
-                let awaited = Awaited::Barrier(at, groups.get_mut(led.group).append(entry, cx));
-                self.waiting.push_back(Waiting { awaited, since, until });
-            }
+        // With several groups, a core hears of the lease only with its own commits.
+        let is_leased =
+            cx.grouping == Grouping::ByRing && since + limits.lease / 2 < self.lease_until;
+        if !entry.is_empty() || !is_leased {
+            let awaited = Awaited::Barrier(group.append(entry, cx));
+            self.waiting.push_back(Waiting { awaited, since, until });
         }
         self.waiting.extend(turns.map(|turn| Waiting {
             awaited: Awaited::Turn(turn),
@@ -209,57 +228,63 @@ impl Service {
         }));
     }
 
-    fn outcome(&self, awaited: Awaited, groups: &Groups) -> Outcome {
-        match awaited {
-            Awaited::Barrier(at, barrier) => groups.get(self.led[at].group).outcome(barrier),
-            Awaited::Turn(_) => Outcome::Confirmed,
-        }
-    }
-
     /// Releases the committed replies, and goes on to the next phase if that is due. True if it was.
-    pub(super) fn advance(&mut self, groups: &mut Groups, cx: &mut GroupContext<'_, '_>) -> bool {
-        self.report_stored(groups.first(), cx);
+    pub(super) fn advance(&mut self, group: &mut Group, cx: &mut GroupContext<'_, '_>) -> bool {
+        self.report_stored(group, cx);
         let (has_failed, timeout) =
-            (!self.commit(groups, cx) || self.has_diverged, cx.config().operation_timeout);
-        let goal = self.led.iter().map(|it| groups.get(it.group).goal()).max().unwrap_or_default();
+            (!self.commit(group, cx) || self.has_diverged, cx.config().operation_timeout);
+        let goal = group.goal();
         if matches!(self.phase, Phase::Closing | Phase::Sealing | Phase::Confirming)
             && (has_failed || goal == Goal::StepDown || cx.uptime - self.closed_at > timeout)
             && !std::mem::replace(&mut self.is_aborted, true)
         {
             if !self.is_quiet() {
                 log::warn!(kind = "members";
-                    "this node cannot commit its requests, and closes its clients' connections");
+                "this node cannot commit its requests, and {}", match cx.grouping {
+                    Grouping::Single => "closes its clients' connections",
+                    Grouping::ByRing => "reports their outcome as unknown",
+                });
             }
-            cx.cores.order_all(&Order::Abort);
+            cx.cores.order_all(&Order::Lead(self.group, LeaderOrder::Abort));
         }
-        groups.iter_mut().for_each(|group| group.probe(cx));
-        let (is_done, is_any_ready) =
-            (!self.done.contains(&false), groups.iter().any(Group::is_ready));
+        let is_done = !self.done.contains(&false);
         self.phase = match self.phase {
-            Phase::Following if is_any_ready => self.prepare(groups, cx),
-            Phase::Preparing if is_done => self.begin(Phase::Open, &Order::Open, cx),
-            Phase::Open if has_failed || goal != Goal::Serve || is_any_ready => {
+            Phase::Preparing if is_done => self.begin(Phase::Open, LeaderOrder::Open, cx),
+            Phase::Open if has_failed || goal != Goal::Serve => {
                 (self.closed_at, self.is_aborted) = (cx.uptime, false);
-                self.begin(Phase::Closing, &Order::Close { grace: grace_of(timeout) }, cx)
+                self.begin(Phase::Closing, LeaderOrder::Close { grace: grace_of(timeout) }, cx)
             }
-            Phase::Closing if is_done => self.begin(Phase::Sealing, &Order::Seal, cx),
+            Phase::Closing if is_done => self.begin(Phase::Sealing, LeaderOrder::Seal, cx),
             // No last barrier could be confirmed, and the clients have been paused.
             Phase::Sealing
                 if is_done && goal == Goal::Suspend && self.is_quiet() && !self.is_aborted =>
             {
-                self.follow(Confirmed::Reported, groups, cx)
+                self.follow(Confirmed::Reported, group, cx)
             }
             Phase::Sealing if is_done && self.batch.is_whole() => {
-                // No core has this turn. Its barriers cover all that they have executed.
+                // No core has this turn. Its barrier covers all that they have executed.
                 self.batch.add_turn(Turn { core: 0, number: 0 });
-                self.append(groups, cx);
+                self.append(group, cx);
                 Phase::Confirming
             }
-            Phase::Confirming if self.is_aborted => self.follow(Confirmed::None, groups, cx),
-            Phase::Confirming if self.waiting.is_empty() => self.follow(Confirmed::All, groups, cx),
+            Phase::Confirming if self.is_aborted => self.follow(Confirmed::None, group, cx),
+            Phase::Confirming if self.waiting.is_empty() => self.follow(Confirmed::All, group, cx),
             _ => return false,
         };
         true
+    }
+
+    /// With several groups, has the cores execute requests while the log can take their changes.
+    pub(super) fn admit_requests(&mut self, group: &Group, cx: &mut GroupContext<'_, '_>) {
+        let quorums = group.quorums().filter(|_| !group.is_behind(cx));
+        let served = quorums.map(|Quorums { replication, reachable, storing }| GroupQuorums {
+            replication,
+            reachable,
+            storing,
+        });
+        if self.is_open() && std::mem::replace(&mut self.served, served) != served {
+            cx.cores.order_all(&Order::Lead(self.group, LeaderOrder::Serve(served)));
+        }
     }
 
     /// Reports to the cores how far each member of the only `group` is, while any of them counts replicas.
@@ -274,19 +299,27 @@ impl Service {
     }
 
     /// Releases the committed turns. False if the next one will not be committed, or not in time.
-    fn commit(&mut self, groups: &Groups, cx: &mut GroupContext<'_, '_>) -> bool {
+    fn commit(&mut self, group: &Group, cx: &mut GroupContext<'_, '_>) -> bool {
         while let Some(&Waiting { awaited, since, until }) = self.waiting.front() {
-            match (self.outcome(awaited, groups), awaited) {
+            match (awaited.outcome(group), awaited) {
                 (Outcome::Pending, _) => return cx.uptime <= until,
                 (Outcome::Unknown, _) => return false,
-                (Outcome::Confirmed, Awaited::Barrier(at, barrier)) => {
-                    (self.index, self.led[at].lease_until) =
+                (Outcome::Confirmed, Awaited::Barrier(barrier)) => {
+                    (self.index, self.lease_until) =
                         (barrier.index(), since + cx.cores.shared.limits.lease);
-                    let until = self.led.iter().map(|it| it.lease_until).min().unwrap_or_default();
-                    cx.cores.shared.lease_micros.store(until.as_micros() as u64, SeqCst);
+                    if cx.grouping == Grouping::Single {
+                        cx.cores
+                            .shared
+                            .lease_micros
+                            .store(self.lease_until.as_micros() as u64, SeqCst);
+                    }
                 }
-                (Outcome::Confirmed, Awaited::Turn(Turn { core, number })) => {
-                    cx.cores.order(core, Order::Commit { turn: number, index: self.index });
+                (Outcome::Confirmed, Awaited::Turn(Turn { core, number: turn })) => {
+                    let Self { group, index, lease_until, .. } = *self;
+                    cx.cores.order(
+                        core,
+                        Order::Lead(group, LeaderOrder::Commit { turn, index, lease_until }),
+                    );
                 }
             }
             self.waiting.pop_front();
@@ -294,46 +327,24 @@ impl Service {
         true
     }
 
-    fn prepare(&mut self, groups: &mut Groups, cx: &mut GroupContext<'_, '_>) -> Phase {
-        groups.iter_mut().filter(|group| group.is_ready()).for_each(Group::begin_executing);
-        let stores = Vec::from_iter(groups.iter().filter(|it| it.is_executing()).map(Group::store));
-        self.led =
-            stores.iter().map(|it| Led { group: it.key(), lease_until: Duration::ZERO }).collect();
-        match groups.first().replica().filter(|_| cx.grouping == Grouping::Single) {
-            Some(replica) => {
-                cx.cores.shared.scan_tag.store(KeyCursor::tag_of(replica.promised()), SeqCst)
-            }
-            None => self.divider = Some(Divider::new(&stores)),
-        }
-        cx.cores.shared.lease_micros.store(0, SeqCst);
-        cx.ledger.revision += 1;
-        let layout = Box::new(stores[0].state().layout);
-        let next_version = stores.iter().map(|it| it.state().next_version).fold(0, u64::max);
-        self.batch = Batch::new(cx.cores.count(), *layout);
-        self.begin(Phase::Preparing, &Order::Prepare { layout, next_version }, cx)
-    }
-
     fn follow(
         &mut self,
         confirmed: Confirmed,
-        groups: &mut Groups,
+        group: &mut Group,
         cx: &mut GroupContext<'_, '_>,
     ) -> Phase {
-        self.waiting.clear();
-        for Led { group, .. } in self.led.drain(..) {
-            groups.get_mut(group).end_executing(confirmed == Confirmed::All);
-            if self.has_diverged {
-                groups.get_mut(group).diverge(cx);
-            }
+        group.end_executing(confirmed == Confirmed::All);
+        if self.has_diverged {
+            group.diverge(cx);
         }
-        self.has_diverged = false;
+        cx.cores.hold(&mut self.is_holding, false);
         cx.ledger.revision += 1;
-        self.begin(Phase::Following, &Order::Follow(confirmed), cx)
+        self.begin(Phase::Ended, LeaderOrder::Follow(confirmed), cx)
     }
 
-    fn begin(&mut self, phase: Phase, order: &Order, cx: &mut GroupContext<'_, '_>) -> Phase {
+    fn begin(&mut self, phase: Phase, order: LeaderOrder, cx: &mut GroupContext<'_, '_>) -> Phase {
         self.done = vec![false; cx.cores.count() as usize];
-        cx.cores.order_all(order);
+        cx.cores.order_all(&Order::Lead(self.group, order));
         phase
     }
 }

@@ -84,14 +84,9 @@ impl SingleGroup {
         group.around.store.has_readers = self.reads.may_be_running();
     }
 
-    /// Lets the cores read the replica while it has no leader, unless this node `is_serving`.
-    pub(super) fn offer_reads(
-        &mut self,
-        group: &mut Group,
-        is_serving: bool,
-        cx: &mut GroupContext<'_, '_>,
-    ) {
-        if is_serving && !group.is_cut_off() {
+    /// Lets the cores read the replica while it has no leader.
+    pub(super) fn offer_reads(&mut self, group: &mut Group, cx: &mut GroupContext<'_, '_>) {
+        if group.is_open() && !group.is_cut_off() {
             self.reads.on_leader();
         }
         let are_readable = !group.needs_shards()

@@ -112,6 +112,7 @@ struct Round {
     /// Those after the current one, and the slices of that which the cores have yet to apply.
     steps: VecDeque<Step>,
     slices_left: usize,
+    has_several_steps: bool,
     has_failed: bool,
 }
 
@@ -193,6 +194,12 @@ impl Store {
     /// Whether the shards may hold a part of a transaction.
     pub(super) fn is_amid_round(&self) -> bool {
         self.running.is_some()
+    }
+
+    /// Whether no key is missing from the shards, or could be divided between two steps.
+    pub(super) fn has_whole_keys(&self) -> bool {
+        self.condition == Condition::default()
+            && self.running.as_ref().is_none_or(|it| !it.has_several_steps)
     }
 
     /// Whether the changes so far leave some keys to be copied.
@@ -364,6 +371,7 @@ impl Store {
                 self.load_libraries();
             }
             round.steps = std::mem::take(&mut self.steps);
+            round.has_several_steps = round.steps.len() > 1;
             self.running = Some(round);
         }
     }
@@ -470,6 +478,7 @@ impl Round {
             snapshots: Vec::new(),
             steps: VecDeque::new(),
             slices_left: 0,
+            has_several_steps: false,
             has_failed: false,
         }
     }

@@ -16,9 +16,9 @@ use bytes::{Buf, Bytes};
 
 use super::batch::KEPT_BYTES;
 use ringlane_cluster::flow::LONG_BYTES;
-use ringlane_cluster::message::{Messages, behind_length, is_of_log};
+use ringlane_cluster::message::behind_length;
 use ringlane_engine::forwarding::TUNNEL;
-use ringlane_types::wire::{Reader, Writer};
+use ringlane_types::wire::{CodecError, Reader, Writer};
 
 const PIECE: u8 = 40;
 const CREDIT: u8 = 41;
@@ -122,13 +122,13 @@ impl Outbox {
 
 impl Inbox {
     /// Takes the pieces and credits of a frame. A message may have `bytes_max`.
-    pub(super) fn receive(
+    pub(super) fn receive<'m>(
         &mut self,
-        frame: &[u8],
+        messages: impl Iterator<Item = Result<&'m [u8], CodecError>>,
         outbox: &mut Outbox,
         bytes_max: usize,
     ) -> Result<(), BrokenStream> {
-        for message in Messages::new(frame) {
+        for message in messages {
             match message {
                 Ok([PIECE, piece @ ..]) => {
                     self.bytes.extend_from_slice(piece);
@@ -140,8 +140,6 @@ impl Inbox {
                 }
                 Ok(&[KEEP_ALIVE, is_serving]) => self.has_served |= is_serving != 0,
                 Ok([TUNNEL, ..]) => self.has_forwarded = true,
-                // It is for the coordinator.
-                Ok(other) if !is_of_log(other) => {}
                 _ => return Err(BrokenStream),
             }
         }
@@ -182,6 +180,7 @@ impl Inbox {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringlane_cluster::message::Messages;
 
     impl Outbox {
         fn push(&mut self, message: &[u8]) {
@@ -195,9 +194,9 @@ mod tests {
         let (mut pieces, mut credit) = (Vec::new(), Vec::new());
         outbox.flush(&mut pieces);
         assert!(Messages::new(&pieces).all(|it| it.unwrap().len() + 4 <= LONG_BYTES));
-        inbox.receive(&pieces, &mut Outbox::default(), max)?;
+        inbox.receive(Messages::new(&pieces), &mut Outbox::default(), max)?;
         inbox.flush(&mut credit);
-        Inbox::default().receive(&credit, outbox, max)
+        Inbox::default().receive(Messages::new(&credit), outbox, max)
     }
 
     #[test]
@@ -233,6 +232,8 @@ mod tests {
         outbox.push(&vec![0; 4 * WINDOW_BYTES]);
         assert!((0..4).any(|_| exchange(&mut outbox, &mut inbox, 1000).is_err()));
         let credit = [5, 0, 0, 0, CREDIT, 1, 0, 0, 0];
-        assert!(Inbox::default().receive(&credit, &mut Outbox::default(), 1000).is_err());
+        assert!(
+            Inbox::default().receive(Messages::new(&credit), &mut Outbox::default(), 1000).is_err()
+        );
     }
 }

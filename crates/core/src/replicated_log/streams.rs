@@ -10,6 +10,7 @@ use ringlane_cluster::flow::Class;
 use ringlane_cluster::link::{Peer, PeerBuffer};
 use ringlane_replication::{Acknowledged, NodeId};
 use ringlane_types::time::Instant;
+use ringlane_types::wire::CodecError;
 
 /// The sending halves. They are apart, because a replica fills them while it reads a message.
 pub(super) type Outboxes = BTreeMap<NodeId, Outbox>;
@@ -52,16 +53,16 @@ impl Streams {
         self.pacing.forget(node);
     }
 
-    /// Takes a frame of `node`, whose messages may have `bytes_max`.
-    pub(super) fn receive(
+    /// Takes the `messages` of a frame of `node`. Those of its stream may have `bytes_max`.
+    pub(super) fn receive<'m>(
         &mut self,
         node: NodeId,
-        frame: &[u8],
+        messages: impl Iterator<Item = Result<&'m [u8], CodecError>>,
         outboxes: &mut Outboxes,
         bytes_max: usize,
     ) {
         if let Some((inbox, outbox)) = self.inboxes.get_mut(&node).zip(outboxes.get_mut(&node))
-            && inbox.receive(frame, outbox, bytes_max).is_err()
+            && inbox.receive(messages, outbox, bytes_max).is_err()
         {
             self.inboxes.remove(&node);
             self.broken.insert(node);

@@ -113,8 +113,10 @@ impl Core {
         if let Some(journal) = &mut self.journal {
             journal.append(&mut self.core.context());
             self.core.end_part(StallCause::Log);
-        } else if let Some(it) = &mut self.replicating {
-            it.log.hand_over(&mut self.core.context(), &it.shared);
+        } else if let Some(it) = &mut self.replicating
+            && let Some(log) = it.log.single()
+        {
+            log.hand_over(&mut self.core.context(), &it.shared);
         }
     }
 

@@ -126,7 +126,7 @@ impl Replicating {
     }
 
     pub(super) fn due_in(&self, now: Instant) -> Option<Duration> {
-        Some(self.replicator.as_ref()?.next_deadline()?.since(now))
+        self.log.due_in().or_else(|| Some(self.replicator.as_ref()?.next_deadline()?.since(now)))
     }
 
     fn take_link_events(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) {
@@ -135,7 +135,7 @@ impl Replicating {
         while let Some(event) = links.next_event() {
             self.replicator.iter_mut().for_each(|it| it.on_link(event, cores));
             forwarder.on_link(event, cx);
-            forwarder.route_to(self.log.leader(), cx);
+            forwarder.route_to(self.log.single().and_then(|it| it.leader()), cx);
         }
     }
 }
@@ -193,24 +193,29 @@ impl Core {
         let links = links_in(tunnels, &mut self.cluster);
         let more = log.obey(&mut self.core.context(), &mut self.sending, links, cores)
             | self.core.announce();
-        tunnels.iter().for_each(|it| it.forwarder.route_to(log.leader(), &mut self.core.context()));
+        tunnels.iter().for_each(|it| {
+            it.forwarder.route_to(log.single().and_then(|it| it.leader()), &mut self.core.context())
+        });
         self.core.end_part(StallCause::Cluster);
         more
     }
 
-    /// Reports this turn's changes, and holds or releases sends accordingly.
+    /// In a cluster with a leader, reports this turn's changes, and holds or releases sends accordingly.
     #[inline(never)]
     pub(super) fn release_committed(&mut self) {
-        let Some(replicating) = &mut self.replicating else { return };
-        let Replicating { shared, log, tunnels, .. } = &mut **replicating;
+        let Some(Replicating { shared, log, tunnels, .. }) = self.replicating.as_deref_mut() else {
+            return;
+        };
+        let Some((log, TunnelLinks { forwarder, links, .. })) = log.single().zip(tunnels.as_mut())
+        else {
+            return;
+        };
         log.hand_over(&mut self.core.context(), shared);
-        if let Some(TunnelLinks { forwarder, links, .. }) = tunnels {
-            self.core.count_replicas(log.commits());
-            if self.core.engine().is_follower() {
-                self.core.restart_waits(&mut self.mesh);
-            }
-            forwarder.review(&mut self.core.context(), links);
+        self.core.count_replicas(log.commits());
+        if self.core.engine().is_follower() {
+            self.core.restart_waits(&mut self.mesh);
         }
+        forwarder.review(&mut self.core.context(), links);
         log.release(&mut self.sending, &mut self.core.send_context(), shared, &mut self.io);
     }
 

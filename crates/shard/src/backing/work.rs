@@ -17,6 +17,8 @@ use ringlane_types::time::Instant;
 
 /// The most entries that one search for work skips, because their writes are undecided.
 const SKIPPED_MAX: usize = 1024;
+/// If more are due behind them, they are postponed by this time.
+const SKIPPED_FOR: Duration = Duration::from_millis(100);
 /// Records that one step of the scan after a warm restart visits.
 const SCAN_STEP: usize = 4096;
 
@@ -110,7 +112,7 @@ impl Shard {
     }
 
     fn due_records(
-        &self,
+        &mut self,
         mode: WriteMode,
         count: usize,
         now: Instant,
@@ -122,8 +124,16 @@ impl Shard {
             let key = Head::read(memory, entry.item).key(memory);
             !self.undo.contains(*hash) && is_decided(key, entry.version)
         };
-        let due = queue.due(mode, now).take(count + SKIPPED_MAX);
-        due.filter_map(|hash| Some((hash, queue.get(hash)?))).filter(is_final).take(count).collect()
+        let due = || queue.due(mode, now).filter_map(|hash| Some((hash, queue.get(hash)?)));
+        let found = Vec::from_iter(due().take(count + SKIPPED_MAX).filter(is_final).take(count));
+        if found.len() < count && due().nth(count + SKIPPED_MAX).is_some() {
+            // The records that other nodes hand out must not hide this node's own.
+            for (hash, entry) in Vec::from_iter(due().take(SKIPPED_MAX).filter(|it| !is_final(it)))
+            {
+                self.queue().insert(hash, DirtyEntry { due: now.after(SKIPPED_FOR), ..entry });
+            }
+        }
+        found
     }
 
     /// Applies a sidecar's report on one version of a key. Returns false if a newer write of the

@@ -17,7 +17,7 @@ use crate::message::OperationId;
 
 /// One connection and one key. Keys of equal hash share a queue, which only costs them a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct QueueKey {
+pub(in crate::coordinator) struct QueueKey {
     core: u32,
     connection: u32,
     generation: u32,
@@ -25,7 +25,7 @@ pub(super) struct QueueKey {
 }
 
 impl QueueKey {
-    pub(super) fn of(requester: ClientRef, key: u64) -> Self {
+    pub(in crate::coordinator) fn of(requester: ClientRef, key: u64) -> Self {
         let ClientRef { core, connection, generation, sequence: _ } = requester;
         Self { core, connection, generation, key }
     }

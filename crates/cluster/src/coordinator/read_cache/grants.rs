@@ -5,10 +5,14 @@
 //! A node that becomes a replica through a membership change knows nothing of earlier grants. But
 //! that node writes only after it has copied the key from a former replica, which hands nothing
 //! over until its grants have expired.
+//!
+//! With several groups, only the leader grants, once the record is committed. Its own lease outlasts the grant, and it
+//! hands over only afterwards.
 
 use std::time::Duration;
 
 use super::ReadCache;
+use crate::coordinator::leading::{HeldGrant, Waiter};
 use crate::coordinator::operation::Task;
 use crate::coordinator::shared::Shared;
 use crate::coordinator::{CoordinatorCounters, Effects, Turn};
@@ -135,6 +139,18 @@ impl ReadCache {
                 .any(|key| self.grants.live(key, now).is_some_and(|it| it.revocation.is_some()))
     }
 
+    /// Like `delays_reply`, and has the end of each revocation resume `task`.
+    #[inline]
+    pub(crate) fn await_revocations(&mut self, task: &Task, now: Instant) -> bool {
+        if !self.delays_reply(task, now) {
+            return false;
+        }
+        for key in task.keys() {
+            self.grants.live(key, now).into_iter().for_each(|grant| grant.waiters.push(task.id));
+        }
+        true
+    }
+
     /// Whether this core may hold a lease, or have granted one.
     #[inline]
     pub(crate) fn has_leases(&self, now: Instant) -> bool {
@@ -197,13 +213,16 @@ impl ReadCache {
         turn: &mut Turn<'_, S, O>,
     ) {
         let LeaseMessage::Lease { ticket, stamp, duration, known, key } = *request else { return };
+        let (point, has_groups) = (shared.topology.point_of(key), shared.settings.has_groups());
         if stamp != shared.topology.stamp()
+            || has_groups && !shared.topology.leading.serves(point)
             || duration > LEASE_MAX
-            || shared.topology.pending_transfer(shared.topology.point_of(key), 0).is_some()
+            || shared.topology.pending_transfer(point, 0).is_some()
         {
             return;
         }
-        let until = turn.effects.present_time(turn.now).after(stretched(duration) + MARGIN);
+        let (length, uptime) = (stretched(duration) + MARGIN, turn.effects.uptime());
+        let until = turn.effects.present_time(turn.now).after(length);
         let record = shared.replica.attempts().disclose(key, turn.store, turn.now);
         let record = record.unwrap_or(Record::deleted(Version::NONE));
         if fits_a_lease(key, &shared.intents.redact(key, record))
@@ -211,7 +230,16 @@ impl ReadCache {
             && self.grants.add(key, record.version, holder, until, turn.now)
         {
             let record = (record.version != known).then_some(record);
-            LeaseMessage::Granted { ticket, key, record }.write(out);
+            let granted = LeaseMessage::Granted { ticket, key, record };
+            if !has_groups {
+                return granted.write(out);
+            }
+            let mut grant =
+                HeldGrant { holder, message: Vec::new(), until: uptime.saturating_add(length) };
+            granted.write(&mut grant.message);
+            let group = shared.topology.leading.at_mut(point);
+            group.granted_until = group.granted_until.max(grant.until);
+            group.push(Some(point), Waiter::Grant(Box::new(grant)));
         }
     }
 

@@ -45,7 +45,7 @@ fn forward_fixed(bench: &mut Bench, key: &str, version: Version) -> Said {
     codec::encode_request(&request, &mut bytes);
     bench.hear(&Message::Forward(Forward {
         operation: OperationId(9),
-        stamp: bench.view.stamp(),
+        route: crate::message::Route::Coordinator { stamp: bench.view.stamp() },
         consistency: Consistency::Configured,
         point: RingHash::Md5.point_of(key),
         after: version,

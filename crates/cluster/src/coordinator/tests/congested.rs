@@ -194,7 +194,7 @@ fn a_long_answer_waits_for_room_and_a_short_one_does_not() {
         codec::encode_request(&request, &mut bytes);
         bench.hear(&Message::Forward(Forward {
             operation: OperationId(9),
-            stamp,
+            route: crate::message::Route::Coordinator { stamp },
             consistency: Consistency::Configured,
             point: RingHash::Md5.point_of(key),
             after: Version::NONE,

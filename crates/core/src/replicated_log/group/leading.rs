@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::super::post::Topic;
+use super::super::service::Service;
 use super::{Group, GroupContext};
 use ringlane_cluster::roster::GroupTerm;
 use ringlane_cluster::succession::{Grouping, OwnState};
@@ -48,6 +49,42 @@ impl Group {
         self.leading.is_executing
     }
 
+    /// Whether the cores admit the group's requests.
+    pub(crate) fn is_open(&self) -> bool {
+        self.service.as_deref().is_some_and(Service::is_open)
+    }
+
+    /// Whether the log takes no further changes for now.
+    pub(crate) fn is_behind(&self, cx: &GroupContext<'_, '_>) -> bool {
+        self.replica().is_some_and(|it| !it.may_execute()) || self.is_full(cx)
+    }
+
+    /// Runs `act` on the service, if there is one.
+    pub(crate) fn with_service<T: Default>(
+        &mut self,
+        cx: &mut GroupContext<'_, '_>,
+        act: fn(&mut Service, &mut Self, &mut GroupContext<'_, '_>) -> T,
+    ) -> T {
+        let Some(mut service) = self.service.take() else { return T::default() };
+        let outcome = act(&mut service, self, cx);
+        service
+            .take_snapshot()
+            .into_iter()
+            .for_each(|it| self.around.store.add_snapshot(it, cx.ledger));
+        self.service = Some(service).filter(|it| !it.has_ended());
+        outcome
+    }
+
+    /// Starts, continues or ends the service. True if it has entered another phase.
+    pub(crate) fn advance_service(&mut self, cx: &mut GroupContext<'_, '_>) -> bool {
+        self.probe(cx);
+        if self.is_ready() {
+            self.service = Some(Box::new(Service::start(self, cx)));
+            return true;
+        }
+        self.with_service(cx, Service::advance)
+    }
+
     pub(crate) fn quorums(&self) -> Option<Quorums> {
         self.leading.quorums
     }
@@ -78,14 +115,14 @@ impl Group {
     }
 
     /// Counts a heartbeat. Returns since when a member has lagged, if the cores admit requests.
-    pub(crate) fn on_heartbeat(&mut self, is_open: bool, now: Instant) -> Option<Instant> {
+    pub(crate) fn on_heartbeat(&mut self, now: Instant) -> Option<Instant> {
         self.leading.cut_off_for = self.leading.cut_off_for.map(|count| count.saturating_add(1));
-        let leader = self.replica.as_ref().filter(|_| is_open && self.leading.is_executing);
+        let leader = self.replica.as_ref().filter(|_| self.is_open());
         self.lag.observe(leader, self.succession.members().len(), now)
     }
 
     /// Asks for a quorum, if this node leads and wants to execute.
-    pub(crate) fn probe(&mut self, cx: &mut GroupContext<'_, '_>) {
+    fn probe(&mut self, cx: &mut GroupContext<'_, '_>) {
         let (wants, probe) = (self.goal() == Goal::Serve, &mut self.leading.probe);
         let Some(replica) = &mut self.replica else { return };
         probe.take_if(|barrier| !wants || replica.outcome(*barrier) == Outcome::Unknown);
@@ -101,7 +138,7 @@ impl Group {
     }
 
     /// Whether the cores could begin to execute requests.
-    pub(crate) fn is_ready(&self) -> bool {
+    fn is_ready(&self) -> bool {
         !self.is_executing()
             && self.needs_shards()
             && self.store().is_applied()
@@ -162,8 +199,8 @@ impl Group {
         })
     }
 
-    /// Decides whether a leader goes on. Its followers may be busy until the uptime `commit_by`.
-    pub(crate) fn review_goal(&mut self, commit_by: Duration, cx: &mut GroupContext<'_, '_>) {
+    /// Decides whether a leader goes on.
+    pub(crate) fn review_goal(&mut self, cx: &mut GroupContext<'_, '_>) {
         if let Some(quorums) = self.current_quorums()
             && self.leading.quorums.replace(quorums) != Some(quorums)
         {
@@ -174,6 +211,7 @@ impl Group {
         let Some(replica) = self.current_replica() else { return };
         let since = (self.is_executing() && !replica.is_serving())
             .then(|| self.leading.between_terms_since.unwrap_or(cx.uptime));
+        let commit_by = self.service.as_deref().map(Service::commit_by).unwrap_or_default();
         let is_stuck =
             since.is_some_and(|it| cx.uptime > commit_by.max(it + cx.config().operation_timeout));
         let successor = self.succession.successor(replica);

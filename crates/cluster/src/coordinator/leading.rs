@@ -1,0 +1,166 @@
+//! One core's state of the groups that its node leads: whether each executes requests, and what waits for
+//! its log.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::link::Peer;
+use crate::message::OperationId;
+use crate::quorum::Replication;
+use ringlane_ring::{ArcIndex, Arcs, Point};
+
+/// The members that a group's leader can count on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupQuorums {
+    /// The quorums in effect.
+    pub replication: Replication,
+    /// The members that the leader reaches, including itself.
+    pub reachable: u8,
+    /// Those of them that store its log.
+    pub storing: u8,
+}
+
+/// What has to wait until its turn is committed.
+#[derive(Debug)]
+pub(super) enum Waiter {
+    /// The reply to a request that may have changed keys.
+    Write(OperationId),
+    /// The reply to any other request.
+    Read(OperationId),
+    /// The grant of a lease on a hot key.
+    Grant(Box<HeldGrant>),
+    /// The flushes that the shard has executed so far.
+    Flush,
+}
+
+#[derive(Debug)]
+pub(super) struct HeldGrant {
+    pub(super) holder: Peer,
+    pub(super) message: Vec<u8>,
+    /// The uptime at which it ends. The leader's own lease has to last as long.
+    pub(super) until: Duration,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    turn: u64,
+    /// `None` if it concerns the whole group.
+    point: Option<Point>,
+    waiter: Waiter,
+}
+
+/// A group whose log takes this core's changes.
+#[derive(Debug)]
+pub(super) struct LedGroup {
+    pub(super) arcs: Arcs,
+    /// `None` while no request may begin.
+    pub(super) quorums: Option<GroupQuorums>,
+    /// The uptime until which no other node can serve the group.
+    pub(super) lease_until: Duration,
+    /// The uptime until which other nodes may serve its hot keys.
+    pub(super) granted_until: Duration,
+    turn: u64,
+    /// The leader resigns within the operation timeout if it cannot commit, which bounds these.
+    waiting: VecDeque<Waiting>,
+}
+
+impl LedGroup {
+    /// Whether all that this core holds of the group is committed and current.
+    #[inline]
+    pub(super) fn confirms_reads(&self, uptime: impl FnOnce() -> Duration) -> bool {
+        self.waiting.is_empty() && uptime() < self.lease_until
+    }
+
+    #[inline]
+    pub(super) fn push(&mut self, point: Option<Point>, waiter: Waiter) {
+        self.waiting.push_back(Waiting { turn: self.turn, point, waiter });
+    }
+
+    /// Whether the keys at `point` may have changes that are not committed.
+    pub(super) fn has_uncommitted(&self, point: Point) -> bool {
+        self.waiting
+            .iter()
+            .any(|it| it.point == Some(point) && matches!(it.waiter, Waiter::Write(_)))
+    }
+
+    pub(super) fn has_committed_flushes(&self) -> bool {
+        self.waiting.iter().all(|it| it.point.is_some())
+    }
+
+    /// Ends the turn, and returns its number if it `has_changes` or waiters. Those at the `held` point move on to the
+    /// next turn, because the changes of a tag reach the log only when its transaction has ended.
+    pub(super) fn end_turn(&mut self, has_changes: bool, held: Option<Point>) -> Option<u64> {
+        let turn = self.turn;
+        let mut recent = self.waiting.iter().rev().take_while(|it| it.turn == turn);
+        if !has_changes && recent.all(|it| held.is_some() && it.point == held) {
+            return None;
+        }
+        if held.is_some() {
+            let from = self.waiting.partition_point(|it| it.turn < turn);
+            let recent = &mut self.waiting.make_contiguous()[from..];
+            recent.iter_mut().for_each(|it| it.turn += u64::from(it.point == held));
+            recent.sort_by_key(|it| it.turn);
+        }
+        self.turn += 1;
+        Some(turn)
+    }
+
+    /// Takes the next waiter of the turns up to `committed`. Under the lease, a later read is due as soon as
+    /// nothing is before it.
+    pub(super) fn take_committed(&mut self, committed: u64, uptime: Duration) -> Option<Waiter> {
+        let is_leased = uptime < self.lease_until;
+        let is_due = |it: &mut Waiting| {
+            it.turn <= committed || is_leased && matches!(it.waiter, Waiter::Read(_))
+        };
+        self.waiting.pop_front_if(is_due).map(|it| it.waiter)
+    }
+}
+
+/// The groups of one core. The first point of a group names it.
+#[derive(Debug, Default)]
+pub(super) struct Leading {
+    groups: Vec<LedGroup>,
+    index: ArcIndex,
+    /// The groups of which the shard has whole keys, if old ones.
+    pub(super) readable: ArcIndex,
+}
+
+impl Leading {
+    pub(super) fn add(&mut self, arcs: Arcs) -> &mut LedGroup {
+        assert!(
+            self.groups.iter().all(|it| it.arcs.intersection(&arcs).is_empty()),
+            "a key has one log"
+        );
+        let (quorums, lease_until, granted_until, waiting) = Default::default();
+        self.groups.push(LedGroup { arcs, quorums, lease_until, granted_until, turn: 1, waiting });
+        self.index = ArcIndex::new(self.groups.iter().map(|group| &group.arcs));
+        self.groups.last_mut().expect("it has been added")
+    }
+
+    pub(super) fn remove(&mut self, group: Point) -> LedGroup {
+        let removed = self.groups.remove(self.index.find(group).expect("the node leads it"));
+        self.index = ArcIndex::new(self.groups.iter().map(|group| &group.arcs));
+        removed
+    }
+
+    #[inline]
+    pub(super) fn at(&self, point: Point) -> Option<&LedGroup> {
+        Some(&self.groups[self.index.find(point)?])
+    }
+
+    /// The group of a `point` that the node is known to lead.
+    #[inline]
+    pub(super) fn at_mut(&mut self, point: Point) -> &mut LedGroup {
+        &mut self.groups[self.index.find(point).expect("the node leads it")]
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut LedGroup> {
+        self.groups.iter_mut()
+    }
+
+    /// Whether this core executes requests at `point`, if only reads.
+    #[inline]
+    pub(super) fn serves(&self, point: Point) -> bool {
+        self.at(point).is_some_and(|group| group.quorums.is_some())
+    }
+}
