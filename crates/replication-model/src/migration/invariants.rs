@@ -2,76 +2,76 @@
 
 use stateright::Property;
 
-use super::Migration;
-use super::state::{ARCS, Content, Record, State};
+use super::state::{Record, Stage, State};
+use super::{Migration, Rule};
 
 pub(super) fn properties() -> Vec<Property<Migration>> {
     vec![
         Property::always("one owner", has_one_owner),
-        Property::always("fresh replies", has_fresh_replies),
+        Property::always("fresh origin", has_fresh_origin),
         Property::always("exact replicas", has_exact_replicas),
         Property::always("enough copies", has_enough_copies),
         Property::sometimes("a deletion passes the migration", |_, state: &State| {
-            state.origin().is_some_and(|it| state.entry(it)[1].content == Content::Missing)
+            let is_deleted = |it: Record| it.is_some() && state.visible(it).is_none();
+            state.live.has(0) && state.acknowledged > 0 && at_origin(state).any(is_deleted)
         }),
-        Property::sometimes("the group commits a write", |_, state: &State| {
-            state.latest().committed > 1
+        Property::sometimes("a write that timed out is kept", |_, state: &State| {
+            at_origin(state).any(|it| state.visible(it) > Some(state.acknowledged))
         }),
-        Property::sometimes("a member misses a seal", |_, state: &State| {
-            state.losses == 0
-                && state.nodes.iter().any(|it| it.runs_group && it.position().is_none())
+        Property::sometimes("a write that timed out is dropped", |_, state: &State| {
+            at_origin(state).any(|it| it < state.visible(Some(state.last_version)))
         }),
-        Property::sometimes("a node keeps a write that a seal lacks", |_, state: &State| {
-            let mut behind = state.nodes.iter().filter(|it| !it.runs_group);
-            state.origin().is_some()
-                && behind.any(|it| !state.revealed[1].includes(it.keys[1].writes))
+        Property::sometimes("a late write blocks an attempt", |_, state: &State| {
+            let [late, equal, _] = state.nodes;
+            (late.stage, equal.stage) == (Stage::Compared, Stage::Equal)
+                && state.visible(equal.record).is_some()
+                && late.record > equal.record
         }),
-        Property::sometimes("a committed seal is repeated", |_, state: &State| {
-            has_used_later_seal(state) && state.term(1).committed > 0
+        Property::sometimes("a second attempt succeeds", |_, state: &State| {
+            state.upgrade > Some(2)
         }),
-        Property::sometimes("the collecting leader loses its data", |_, state: &State| {
-            has_used_later_seal(state)
-                && state.term(1).length > 0
-                && state.nodes[state.term(1).leader].is_incomplete
+        Property::sometimes("a restarted node copies", |_, state: &State| {
+            state.nodes.iter().any(|it| it.stage == Stage::Copying)
+        }),
+        Property::sometimes("a replica lacks a live key", |_, state: &State| {
+            at_origin(state).any(|it| it.is_none())
+                && at_origin(state).any(|it| state.visible(it).is_some())
         }),
     ]
 }
 
-fn has_used_later_seal(state: &State) -> bool {
-    state.origin().is_some_and(|it| it.term > 2)
+fn at_origin(state: &State) -> impl Iterator<Item = Record> {
+    state.nodes.iter().filter(|it| it.stage == Stage::AtOrigin).map(|it| it.record)
 }
 
-/// The last committed keys of the seals and of the group, if a leader can confirm a read of them.
-fn replies(model: &Migration, state: &State) -> impl Iterator<Item = [Record; 2]> {
-    let committed = [false, true].into_iter().filter_map(|it| state.committed(it));
-    committed.filter(|it| model.has_opened(&state.term(it.term))).map(|it| state.entry(it))
+/// What a client would read from each replica at the origin, unless an eviction explains it.
+fn replies(model: &Migration, state: &State) -> impl Iterator<Item = Option<u8>> {
+    at_origin(state).filter(|it| it.is_some() || !model.evicts).map(|it| state.visible(it))
 }
 
+/// After the upgrade, no coordinator has a request or can begin one. That covers reads too.
 fn has_one_owner(model: &Migration, state: &State) -> bool {
-    let unfenced = model.members().filter(|node| model.serves_coordinators(state, node));
-    let can_coordinate = unfenced.count() >= model.quorums.read.min(model.quorums.write);
-    replies(model, state).count() + usize::from(can_coordinate) <= 1
+    let can_begin = |node| model.is_open(state, node, Rule::StayPaused);
+    state.upgrade.is_none()
+        || state.requests.iter().all(Option::is_none) && !model.members().iter().any(can_begin)
 }
 
-fn has_fresh_replies(model: &Migration, state: &State) -> bool {
-    replies(model, state)
-        .all(|keys| ARCS.into_iter().all(|arc| keys[arc].writes.includes(state.revealed[arc])))
+/// The origin shows the last acknowledged write or a later one, unless W copies may be lost.
+fn has_fresh_origin(model: &Migration, state: &State) -> bool {
+    let (all, left) = (model.bounds, state.left);
+    let losses = (all.restarts - left.restarts) + (all.drops - left.drops);
+    let is_fresh = |reply| {
+        (state.acknowledged..=state.last_version).any(|it| state.visible(Some(it)) == reply)
+    };
+    u32::from(losses) >= model.quorums.write || replies(model, state).all(is_fresh)
 }
 
-fn has_exact_replicas(_: &Migration, state: &State) -> bool {
-    state.nodes.iter().all(|node| {
-        ARCS.into_iter()
-            .all(|arc| node.positions[arc].is_none_or(|it| state.entry(it)[arc] == node.keys[arc]))
-    })
+fn has_exact_replicas(model: &Migration, state: &State) -> bool {
+    replies(model, state).min() == replies(model, state).max()
 }
 
-/// An election relies on this, so it justifies taking one as a single step.
+/// W members keep their keys, less one for each restart.
 fn has_enough_copies(model: &Migration, state: &State) -> bool {
-    let committed = state.committed(true);
-    let usable = model.members().filter(|node| model.learn(state, node).position() >= committed);
-    ARCS.into_iter().all(|arc| {
-        let holders =
-            usable.filter(|node| state.nodes[node].keys[arc].writes.includes(state.revealed[arc]));
-        holders.count() + state.losses >= model.quorums.write
-    })
+    let holders = model.members().filter(|node| state.nodes[node].stage != Stage::Copying);
+    holders.count() + u32::from(model.bounds.restarts - state.left.restarts) >= model.quorums.write
 }
