@@ -279,7 +279,7 @@ impl JournalHandle {
         if writing.grown_bytes < least || writing.grown_bytes < self.shared.counted().base_bytes {
             return;
         }
-        if let Some(log) = &self.node.replication
+        if let Some(log) = self.node.running_log()
             && log.status().is_between_copies()
         {
             writing.grown_bytes = 0;
@@ -425,7 +425,7 @@ impl JournalHandle {
 fn format_of(node: &Node) -> u32 {
     match node.config.cluster {
         None => FORMAT_VERSION,
-        Some(_) if node.replication.is_some() => FORMAT_VERSION,
+        Some(_) if node.running_log().is_some() => FORMAT_VERSION,
         Some(_) if node.writes_current_formats() => CLUSTER_FORMAT_VERSION,
         Some(_) => FORMAT_VERSION_MIN,
     }

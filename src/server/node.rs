@@ -22,12 +22,12 @@ use ringlane_tls::Tls;
 /// Makes the strict clusters of a debug build run the replicated log with several groups.
 const GROUPS_VARIABLE: &str = "RINGLANE_TEST_GROUPS";
 
-/// Whether a test asks for several groups. They do not work with warm-restart memory yet.
-fn tests_groups(config: &Config) -> bool {
-    cfg!(debug_assertions)
-        && std::env::var_os(GROUPS_VARIABLE).is_some()
-        && config.cluster.as_ref().is_some_and(|cluster| cluster.replication.is_strict())
-        && config.warm.is_none()
+/// Whether the node runs the replicated log, at once or after a migration.
+pub(super) fn may_run_log(config: &Config) -> bool {
+    config.has_leader()
+        || cfg!(debug_assertions)
+            && std::env::var_os(GROUPS_VARIABLE).is_some()
+            && config.cluster.as_ref().is_some_and(|cluster| cluster.replication.is_strict())
 }
 
 /// A node's shared state.
@@ -62,8 +62,7 @@ impl Node {
         #[cfg(test)]
         let layers = layers.or_else(|| Some(Arc::new(super::layer_tests::Scramblers)));
         let scripts = scripts::of(&config, host.system_time().as_micros() as u64);
-        let replicated_log =
-            (config.has_leader() || tests_groups(&config)).then(|| LogLimits::of(&config));
+        let replicated_log = may_run_log(&config).then(|| LogLimits::of(&config));
         let parts = NodeParts { host, layers, scripts, other_files, pools_memory, replicated_log };
         let state = SharedNode::new(config, parts);
         let (recovered, stored, log_sync) = Default::default();
@@ -74,18 +73,18 @@ impl Node {
     /// Gives the replicator and the cluster manager the checkpoint of the loaded keys.
     pub(super) fn restore_replica(&self, checkpoint: Checkpoint, replay: JournalReplay) {
         self.recovered.set_checkpoint(checkpoint.metadata.clone());
-        self.replication.as_ref().expect("the node runs the log").restore(checkpoint, replay);
+        self.running_log().expect("the node runs the log").restore(checkpoint, replay);
     }
 
     /// Whether this replica of the log is copying its keys, so that no snapshot can hold them.
     pub(super) fn is_copying(&self) -> bool {
-        self.replication.as_ref().is_some_and(|log| log.status().is_copying)
+        self.running_log().is_some_and(|log| log.status().is_copying)
     }
 
     /// Records that a core has loaded all its data. After the last core the node may join its cluster.
     pub(super) fn end_loading(&self, engine: &mut Engine) {
         if self.config.cluster.is_some() {
-            match self.replication {
+            match self.running_log() {
                 Some(_) => self.recovered.record_core_done(),
                 None => self.recovered.finish(engine, self.clock.now()),
             }
@@ -101,7 +100,7 @@ impl Node {
     /// that need the current ones.
     pub(super) fn writes_current_formats(&self) -> bool {
         self.config.cluster.is_none()
-            || self.replication.is_some()
+            || self.running_log().is_some()
             || self.recovered.is_finalized(self.members().and_then(|view| view.link_version))
     }
 

@@ -173,7 +173,7 @@ impl SnapshotWriter {
         }
         let _ = self.serving.recv();
         self.discard_flushed(node);
-        match node.replication {
+        match node.running_log() {
             Some(_) => self.save_stopped_replica(node)?,
             None => self.attempt(node, true)?,
         }
@@ -236,7 +236,9 @@ impl SnapshotWriter {
         let mut outcome = self.save(node, is_final);
         // A series of flushes, or one long transaction, may be over by now.
         for _ in 0..RETRIES {
-            if matches!(outcome, Err(Unsaved::Overrun)) && is_one_moment {
+            if matches!(outcome, Err(Unsaved::Overrun))
+                && (is_one_moment || node.running_log().is_some())
+            {
                 outcome = self.save(node, is_final);
             }
         }

@@ -42,6 +42,7 @@ mod unusable;
 
 pub(super) use self::core::{CoreMemory, WarmMemory};
 use self::core::{State, Trial};
+use super::node::may_run_log;
 use holder::Holder;
 use reinserting::{ReadOutcome, Reinsertion};
 
@@ -108,6 +109,11 @@ pub(super) fn begin(
     let is_elsewhere = is_saved || config.journal.is_some();
     let recovery_metadata =
         judged.as_ref().filter(|_| !is_elsewhere).and_then(|it| it.0.recovery_metadata());
+    // A snapshot that is loaded instead may be from before the migration.
+    let checkpoint = judged
+        .as_ref()
+        .filter(|(old, _)| old.is_of_use(true) || config.snapshots.is_none())
+        .and_then(|(old, _)| old.checkpoint());
     // In a cluster, partial data must be marked, or it would pass for all acknowledged writes.
     let needs_all = is_elsewhere
         || needs_one_moment(config)
@@ -144,6 +150,7 @@ pub(super) fn begin(
         seen,
         needs_all,
         recovery_metadata,
+        checkpoint,
         is_only_copy: !is_elsewhere,
         read,
         trial,
@@ -200,13 +207,22 @@ impl Mapped {
         let is_of_coordinator =
             |it: &&PersistentMemory| Checkpoint::is_foreign(it.recovery_metadata());
         let mut all = self.cores.iter().filter(is_of_coordinator).filter_map(read);
-        let first = all.next()?;
+        let first = all.next().filter(|_| !self.is_of_groups())?;
         all.try_fold(first, |all, core| all.and(&core))
+    }
+
+    fn checkpoint(&self) -> Option<Checkpoint> {
+        Checkpoint::decode(self.cores[0].recovery_metadata())
+    }
+
+    /// Whether a node with several groups has left it.
+    fn is_of_groups(&self) -> bool {
+        self.checkpoint().is_some_and(|it| it.is_of_groups())
     }
 
     /// Whether a replica of the log has left the keys of one moment.
     fn has_whole_replica(&self) -> bool {
-        Checkpoint::decode(self.cores[0].recovery_metadata()).is_some_and(|it| it.has_keys())
+        self.checkpoint().is_some_and(|it| it.has_keys())
     }
 
     /// The time of the last turn of any core.
@@ -230,7 +246,7 @@ fn terms(config: &Config, is_pooled: bool) -> MemoryTerms {
     let (memory_bytes, cluster) = (config.shard().memory_bytes, config.cluster.as_ref());
     let tombstones =
         cluster.map(|it| it.core_tombstone_bytes(config.memory_bytes, config.core_count()));
-    let capacity_bytes = config.shard_capacity_bytes(is_pooled);
+    let capacity_bytes = config.shard_capacity_bytes(may_run_log(config), is_pooled);
     MemoryTerms {
         format: MEMORY_FORMAT,
         // Pinned databases decide which core has an item.
@@ -306,10 +322,15 @@ fn adopt(
         Ok(((header_space, cores), header)) => {
             let mut old = Mapped { file, header, header_space, cores };
             if config.has_leader()
-                && (old.recovery_metadata().is_some() || old.header.terms.node_id.is_empty())
+                && (old.is_of_groups()
+                    || old.recovery_metadata().is_some()
+                    || old.header.terms.node_id.is_empty())
             {
                 return Err(format!("{}: {}", holder.name(), Checkpoint::MISSING));
-            } else if config.cluster.is_some() && !config.has_leader() && old.has_whole_replica() {
+            } else if config.cluster.is_some()
+                && !(config.has_leader() || may_run_log(config) && old.is_of_groups())
+                && old.has_whole_replica()
+            {
                 return Err(format!("{}: {}", holder.name(), Checkpoint::UNEXPECTED));
             }
             let prefers_disk =
@@ -336,7 +357,7 @@ fn judge(
     let places = old.cores[0].notes().places;
     // Any shard may lack a write of a pipeline that was on its way.
     let is_torn = old.cores.iter().any(PersistentMemory::was_amid_pipeline)
-        || config.has_leader() && !old.has_whole_replica();
+        || (config.has_leader() || old.is_of_groups()) && !old.has_whole_replica();
     old.cores
         .iter_mut()
         .filter(|it| is_torn || it.notes().places != places)

@@ -5,6 +5,7 @@
 
 mod cases;
 mod cluster;
+mod migration;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,8 +21,15 @@ use crate::replicas::report_log;
 use cluster::{Cluster, SECOND};
 
 const KEYS: usize = 40;
+/// Somewhat more than an undisturbed migration takes.
+const MIGRATION_TICKS: u32 = (Duration::from_millis(80).as_micros() / TICK.as_micros()) as u32;
 
-struct Regroupings;
+#[derive(PartialEq)]
+enum Changes {
+    Regroupings,
+    /// The cluster begins with coordinators, and the faults hit `cluster finalize`.
+    Migrations,
+}
 
 #[derive(Debug)]
 struct Setup {
@@ -36,6 +44,7 @@ enum Step {
     /// Adds an element to each list from this one on, in steps of three.
     Push(usize),
     Delete(usize),
+    Finalize(usize),
     Join,
     Leave(usize),
     Promote(usize),
@@ -58,12 +67,12 @@ struct List {
 
 struct Lists([List; KEYS]);
 
-impl Check for Regroupings {
+impl Check for Changes {
     type Setup = Setup;
     type Step = Step;
 
     fn name(&self) -> String {
-        "regroupings".into()
+        if *self == Self::Migrations { "migrations" } else { "regroupings" }.into()
     }
 
     fn case_count(&self) -> u64 {
@@ -83,6 +92,18 @@ impl Check for Regroupings {
                 _ => Step::Promote(one),
             };
             let mut events = vec![change];
+            if *self == Self::Migrations {
+                // A replica misses some writes, and the next event comes at any stage.
+                let (ticks, missed) =
+                    (random.random_range(0..MIGRATION_TICKS), random.random_range(0..3));
+                steps.extend([
+                    Step::Fault(Fault::Reset, one, TICK),
+                    Step::Push(missed),
+                    Step::Finalize(other),
+                    Step::Await { decisions: 0, ticks },
+                ]);
+                events.retain(|_| random.random_bool(0.2));
+            }
             events.extend(random.random_bool(0.6).then_some(fault));
             events.extend(random.random_bool(0.6).then_some(Step::PowerCut));
             for event in events {
@@ -105,8 +126,9 @@ impl Check for Regroupings {
         let shape = Cluster::shape(setup.nodes, setup.cores).with_disk();
         let shape =
             if setup.has_small_limits { shape.with_small_log().with_groups() } else { shape };
-        let (mut cluster, mut lists) =
-            (Cluster::form(setup.seed, shape), Lists([List::default(); KEYS]));
+        let form =
+            if *self == Self::Migrations { Cluster::form_unfinalized } else { Cluster::form };
+        let (mut cluster, mut lists) = (form(setup.seed, shape), Lists([List::default(); KEYS]));
         for (number, step) in steps.iter().enumerate() {
             match *step {
                 Step::Push(first) => lists.push(first, number, &mut cluster, report),
@@ -123,6 +145,9 @@ impl Check for Regroupings {
             gone.into_iter().for_each(|node| _ = cluster.simulation.forget(node));
         }
         cluster.settle();
+        if *self == Self::Migrations {
+            cluster.finalize();
+        }
         let found = cluster.call_all(0, (0..KEYS).map(|key| format!("LLEN {key}")));
         for (key, found) in found.iter().enumerate() {
             let &RedisReply::Number(length) = found else { panic!("{found:?} is no length") };
@@ -135,6 +160,9 @@ impl Check for Regroupings {
                 "a key lacks a copy or has one too many",
                 format!("{count} keys: {stored:?}"),
             );
+        }
+        if cluster.has_different_replicas() {
+            report.fail("replicas differ", String::new());
         }
         report_log(&cluster.simulation, report);
     }
@@ -174,7 +202,16 @@ impl Lists {
 }
 
 fn disturb(step: &Step, simulation: &mut Simulation, report: &mut Report) {
+    if matches!(step, Step::Fault(..) | Step::PowerCut) && migration::is_migrating(simulation) {
+        report.count("fault amid a migration");
+    }
     match *step {
+        Step::Finalize(node) => {
+            let _ = simulation.wait_for("the cluster is whole", Simulation::is_healthy);
+            if simulation.nodes[node].is_some() {
+                simulation.finalize(node);
+            }
+        }
         Step::Join => _ = simulation.grow(),
         Step::Leave(node) => _ = simulation.member_count() > 3 && simulation.leave(node),
         Step::Promote(node) if simulation.nodes[node].is_some() => simulation.promote(node),
@@ -206,5 +243,16 @@ fn disturb(step: &Step, simulation: &mut Simulation, report: &mut Report) {
 #[test]
 fn regroupings_keep_all_keys() {
     cpu::take_slot();
-    explore(&Regroupings).assert_covers(["RPUSH", "split", "merge", "power cut amid a regrouping"]);
+    explore(&Changes::Regroupings).assert_covers([
+        "RPUSH",
+        "split",
+        "merge",
+        "power cut amid a regrouping",
+    ]);
+}
+
+#[test]
+fn migrations_keep_all_keys() {
+    cpu::take_slot();
+    explore(&Changes::Migrations).assert_covers(["RPUSH", "fault amid a migration"]);
 }

@@ -327,3 +327,29 @@ fn a_new_cluster_starts_finalized() {
     assert_eq!(cluster.nodes[1].stat("member:n0:link_version"), 18);
     assert!(shown(&cluster.nodes[1], &FINALIZE).contains("already finalized"));
 }
+
+/// Moves a loaded cluster to several groups, from the previous release or else from this one, and restarts its nodes.
+fn migrate(name: &str, storage: &str, evidence: &str) {
+    let previous = std::env::var("RINGLANE_PREVIOUS").unwrap_or_else(|_| binary().into());
+    let mut deployment = Deployment::start(name, previous, storage);
+    deployment.cluster.nodes.iter_mut().for_each(|node| node.knows_groups = true);
+    deployment.roll(true, "roster");
+    deployment.under_load([0, 2], |cluster| {
+        assert!(shown(&cluster.nodes[1], &FINALIZE).starts_with("the upgrade is finalized"));
+        cluster.wait_ready();
+    });
+    assert!(deployment.cluster.up().all(|node| node.view()["link_version"] == "19"));
+    let log = deployment.replace(1, true);
+    assert!(log.contains(evidence) && !log.contains("discarding"), "{log}");
+    deployment.crash(true);
+}
+
+#[test]
+fn a_cluster_with_logs_migrates_to_groups() {
+    migrate("groups-logs", "--fsync always --snapshot-strict --log-dir {disk}", "loaded ");
+}
+
+#[test]
+fn a_cluster_with_warm_restarts_migrates_to_groups() {
+    migrate("groups-warm", "--memory-dir {memory}", "warm restart: took over");
+}

@@ -107,6 +107,7 @@ mod client_ref;
 mod clients;
 mod commands;
 mod committing;
+mod comparison;
 mod completion;
 mod congested;
 mod flushing;
@@ -119,6 +120,7 @@ mod leading;
 mod listers;
 mod local_replica;
 mod long_calls;
+mod migration;
 mod minority;
 mod not_stored;
 mod notices;
@@ -294,6 +296,7 @@ pub struct Coordinator {
     catch_ups: CatchUps,
     transfers: RangeTransfers,
     anti_entropy: AntiEntropy,
+    migration: Option<Box<migration::Migration>>,
 }
 
 type Members = ArrayVec<(NodeKey, Boot), REPLICAS_MAX>;
@@ -331,6 +334,7 @@ impl Coordinator {
             catch_ups: CatchUps::new(hasher()),
             transfers: RangeTransfers::new(settings.hash_secret.clone()),
             anti_entropy: AntiEntropy::default(),
+            migration: None,
             timers,
             counters: CoordinatorCounters::default(),
             settings,
@@ -461,7 +465,8 @@ impl Coordinator {
             self.settings.replication.replicas() > 1 || bytes > crate::flow::LONG_BYTES / 2;
         let mut may_start = if self.settings.has_groups() {
             self.chains.enter(&mut operation.task, &mut self.operations);
-            true
+            // Requests from before the migration may still have a queue.
+            self.clients.admit(requester, request.full_key(), id, false)
         } else {
             self.clients.admit(requester, request.full_key(), id, may_be_overtaken)
         };
@@ -553,6 +558,9 @@ impl Coordinator {
         bytes: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) {
+        if self.is_obsolete(bytes) {
+            return;
+        }
         // By reference: moving a message right after writing it field by field would stall on store
         // forwarding.
         if self.tag_lock.is_active()
@@ -581,7 +589,7 @@ impl Coordinator {
         } else {
             match &Message::read(bytes) {
                 Ok(message) => self.data_message(from, bytes, message, turn),
-                Err(_) if self.settings.has_groups() && crate::message::is_of_log(bytes) => {}
+                Err(_) if crate::message::is_of_log(bytes) => {}
                 Err(_) => self.counters.malformed += 1,
             }
         }
@@ -607,6 +615,7 @@ impl Coordinator {
             let has_grants = self.read_cache.delay_transfer(None, turn.now);
             self.transfers.continue_leaving(has_grants, shared, turn);
             self.catch_ups.tick(shared, turn);
+            self.advance_migration(turn);
             self.resume_held(turn);
         }
     }

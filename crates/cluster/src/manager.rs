@@ -47,6 +47,7 @@ mod link_loss_probes;
 mod liveness;
 mod log_lines;
 mod majority;
+mod migration;
 mod names;
 mod outdated;
 mod rebalancing;
@@ -156,6 +157,9 @@ pub struct ClusterManager {
     rank: u64,
     /// The digest of the roster under which the operator has asked to finalize an upgrade.
     finalizing: Option<u64>,
+    migration: Option<migration::Migration>,
+    /// This process runs several groups, and cannot return to the coordinators.
+    has_groups: bool,
     standing: Standing,
     /// Deletions that arrived before this may be lost, on some core.
     tombstone_horizon: Instant,
@@ -211,6 +215,8 @@ impl ClusterManager {
             gone: Vec::new(),
             rank: 0,
             finalizing: None,
+            migration: None,
+            has_groups: false,
             standing: Standing::New,
             tombstone_horizon: Instant::default(),
             replicated: Reports::default(),
@@ -297,6 +303,7 @@ impl ClusterManager {
             ManagerEvent::Asked { core, rates } => {
                 self.hot_list.record(Reporter::Core(core), rates.to_vec(), now)
             }
+            ManagerEvent::TombstonesLost { .. } if self.has_groups => {}
             ManagerEvent::TombstonesLost { before } => {
                 self.tombstone_horizon = self.tombstone_horizon.max(before);
                 self.freshness.horizon = self.freshness.horizon.max(before);
@@ -309,6 +316,9 @@ impl ClusterManager {
             }
             ManagerEvent::Leave => self.leave(now, effects),
             ManagerEvent::Drained(core) => self.on_drained(core, now, effects),
+            ManagerEvent::Migrated { core, stamp, stage } => {
+                self.on_core_migrated(core, stamp, stage, now, effects)
+            }
             ManagerEvent::Shutdown => {
                 self.gossip(MembershipEvent::Leave, now, effects);
                 self.ended = true;
@@ -387,6 +397,7 @@ impl ClusterManager {
         }
         self.send_status(effects);
         self.announce_rebalanced(effects);
+        self.report_migration(now, effects);
         self.announce_sweep(now, effects);
         self.announce_departures(effects);
     }
@@ -420,7 +431,7 @@ impl ClusterManager {
             return;
         } else if self.leaving {
             RosterChange::Remove { key, boot }
-        } else if self.is_fit_to_join(now, effects) {
+        } else if !self.is_ahead_of_cluster(effects) && self.is_fit_to_join(now, effects) {
             RosterChange::Add(self.own_entry())
         } else {
             return;
@@ -550,6 +561,10 @@ impl ClusterManager {
             NodeMessage::Clock { time, system } => self.clock_received(from, time, system, effects),
             NodeMessage::SystemClock(system) => self.system_clock_received(from, system),
             NodeMessage::Leave(message) => self.leave_message(from, message, effects),
+            NodeMessage::Migration {
+                stamp,
+                message: crate::message::MigrationMessage::Reached(stage),
+            } => self.on_member_migrated(from, stamp, stage, now, effects),
             NodeMessage::Usage(usage) => drop(self.usage.insert(from, usage)),
             NodeMessage::HotKeys { rates } => self.hot_list.read(from, rates, now),
             NodeMessage::Replicated { since, until } => {
@@ -617,6 +632,7 @@ impl ClusterManager {
             self.rebalancing.record_membership(roster.epoch);
         }
         log(effects, false, roster.epoch, roster.to_string());
+        self.end_migration(&roster);
         self.admit_data(&roster, effects);
         match View::new(roster, self.settings.ring) {
             Ok(view) => {

@@ -66,6 +66,8 @@ pub enum ManagerNotice {
     /// The cores must drop their data: other nodes have taken it over, and may have deleted some of
     /// it since. [`ManagerNotice::Flushed`] follows.
     Redundant,
+    /// All members have reached this stage of a migration. The next view ends it.
+    Migration(crate::message::MigrationStage),
     /// A majority, or a write quorum of some keys, is dead; `None` when that has ended.
     Shortfall(Option<Attendance>),
     /// This node is stopping: its cores sync their records once it is off the roster.

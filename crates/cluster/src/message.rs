@@ -28,6 +28,7 @@ mod collection;
 mod intent;
 mod lease;
 mod leave;
+mod migration;
 mod node;
 mod outcome;
 #[cfg(test)]
@@ -40,6 +41,7 @@ pub use intent::{IntentMessage, KeyReport, ReplicaReport, Sighting};
 pub(crate) use intent::{put_rows, read_rows};
 pub use lease::LeaseMessage;
 pub use leave::{ForgottenNode, LeaveMessage};
+pub use migration::{MigrationMessage, MigrationStage};
 pub use node::NodeMessage;
 pub use outcome::{ForwardOutcome, ReadOutcome, WriteOutcome};
 pub use transaction::{CommitState, Entry, TransactionMessage};
@@ -233,6 +235,12 @@ const LARGE: u8 = 0x80;
 const AMENDED: u8 = 0x81;
 
 impl<'b> Message<'b> {
+    /// Whether `message` is a forwarded request, or the reply to one.
+    #[inline]
+    pub(crate) fn is_forwarding(message: &[u8]) -> bool {
+        matches!(message.first(), Some(&(tag::FORWARD | tag::FORWARD_REPLY)))
+    }
+
     /// Appends the message with a length prefix.
     pub fn write(&self, out: &mut Vec<u8>) {
         behind_length(out, |out| self.write_fields(out));

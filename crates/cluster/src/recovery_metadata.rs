@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::flushed::Flushed;
-use super::link::{VERSION, VERSION_MIN};
+use super::link::{GROUPS_VERSION, VERSION, VERSION_MIN};
 use super::quorum::Replication;
 use super::version::{CLOCKS_DIFFER_MAX, Version};
 use ringlane_types::time::Instant;
@@ -68,6 +68,11 @@ impl RecoveryMetadata {
             newest: Version::NONE,
             link_version: VERSION,
         }
+    }
+
+    /// Whether the data is from a cluster that runs several groups.
+    pub fn is_of_groups(&self) -> bool {
+        self.link_version >= GROUPS_VERSION
     }
 
     /// Whether this data may hold keys that are deleted in `other`, and have no tombstones there.

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::identity::{Boot, NodeKey};
-use super::link::{VERSION, VERSION_MIN};
+use super::link::{GROUPS_VERSION, VERSION, VERSION_MIN};
 use super::quorum::AgreedQuorums;
 use super::version::TieBreaker;
 use ringlane_ring::{
@@ -169,7 +169,7 @@ impl Roster {
     /// The same roster for members that speak only `link_version`.
     #[must_use]
     pub fn at_link_version(self, link_version: u16) -> Self {
-        assert!((VERSION_MIN..=VERSION).contains(&link_version));
+        assert!((VERSION_MIN..=GROUPS_VERSION).contains(&link_version));
         Self { link_version, ..self }.with_digest()
     }
 
@@ -177,6 +177,11 @@ impl Roster {
     #[inline]
     pub fn link_version(&self) -> u16 {
         self.link_version
+    }
+
+    /// Whether the cluster runs several groups, or is about to begin their first terms.
+    pub fn spreads_log(&self) -> bool {
+        self.link_version >= GROUPS_VERSION
     }
 
     /// The groups of the replicated log, if the cluster runs one.
@@ -509,7 +514,10 @@ impl Roster {
 /// Reads a supported link version above the lowest.
 fn read_raised_version(reader: &mut Reader<'_>) -> Result<u16, CodecError> {
     let version = reader.u16()?;
-    (VERSION_MIN + 1..=VERSION).contains(&version).then_some(version).ok_or(CodecError::Unknown)
+    (VERSION_MIN + 1..=GROUPS_VERSION)
+        .contains(&version)
+        .then_some(version)
+        .ok_or(CodecError::Unknown)
 }
 
 impl fmt::Display for Roster {

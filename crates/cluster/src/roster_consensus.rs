@@ -221,8 +221,10 @@ impl RosterConsensus {
         if self.roster().is_some_and(|roster| roster.satisfies(&change)) {
             return;
         }
-        // Clients wait for a term, and its proposers take turns by themselves.
-        if matches!(change, RosterChange::Terms { .. }) && self.proposal.is_none() {
+        // Clients wait for a term or a migration, whose proposers take turns by themselves.
+        if matches!(change, RosterChange::Terms { .. } | RosterChange::Upgrade { .. })
+            && self.proposal.is_none()
+        {
             self.propose_at = Some(now);
         }
         let until = now.after(REQUEST_LIFETIME);

@@ -13,7 +13,7 @@ use crate::manager_notice::ManagerNotice;
 use crate::quorum::Replication;
 use crate::roster::{GroupTerm, MemberData, Roster, RosterMember};
 use crate::view::View;
-use ringlane_replication::{Members, NodeId, Replica, Term};
+use ringlane_replication::{Members, NodeId, Position, Replica, Term};
 use ringlane_ring::Arcs;
 use ringlane_types::scan_cursor::KeyCursor;
 use ringlane_types::time::Instant;
@@ -564,6 +564,13 @@ impl Succession {
     fn is_current(&self, node: NodeId, replica: &Replica) -> bool {
         self.reachable_boot(node).is_some() && replica.is_followed_by(node)
     }
+}
+
+/// Stands for the keys at the end of the migration that `roster` has decided. Only a restart can make a cluster
+/// migrate again, so the latest boot tells two migrations apart.
+pub fn migrated_position(roster: &Roster) -> Position {
+    let boot = roster.members().iter().map(|member| member.boot.0).fold(1, u64::max);
+    Position { term: boot.saturating_mul(TERMS_PER_MILLISECOND), index: 0 }
 }
 
 /// A number from `least` on that follows the clock. A majority that has restarted may have forgotten

@@ -20,14 +20,9 @@ impl Config {
     }
 
     /// The memory that each shard needs addresses for: the node's if it `is_pooled`, or else its share.
+    /// A node that `has_log` needs more.
     #[doc(hidden)]
-    pub fn shard_capacity_bytes(&self, is_pooled: bool) -> u64 {
-        self.shard_capacity_bytes_as(self.has_leader(), is_pooled)
-    }
-
-    /// The same for a node that `has_log`, with any number of groups.
-    #[doc(hidden)]
-    pub fn shard_capacity_bytes_as(&self, has_log: bool, is_pooled: bool) -> u64 {
+    pub fn shard_capacity_bytes(&self, has_log: bool, is_pooled: bool) -> u64 {
         let most = self.memory_bytes_max.unwrap_or(0).max(self.memory_bytes);
         let parts = if is_pooled && self.can_pool_memory() { 1 } else { self.core_count() as u64 };
         // A follower must store whatever fits on its leader, although its pages are used differently.

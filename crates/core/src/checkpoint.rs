@@ -118,6 +118,11 @@ impl Checkpoint {
         }
     }
 
+    /// Whether it is from a cluster with several groups, and not from one with a leader.
+    pub fn is_of_groups(&self) -> bool {
+        self.metadata.as_ref().is_some_and(RecoveryMetadata::is_of_groups)
+    }
+
     /// Whether the keys of any group are at a position of its log.
     pub fn has_position(&self) -> bool {
         self.groups.iter().any(|group| group.progress.data.is_some())

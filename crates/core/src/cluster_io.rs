@@ -164,6 +164,16 @@ impl CoreCluster {
         if cx.engine.coordinator_mut().is_some_and(|it| it.take_drained()) {
             self.node.report_to_manager(ManagerReport::Drained(self.core.into()));
         }
+        if let Some(coordinator) = cx.engine.coordinator_mut()
+            && let Some(stage) = coordinator.take_migration_stage()
+        {
+            let stamp = coordinator.view().expect("a migration has a roster").stamp();
+            self.node.report_to_manager(ManagerReport::Migrated {
+                core: self.core.into(),
+                stamp,
+                stage,
+            });
+        }
         if !cx.engine.has_replies() {
             return false;
         }
@@ -175,7 +185,7 @@ impl CoreCluster {
             );
         }
         // With groups, only the replicator knows which keys have arrived.
-        if let Some(epoch) = settled.filter(|_| !self.node.has_groups()) {
+        if let Some(epoch) = settled.filter(|_| !cx.engine.has_groups()) {
             report(CoreEvent::Settled { core: self.core, epoch }, mesh);
         }
         true
@@ -214,8 +224,7 @@ impl CoreCluster {
         let now = view.now();
         // Tombstones that do not fit during loading are old: the recovery metadata accounts for
         // them.
-        if now < self.report_at || self.node.has_groups() || engine.service() != LoadingState::Full
-        {
+        if now < self.report_at || engine.has_groups() || engine.service() != LoadingState::Full {
             return;
         }
         self.report_at = now.after(Duration::from_secs(1));

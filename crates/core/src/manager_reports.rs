@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use crate::shared_journal::POISON;
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::manager::ManagerEvent;
+use ringlane_cluster::message::MigrationStage;
 use ringlane_cluster::roster::RosterChange;
 
 /// A report to the cluster manager.
@@ -17,6 +18,9 @@ pub enum ManagerReport {
     Proposal(RosterChange),
     /// This leader has fallen silent, and may be busy or hung.
     Silent(NodeKey),
+    /// See [`ManagerEvent::Migrated`].
+    #[expect(missing_docs, reason = "the fields are those of the event")]
+    Migrated { core: usize, stamp: u64, stage: MigrationStage },
 }
 
 /// The reports that wait for the control executor. None is there twice.
@@ -29,6 +33,7 @@ impl ManagerReport {
         match self {
             Self::Drained(core) => ManagerEvent::Drained(*core),
             Self::Proposal(change) => ManagerEvent::Propose(change),
+            &Self::Migrated { core, stamp, stage } => ManagerEvent::Migrated { core, stamp, stage },
             Self::Silent(node) => ManagerEvent::CheckHealth(*node),
         }
     }

@@ -28,7 +28,7 @@ pub fn publish(
     gossip: GossipBytes,
 ) {
     let mut view = view(manager, me, handshake_facts);
-    if let Some((log, roster)) = node.replication.as_ref().zip(manager.roster()) {
+    if let Some((log, roster)) = node.running_log().zip(manager.roster()) {
         let mut leader = log.status().leader;
         if node.config.has_leader() {
             leader = roster.term().map(|it| NodeKey::from(it.term.leader));
@@ -64,7 +64,7 @@ pub fn forgettable(
 ) -> Result<NodeKey, SteeringRefusal> {
     let key = manager.forgettable(id, is_forced)?;
     // Only a leader that serves proves that the live replicas have every acknowledged write.
-    let is_unproven = node.replication.as_ref().is_some_and(|it| !it.status().has_serving_leader);
+    let is_unproven = node.running_log().is_some_and(|it| !it.status().has_serving_leader);
 
     if !is_forced && is_unproven && manager.roster().is_some_and(|it| it.has_replica_on(key)) {
         return Err(SteeringRefusal::MayHoldOnlyCopies);

@@ -24,6 +24,7 @@ use super::shared_snapshots::SharedSnapshots;
 use super::shared_users_file::SharedUsersFile;
 use super::watchers::Watchers;
 use ringlane_cluster::identity::Boot;
+use ringlane_cluster::link;
 use ringlane_cluster::silences::Silences;
 use ringlane_config::{Config, ListenerKind, LogLevel};
 use ringlane_io::Host;
@@ -190,7 +191,7 @@ impl SharedNode {
         let clock = Clock::start(host.clone());
         let users = config.auth_file.as_ref().map(|file| file.users.clone());
         Self {
-            shard_capacity_bytes: config.shard_capacity_bytes_as(has_log, pools_memory),
+            shard_capacity_bytes: config.shard_capacity_bytes(has_log, pools_memory),
             page_pool,
             verbosity: AtomicU32::new(config.verbosity.into()),
             requires_login: AtomicBool::new(users.is_some()),
@@ -205,8 +206,9 @@ impl SharedNode {
                 .journal
                 .as_ref()
                 .map(|it| Arc::new(SharedJournal::new(it, config.core_count()))),
-            replication: replicated_log
-                .map(|it| Arc::new(SharedReplication::new(it, config.core_count()))),
+            replication: replicated_log.map(|it| {
+                Arc::new(SharedReplication::new(it, config.core_count(), config.has_leader()))
+            }),
             connections_numbered: replicated_log.map_or(0, |_| host.random() % FIRST_IDS).into(),
             logs_changes: has_log || config.journal.is_some(),
             manager_reports: ManagerReports::default(),
@@ -590,7 +592,21 @@ impl SharedNode {
 
     /// Whether the node runs the replicated log with several groups.
     pub(crate) fn has_groups(&self) -> bool {
-        self.replication.is_some() && !self.config.has_leader()
+        self.running_log().is_some() && !self.config.has_leader()
+    }
+
+    /// The replicated log, unless coordinators still copy the keys.
+    pub fn running_log(&self) -> Option<&SharedReplication> {
+        self.replication.as_deref().filter(|log| log.is_running())
+    }
+
+    /// The highest link version of this node.
+    pub(crate) fn link_version(&self) -> u16 {
+        if self.replication.is_some() && !self.config.has_leader() {
+            link::GROUPS_VERSION
+        } else {
+            link::VERSION
+        }
     }
 
     /// Whether the node is shutting down.

@@ -30,6 +30,7 @@ mod lease;
 mod ledger;
 mod loaded_scripts;
 mod log_core;
+mod origin;
 mod pacing;
 mod part_reader;
 mod post;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringlane_cluster::coordinator::{Coordinator, CoordinatorSettings};
 use ringlane_cluster::frame::BODY_BYTES_MAX;
-use ringlane_cluster::handshake::{Party, VERSION};
+use ringlane_cluster::handshake::Party;
 use ringlane_cluster::identity::{Identity, NodeKey};
 use ringlane_cluster::manager::{ClusterManager, ManagerSettings};
 use ringlane_config::{ClusterConfig, Config};
@@ -17,6 +17,7 @@ use ringlane_types::hash::HashSecret;
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
 use crate::node_commands::script_facts::ScriptFacts;
+use ringlane_cluster::membership::MembershipSettings;
 use ringlane_engine::ScriptHost;
 use std::sync::Arc;
 
@@ -84,9 +85,9 @@ pub fn engine(
             transaction_bytes_max: cluster.transaction_bytes_max(config.value_bytes_max()),
             reply_bytes_max: cluster.effect_bytes_max(config.value_bytes_max()),
             effect_bytes_max: cluster.effect_bytes_max(config.value_bytes_max()),
+            may_have_groups: node.replication.is_some(),
             ..cluster.coordinator(core, config.core_count(), hash_secret)
         };
-        let settings = if node.has_groups() { settings.with_groups() } else { settings };
         let me = NodeKey::of(&cluster.node_id);
         let mut coordinator = Coordinator::new(me, node.boot, settings);
         coordinator.share_silences(node.silences.clone());
@@ -101,13 +102,13 @@ pub fn engine(
 pub fn manager(node: &SharedNode, advertised: SocketAddr) -> ClusterManager {
     let config = node.config.cluster.as_ref().expect("the node is a cluster node");
     let settings = ManagerSettings {
-        membership: config.membership(),
+        membership: MembershipSettings { link_version: node.link_version(), ..config.membership() },
         join_names: config.join_names(),
         ring: config.ring(),
         replication: config.replication,
         replace_after: (!config.replace_after.is_zero()).then_some(config.replace_after),
         // The replicated log needs no tombstones, so stored data is never too old for it.
-        hint_age: if node.replication.is_some() { Duration::MAX } else { config.hint_age_max },
+        hint_age: if config.has_leader() { Duration::MAX } else { config.hint_age_max },
         keeps_data: node.config.snapshots.is_some() || node.config.warm.is_some(),
         weight: config.weight,
         zone: config.zone.as_str().into(),
@@ -127,7 +128,7 @@ pub fn party(node: &SharedNode, advertised: SocketAddr, hash_seed: u64) -> Party
         hash_seed,
         frame_bytes_max: frame_bytes_max(&node.config, config),
         clients: node.config.client_endpoint_at(Some(advertised)),
-        link_version: VERSION,
+        link_version: node.link_version(),
         affiliation: Default::default(),
         terms: config.terms(),
         key: config.key.clone().map(Into::into),

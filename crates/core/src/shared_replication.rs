@@ -152,6 +152,8 @@ pub(crate) struct Leader {
 /// An instruction of the replicator to a core.
 #[derive(Clone, Debug)]
 pub(crate) enum Order {
+    /// The first checkpoint has replaced the recovery metadata of the coordinators.
+    DropMetadata,
     /// An instruction about a group that this node leads.
     Lead(GroupKey, LeaderOrder),
     /// With several groups, stale reads may use the keys of these.
@@ -303,6 +305,9 @@ pub(crate) enum Report {
 #[derive(Debug)]
 pub struct SharedReplication {
     pub(crate) limits: LogLimits,
+    /// The cores whose coordinators still copy their keys.
+    coordinating_cores: AtomicU32,
+    is_running: AtomicBool,
     /// Marks the cursors of scans with the term in which this node has last begun to serve.
     pub(crate) scan_tag: AtomicU16,
     pub(crate) reports: Mailbox<(u32, Report)>,
@@ -368,9 +373,11 @@ impl<M> Mailbox<M> {
 }
 
 impl SharedReplication {
-    pub(crate) fn new(limits: LogLimits, cores: usize) -> Self {
+    pub(crate) fn new(limits: LogLimits, cores: usize, is_running: bool) -> Self {
         Self {
             limits,
+            coordinating_cores: AtomicU32::new(cores as u32),
+            is_running: is_running.into(),
             scan_tag: AtomicU16::new(0),
             reports: Mailbox::new(),
             orders: (0..cores).map(|_| Mailbox::new()).collect(),
@@ -392,6 +399,30 @@ impl SharedReplication {
             has_ended: AtomicBool::new(false),
             status: Mutex::default(),
         }
+    }
+
+    /// Whether the log copies the keys. A node with several groups begins with coordinators, unless its data is of the log.
+    pub fn is_running(&self) -> bool {
+        self.is_running.load(SeqCst)
+    }
+
+    /// Runs the log if all cores have left their keys to it. Until then, the node stores them as the coordinators do.
+    pub(crate) fn start_if_migrated(&self) -> bool {
+        self.is_running.store(self.coordinating_cores.load(SeqCst) == 0, SeqCst);
+        self.is_running()
+    }
+
+    /// Runs the log from the start, if the data that is about to be loaded has a `checkpoint` of several groups.
+    pub fn expect_data(&self, checkpoint: Option<&Checkpoint>) {
+        if checkpoint.is_some_and(Checkpoint::is_of_groups) {
+            self.is_running.store(true, SeqCst);
+        }
+    }
+
+    /// Records that a core has left its keys to the log at this time, and writes no more to the write-ahead log.
+    pub(crate) fn count_migrated(&self, now: Instant) {
+        self.log_millis.fetch_max(now.as_millis(), SeqCst);
+        assert!(self.coordinating_cores.fetch_sub(1, SeqCst) > 0, "a core migrates once");
     }
 
     /// Records where the loaded keys stand, and what else the write-ahead log has restored.

@@ -120,7 +120,7 @@ impl Statistics {
         sources: &StatsSources<'_>,
     ) -> CoreStats {
         let commands = command_stats(cx.engine).clone();
-        let cluster = match &cx.node.replication {
+        let cluster = match cx.node.running_log() {
             Some(shared) => Some(Box::new(self.log_stats(cx.engine, shared, cx.now))),
             None => self.cluster_stats(cx.engine, cx.now),
         };

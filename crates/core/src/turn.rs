@@ -115,7 +115,7 @@ impl Core {
             engine.share_sequencer(mesh.sequencer.clone());
         }
         let replicating = replicating::Replicating::new(&mut engine, &node).map(Box::new);
-        let journal = node.journal.clone().filter(|_| node.replication.is_none());
+        let journal = node.journal.clone().filter(|_| node.running_log().is_none());
         let journal = journal.map(journaling::CoreJournal::new);
         if node.logs_changes {
             mesh.hold_replies();
@@ -202,7 +202,8 @@ impl Core {
             core.pause_until(end);
         }
         if let Some(it) = &mut self.replicating
-            && let Some(end) = it.log.begin_turn(&mut core.context(), &it.shared)
+            && let Some(log) = &mut it.log
+            && let Some(end) = log.begin_turn(&mut core.context(), &it.shared)
         {
             core.pause_until(end);
         }
@@ -229,6 +230,9 @@ impl Core {
                     .iter_mut()
                     .for_each(|it| it.on_update(update, node, &mut self.mesh));
             });
+            if self.engine().has_groups() && !self.runs_log() {
+                self.end_migration();
+            }
         }
         self.record_outcome(worked, false);
     }
@@ -342,12 +346,14 @@ impl Core {
     pub(crate) fn due_in(&self) -> Option<Duration> {
         match &self.replicating {
             None => self.core.due_in(),
-            Some(it) => {
-                [it.due_in(self.now()), self.core.due_in(), self.core.replica_wait_ends_in()]
-                    .into_iter()
-                    .flatten()
-                    .min()
-            }
+            Some(it) => [
+                it.due_in(self.engine(), self.now()),
+                self.core.due_in(),
+                self.core.replica_wait_ends_in(),
+            ]
+            .into_iter()
+            .flatten()
+            .min(),
         }
     }
 
@@ -420,7 +426,8 @@ impl Core {
         more |= self.core.send(&mut self.sending, &mut self.io);
         if let Some(cluster) = &mut self.cluster {
             cluster.links.set_forward_capacity(self.core.engine().forward_capacity());
-            more |= self.replicating.is_none() && cluster.flush(&mut self.io, &mut self.mesh);
+            more |= self.replicating.as_ref().is_none_or(|it| it.log.is_none())
+                && cluster.flush(&mut self.io, &mut self.mesh);
         }
         more |= self.await_journal();
         more |= self.core.has_ready()

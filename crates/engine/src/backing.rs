@@ -19,7 +19,6 @@ use crate::{Engine, Outbox, ParsedRequest, Session};
 use ringlane_cluster::coordinator::{ClientRef, Coordinator};
 use ringlane_cluster::version::Version;
 use ringlane_protocol::compact::work::{RESPONSE_BYTES, WorkQuery, write_entry};
-use ringlane_protocol::pipeline::Order;
 use ringlane_types::backing::{
     BackedPrefix, BackingError, LoadedRow, WorkOutcome, WorkReport, WriteMode,
 };
@@ -81,7 +80,8 @@ impl Engine {
         if request.operation.may_change() {
             self.record_written(session, [request.full_key()]);
         }
-        let (pipeline, order) = (&mut session.pipeline, Order::of(&request));
+        let (pipeline, order) =
+            (&mut session.pipeline, self.order_of(&request, reply_context.form));
         let is_own = owner == self.router.core();
         self.traffic.taken += 1;
         self.traffic.forwarded += u64::from(!is_own);

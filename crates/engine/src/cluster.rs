@@ -600,6 +600,12 @@ impl Engine {
         self.storage.coordinator()
     }
 
+    /// Whether the replicated log copies the keys of this core, in several groups.
+    #[inline]
+    pub fn has_groups(&self) -> bool {
+        self.coordinator().is_some_and(Coordinator::has_groups)
+    }
+
     /// The ring position of `key`, if there is a ring.
     #[inline]
     pub fn point(&self, key: Key<'_>) -> Option<Point> {

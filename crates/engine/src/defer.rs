@@ -51,7 +51,7 @@ impl Engine {
     pub(super) fn order_of(&self, request: &Request<'_>, form: ReplyForm) -> Order {
         match form {
             ReplyForm::Resp(_) if self.storage.cluster.is_some() => {
-                match self.coordinator().is_some_and(|it| it.has_groups()) {
+                match self.coordinator().is_some_and(|it| it.may_have_groups()) {
                     true => self.order_by_tag(request),
                     false => Order::of(request),
                 }
@@ -62,6 +62,7 @@ impl Engine {
     }
 
     /// With several groups, a Redis client's requests for one hash tag are ordered like those for one key.
+    /// That holds before the migration too, since a pipeline cannot change its rule while requests wait.
     #[inline(never)]
     fn order_by_tag(&self, request: &Request<'_>) -> Order {
         let bytes = request.full_key().tag(self.router.pinned());

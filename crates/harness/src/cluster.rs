@@ -34,6 +34,8 @@ pub struct Node {
     pub id: String,
     /// The binary of another release, which the next start runs without a prefix.
     pub release: Option<String>,
+    /// Whether the next start of a debug build can run the replicated log with several groups.
+    pub knows_groups: bool,
     ip: Ipv4Addr,
     prefix: Vec<String>,
     flags: Vec<String>,
@@ -78,6 +80,7 @@ impl Node {
         Self {
             id: id.into(),
             release: None,
+            knows_groups: false,
             ip,
             prefix,
             flags,
@@ -108,6 +111,7 @@ impl Node {
             None => (ringlane_by(&self.prefix), crate::cpu::thread_flags(&self.flags)),
         };
         command
+            .envs(self.knows_groups.then_some(("RINGLANE_TEST_GROUPS", "1")))
             .args(["-l", &self.ip.to_string(), "-p", &CLIENT_PORT.to_string()])
             .args(["--allow-anonymous", "--node-id", &self.id])
             .args(["--admin", &self.admin_address()])

@@ -1,6 +1,6 @@
 //! A model of the migration from coordinators to the replicated log.
 //!
-//! `docs/internals/groups.md` states the protocol. There is one key, and all nodes are its replicas.
+//! `docs/internals/migration.md` states the protocol. There is one key, and all nodes are its replicas.
 //! Roster 0 has no migration. Each later one begins an attempt, until one is the upgrade.
 //!
 //! The network is implicit, as in [`ReplicatedLog`](crate::ReplicatedLog).

@@ -48,7 +48,7 @@ impl LogWriter {
         let origin = SegmentOrigin { salt: node.host.random(), now, format: FORMAT_VERSION };
         let writer = JournalWriter::start(disk, &recovery, origin).expect(SOUND);
         let intake = shared.intake.lock().expect(POISON).take().expect("the log starts once");
-        let metadata = match &node.replication {
+        let metadata = match node.running_log() {
             Some(replication) => {
                 let checkpoint = Checkpoint::of(&replay).unwrap_or_default();
                 let metadata = checkpoint.metadata.clone();
@@ -117,12 +117,13 @@ fn replay(
         },
     );
     let replay = replay.expect(SOUND);
-    let now = match node.replication {
+    node.replication.iter().for_each(|it| it.expect_data(Checkpoint::of(&replay).as_ref()));
+    let now = match node.running_log() {
         Some(_) => Checkpoint::of(&replay).map_or(Instant::default(), |it| it.time),
         None => node.clock.now(),
     };
     for (engine, batch) in engines.iter_mut().zip(batches) {
-        engine.set_log_time(node.replication.as_ref().map(|_| now));
+        engine.set_log_time(node.running_log().map(|_| now));
         let left_out = engine.shard_mut().replay_changes(&batch, now);
         let evicted = engine.shard_mut().end_loading(0, now);
         assert_eq!(left_out + evicted, 0, "the logged data does not fit into the memory");

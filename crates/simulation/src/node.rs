@@ -131,7 +131,7 @@ impl SimNode {
 
     /// Its part in the replicated log, if it runs that.
     pub fn log_status(&self) -> Option<LogStatus> {
-        self.state.replication.as_ref().map(|it| it.status().clone())
+        self.state.running_log().map(|it| it.status().clone())
     }
 
     /// A core, on whichever thread it runs.

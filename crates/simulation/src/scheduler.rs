@@ -171,7 +171,8 @@ impl Simulation {
         let mut controls = self.nodes.iter().flatten().filter_map(|node| node.control.as_ref());
         !self.has_faults()
             && controls.all(|control| control.sees_complete(self.member_count))
-            && (self.shape.replicated_log.is_none() || self.is_served())
+            && (self.nodes.iter().flatten().all(|it| it.state.running_log().is_none())
+                || self.is_served())
     }
 
     /// Whether the nodes together serve as many points as the ring has.

@@ -63,7 +63,7 @@ impl SnapshotWriter {
         let unreadable = |error| directory.refusal(&error);
         let base = restored.manifest.as_ref().map(|it| JournalBase { id: it.id, begun: it.begun });
         let mut recovery = JournalRecovery::plan(directory, base).map_err(unreadable)?;
-        recovery.is_of_replica = node.replication.is_some();
+        recovery.is_of_replica = node.running_log().is_some();
         let (cause, problem) = match (recovery.fault, &restored.manifest) {
             (Some(fault @ JournalFault::OtherFormat { .. }), _) => {
                 (Cause::Format, fault.to_string())
@@ -194,7 +194,7 @@ impl SnapshotWriter {
         let are_due = surplus.iter().fold(are_due, Databases::with);
         let (journal, replay) =
             (node.journal.clone().expect("it was started"), replay.map(Arc::new));
-        let journal = node.replication.is_none().then_some(journal);
+        let journal = node.running_log().is_none().then_some(journal);
         let start = JournalStart { journal, replay, has_left_out, are_due, _waiting };
         self.order_all(node, || Order::Journal(start.clone()));
         drop(start);

@@ -59,7 +59,9 @@ impl SnapshotWriter {
         let replay = JournalRecovery::plan(directory, None)
             .and_then(|it| it.replay(directory, Default::default(), |_| true, |_| ()))
             .map_err(|error| directory.refusal(&error))?;
-        shared.set_log_time(Checkpoint::of(&replay).unwrap_or_default().time);
+        let checkpoint = Checkpoint::of(&replay);
+        shared.expect_data(checkpoint.as_ref());
+        shared.set_log_time(checkpoint.unwrap_or_default().time);
         Ok(())
     }
 
@@ -76,6 +78,9 @@ impl SnapshotWriter {
             }
             return if has_items { Err(Checkpoint::MISSING.into()) } else { Ok(()) };
         };
+        if checkpoint.is_of_groups() && node.config.has_leader() {
+            return if has_items { Err(Checkpoint::MISSING.into()) } else { Ok(()) };
+        }
         let is_latest = match checkpoint.definitions {
             None if self.config.directory.join(UNLOGGED).exists() => false,
             None => node.config.journal.as_ref().is_some_and(|it| it.fsync == Fsync::Always),
@@ -89,7 +94,7 @@ impl SnapshotWriter {
         if !is_complete {
             // Any whole copy is better, however old. A later replay must not bring the other keys back.
             checkpoint.change_progress(|it| it.as_last_resort());
-            let shared = node.replication.as_ref().expect("the node runs the log");
+            let shared = node.running_log().expect("the node runs the log");
             shared.needs_snapshot.store(node.journal.is_some(), SeqCst);
         }
         let later_members = manifest.and_then(|it| self.directory.members_since(it.begun));
@@ -129,7 +134,7 @@ impl SnapshotWriter {
 
     /// Records that a new snapshot has replaced the beginning of the write-ahead log.
     pub(super) fn end_repair(&self, node: &Node) -> Result<(), Unsaved> {
-        if let Some(shared) = node.replication.as_ref().filter(|_| node.journal.is_some()) {
+        if let Some(shared) = node.running_log().filter(|_| node.journal.is_some()) {
             self.remove(UNLOGGED)?;
             shared.needs_snapshot.store(false, SeqCst);
             shared.has_long_log.store(false, SeqCst);
@@ -148,7 +153,7 @@ impl SnapshotWriter {
 
     /// Takes the final snapshot, unless the files hold better data than the shards.
     pub(super) fn save_stopped_replica(&mut self, node: &Node) -> Result<(), String> {
-        let shared = node.replication.as_ref().expect("the node runs the log");
+        let shared = node.running_log().expect("the node runs the log");
         let checkpoint = shared.last_checkpoint();
         // The snapshot of a spare keeps its bound.
         let is_spare = shared.status().is_spare();
@@ -174,7 +179,7 @@ pub(super) fn is_repair_due(node: &Node, rested: Duration) -> bool {
     let is_needed = |it: &SharedReplication| {
         (it.needs_snapshot.load(SeqCst) || it.has_long_log.load(SeqCst)) && may_save(it)
     };
-    rested >= REPAIR_PAUSE && node.replication.as_deref().is_some_and(is_needed)
+    rested >= REPAIR_PAUSE && node.running_log().is_some_and(is_needed)
 }
 
 /// Whether a snapshot may begin. Between two failed copies, an empty one serves to shorten the
@@ -187,8 +192,8 @@ fn may_save(shared: &SharedReplication) -> bool {
 /// Makes a snapshot's keys load at the time of the log, and under the database numbers that its records
 /// have. The checkpoint says how clients see those, and the leader when a delayed flush is due.
 pub(super) fn prepare_load(node: &Node, manifest: &mut SnapshotManifest) {
-    let Some((shared, cluster)) = node.replication.as_ref().zip(node.config.cluster.as_ref())
-    else {
+    node.replication.iter().for_each(|it| it.expect_data(checkpoint_of(manifest).as_ref()));
+    let Some((shared, cluster)) = node.running_log().zip(node.config.cluster.as_ref()) else {
         return;
     };
     if is_adoptable(manifest) {
@@ -236,7 +241,7 @@ pub(super) struct ReplicaSnapshot<'n> {
 impl<'n> ReplicaSnapshot<'n> {
     /// Waits until the shards hold whole transactions. `None` unless the node runs the replicated log.
     pub(super) fn begin(node: &'n Node, is_final: bool) -> Result<Option<Self>, Unsaved> {
-        let Some(shared) = node.replication.as_deref() else { return Ok(None) };
+        let Some(shared) = node.running_log() else { return Ok(None) };
         let discontinuities = shared.status().discontinuities;
         let pause = (!is_final).then(|| shared.pause(&node.host));
         let checkpoint = match &pause {

@@ -37,7 +37,7 @@ impl SnapshotWriter {
         if node.is_stopping() {
             return Ok(());
         }
-        if node.config.cluster.is_some() && node.replication.is_none() {
+        if node.config.cluster.is_some() && node.running_log().is_none() {
             node.recovered.check_clock(node.clock.now())?;
         }
         let Restored { manifest, number, tally, mut omissions } = restored;
@@ -52,7 +52,7 @@ impl SnapshotWriter {
         let (replay, has_items) =
             (replayed.as_ref().map(|it| &it.replay), log.unwrap_or(tally).items > 0);
         let loaded = Loaded { manifest: manifest.as_ref(), replay, has_items, is_complete };
-        if node.replication.is_some() {
+        if node.running_log().is_some() {
             self.restore_replica(node, loaded)?;
         } else if config.cluster.is_some() && has_items && loaded.checkpoint().is_some() {
             return Err(Checkpoint::UNEXPECTED.into());

@@ -84,6 +84,10 @@ impl SnapshotWriter {
             let libraries = start.libraries.take().unwrap_or_else(|| scripts.dump());
             directory::replace(&path.join(scripts::LIBRARIES), &libraries)?;
         }
+        if replica.is_none() && node.running_log().is_some() {
+            // It has begun under the coordinators, and has no checkpoint.
+            return Err(Unsaved::Overrun);
+        }
         replica.map_or(Ok(()), |it| it.end(&mut files[0].summary))?;
         self.cover_snapshot(is_final)?;
         let manifest = SnapshotManifest {

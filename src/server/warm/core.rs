@@ -35,6 +35,8 @@ pub(in crate::server) struct WarmMemory {
     pub(super) needs_all: bool,
     /// A cluster node's previous recovery metadata, unless a snapshot or log has the same records.
     pub(super) recovery_metadata: Option<RecoveryMetadata>,
+    /// What a replica of the log has left instead.
+    pub(super) checkpoint: Option<Checkpoint>,
     /// No snapshot or log holds the items of the last process.
     pub(super) is_only_copy: bool,
     pub(super) read: Arc<ReadOutcome>,
@@ -101,8 +103,7 @@ impl WarmMemory {
     /// Records that the final snapshot and the log match the memory, unless the log is failing or a
     /// replica has stopped outside any position.
     pub(in crate::server) fn record_saved(&self, node: &Node) {
-        let has_position =
-            node.replication.as_ref().is_none_or(|it| it.last_checkpoint().has_position());
+        let has_position = node.running_log().is_none_or(|it| it.last_checkpoint().has_position());
         if has_position && node.journal.as_ref().is_none_or(|journal| !journal.is_failing()) {
             super::marks::write(&node.config, self.mark, true);
         }
@@ -211,8 +212,11 @@ impl CoreMemory {
             engine.shard_mut().keep_free_pages();
         }
         let is_wanted = self.shared.used == Some(MemoryUse::InPlace);
-        let (newest_tombstone, is_member) =
-            (memory.newest_tombstone(), engine.shard().has_tombstones());
+        node.replication.iter().for_each(|it| it.expect_data(self.shared.checkpoint.as_ref()));
+        let (newest_tombstone, is_member) = (
+            memory.newest_tombstone(),
+            engine.shard().has_tombstones() && node.running_log().is_none(),
+        );
         let discard = |memory: &mut [u8]| {
             // Until `finish`, no other core's metadata records the loss of this shard.
             if node.config.cluster.is_some() {
@@ -259,7 +263,7 @@ impl CoreMemory {
         drop(state);
         let is_leader = shared.all_cores.wait().is_leader();
         let remaining = shared.remaining(node);
-        if node.replication.is_some() {
+        if node.running_log().is_some() {
             shared.restore_replica(&self.recovery_metadata, engine, node);
         }
         if shared.is_inherited() {
@@ -270,7 +274,7 @@ impl CoreMemory {
                 remaining.write(&mut recovery_metadata);
                 engine.shard_mut().keep_recovery_metadata(&recovery_metadata);
             }
-            if engine.shard().has_tombstones() {
+            if engine.shard().has_tombstones() && node.running_log().is_none() {
                 node.recovered.add(&recovery_metadata);
             }
         } else {

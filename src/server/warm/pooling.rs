@@ -3,6 +3,7 @@
 
 use super::holder::Holder;
 use super::{needed_bytes, space_bytes, terms};
+use crate::server::node::may_run_log;
 use ringlane_config::Config;
 use ringlane_sys::host::{counts_addresses, physical_bytes};
 use ringlane_sys::mapping::MemoryFile;
@@ -11,7 +12,7 @@ const COUNTED: &str = "`ulimit -v` or strict overcommit limits the address space
 
 /// Whether shards on the heap use a pool.
 pub(super) fn on_heap(config: &Config) -> bool {
-    let obstacle = match config.shard_capacity_bytes(true) {
+    let obstacle = match config.shard_capacity_bytes(may_run_log(config), true) {
         _ if counts_addresses() => Some(COUNTED),
         // The kernel refuses a single allocation of that size.
         bytes if bytes > physical_bytes() => Some("the limit exceeds the machine's RAM"),

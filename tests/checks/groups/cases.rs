@@ -2,35 +2,35 @@
 
 use ringlane_config::ClusterConfig;
 use ringlane_protocol::resp::RedisReply::{self, Number};
-use ringlane_simulation::{Connection, Fault, Shape};
+use ringlane_simulation::{Connection, Fault, Shape, TICK};
 
 use super::cluster::{Cluster, SECOND};
 use crate::commands::{error_of, words};
 use crate::replicas::group::Group;
 
-const KEYS: usize = 60;
+pub(super) const KEYS: usize = 60;
 
 fn form(shape: Shape) -> Cluster {
     Cluster::form(ringlane_seeded::seed(), shape)
 }
 
 /// A command for each key, which takes the place of `#`.
-fn for_all(command: &str) -> impl Iterator<Item = String> {
+pub(super) fn for_all(command: &str) -> impl Iterator<Item = String> {
     (0..KEYS).map(move |key| command.replace('#', &key.to_string()))
 }
 
 impl Cluster {
     #[track_caller]
-    fn expect_all(&mut self, node: usize, command: &str, number: i64) {
+    pub(super) fn expect_all(&mut self, node: usize, command: &str, number: i64) {
         assert_eq!(self.call_all(node, for_all(command)), [number; KEYS].map(Number), "{command}");
     }
 
     #[track_caller]
-    fn call(&mut self, node: usize, command: &str) -> RedisReply {
+    pub(super) fn call(&mut self, node: usize, command: &str) -> RedisReply {
         self.call_all(node, [command.to_owned()]).remove(0)
     }
 
-    fn cut_power(&mut self) {
+    pub(super) fn cut_power(&mut self) {
         (0..self.simulation.nodes.len())
             .for_each(|node| _ = self.simulation.inject(Fault::Crash, node, SECOND));
         self.settle();
@@ -277,4 +277,101 @@ fn a_node_that_leaves_stays_until_no_group_needs_it() {
     cluster.simulation.inject(Fault::Crash, 4, SECOND / 10);
     cluster.simulation.wait_for("it exits", |it| it.nodes[3].is_none()).unwrap();
     assert_eq!(cluster.items()[..3], [KEYS as u64; 3]);
+}
+
+#[test]
+fn a_group_that_cannot_commit_delays_no_other_and_closes_no_connection() {
+    let mut cluster = form(Cluster::shape(5, 1));
+    cluster.simulation.promote(0);
+    cluster.settle();
+    let simulation = &mut cluster.simulation;
+    let mut clients =
+        Vec::from_iter((0..KEYS).map(|_| Connection::open(simulation, 0, 0).unwrap()));
+    [3, 4].into_iter().for_each(|node| _ = simulation.inject(Fault::Pause, node, 3 * SECOND));
+    clients
+        .iter_mut()
+        .zip(for_all("INCR #"))
+        .for_each(|(client, it)| client.send(simulation, &[words(&it)]));
+    simulation.pass(SECOND / 20);
+    clients.retain_mut(|client| client.receive(simulation).unwrap() != [Number(1)]);
+    assert!((1..KEYS * 2 / 3).contains(&clients.len()), "{} wait", clients.len());
+    simulation.pass(2 * SECOND);
+    for client in &mut clients {
+        assert_eq!(client.receive(simulation).unwrap().len(), 1);
+    }
+}
+
+#[test]
+fn a_pipeline_for_one_tag_takes_no_round_trip_for_each_request() {
+    let mut cluster = form(Shape { routers: 1, ..Cluster::shape(3, 1) });
+    cluster.simulation.promote(0);
+    cluster.settle();
+    let mut client = Connection::open(&mut cluster.simulation, 3, 0).unwrap();
+    [1, 2]
+        .into_iter()
+        .for_each(|node| _ = cluster.simulation.inject(Fault::Pause, node, SECOND / 4));
+    client.send(&cluster.simulation, &Vec::from_iter(for_all("INCR {tag}#").map(|it| words(&it))));
+    cluster.simulation.pass(SECOND / 5);
+    assert_eq!(
+        (cluster.items()[0], client.receive(&cluster.simulation).unwrap()),
+        (KEYS as u64, vec![])
+    );
+    cluster.simulation.pass(SECOND / 5);
+    assert_eq!(client.receive(&cluster.simulation).unwrap(), [1; KEYS].map(Number));
+}
+
+#[test]
+fn a_pipeline_keeps_its_order_through_handovers() {
+    let (mut cluster, mut length) = (form(Cluster::shape(3, 2)), 0);
+    for round in 0..120 {
+        if round % 20 == 0 {
+            cluster.simulation.promote(round / 20 % 3);
+        }
+        let commands =
+            (0..30).map(|at| if at % 10 == 9 { "LLEN list" } else { "RPUSH list x" }.to_owned());
+        for (at, reply) in cluster.call_all(1, commands).into_iter().enumerate() {
+            length += i64::from(at % 10 != 9);
+            assert_eq!(reply, Number(length));
+        }
+    }
+}
+
+#[test]
+fn a_long_script_delays_no_other_tag_and_reaches_the_followers_whole() {
+    let mut cluster = form(Cluster::shape(3, 1));
+    cluster.simulation.promote(0);
+    cluster.settle();
+    let script = "redis.call('set',KEYS[1],1) for i=1,30000 do redis.call('get',KEYS[1]) end return redis.call('incr',KEYS[2])";
+    let mut client = Connection::open(&mut cluster.simulation, 0, 0).unwrap();
+    client
+        .send(&cluster.simulation, &[["EVAL", script, "2", "{s}a", "{s}b"].map(Vec::from).into()]);
+    while cluster.items()[0] == 0 {
+        cluster.simulation.pass(TICK);
+    }
+    assert_eq!(cluster.call(0, "INCR other"), Number(1));
+    assert!(client.receive(&cluster.simulation).unwrap().is_empty());
+    assert_eq!(cluster.items()[1..].iter().max(), Some(&1));
+    cluster.simulation.pass(SECOND);
+    assert_eq!(
+        (client.receive(&cluster.simulation).unwrap(), cluster.items()),
+        (vec![Number(1)], vec![3; 3])
+    );
+}
+
+#[test]
+fn the_last_replica_serves_only_the_reads_that_accept_that() {
+    let mut cluster = form(Shape { routers: 1, ..Cluster::shape(3, 2) });
+    cluster.expect_all(0, "RPUSH # a", 1);
+    cluster.simulation.pass(SECOND / 10);
+    [1, 2].into_iter().for_each(|node| cluster.simulation.crash(node));
+    cluster.simulation.pass(SECOND);
+    for node in [0, 3] {
+        let replies =
+            cluster.call_all(node, ["READONLY".into()].into_iter().chain(for_all("LLEN #")));
+        assert_eq!(replies[1..], [1; KEYS].map(Number));
+        let refusals = cluster.try_all(node, for_all("LLEN #")).unwrap();
+        assert!(
+            refusals.iter().all(|it| error_of(it).is_some_and(|it| it.starts_with("NOREPLICAS")))
+        );
+    }
 }

@@ -1,5 +1,6 @@
 //! A simulated cluster with several groups, and its clients.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringlane_core::shared_replication::LogStatus;
@@ -57,6 +58,23 @@ impl Cluster {
         let items =
             |node: &SimNode| node.cores().flat_map(|it| it.engine().shard().database_items()).sum();
         self.simulation.nodes.iter().flatten().map(items).collect()
+    }
+
+    /// Whether two nodes hold different versions of a key's value.
+    pub fn has_different_replicas(&self) -> bool {
+        let (mut versions, mut differs) = (BTreeMap::new(), false);
+        for core in self.simulation.nodes.iter().flatten().flat_map(SimNode::cores) {
+            let mut next = Some(0);
+            while let Some(cursor) = next {
+                next =
+                    core.engine().shard().scan_records(cursor, 100, core.now(), |key, record| {
+                        let version = record.item.map(|_| record.version);
+                        differs |=
+                            *versions.entry(key.bytes.to_vec()).or_insert(version) != version;
+                    });
+            }
+        }
+        differs
     }
 
     /// Sends a pipeline to the first node from `node` on that runs.

@@ -23,6 +23,8 @@ const EXECUTED_MAX: usize = 4096;
 /// A request's place in its chain.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ChainLink {
+    /// False for the requests of other nodes, and for those from before the migration.
+    is_linked: bool,
     pub(super) predecessor: Option<OperationId>,
     successor: Option<OperationId>,
     /// Its last attempt has named a predecessor.
@@ -47,6 +49,7 @@ impl Chains {
 
     /// Appends a client's new request to its chain.
     pub(super) fn enter(&mut self, task: &mut Task, operations: &mut Operations) {
+        task.chain.is_linked = true;
         task.chain.predecessor = chain_of(task).and_then(|chain| self.last.insert(chain, task.id));
         if let Some(predecessor) = task.chain.predecessor {
             link_of(predecessor, operations).successor = Some(task.id);
@@ -116,7 +119,7 @@ pub(super) fn may_go(task: &Task, leader: Option<NodeKey>, operations: &Operatio
 
 fn chain_of(task: &Task) -> Option<QueueKey> {
     let Origin::Client(requester) = task.asked.origin else { return None };
-    Some(QueueKey::of(requester, task.asked.point.0.into()))
+    task.chain.is_linked.then(|| QueueKey::of(requester, task.asked.point.0.into()))
 }
 
 fn link_of(id: OperationId, operations: &mut Operations) -> &mut ChainLink {

@@ -130,10 +130,10 @@ impl Coordinator {
         self.barriers.next_ended()
     }
 
-    /// Whether [`Coordinator::notify_change`] has any node to notify.
+    /// Whether [`Coordinator::notify_change`] has any node to notify, or a migration.
     #[inline]
     pub fn has_trackers(&self) -> bool {
-        self.read_cache.has_trackers()
+        self.read_cache.has_trackers() || self.is_migrating()
     }
 
     /// Subscribes to changes on the other nodes, if a renewal is due. Must be called often while
@@ -149,6 +149,9 @@ impl Coordinator {
         now: Instant,
         effects: &mut impl Effects,
     ) {
+        self.migration
+            .iter_mut()
+            .for_each(|it| it.on_change(key, self.settings.operation_bytes_max));
         self.read_cache.notify_change(key, &self.topology, now, effects);
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::chains::may_go;
 use super::leading::GroupQuorums;
+use super::migration::carry_over;
 use super::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use super::phase::{Forwarded, Phase};
 use super::shared::shared;
@@ -57,6 +58,12 @@ impl Coordinator {
         self.settings.has_groups()
     }
 
+    /// Whether it does, or could after a migration.
+    #[inline]
+    pub fn may_have_groups(&self) -> bool {
+        self.settings.may_have_groups
+    }
+
     /// Has the next tick route all operations that wait.
     pub(super) fn wake_waiting(&mut self) {
         self.chains.woken.extend(self.operations.ids(|it| matches!(it.phase, Phase::Waiting)));
@@ -86,7 +93,9 @@ impl Coordinator {
     ) -> Step {
         let (task, me) = (&mut operation.task, (self.topology.me, self.topology.boot));
         let asked = task.asked;
-        if task.chain.is_overtaken {
+        if let Some(ending) = carry_over(task) {
+            return Step::End(ending);
+        } else if task.chain.is_overtaken {
             return Step::End(Ending::Short {
                 needed: self.needed(asked.kind, asked.consistency),
                 reached: 0,

@@ -60,6 +60,12 @@ impl LocalReplica {
         }
     }
 
+    /// Forgets all that it knows of single writes.
+    pub(super) fn forget_writes(&mut self) {
+        let (flushed, watermark) = (self.flushed, std::mem::take(&mut self.watermark));
+        *self = Self { flushed, watermark, ..Self::new(self.secret.clone()) };
+    }
+
     fn hash(&self, key: Key<'_>) -> KeyHash {
         KeyHash::of_key(key, &self.secret)
     }

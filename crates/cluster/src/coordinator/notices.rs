@@ -77,6 +77,7 @@ impl Coordinator {
             ManagerNotice::FreshnessWatermark(recovery_metadata) => {
                 self.replica.set_recovery_metadata(recovery_metadata)
             }
+            ManagerNotice::Migration(stage) => self.on_migration_stage(stage, turn.now),
             ManagerNotice::Flushed(flushed) => self.flush(&flushed, turn),
             ManagerNotice::Restarted { boot, kept } => self.restart(boot, kept.as_deref(), turn),
         }
@@ -90,8 +91,11 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         assert!(view.ring().parameters().hash == self.settings.ring_hash, "one ring for all");
-        if !self.settings.has_groups() {
-            self.resolve_tag_lock(turn);
+        self.migration = None;
+        match self.settings.has_groups() {
+            true => {}
+            false if view.roster().spreads_log() => self.adopt_groups(turn),
+            false => self.resolve_tag_lock(turn),
         }
         self.read_cache.lose_track(&mut self.operations, turn.effects);
         let topology = &mut self.topology;

@@ -144,6 +144,10 @@ impl Coordinator {
             }
             NodeMessage::HasDirtyRecords { ticket } => self.barriers.record_dirty(ticket),
             NodeMessage::WorkReport { key, report } => turn.effects.apply_report(key, report),
+            NodeMessage::Migration { stamp, message } if stamp == shared.topology.stamp() => {
+                self.migration_message(from, message, turn)
+            }
+            NodeMessage::Migration { .. } => {}
             NodeMessage::Track => self.read_cache.track(from, turn.now, turn.effects),
             NodeMessage::Changed { key } => {
                 self.read_cache.on_changed(key, &mut self.operations, turn.now, turn.effects)
@@ -459,6 +463,7 @@ impl Coordinator {
                         PeerTicket { peer: from, ticket },
                         self.until(turn.now),
                     );
+                    self.barriers.on_commit(&mut self.timers);
                 }
                 return;
             }

@@ -210,7 +210,8 @@ impl Coordinator {
         message: &LeaseMessage<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        if matches!(message, LeaseMessage::Lease { .. }) && self.barriers.pauses_requests(turn.now)
+        if matches!(message, LeaseMessage::Lease { .. })
+            && (self.is_migrating() || self.barriers.pauses_requests(turn.now))
         {
             return;
         }

@@ -18,7 +18,7 @@ impl Coordinator {
         let task = &mut operation.task;
         task.is_hot =
             self.read_cache.count_leasable(task, &self.settings, &self.topology, turn.now);
-        if task.is_hot && !self.settings.has_groups() {
+        if task.is_hot && !self.settings.has_groups() && !self.is_migrating() {
             let is_locked = self.tag_lock.holds(task.asked.point);
             let shared = &mut shared!(self);
             if self.read_cache.reply_by_lease(task, is_locked, &mut self.clients, shared, turn) {
@@ -60,7 +60,9 @@ impl Coordinator {
             return self.forward(operation, &members, turn);
         }
         let task = &operation.task;
-        if self.stepping_down.delays(task, turn.now) {
+        if self.stepping_down.delays(task, turn.now)
+            || self.migration.as_ref().is_some_and(|it| it.delays(task))
+        {
             return Step::Wait;
         }
         if self.tag_lock.holds(task.asked.point) || self.tag_lock.is_reserved_against(task) {

@@ -70,6 +70,8 @@ pub struct CoordinatorSettings {
     pub router_zone: Option<Box<str>>,
     /// The copies and quorums of the replicated log, if that copies the keys. `replication` then names one copy.
     pub log_replication: Option<Replication>,
+    /// Whether the node can run that log, at once or after a migration.
+    pub may_have_groups: bool,
 }
 
 impl CoordinatorSettings {
@@ -99,12 +101,13 @@ impl CoordinatorSettings {
             pinned: Databases::NONE,
             router_zone: None,
             log_replication: None,
+            may_have_groups: false,
         }
     }
 
     /// These settings for a cluster whose keys the replicated log copies.
     #[must_use]
-    pub fn with_groups(self) -> Self {
+    pub(super) fn with_groups(self) -> Self {
         let replication = Replication::new(1, 1, 1).expect("one copy is valid");
         let leases =
             LeaseSettings { duration: self.leases.duration.min(GROUP_LEASE_MAX), ..self.leases };

@@ -31,6 +31,8 @@ pub(super) enum Timer {
     Recovery,
     /// A full core repeats its notice.
     Memory,
+    /// A migration takes its next step.
+    Migration,
     /// Hints are to be sent, or will be too old.
     Hints,
 }

@@ -90,6 +90,12 @@ impl Topology {
         Self { boot, placement: None, is_member: false, history, minority, ..self }
     }
 
+    /// Places each key on its leader alone, which has this `replication`.
+    pub(super) fn adopt_groups(&mut self, replication: Replication) {
+        (self.has_groups, self.replication) = (true, replication);
+        self.placement.iter_mut().for_each(|placement| placement.transfers.clear());
+    }
+
     /// The view in effect.
     #[inline]
     pub(super) fn view(&self) -> Option<&Arc<View>> {

@@ -12,6 +12,7 @@ use rand::RngExt;
 
 use super::log_lines::log;
 use super::{ClusterManager, Known, ManagerEffect, full_restart};
+use crate::link::GROUPS_VERSION;
 use crate::membership::{ClusterFingerprint, GossipRefusal};
 use crate::roster::Roster;
 use crate::roster_consensus::ConsensusEvent;
@@ -66,6 +67,8 @@ enum Obstacle {
     Unreturned(Vec<String>),
     /// A live node has data that is far ahead of this node's clock, and would have to drop it.
     ClockBehind(Arc<str>),
+    /// A node has data that needs a higher link version than some live node speaks.
+    NewerData,
     /// This node's time is ahead of most of the other nodes, and slows down.
     ClockAhead,
     /// Of the nodes that have met, the node with the lowest address bootstraps the cluster.
@@ -104,6 +107,9 @@ impl fmt::Display for Obstacle {
             Obstacle::ClockAhead => text.write_str(
                 "this node's clock is ahead of the others, so it waits for them: check NTP",
             ),
+            Obstacle::NewerData => {
+                text.write_str("a node has data of a newer release: upgrade all nodes")
+            }
             Obstacle::NotFirst(id) => write!(text, "waiting for {id} to found it"),
         }
     }
@@ -137,7 +143,13 @@ impl ClusterManager {
             .or_else(|| self.unheard_beside_data(now).map(Obstacle::Unheard));
         let clock_behind = || self.node_with_data_ahead(now).map(Obstacle::ClockBehind);
         let clock_ahead = || self.is_ahead_of_the_others().then_some(Obstacle::ClockAhead);
-        bootstrap.obstacle = bootstrap.obstacle.or_else(clock_behind).or_else(clock_ahead);
+        // Coordinators could not use the data of several groups.
+        let has_groups = self.has_groups
+            || self.heritage(now).is_some_and(|it| it.link_version >= GROUPS_VERSION);
+        let newer_data = (has_groups && self.common_link_version() < GROUPS_VERSION)
+            .then_some(Obstacle::NewerData);
+        bootstrap.obstacle =
+            bootstrap.obstacle.or_else(clock_behind).or_else(clock_ahead).or(newer_data);
         bootstrap.refusal.take_if(|(by, _)| self.living().any(|it| it.identity.gossip == *by));
         if let (
             Some(
@@ -187,7 +199,7 @@ impl ClusterManager {
                 )
             }
         };
-        let roster = roster.at_link_version(link_version);
+        let roster = roster.at_link_version(if has_groups { GROUPS_VERSION } else { link_version });
         self.agree(ConsensusEvent::FoundCluster(roster), now, effects);
     }
 

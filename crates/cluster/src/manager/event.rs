@@ -110,6 +110,15 @@ pub enum ManagerEvent<'b> {
     Leave,
     /// This core of a stopping node has finished the writes that it had begun to coordinate.
     Drained(usize),
+    /// A core has reached a stage of the migration under the roster with this digest.
+    Migrated {
+        /// The core.
+        core: usize,
+        /// The digest.
+        stamp: u64,
+        /// The stage.
+        stage: crate::message::MigrationStage,
+    },
     /// A core of a stopping node reports whether other nodes depend on it.
     Released {
         /// The core.

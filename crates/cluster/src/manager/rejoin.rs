@@ -91,6 +91,7 @@ impl ClusterManager {
     pub fn restore(&mut self, recovery_metadata: RecoveryMetadata) {
         assert!(self.bootstrap.is_none() && self.view.is_none(), "data is loaded before the start");
         self.returning.own = OldData::Alone;
+        self.has_groups |= recovery_metadata.is_of_groups();
         self.returning.brought = Some(Brought::new(recovery_metadata.clone()));
         self.freshness.recovery_metadata = Some(recovery_metadata);
         self.freshness.holds_tombstones = true;
@@ -151,7 +152,9 @@ impl ClusterManager {
             let text = format!("not joining a node: {}", GossipRefusal::ClusterId.sentence());
             return log(effects, true, lineage, text);
         }
-        self.freshness.horizon = self.freshness.horizon.max(horizon);
+        if !self.has_groups {
+            self.freshness.horizon = self.freshness.horizon.max(horizon);
+        }
         let unjudged =
             self.freshness.recovery_metadata.as_ref().filter(|_| self.returning.is_unjudged());
         let Some(recovery_metadata) = unjudged else { return };

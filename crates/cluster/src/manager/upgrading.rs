@@ -59,6 +59,9 @@ impl ClusterManager {
     pub(super) fn finalize(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let roster = self.roster().filter(|_| self.check_finalize().is_ok());
         self.finalizing = roster.map(|roster| roster.digest());
+        if let Some(stamp) = self.finalizing {
+            self.join_migration(stamp, effects);
+        }
         self.round(now, effects);
     }
 
@@ -66,7 +69,7 @@ impl ClusterManager {
     pub(super) fn upgrade(&self) -> Option<RosterChange> {
         let roster = self.roster().filter(|roster| self.finalizing == Some(roster.digest()))?;
         let version = self.settings.membership.link_version;
-        (!self.is_finalized() && self.check_finalize().is_ok())
+        (!self.is_finalized() && self.has_migrated() && self.check_finalize().is_ok())
             .then_some(RosterChange::Upgrade { epoch: roster.epoch, version })
     }
 }

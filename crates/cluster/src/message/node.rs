@@ -6,7 +6,7 @@ use super::super::recovery_metadata::{RecoveryMetadata, TombstoneGap};
 use super::super::roster::RosterMember;
 use super::super::roster_consensus;
 use super::super::version::Version;
-use super::{LeaveMessage, WaitNote};
+use super::{LeaveMessage, MigrationMessage, WaitNote};
 use crate::node_usage::NodeUsage;
 use ringlane_types::MemoryPressure;
 use ringlane_types::key::Key;
@@ -58,6 +58,13 @@ pub enum NodeMessage<'b> {
     },
     /// About a node that leaves the cluster.
     Leave(LeaveMessage<'b>),
+    /// About the migration to the replicated log.
+    Migration {
+        /// Digest of the sender's roster.
+        stamp: u64,
+        /// The message.
+        message: MigrationMessage<'b>,
+    },
     /// Starts anti-entropy: digests of the records that both nodes should hold, by ring segment.
     Compare {
         /// Chosen by the sender to distinguish rounds.
@@ -255,6 +262,11 @@ impl<'b> NodeMessage<'b> {
                 out.put_u64(next.unwrap_or(0));
                 out.put_u64(*expected_bytes);
                 out.put(merges);
+            }
+            NodeMessage::Migration { stamp, message } => {
+                out.put_u8(NODE_TAGS + 155);
+                out.put_u64(*stamp);
+                message.write_fields(out);
             }
             NodeMessage::Leave(message) => {
                 out.put_u8(NODE_TAGS + 152);
@@ -455,6 +467,10 @@ impl<'b> NodeMessage<'b> {
             180 => NodeMessage::HasDirtyRecords { ticket: reader.u64()? },
             181 => NodeMessage::WorkReport { key: reader.key()?, report: reader.rest() },
             152 => NodeMessage::Leave(LeaveMessage::read(&mut reader)?),
+            155 => NodeMessage::Migration {
+                stamp: reader.u64()?,
+                message: MigrationMessage::read(&mut reader)?,
+            },
             154 => NodeMessage::SystemClock(Instant::from_millis(reader.u64()?)),
             153 => NodeMessage::PromiseFloor(Version(reader.u64()?)),
             _ => return Err(CodecError::Unknown),

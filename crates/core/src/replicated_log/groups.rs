@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::group::{Group, GroupContext};
 use super::lease::GrantedLease;
-use crate::checkpoint::GroupCheckpoint;
+use crate::checkpoint::{Checkpoint, GroupCheckpoint};
 use crate::shared_replication::GroupKey;
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::roster::{GroupTerm, Roster};
@@ -33,6 +33,17 @@ impl Groups {
         let mut groups = Self { all, by_digest, has_joined, has_new_roster, needed_terms };
         groups.arrange();
         groups
+    }
+
+    /// Replaces the only group, which has never run, with those of the first `checkpoint`.
+    pub(super) fn divide_as(&mut self, checkpoint: &Checkpoint, uptime: std::time::Duration) {
+        assert!(!self.has_joined && self.all.len() == 1, "the log has yet to start");
+        self.all = checkpoint
+            .groups
+            .iter()
+            .map(|it| Group::succeeding(it.arcs.clone(), &[self.first()], uptime))
+            .collect();
+        self.arrange();
     }
 
     fn arrange(&mut self) {

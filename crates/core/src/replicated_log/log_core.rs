@@ -66,10 +66,9 @@ impl LogCore {
         }
     }
 
-    /// The time until the core has work without any event.
-    pub(crate) fn due_in(&self) -> Option<Duration> {
+    /// Whether one of several groups waits for a time to pass before it closes.
+    pub(crate) fn is_closing(&self) -> bool {
         matches!(&self.execution, Execution::Spread(it) if it.is_closing())
-            .then_some(Duration::from_millis(1))
     }
 
     /// Returns the time until which clients have to pause, if the log is full.

@@ -14,12 +14,14 @@ use super::group_state::{GroupState, put_header};
 use super::groups::Groups;
 use super::lease::GrantedLease;
 use super::ledger::Ledger;
+use super::origin::Origin;
 use super::post::{Post, Topic};
 use super::review::Review;
 use super::service::Service;
 use super::single_group::SingleGroup;
 use super::store::{Condition, Shards, Store};
 use super::streams::{Delivery, Streams, replicator_of};
+use crate::checkpoint::Checkpoint;
 use crate::context::CoreContext;
 use crate::links::LinkTable;
 use crate::manager_reports::ManagerReport;
@@ -43,6 +45,8 @@ pub(crate) struct Replicator {
     me: NodeId,
     grouping: Grouping,
     entry_bytes_max: usize,
+    /// `Some` until the log runs. Meanwhile the replicator only follows the roster and the links.
+    origin: Option<Origin>,
     post: Post,
     ledger: Ledger,
     work: Work,
@@ -94,11 +98,10 @@ impl Replicator {
             .iter()
             .map(|it| Store::new(it.arcs.clone(), state.clone(), shards.clone()));
         let mut groups = Groups::new(stores.map(|it| Group::new(it, &succession, lease)).collect());
-        groups.first_mut().around.store.rearrange();
-        let (mut ledger, mut opening) = (Ledger::new(checkpoint, node, shared), Vec::new());
-        state.put_definitions(&mut opening);
-        put_header(state.next_version, state.time, &mut opening);
-        ledger.persist(opening);
+        let mut ledger = Ledger::new(checkpoint, node, shared);
+        if shared.is_running() {
+            open_ledger(&mut ledger, &mut groups);
+        }
         let work = Work {
             groups,
             review: Review::default(),
@@ -114,6 +117,7 @@ impl Replicator {
             me: me.into(),
             grouping,
             entry_bytes_max: shared.limits.entry_bytes_max,
+            origin: (!shared.is_running()).then(|| Origin::new(me, node.boot)),
             post: Post::default(),
             ledger,
             work,
@@ -139,6 +143,9 @@ impl Replicator {
         cx: &CoreContext<'_>,
         shared: &SharedReplication,
     ) {
+        if self.origin.is_some() {
+            return;
+        }
         let Work { groups, review, streams, single, .. } = &mut self.work;
         review.is_due = true;
         single.iter_mut().for_each(SingleGroup::on_heartbeat);
@@ -179,7 +186,9 @@ impl Replicator {
     pub(crate) fn on_notice(&mut self, notice: &ManagerNotice, node: &SharedNode) {
         self.work.groups.on_notice(notice);
         self.work.review.on_notice(notice);
-        if let ManagerNotice::FreshnessWatermark(metadata) = notice {
+        if let Some(origin) = &mut self.origin {
+            origin.on_notice(notice);
+        } else if let ManagerNotice::FreshnessWatermark(metadata) = notice {
             let stored = self.ledger.checkpoint().metadata.as_ref();
             if stored.is_none_or(|it| it.members != metadata.members) {
                 node.snapshots.iter().for_each(|it| it.record_members(metadata.members.clone()));
@@ -244,14 +253,52 @@ impl Replicator {
 
     /// Does all work that is possible now. [`Self::dispatch`] has to follow.
     pub(crate) fn advance(&mut self, view: &NodeView, cores: &mut Cores<'_>) {
+        self.start_if_migrated(view.node(), cores);
+        if self.origin.is_some() {
+            return;
+        }
         self.take_reports(cores);
         let Self { me, grouping, ref mut post, ref mut ledger, .. } = *self;
         let uptime = view.node().clock.uptime();
         self.work.advance(&mut GroupContext { me, grouping, post, ledger, cores, view, uptime });
     }
 
+    /// Starts the log, once all cores have left their keys to it.
+    fn start_if_migrated(&mut self, node: &SharedNode, cores: &mut Cores<'_>) {
+        let shared = cores.shared;
+        let is_router = node.config.cluster.as_ref().is_some_and(|it| it.is_router());
+        // Without its metadata, a restart could not use the first checkpoint.
+        let is_due = |origin: &mut Origin| {
+            origin.checkpoint.as_ref().map_or(is_router, |it| {
+                it.metadata.is_some()
+                    || !it.has_keys()
+                    || node.journal.is_none() && node.config.warm.is_none()
+            })
+        };
+        if let Some(origin) = self
+            .origin
+            .take_if(|it| !node.is_stopping() && is_due(it) && shared.start_if_migrated())
+        {
+            let checkpoint =
+                Checkpoint { time: shared.log_time(), ..origin.checkpoint.unwrap_or_default() };
+            cores.order_all(&Order::DropMetadata);
+            // The last snapshot is only a fallback from now on.
+            node.snapshots
+                .iter()
+                .filter(|_| checkpoint.has_keys() && node.journal.is_none())
+                .for_each(|it| _ = it.request());
+            self.work.groups.divide_as(&checkpoint, node.clock.uptime());
+            self.ledger =
+                Ledger::new(checkpoint, node, node.replication.as_ref().expect("it replicates"));
+            open_ledger(&mut self.ledger, &mut self.work.groups);
+        }
+    }
+
     /// Records the state of the shards for a restart, and only then has the cores change them.
     pub(crate) fn dispatch(&mut self, cx: &mut CoreContext<'_>, cores: &mut Cores<'_>) {
+        if self.origin.is_some() {
+            return cores.shared.has_ended.store(cx.node.is_stopping(), SeqCst);
+        }
         let time = self.log_time(cores.shared.log_time(), cx.now);
         if time != cores.shared.log_time() {
             cores.shared.set_log_time(time);
@@ -334,6 +381,15 @@ impl Replicator {
             cores.wake_all();
         }
     }
+}
+
+/// Begins this process's part of the write-ahead log.
+fn open_ledger(ledger: &mut Ledger, groups: &mut Groups) {
+    let (store, mut opening) = (&mut groups.first_mut().around.store, Vec::new());
+    store.rearrange();
+    store.state().put_definitions(&mut opening);
+    put_header(store.state().next_version, store.state().time, &mut opening);
+    ledger.persist(opening);
 }
 
 impl Work {

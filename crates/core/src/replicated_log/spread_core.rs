@@ -11,7 +11,8 @@ use super::log_core::TIME_EVERY;
 use crate::context::CoreContext;
 use crate::links::LinkTable;
 use crate::shared_replication::{
-    GroupKey, LeaderOrder, LeaderReport, LogStart, Order, Report, SharedReplication,
+    GroupKey, LeaderOrder, LeaderReport, LogStart, Order, REPLICATOR_CORE, Report,
+    SharedReplication,
 };
 use ringlane_cluster::coordinator::Coordinator;
 use ringlane_cluster::flushed::Flushed;
@@ -57,6 +58,12 @@ impl SpreadCore {
             Order::Counted { operation, replicas } => {
                 cx.engine
                     .coordinate(cx.now, links, |it, turn| it.on_counted(operation, replicas, turn));
+            }
+            Order::DropMetadata => {
+                coordinator(cx.engine).drop_recovery_metadata();
+                if self.core != REPLICATOR_CORE {
+                    cx.engine.shard_mut().keep_recovery_metadata(&[]);
+                }
             }
             Order::Drop(keys) => self.drops.groups.push_back(keys),
             _ => unreachable!("it is for a cluster with a leader"),

@@ -43,6 +43,8 @@ pub(super) struct CoreJournal {
     awaits_flush: bool,
     /// The log's backlog is so large that transactions and requests of other cores wait too.
     is_overrun: bool,
+    /// The position from which the replicator writes the log. This stays until that is synced.
+    closed_at: Option<u64>,
 }
 
 impl CoreJournal {
@@ -55,6 +57,7 @@ impl CoreJournal {
             occupied: Databases::ALL,
             awaits_flush: false,
             is_overrun: false,
+            closed_at: None,
         }
     }
 
@@ -79,7 +82,7 @@ impl CoreJournal {
 
     #[inline(never)]
     fn append(&mut self, cx: &mut CoreContext<'_>) {
-        let Self { shared, lane, occupied, .. } = self;
+        let Self { shared, lane, occupied, closed_at: None, .. } = self else { return };
         let databases =
             if shared.is_failing() { cx.engine.occupied_databases() } else { Databases::ALL };
         if std::mem::replace(occupied, databases) != databases {
@@ -114,26 +117,35 @@ impl Core {
             journal.append(&mut self.core.context());
             self.core.end_part(StallCause::Log);
         } else if let Some(it) = &mut self.replicating
-            && let Some(log) = it.log.single()
+            && let Some(log) = it.log.as_mut().and_then(|it| it.single())
         {
             log.hand_over(&mut self.core.context(), &it.shared);
         }
     }
 
+    /// Hands over the last records that this core logs by itself.
+    pub(super) fn close_journal(&mut self) {
+        self.append_to_journal();
+        self.journal
+            .iter_mut()
+            .for_each(|journal| journal.closed_at = Some(journal.shared.queue.promised()));
+    }
+
     /// Requests a wake-up for when held sends or transactions may go on. True if they may now.
     #[inline]
     pub(super) fn await_journal(&mut self) -> bool {
-        self.journal.as_ref().is_some_and(|journal| self.can_go_on(journal))
-            || self.replicating.is_some() && self.end_replicating()
+        self.replicating.is_some() && self.end_replicating()
+            || self.journal.as_ref().is_some_and(|journal| self.can_go_on(journal))
     }
 
     #[inline(never)]
     fn hold_or_release(&mut self) {
         let Self { journal, core, cluster, sending, io, .. } = self;
-        let CoreJournal { shared, paused_until, given_up, awaits_flush, .. } =
+        let CoreJournal { shared, paused_until, given_up, awaits_flush, closed_at, .. } =
             journal.as_mut().expect("the node has a log");
         let cx = &mut core.send_context();
         cluster.iter_mut().for_each(|it| it.links.pause(cx.core.now < *paused_until, io));
+        let may_end = closed_at.is_some() && *paused_until <= cx.core.now;
         if shared.config.fsync != Fsync::Always {
             // A flush on a full disk is acknowledged when its files are gone.
             if shared.full_disk.pending_flush().is_some() {
@@ -143,11 +155,12 @@ impl Core {
                 sending.release(u64::MAX, None, cx, io);
                 *awaits_flush = sending.awaited().is_some();
             }
-            return;
+            let may_end = may_end && !*awaits_flush;
+            return drop(journal.take_if(|_| may_end));
         }
         // Read in this order, so that a failure is never attributed to records synced since, or to
         // a flush that is about to free the disk.
-        let promised = shared.queue.promised();
+        let promised = shared.queue.promised().min(closed_at.unwrap_or(u64::MAX));
         let is_failing = shared.full_disk.pending_flush().is_none() && shared.is_failing();
         let synced = shared.synced.load(Acquire);
         let mut until = Some(promised).filter(|promised| *promised > synced);
@@ -159,6 +172,7 @@ impl Core {
             }
         }
         sending.release(synced, until, cx, io);
+        journal.take_if(|_| may_end && promised <= synced && sending.awaited().is_none());
     }
 
     #[inline(never)]

@@ -15,6 +15,7 @@ use crate::node::SharedNode;
 use crate::outbound::{Neighbours, Outbound};
 use crate::replicated_log::{Cores, Forwarder, LogCore, Replicator, wake_stranded};
 use crate::shared_replication::{REPLICATOR_CORE, SharedReplication};
+use ringlane_engine::cluster::NoPeers;
 use ringlane_engine::{Engine, Leadership, LoadingState};
 use ringlane_io::IoEvent;
 use ringlane_metrics::latency::StallCause;
@@ -26,7 +27,8 @@ const SILENT_HEARTBEATS_MIN: u32 = 4;
 /// A core's parts of the replicated log.
 pub(super) struct Replicating {
     pub(super) shared: Arc<SharedReplication>,
-    pub(super) log: LogCore,
+    /// `None` while the coordinator copies the keys.
+    pub(super) log: Option<LogCore>,
     pub(super) replicator: Option<Replicator>,
     /// `None` with several groups, whose links are those of the coordinator.
     pub(super) tunnels: Option<TunnelLinks>,
@@ -72,9 +74,11 @@ impl Replicating {
             });
             engine.allow_stale_reads(node.config.cluster.as_ref()?.stale_reads);
             apply_timeout(engine, node);
+        } else if shared.is_running() {
+            engine.coordinate(node.clock.now(), &mut NoPeers, |it, turn| it.adopt_groups(turn));
         }
         Some(Self {
-            log: LogCore::new(engine, &shared),
+            log: shared.is_running().then(|| LogCore::new(engine, &shared)),
             shared,
             replicator,
             tunnels,
@@ -125,8 +129,12 @@ impl Replicating {
         wake_stranded(cx);
     }
 
-    pub(super) fn due_in(&self, now: Instant) -> Option<Duration> {
-        self.log.due_in().or_else(|| Some(self.replicator.as_ref()?.next_deadline()?.since(now)))
+    pub(super) fn due_in(&self, engine: &Engine, now: Instant) -> Option<Duration> {
+        let is_migrating = engine.coordinator().is_some_and(|it| it.is_migrating());
+        let polls = is_migrating || self.log.as_ref().is_some_and(LogCore::is_closing);
+        polls
+            .then_some(Duration::from_millis(1))
+            .or_else(|| Some(self.replicator.as_ref()?.next_deadline()?.since(now)))
     }
 
     fn take_link_events(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) {
@@ -135,7 +143,7 @@ impl Replicating {
         while let Some(event) = links.next_event() {
             self.replicator.iter_mut().for_each(|it| it.on_link(event, cores));
             forwarder.on_link(event, cx);
-            forwarder.route_to(self.log.single().and_then(|it| it.leader()), cx);
+            forwarder.route_to(self.log.as_mut().and_then(|it| it.single()?.leader()), cx);
         }
     }
 }
@@ -151,11 +159,33 @@ impl Core {
         let CoreContext { engine, node, .. } = self.core.context();
         assert!(self.replicating.is_none(), "a core loads its data once");
         self.replicating = Replicating::new(engine, node).map(Box::new);
+        self.journal.take_if(|_| node.running_log().is_some());
+    }
+
+    /// Whether the replicated log copies this core's keys.
+    #[inline]
+    pub(super) fn runs_log(&self) -> bool {
+        self.replicating.as_ref().is_some_and(|it| it.log.is_some())
+    }
+
+    /// Leaves the keys and the write-ahead log to the replicator, once the coordinator has adopted the groups.
+    #[cold]
+    pub(super) fn end_migration(&mut self) {
+        self.close_journal();
+        let CoreContext { engine, now, .. } = self.core.context();
+        let replicating =
+            self.replicating.as_mut().expect("a node without the log joins no such cluster");
+
+        replicating.shared.count_migrated(now);
+        replicating.log = Some(LogCore::new(engine, &replicating.shared));
+        self.mesh.notify(REPLICATOR_CORE);
     }
 
     /// Whether a stopping core has to wait until its shard holds a position of the log.
     pub(super) fn awaits_replica(&self) -> bool {
-        self.replicating.as_ref().is_some_and(|it| !it.shared.has_ended.load(SeqCst))
+        self.replicating
+            .as_ref()
+            .is_some_and(|it| it.log.is_some() && !it.shared.has_ended.load(SeqCst))
     }
 
     /// Handles a completion of a link. False unless the node runs the replicated log.
@@ -184,7 +214,10 @@ impl Core {
     pub(super) fn replicate(&mut self) -> bool {
         let Some(replicating) = &mut self.replicating else { return false };
         replicating.take_link_events(&mut self.core.context(), &mut self.mesh);
-        let Replicating { shared, log, tunnels, replicator, .. } = &mut **replicating;
+        let Replicating { shared, log: Some(log), tunnels, replicator, .. } = &mut **replicating
+        else {
+            return false;
+        };
         let cores = &mut Cores { shared, mesh: &mut self.mesh };
         if let Some(replicator) = replicator {
             replicator.advance(self.core.view(), cores);
@@ -203,7 +236,9 @@ impl Core {
     /// In a cluster with a leader, reports this turn's changes, and holds or releases sends accordingly.
     #[inline(never)]
     pub(super) fn release_committed(&mut self) {
-        let Some(Replicating { shared, log, tunnels, .. }) = self.replicating.as_deref_mut() else {
+        let Some(Replicating { shared, log: Some(log), tunnels, .. }) =
+            self.replicating.as_deref_mut()
+        else {
             return;
         };
         let Some((log, TunnelLinks { forwarder, links, .. })) = log.single().zip(tunnels.as_mut())
@@ -223,7 +258,10 @@ impl Core {
     #[inline(never)]
     pub(super) fn end_replicating(&mut self) -> bool {
         let Some(replicating) = &mut self.replicating else { return false };
-        let Replicating { shared, log, tunnels, replicator, .. } = &mut **replicating;
+        let Replicating { shared, log: Some(log), tunnels, replicator, .. } = &mut **replicating
+        else {
+            return false;
+        };
         let cores = &mut Cores { shared, mesh: &mut self.mesh };
         let links = links_in(tunnels, &mut self.cluster);
         let mut more = log.end_turn(&mut self.core.context(), &mut self.sending, links, cores);

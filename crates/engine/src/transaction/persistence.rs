@@ -222,7 +222,10 @@ impl Engine {
 
     /// Stores a coordinator's recovery metadata with the records, if they are in persistent memory.
     pub fn keep_recovery_metadata(&mut self) {
-        if self.storage.shard.is_persistent() && self.storage.cluster.is_some() {
+        if self.storage.shard.is_persistent()
+            && self.storage.cluster.is_some()
+            && !self.has_groups()
+        {
             self.storage.shard.keep_recovery_metadata(&self.storage.recovery_metadata());
         }
     }

@@ -71,6 +71,11 @@ impl Simulation {
         self.manage(at, ManagerEvent::Promote);
     }
 
+    /// Has a node finalize the upgrade, as `ringlane cluster finalize` does.
+    pub fn finalize(&mut self, at: usize) {
+        self.manage(at, ManagerEvent::Finalize);
+    }
+
     /// Has a node ask for other quorums, as `ringlane config set` does.
     pub fn set_quorums(&mut self, at: usize, write: u8, read: u8) {
         self.manage(at, ManagerEvent::SetQuorums(write, read));

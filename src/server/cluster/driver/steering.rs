@@ -97,7 +97,9 @@ impl ClusterDriver {
         or(self.mesh.until(is_finalized), tasks::sleep(DECISION_WAIT)).await;
         match is_finalized() {
             true => Ok("the upgrade is finalized: nodes of the older release cannot join".into()),
-            false => {
+            false if self.state.borrow().manager.is_migrating() => Err("the members are still comparing their replicas, and finalize the upgrade afterwards: \
+                run this command again to see whether they have".into()),
+false => {
                 Err("the members have not agreed to finalize the upgrade yet, and still may: \
                 check `ringlane cluster status`, and try again"
                     .into())

@@ -115,7 +115,7 @@ impl CoreSnapshots {
 
 /// The time at which records are loaded. A replica holds its keys at the time of its log.
 fn loading_time(engine: &mut Engine, node: &Node, now: Instant) -> Instant {
-    let Some(shared) = &node.replication else { return now };
+    let Some(shared) = node.running_log() else { return now };
     engine.set_log_time(Some(shared.log_time()));
     engine.shard().expiry_time(now)
 }

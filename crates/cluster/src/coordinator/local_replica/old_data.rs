@@ -99,4 +99,8 @@ impl LocalReplica {
         recovery_metadata.newest = recovery_metadata.newest.max(clock.newest());
         Some(recovery_metadata)
     }
+
+    pub(crate) fn drop_recovery_metadata(&mut self) {
+        self.watermark.recovery_metadata = None;
+    }
 }
