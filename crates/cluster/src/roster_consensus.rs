@@ -16,6 +16,9 @@
 //! meet, the history that [supersedes](Roster::supersedes) the other wins, and the other's nodes
 //! rejoin.
 //!
+//! With several groups, many nodes want new terms at once. They send those to the latest proposer, the
+//! *collector*, so that one decision has them all. A node proposes by itself only if the collector does not.
+//!
 //! Rejected alternatives: a leader with a log (there are only a few decisions per day), and merging
 //! rings (two incomparable rings can serve disjoint quorums before they merge).
 
@@ -47,6 +50,10 @@ const REQUESTS_MAX: usize = 256;
 /// Maximum decisions a member votes in at once: the ordinary one and some without gone members.
 const VOTES_MAX: usize = 8;
 
+/// How long the collector waits for the terms of further nodes, and how long those wait for it at least.
+const COLLECT_TIME: Duration = Duration::from_millis(3);
+const COLLECTOR_PATIENCE: Duration = Duration::from_millis(50);
+
 /// One node's consensus state.
 #[derive(Debug)]
 pub struct RosterConsensus {
@@ -58,6 +65,9 @@ pub struct RosterConsensus {
     proposal: Option<Proposal>,
     requests: Vec<RequestedChange>,
     propose_at: Option<Instant>,
+    collector: NodeKey,
+    /// When this node stops waiting for the collector.
+    take_over_at: Option<Instant>,
     round: u32,
     random: Xoshiro256PlusPlus,
 }
@@ -111,6 +121,7 @@ impl Proposal {
 
 #[derive(Debug)]
 struct RequestedChange {
+    from: NodeKey,
     change: RosterChange,
     until: Instant,
 }
@@ -126,6 +137,8 @@ impl RosterConsensus {
             proposal: None,
             requests: Vec::new(),
             propose_at: None,
+            collector: me,
+            take_over_at: None,
             round: 0,
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
         }
@@ -154,7 +167,7 @@ impl RosterConsensus {
             ConsensusEvent::Message { from, message } => {
                 self.message(from, message, situation, now, effects);
             }
-            ConsensusEvent::RequestChange(change) => self.request(change, now),
+            ConsensusEvent::RequestChange(change) => self.request(self.me, change, now, effects),
             ConsensusEvent::FoundCluster(roster) => {
                 assert!(self.log.is_empty(), "a member founds no cluster");
                 self.adopt(Arc::new(roster), now, effects);
@@ -196,7 +209,7 @@ impl RosterConsensus {
     /// When the next [`ConsensusEvent::Tick`] is due.
     pub fn next_deadline(&self) -> Option<Instant> {
         let trying = self.proposal.as_ref().map(|proposal| proposal.until);
-        trying.or(self.propose_at)
+        trying.or(self.propose_at.into_iter().chain(self.take_over_at).min())
     }
 
     fn tick(&mut self, situation: Situation<'_>, now: Instant, effects: &mut Vec<ConsensusEffect>) {
@@ -204,6 +217,7 @@ impl RosterConsensus {
             self.proposal = None;
             self.schedule_attempt(now);
         }
+        self.propose_at = self.take_over_at.take_if(|at| *at <= now).or(self.propose_at);
         if self.proposal.is_none() && self.propose_at.is_some_and(|at| at <= now) {
             self.propose_at = None;
             self.requests.retain(|request| request.until > now);
@@ -217,9 +231,22 @@ impl RosterConsensus {
         }
     }
 
-    fn request(&mut self, change: RosterChange, now: Instant) {
+    fn request(
+        &mut self,
+        from: NodeKey,
+        change: RosterChange,
+        now: Instant,
+        effects: &mut Vec<ConsensusEffect>,
+    ) {
         if self.roster().is_some_and(|roster| roster.satisfies(&change)) {
             return;
+        }
+        if is_terms(&change) && self.roster().is_some_and(|roster| roster.groups().len() > 1) {
+            return self.request_terms(
+                RequestedChange { from, change, until: now.after(REQUEST_LIFETIME) },
+                now,
+                effects,
+            );
         }
         // Clients wait for a term or a migration, whose proposers take turns by themselves.
         if matches!(change, RosterChange::Terms { .. } | RosterChange::Upgrade { .. })
@@ -231,7 +258,7 @@ impl RosterConsensus {
         match self.requests.iter().position(|request| request.change == change) {
             Some(known) => self.requests[known].until = until,
             None if self.requests.len() < REQUESTS_MAX => {
-                self.requests.push(RequestedChange { change, until })
+                self.requests.push(RequestedChange { from, change, until })
             }
             None => return,
         }
@@ -239,6 +266,40 @@ impl RosterConsensus {
         if self.propose_at.is_none() && self.can_propose() {
             self.schedule_attempt(now);
         }
+    }
+
+    /// Replaces the terms that a node wants for some of several groups.
+    fn request_terms(
+        &mut self,
+        request: RequestedChange,
+        now: Instant,
+        effects: &mut Vec<ConsensusEffect>,
+    ) {
+        let earlier = self
+            .requests
+            .extract_if(.., |it| it.from == request.from && is_terms(&it.change))
+            .last();
+        // A node that has left keeps its keys, and would ask to undo every merge for their sake.
+        let are_members =
+            |it: &Arc<Roster>| it.has(self.me, self.boot) && it.member(request.from).is_some();
+        if self.requests.len() == REQUESTS_MAX || !self.roster().is_some_and(are_members) {
+            return;
+        }
+        let is_new = earlier.is_none_or(|it| it.change != request.change);
+        if request.from == self.me && self.collector != self.me {
+            let message = ConsensusMessage::RequestChange(request.change.clone());
+            effects.extend(is_new.then_some(ConsensusEffect::Send { to: self.collector, message }));
+            self.take_over_at.get_or_insert(
+                now.after(self.random.random_range(COLLECTOR_PATIENCE..2 * COLLECTOR_PATIENCE)),
+            );
+        } else if self.proposal.is_none() {
+            // Each node takes longer to review more groups.
+            let groups = self.roster().map_or(0, |roster| roster.groups().len());
+            let at =
+                now.after((COLLECT_TIME * groups.div_ceil(200) as u32).min(COLLECTOR_PATIENCE / 2));
+            self.propose_at = Some(self.propose_at.map_or(at, |planned| planned.min(at)));
+        }
+        self.requests.push(request);
     }
 
     /// Whether this node is a member and a change is requested.
@@ -329,11 +390,15 @@ impl RosterConsensus {
                 let id = instance.id();
                 let reply = if ballot >= vote.promised {
                     vote.promise(ballot);
-                    ConsensusMessage::Promise {
-                        instance: id,
-                        ballot,
-                        accepted: vote.accepted.clone(),
-                    }
+                    let accepted = vote.accepted.clone();
+                    self.collector = from;
+                    self.take_over_at.iter_mut().for_each(|at| {
+                        *at = now.after(
+                            self.random
+                                .random_range(2 * COLLECTOR_PATIENCE..6 * COLLECTOR_PATIENCE),
+                        )
+                    });
+                    ConsensusMessage::Promise { instance: id, ballot, accepted }
                 } else {
                     ConsensusMessage::Reject { instance: id, promised: vote.promised }
                 };
@@ -380,7 +445,7 @@ impl RosterConsensus {
                 {
                     self.send_chain(from, 0, effects);
                 }
-                self.request(change, now);
+                self.request(from, change, now, effects);
             }
         }
     }
@@ -549,7 +614,10 @@ impl RosterConsensus {
         }
         assert!(self.log.len() <= CHAIN_MAX);
         self.votes.clear();
-        self.proposal = None;
+        (self.proposal, self.take_over_at) = (None, None);
+        if roster.member(self.collector).is_none() {
+            self.collector = roster.members()[0].key;
+        }
         self.withdraw_judgements();
         // A member that was just removed must not return because of an old request.
         let removed = |member: &RosterMember| {
@@ -627,4 +695,8 @@ impl RosterConsensus {
             Some(_) => chain.iter().for_each(|roster| self.adopt(roster.clone(), now, effects)),
         }
     }
+}
+
+fn is_terms(change: &RosterChange) -> bool {
+    matches!(change, RosterChange::Terms { .. })
 }
