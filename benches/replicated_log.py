@@ -9,10 +9,14 @@ the leader and the first replica, and then at another node.
 The CPU is that of all three processes. Further arguments go to each node.
 
 With --jobs, the requests add BullMQ jobs instead. That needs node, with the package bullmq in NODE_PATH.
+
+With --spread, no database is pinned, and several groups are compared with the coordinators. Build the binary
+with `--config profile.release.package.ringlane.debug-assertions=true`, since only tests can run groups.
 """
 
 import argparse
 import contextlib
+import os
 import socket
 import statistics
 import subprocess
@@ -40,6 +44,11 @@ class System:
     port: int
     pids: list[int]
 
+    def link_version(self) -> int:
+        with socket.create_connection(("127.0.0.1", self.port), timeout=10) as connection:
+            connection.sendall(b"stats cluster\r\nquit\r\n")
+            return int(connection.makefile().read().split("STAT link_version ")[1].split()[0])
+
     def cpu_seconds(self) -> float:
         files = (path for pid in self.pids for path in Path(f"/proc/{pid}/task").glob("*/schedstat"))
         return sum(int(path.read_text().split()[0]) for path in files) / 1e9
@@ -66,8 +75,8 @@ class Bench:
     valkey: Path
     stack: contextlib.ExitStack
 
-    def spawn(self, words: list[str]) -> int:
-        process = subprocess.Popen(words, stdout=subprocess.DEVNULL)
+    def spawn(self, words: list[str], **variables: str) -> int:
+        process = subprocess.Popen(words, stdout=subprocess.DEVNULL, env=os.environ | variables)
         self.stack.enter_context(process)
         self.stack.callback(process.kill)
         return process.pid
@@ -86,19 +95,22 @@ class Bench:
         wait_until(lambda: self.call(ports[0], "INFO replication").count("state=online") == 2)
         return System(ports[0], pids)
 
-    def start_ringlane(self, pinned: str, more: list[str]) -> list[System]:
+    def start_ringlane(self, pinned: str | None, more: list[str], **variables: str) -> list[System]:
         """One cluster, as the clients of its first node see it, and as those of its second."""
         ports, pids = free_ports(9), []
         for node in range(3):
             flags = (
                 f"-l 127.0.0.1 -p {ports[node]} --admin 127.0.0.1:{ports[3 + node]} --node-id n{node} -m 1024"
                 f" --cluster-listen 127.0.0.1:{ports[6 + node]} --join 127.0.0.1:{ports[6]} --log error"
-                f" --replicas 3 --write-quorum 2 --read-quorum 2 --pinned-databases {pinned}"
+                " --replicas 3 --write-quorum 2 --read-quorum 2"
             )
-            pids.append(self.spawn([self.binary, *flags.split(), *more]))
-        time.sleep(5)
-        promote = [self.binary, "cluster", "promote", "n0", "--yes", "--admin", f"127.0.0.1:{ports[3]}"]
-        subprocess.run(promote, check=True, stdout=subprocess.DEVNULL)
+            flags += f" --pinned-databases {pinned}" if pinned else ""
+            pids.append(self.spawn([self.binary, *flags.split(), *more], **variables))
+        # Groups follow the ring when its members have been the same for 10 s.
+        time.sleep(5 if pinned else 15)
+        if pinned:
+            promote = [self.binary, "cluster", "promote", "n0", "--yes", "--admin", f"127.0.0.1:{ports[3]}"]
+            subprocess.run(promote, check=True, stdout=subprocess.DEVNULL)
         wait_until(lambda: self.call(ports[0], "SET ready 1") == "OK")
         return [System(port, pids) for port in ports[:2]]
 
@@ -121,12 +133,20 @@ def main() -> None:
     parser.add_argument("--valkey", required=True, type=Path)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--jobs", action="store_true")
+    parser.add_argument("--spread", action="store_true")
     options, flags = parser.parse_known_args()
     with contextlib.ExitStack() as stack:
         bench = Bench(options.binary, options.valkey, stack)
-        log = bench.start_ringlane("all", flags)
-        systems = [bench.start_valkey(), *log, *bench.start_ringlane("1", flags)]
-        print("| Command | Pipeline | Valkey, µs | Leader, x Valkey | Follower | First replica | Other replica |")
+        if options.spread:
+            groups = bench.start_ringlane(None, flags, RINGLANE_TEST_GROUPS="1")[0]
+            if groups.link_version() < 19:
+                raise SystemExit("the binary does not run several groups")
+            systems = [bench.start_valkey(), groups, bench.start_ringlane(None, flags)[0]]
+            print("| Command | Pipeline | Valkey, µs | Groups, x Valkey | Coordinators |")
+        else:
+            log = bench.start_ringlane("all", flags)
+            systems = [bench.start_valkey(), *log, *bench.start_ringlane("1", flags)]
+            print("| Command | Pipeline | Valkey, µs | Leader, x Valkey | Follower | First replica | Other replica |")
         for depth in (5,) if options.jobs else (1, 16):
             for command in [ADD_JOB] if options.jobs else COMMANDS:
                 rounds = [[bench.micros_per_request(it, command, depth) for it in systems] for _ in range(options.rounds)]

@@ -6,6 +6,7 @@
 mod cases;
 mod cluster;
 mod migration;
+mod size;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

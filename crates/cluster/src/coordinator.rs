@@ -134,6 +134,7 @@ mod range_transfer;
 mod read_cache;
 mod reading;
 mod recovery;
+mod repeating;
 mod replica;
 mod replica_selector;
 mod replicas;
@@ -167,6 +168,7 @@ pub use listers::Listers;
 pub use not_stored::NotStored;
 pub use queries::{PeerTicket, ReachableMember};
 pub use read_cache::LEASE_MAX;
+pub use repeating::ServiceStart;
 pub use settings::{CoordinatorCounters, CoordinatorSettings, LeaseSettings};
 
 /// How often an operation in progress is checked.

@@ -631,7 +631,10 @@ impl ClusterManager {
         if roster.has(self.identity().key, self.identity().boot) {
             self.rebalancing.record_membership(roster.epoch);
         }
-        log(effects, false, roster.epoch, roster.to_string());
+        // The terms of several groups would use up the rate limit of the log.
+        if !self.view.as_ref().is_some_and(|view| view.roster().differs_only_in_groups(&roster)) {
+            log(effects, false, roster.epoch, roster.to_string());
+        }
         self.end_migration(&roster);
         self.admit_data(&roster, effects);
         match View::new(roster, self.settings.ring) {

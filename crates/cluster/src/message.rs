@@ -66,7 +66,10 @@ pub enum Route {
         stamp: u64,
     },
     /// The leader of the key's group.
-    Leader,
+    Leader {
+        /// The term that the sender knew when it first sent a write.
+        term: u64,
+    },
     /// That leader, if it has executed this earlier request of the sender.
     LeaderAfter(OperationId),
     /// Any member of the group, for a read that does without the leader.
@@ -81,7 +84,7 @@ impl Route {
     fn to_fields(self) -> (u8, u64) {
         match self {
             Self::Coordinator { stamp } => (0, stamp),
-            Self::Leader => (0x20, 0),
+            Self::Leader { term } => (0x20, term),
             Self::LeaderAfter(id) => (0x40, id.0),
             Self::Replica => (0x60, 0),
         }
@@ -90,7 +93,7 @@ impl Route {
     fn from_fields(code: u8, number: u64) -> Self {
         match code & Self::MASK {
             0 => Self::Coordinator { stamp: number },
-            0x20 => Self::Leader,
+            0x20 => Self::Leader { term: number },
             0x40 => Self::LeaderAfter(OperationId(number)),
             _ => Self::Replica,
         }
@@ -112,7 +115,7 @@ pub struct Forward<'b> {
     /// A version that the write must exceed: the sender has already tried the write under that
     /// version, and some replicas may hold it.
     pub after: Version,
-    /// The write must use exactly the version `after`, or fail.
+    /// The write must use exactly the version `after`, or fail. To a leader, this says that the write is repeated.
     pub is_fixed: bool,
     /// The request as encoded by the codec.
     pub request: &'b [u8],

@@ -191,7 +191,12 @@ impl Roster {
 
     /// The group that has exactly these `arcs`.
     pub fn group(&self, arcs: &Arcs) -> Option<&GroupTerm> {
-        Some(&self.groups[self.groups.binary_search_by(|group| group.arcs.cmp(arcs)).ok()?])
+        Some(&self.groups[self.place_of_group(arcs)?])
+    }
+
+    /// Its position among the groups.
+    pub(crate) fn place_of_group(&self, arcs: &Arcs) -> Option<usize> {
+        self.groups.binary_search_by(|group| group.arcs.cmp(arcs)).ok()
     }
 
     /// The latest term of the replicated log, if all keys form one group.
@@ -252,6 +257,13 @@ impl Roster {
     /// Whether this boot of the node is a member.
     pub fn has(&self, key: NodeKey, boot: Boot) -> bool {
         self.member(key).is_some_and(|member| member.boot == boot)
+    }
+
+    /// Whether both have several groups, and nothing else sets them apart.
+    pub fn differs_only_in_groups(&self, other: &Self) -> bool {
+        self.groups.len().min(other.groups.len()) > 1
+            && (self.lineage, &self.members, self.quorums)
+                == (other.lineage, &other.members, other.quorums)
     }
 
     /// Whether this roster is a direct successor of `parent`.
@@ -457,7 +469,7 @@ impl Roster {
         self.quorums.write_to(out);
         out.put_u64(self.lineage);
         if !self.groups.is_empty() {
-            GroupTerm::write_list(&self.groups, out);
+            GroupTerm::write_list(&self.groups, former.map_or(&[], Self::groups), out);
         }
     }
 
@@ -493,8 +505,11 @@ impl Roster {
         };
         let members = (0..count).map(member).collect::<Result<Vec<_>, _>>()?;
         let (quorums, lineage) = (AgreedQuorums::read_from(reader)?, reader.u64()?);
-        let groups =
-            if slot_field & HAS_GROUPS == 0 { Vec::new() } else { GroupTerm::read_list(reader)? };
+        let groups = if slot_field & HAS_GROUPS == 0 {
+            Vec::new()
+        } else {
+            GroupTerm::read_list(former.map_or(&[], Self::groups), reader)?
+        };
         let roster = Self {
             epoch,
             parent,
@@ -592,7 +607,7 @@ impl RosterChange {
             RosterChange::Terms { parent, groups } => {
                 out.put_u8(6);
                 out.put_u64(*parent);
-                GroupTerm::write_list(groups, out);
+                GroupTerm::write_list(groups, &[], out);
             }
             RosterChange::Quorums(quorums) => {
                 out.put_u8(4);
@@ -627,7 +642,7 @@ impl RosterChange {
             }),
             6 => Ok(RosterChange::Terms {
                 parent: reader.u64()?,
-                groups: GroupTerm::read_list(reader)?,
+                groups: GroupTerm::read_list(&[], reader)?,
             }),
             _ => Err(CodecError::Unknown),
         }

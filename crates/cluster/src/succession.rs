@@ -42,6 +42,8 @@ pub struct Succession {
     grouping: Grouping,
     /// The keys of the group.
     arcs: Arcs,
+    /// Its position among the roster's groups.
+    row: Option<usize>,
     /// Where the ring places them, the largest part first.
     parts: Vec<Part>,
     me: NodeId,
@@ -112,6 +114,7 @@ impl Succession {
         Self {
             grouping,
             arcs: Arcs::whole(),
+            row: None,
             parts: Vec::new(),
             me,
             boot,
@@ -136,7 +139,7 @@ impl Succession {
 
     /// The roster's entry for this group; `None` before the first term, and after a regrouping.
     pub fn group(&self) -> Option<&GroupTerm> {
-        self.roster()?.group(&self.arcs)
+        self.roster()?.groups().get(self.row?)
     }
 
     /// The roster's term.
@@ -204,7 +207,7 @@ impl Succession {
                 let has_seen_beginning = self.is_admitted();
                 self.dead.retain(|node, _| view.roster().member((*node).into()).is_some());
                 self.view = Some(view.clone());
-                self.parts = self.place();
+                self.locate();
                 self.has_history |= self.term().is_some_and(|term| term.former.is_none())
                     || view.roster().members().iter().any(|it| has_data(&it));
                 if self.term().map(|term| term.number) != before {
@@ -353,7 +356,7 @@ impl Succession {
     /// The term that this node wants now, if any. The caller repeats this until it returns none.
     pub fn propose(&mut self, own: OwnState<'_>, now: Instant) -> Option<GroupTerm> {
         let roster = self.roster().filter(|_| self.is_admitted() && !self.is_regrouped())?.clone();
-        let current = roster.group(&self.arcs);
+        let current = self.row.map(|row| &roster.groups()[row]);
         let mut term = match current {
             None => self.first_term(&roster, own, now),
             // This node knows a later term: the roster has forgotten it, or a clock has been set back.

@@ -50,8 +50,8 @@ impl GroupCheckpoint {
         Self { arcs: Arcs::whole(), progress, holders: Vec::new() }
     }
 
-    fn write_as(&self, progress: Progress, out: &mut Vec<u8>) {
-        progress.write(out);
+    fn write_with(&self, put_progress: impl FnOnce(&Self, &mut Vec<u8>), out: &mut Vec<u8>) {
+        put_progress(self, out);
         NodeId::write_list(&self.holders, out);
     }
 
@@ -161,21 +161,26 @@ impl Checkpoint {
     /// The bytes to store.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.write_as(|group| group.progress, self.definitions.as_ref(), &mut bytes);
+        self.write_as(
+            |group, out| group.progress.write(out),
+            self.definitions.as_ref(),
+            &mut bytes,
+        );
         bytes
     }
 
-    /// Appends the checkpoint, with another progress for each group and with other definitions.
+    /// Appends the checkpoint, with another progress for each group and with other definitions. Returns where its time is in `out`.
     pub(crate) fn write_as(
         &self,
-        progress: impl Fn(&GroupCheckpoint) -> Progress,
+        mut put_progress: impl FnMut(&GroupCheckpoint, &mut Vec<u8>),
         definitions: Option<&Definitions>,
         out: &mut Vec<u8>,
-    ) {
+    ) -> usize {
         let (first, others) = self.groups.split_first().expect("the groups cover the ring");
         out.put(CHECKPOINT_SIGNATURE);
         out.put_u64(self.lineage);
-        first.write_as(progress(first), out);
+        first.write_with(&mut put_progress, out);
+        let time_offset = out.len();
         out.put_u64(self.time.as_millis());
         let several = if others.is_empty() { 0 } else { HAS_SEVERAL_GROUPS };
         out.put_u8(definitions.map_or(0, |_| HAS_DEFINITIONS) | several);
@@ -185,10 +190,11 @@ impl Checkpoint {
         }
         for group in others {
             group.arcs.write(out);
-            group.write_as(progress(group), out);
+            group.write_with(&mut put_progress, out);
         }
         definitions.into_iter().for_each(|definitions| definitions.write(out));
         self.metadata.iter().for_each(|metadata| metadata.write(out));
+        time_offset
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {

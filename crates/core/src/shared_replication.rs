@@ -211,6 +211,7 @@ pub(crate) enum LeaderOrder {
 /// The state of a group's log when a leader begins to execute.
 #[derive(Clone, Debug)]
 pub(crate) struct LogStart {
+    pub(crate) term: u64,
     pub(crate) arcs: Arcs,
     pub(crate) layout: JournalLayout,
     pub(crate) next_version: u64,

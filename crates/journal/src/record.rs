@@ -5,6 +5,7 @@
 //! turn       core u16 | next version u64                                 owns the records up to the next turn
 //! layout     shown [u8; 16] | flush due [u64; 16]
 //! mark       length u32 | bytes
+//! patch      offset u32 | length u32 | bytes
 //! flush      databases u16 | version u64, or 0
 //! clear
 //! drop       length u32 | ring hash, pinned databases and arcs
@@ -24,7 +25,7 @@
 //!
 //! Since format 3, a `delta` can also apply to a string, with SETRANGE or without a command, and a
 //! standalone node logs all its `libraries` after each change to one. `drop` removes the keys of one of several
-//! replica groups.
+//! replica groups, and `patch` writes their long mark in parts.
 
 use ringlane_ring::KeySet;
 use ringlane_types::ValueType;
@@ -44,6 +45,7 @@ const ITEM: u8 = 7;
 const CLEAR: u8 = 8;
 const LIBRARIES: u8 = 9;
 const DROP: u8 = 10;
+const PATCH: u8 = 11;
 const KIND: u8 = 0x0f;
 const IS_LATER_PART: u8 = 0x10;
 const HAS_FLAGS: u8 = 0x20;
@@ -64,6 +66,13 @@ pub enum JournalRecord<'b> {
     Layout(JournalLayout),
     /// Metadata about all of the core's records so far, which is opaque to the journal.
     Mark(&'b [u8]),
+    /// A mark that repeats the one of the last patch, apart from these bytes.
+    Patch {
+        /// Where the bytes belong. With 0, they are the whole mark.
+        offset: u32,
+        /// The bytes.
+        bytes: &'b [u8],
+    },
     /// The core has flushed its part of these databases; in a cluster, up to a version.
     Flush(Databases, Option<u64>),
     /// A cluster node drops all its data. Each core logs this before the node accepts new data.
@@ -222,6 +231,11 @@ impl<'b> JournalRecord<'b> {
                 out.put_u16(databases.to_bits());
                 out.put_u64(version.unwrap_or(0));
             }
+            Self::Patch { offset, bytes } => {
+                out.put_u8(PATCH);
+                out.put_u32(offset);
+                out.put_long(bytes);
+            }
             Self::Clear => out.put_u8(CLEAR),
             Self::Drop(keys) => {
                 out.put_u8(DROP);
@@ -258,6 +272,7 @@ impl<'b> JournalRecord<'b> {
             LAYOUT => Self::Layout(layout(reader)?),
             MARK => Self::Mark(reader.long()?),
             FLUSH => Self::Flush(Databases::from_bits(reader.u16()?), version(reader)?),
+            PATCH => Self::Patch { offset: reader.u32()?, bytes: reader.long()? },
             CLEAR => Self::Clear,
             DROP => {
                 reader.long().and_then(|keys| KeySet::decode(keys).map(|_| Self::Drop(keys)))?

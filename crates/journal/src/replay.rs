@@ -50,6 +50,8 @@ struct Replaying {
     edition: u64,
     /// The core that wrote the current records.
     core: usize,
+    /// The mark of the last patch, which an empty mark in the outcome stands for.
+    patched: Vec<u8>,
     /// The flushes in this segment.
     flushes: FlushCounts,
 }
@@ -74,6 +76,7 @@ impl JournalRecovery {
             marked: None,
             edition: 0,
             core: 0,
+            patched: Vec::new(),
             flushes: FlushCounts::default(),
         };
         for &(opening, bytes) in &self.segments {
@@ -104,6 +107,9 @@ impl JournalRecovery {
                     return Err(io::ErrorKind::Interrupted.into());
                 }
             }
+        }
+        if let Some(mark) = replaying.outcome.marks.get_mut(&0).filter(|it| it.is_empty()) {
+            *mark = replaying.patched;
         }
         Ok(replaying.outcome)
     }
@@ -142,7 +148,13 @@ impl Replaying {
                 self.marked.iter_mut().for_each(|it| it.resize(it.len().max(self.core + 1), false));
             }
             JournalRecord::Layout(layout) => self.take_layout(&layout),
-            JournalRecord::Mark(bytes) => self.take_mark(bytes),
+            JournalRecord::Mark(bytes) => {
+                if bytes.is_empty() {
+                    self.patched.clear();
+                }
+                self.take_mark(bytes);
+            }
+            JournalRecord::Patch { offset, bytes } => self.take_patch(offset as usize, bytes),
             JournalRecord::Libraries { edition, dump } => {
                 if edition >= self.edition {
                     (self.edition, self.outcome.libraries) = (edition, Some(dump.to_vec()));
@@ -160,6 +172,16 @@ impl Replaying {
             // An earlier process may have had more cores.
             self.outcome.marks.retain(|core, _| usize::from(*core) < marked.len());
         }
+    }
+
+    /// Without its whole mark before it, a patch leaves an empty one.
+    fn take_patch(&mut self, offset: usize, bytes: &[u8]) {
+        match self.patched.get_mut(offset..offset + bytes.len()) {
+            _ if offset == 0 => self.patched = bytes.to_vec(),
+            Some(part) => part.copy_from_slice(bytes),
+            None => self.patched.clear(),
+        }
+        self.take_mark(&[]);
     }
 
     fn take_layout(&mut self, layout: &JournalLayout) {

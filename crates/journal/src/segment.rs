@@ -56,11 +56,11 @@ impl Opening {
     /// Whether the segment's record with this `index` can change the keys that clients see. After a
     /// rotation, the writer begins with a turn that only repeats the layout.
     pub(crate) fn is_change(self, index: u64, record: &JournalRecord<'_>) -> bool {
-        use JournalRecord::{Clear, Drop, Flush, Key, Layout, Libraries, Mark, Turn};
+        use JournalRecord::{Clear, Drop, Flush, Key, Layout, Libraries, Mark, Patch, Turn};
         match record {
             Key(..) | Flush(..) | Clear | Drop(_) => true,
             Layout(_) => self.is_start || index > 1,
-            Turn { .. } | Mark(_) | Libraries { .. } => false,
+            Turn { .. } | Mark(_) | Patch { .. } | Libraries { .. } => false,
         }
     }
 

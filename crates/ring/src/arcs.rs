@@ -1,6 +1,6 @@
 //! Sets of intervals of the ring, which name the keys of a replica group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -138,6 +138,15 @@ impl ArcIndex {
         let (range, at) = self.0.get(self.0.partition_point(|(range, _)| range.end <= point))?;
         range.contains(&point).then_some(*at)
     }
+
+    /// The positions of the sets that have any point of `arcs`, in ascending order.
+    pub fn overlapping(&self, arcs: &Arcs) -> impl Iterator<Item = usize> {
+        let rows = arcs.ranges().flat_map(|Range { start, end }| {
+            let passed = self.0.partition_point(|(range, _)| range.end <= start);
+            self.0[passed..].iter().take_while(move |(range, _)| range.start < end)
+        });
+        BTreeSet::from_iter(rows.map(|(_, at)| *at)).into_iter()
+    }
 }
 
 /// How a cluster maps keys to points.
@@ -228,6 +237,10 @@ mod tests {
             let pair = [set(one), set(other)];
             assert_eq!(pair[0].intersection(&pair[1]), set(one & other));
             assert_eq!(Arcs::union(&pair), set(one | other));
+            assert_eq!(
+                ArcIndex::new(&pair[..1]).overlapping(&pair[1]).count(),
+                usize::from(one & other != 0)
+            );
             assert_eq!(set(one | other).is_divided_into(pair.iter()), one & other == 0);
             assert_eq!(pair[0].digest() == pair[1].digest(), one == other);
         }

@@ -255,6 +255,7 @@ impl Shard {
             JournalRecord::Turn { .. }
             | JournalRecord::Layout(_)
             | JournalRecord::Mark(_)
+            | JournalRecord::Patch { .. }
             | JournalRecord::Libraries { .. } => {}
         }
         LoadOutcome::Done

@@ -375,3 +375,63 @@ fn the_last_replica_serves_only_the_reads_that_accept_that() {
         );
     }
 }
+
+#[test]
+fn a_write_logs_only_the_progress_of_its_own_group() {
+    let mut shape = Cluster::shape(3, 1).with_disk();
+    shape.config.cluster.as_mut().unwrap().points_per_weight = 150;
+    let mut cluster = form(shape);
+    let logged = |it: &mut Cluster| {
+        it.simulation.node(0).state.journal.as_ref().unwrap().counted().written_bytes
+    };
+    let before = logged(&mut cluster);
+    for_all("INCR #").for_each(|command| _ = cluster.call(0, &command));
+    let bytes = (logged(&mut cluster) - before) / KEYS as u64;
+    assert!(bytes < 400, "{bytes}");
+    cluster.cut_power();
+    cluster.expect_all(1, "INCR #", 2);
+    assert_eq!(cluster.each(|it| it.full_copies), [0; 3]);
+}
+
+#[test]
+fn a_write_that_a_hung_leader_has_missed_goes_to_the_next_one() {
+    let mut shape = Cluster::shape(3, 2);
+    shape.config.cluster.as_mut().unwrap().operation_timeout = 5 * SECOND;
+    let mut cluster = form(Shape { routers: 1, ..shape });
+    for (client, count) in [(0, 1), (3, 4)] {
+        cluster.expect_all(client, "INCR #", count);
+        cluster.simulation.pass(SECOND / 10);
+        cluster.simulation.inject(Fault::Pause, 2, 3 * SECOND);
+        let replies = cluster.call_all(client, for_all("INCR #").flat_map(|it| [it.clone(), it]));
+        assert!(
+            replies.chunks(2).all(|it| it == [Number(count + 1), Number(count + 2)]),
+            "{replies:?}"
+        );
+        cluster.settle();
+    }
+    cluster.expect_all(2, "INCR #", 7);
+}
+
+#[test]
+fn a_write_executes_at_most_once_whenever_its_leader_dies() {
+    let mut cluster = form(Cluster::shape(3, 1).with_disk());
+    let mut outcomes = std::collections::BTreeSet::new();
+    for ticks in (0..30).step_by(3) {
+        cluster.simulation.promote(2);
+        cluster.settle();
+        let (simulation, command) = (&mut cluster.simulation, format!("INCR {ticks}"));
+        let mut client = Connection::open(simulation, 0, 0).unwrap();
+        client.send(simulation, &[words(&command)]);
+        simulation.pass(TICK * ticks);
+        simulation.inject(Fault::Crash, 2, SECOND);
+        cluster.settle();
+        let reply = client.receive(&cluster.simulation).unwrap().remove(0);
+        assert!(
+            error_of(&reply).map_or(reply == Number(1), |it| it.contains("outcome unknown")),
+            "{reply:?}"
+        );
+        assert_eq!(cluster.call(0, &command), Number(2), "after {ticks} ticks");
+        outcomes.insert(error_of(&reply).is_some());
+    }
+    assert_eq!(outcomes.len(), 2);
+}

@@ -39,7 +39,14 @@ pub(super) struct Chains {
     last: HashMap<QueueKey, OperationId, ahash::RandomState>,
     /// The operations to route again, if they still wait.
     pub(super) woken: VecDeque<OperationId>,
-    executed: Vec<Option<(Peer, OperationId)>>,
+    executed: Vec<Option<Executed>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Executed {
+    from: Peer,
+    id: OperationId,
+    term: u64,
 }
 
 impl Chains {
@@ -88,16 +95,18 @@ impl Chains {
         }
     }
 
-    /// Records that this leader has executed the request `id` of another node.
+    /// Records that this leader has executed the request `id` of another node, in the service that began in `term`.
     #[inline]
-    pub(super) fn record_executed(&mut self, from: Peer, id: OperationId) {
+    pub(super) fn record_executed(&mut self, from: Peer, id: OperationId, term: u64) {
         self.executed.resize(EXECUTED_MAX, None);
-        self.executed[slot_of(from, id)] = Some((from, id));
+        self.executed[slot_of(from, id)] = Some(Executed { from, id, term });
     }
 
+    /// That term, if it has.
     #[inline]
-    pub(super) fn has_executed(&self, from: Peer, id: OperationId) -> bool {
-        self.executed.get(slot_of(from, id)) == Some(&Some((from, id)))
+    pub(super) fn executed_in(&self, from: Peer, id: OperationId) -> Option<u64> {
+        let executed = (*self.executed.get(slot_of(from, id))?)?;
+        ((executed.from, executed.id) == (from, id)).then_some(executed.term)
     }
 }
 
@@ -110,6 +119,8 @@ pub(super) fn may_go(task: &Task, leader: Option<NodeKey>, operations: &Operatio
     // On a link, a short message overtakes a long one.
     let is_short = predecessor.task.request.len() <= LONG_BYTES / 2;
     (task.is_read_only() || !predecessor.task.is_read_only())
+        && !task.is_repeated()
+        && !predecessor.task.is_repeated()
         && match &predecessor.phase {
             Phase::Committing(_) => leader.is_none(),
             Phase::Forwarded(forwarded) => leader == Some(forwarded.to.node) && is_short,

@@ -13,6 +13,7 @@ use std::time::Duration;
 use super::leading::{GroupQuorums, Waiter};
 use super::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use super::phase::{Commit, Phase};
+use super::repeating::ServiceStart;
 use super::{AckCount, CHECK_EVERY, Coordinator, Effects, Turn};
 use crate::message::OperationId;
 use crate::store::ReplicaStore;
@@ -38,8 +39,8 @@ pub struct CountRequest {
 
 impl Coordinator {
     /// Begins to lead the group of these `arcs`. The caller has to log the shard's flushes in its first turn.
-    pub fn lead(&mut self, arcs: Arcs) {
-        self.topology.leading.add(arcs).push(None, Waiter::Flush);
+    pub fn lead(&mut self, arcs: Arcs, start: ServiceStart) {
+        self.topology.leading.add(arcs, start).push(None, Waiter::Flush);
     }
 
     /// Executes the requests of a `group` by these `quorums`. With `None`, new requests wait.
@@ -191,7 +192,7 @@ impl Coordinator {
             return Step::Wait;
         }
         if let Origin::Node(from, id) = asked.origin {
-            self.chains.record_executed(from, id);
+            self.chains.record_executed(from, id, group.start.term);
         }
         task.begin_round();
         if is_confirmed {

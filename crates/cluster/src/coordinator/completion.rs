@@ -91,6 +91,8 @@ impl Coordinator {
             }
             // The coordinator that was given up on may have executed it.
             Ending::Busy if matches!(task.versioning, Versioning::Repeated(_)) => Ending::Uncertain,
+            Ending::Short { .. } | Ending::Busy if task.is_repeated() => Ending::Uncertain,
+
             ending => ending,
         };
         self.end_write(operation, ending, turn);

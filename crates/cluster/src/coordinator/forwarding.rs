@@ -163,8 +163,12 @@ impl Coordinator {
                     route: self.route_of(task),
                     consistency: task.asked.consistency,
                     point: task.asked.point,
-                    after: task.versioning.fixed().unwrap_or(task.version),
-                    is_fixed: task.versioning.fixed().is_some(),
+                    after: task
+                        .dispatch
+                        .map(|it| it.version)
+                        .or(task.versioning.fixed())
+                        .unwrap_or(task.version),
+                    is_fixed: task.versioning.fixed().is_some() || task.is_repeated(),
                     request: &task.request,
                 });
                 message.write(out);
@@ -428,7 +432,9 @@ impl Coordinator {
                 task.begin_round();
                 Step::Route
             }
-            ForwardOutcome::Unknown | ForwardOutcome::Outdated if !task.is_read_only() => {
+            ForwardOutcome::Unknown | ForwardOutcome::Outdated
+                if !task.is_read_only() && !task.repeat() =>
+            {
                 Step::End(Ending::Uncertain)
             }
             ForwardOutcome::Unknown | ForwardOutcome::Outdated | ForwardOutcome::NotBegun => {

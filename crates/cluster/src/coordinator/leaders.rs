@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use super::chains::may_go;
-use super::leading::GroupQuorums;
+use super::leading::{GroupQuorums, LedGroup};
 use super::migration::carry_over;
 use super::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use super::phase::{Forwarded, Phase};
+use super::repeating::Dispatch;
 use super::shared::shared;
 use super::stale::{accepts_stale, is_impatient, looks_further, read_stale};
 use super::{CHECK_EVERY, Coordinator, Effects, Members, Timer, Turn};
@@ -103,14 +104,18 @@ impl Coordinator {
         } else if task.reads_any_replica || is_impatient(task, &self.settings, turn.now) {
             return self.read_any_replica(operation, turn);
         }
-        let Some(quorums) = self.topology.leading.at(asked.point).and_then(|it| it.quorums) else {
+        let Some(&LedGroup { quorums: Some(quorums), start, .. }) =
+            self.topology.leading.at(asked.point)
+        else {
             return self.route_elsewhere(operation, turn);
         };
         if !may_go(task, None, &self.operations) || self.barriers.pauses_requests(turn.now) {
             return Step::Wait;
         }
         let of_minority = self.topology.minority.write_refusal.filter(|_| !task.is_read_only());
-        if let Some(ending) = quorums.shortfall(task).or(of_minority) {
+        if let Some(ending) =
+            start.refusal(task, self.topology.boot).or(quorums.shortfall(task)).or(of_minority)
+        {
             return Step::End(ending);
         } else if self.tag_lock.holds(asked.point) {
             return self.tag_lock.park(operation);
@@ -132,7 +137,11 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
         let task = &mut operation.task;
-        let leader = self.view().and_then(|view| view.leader_at(task.asked.point));
+        let group = self.view().and_then(|view| view.group_at(task.asked.point));
+        let (leader, term) = (
+            group.map(|it| (it.term.leader.into(), it.leader_boot)),
+            group.map_or(0, |it| it.term.number),
+        );
         let Some((node, boot)) =
             leader.filter(|(node, boot)| self.topology.is_present(*node, *boot))
         else {
@@ -155,6 +164,10 @@ impl Coordinator {
             return Step::End(Ending::Replied);
         }
         task.chain.has_followed = task.chain.predecessor.is_some();
+        if !task.is_read_only() && !task.is_repeated() {
+            task.dispatch =
+                Some(Dispatch { term, version: self.clock.next(turn.now), is_repeated: false });
+        }
         self.forward(operation, &Members::from_iter([(node, boot)]), turn)
     }
 
@@ -206,7 +219,7 @@ impl Coordinator {
             _ if !self.settings.has_groups() => Route::Coordinator { stamp: self.topology.stamp() },
             _ if task.reads_any_replica || task.asked.kind == Kind::ContinueReply => Route::Replica,
             Some(predecessor) => Route::LeaderAfter(predecessor.task.round_id()),
-            None => Route::Leader,
+            None => Route::Leader { term: task.dispatch.map_or(0, |it| it.term) },
         }
     }
 
@@ -224,7 +237,11 @@ impl Coordinator {
         if !task.is_read_only() {
             let since = now.before(DEPOSED_PATIENCE);
             let is_deposed = is_replaced && sent_at <= since && topology.peers.is_silent(to, since);
-            return if is_gone || is_deposed { Step::End(Ending::Uncertain) } else { Step::Wait };
+            if !is_gone && !is_deposed {
+                return Step::Wait;
+            }
+            task.begin_round();
+            return if task.repeat() { Step::Route } else { Step::End(Ending::Uncertain) };
         }
         let needs_leader = !task.reads_any_replica && task.asked.kind != Kind::ContinueReply;
         if is_gone

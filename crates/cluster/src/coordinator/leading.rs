@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::repeating::ServiceStart;
 use crate::link::Peer;
 use crate::message::OperationId;
 use crate::quorum::Replication;
@@ -53,6 +54,7 @@ struct Waiting {
 #[derive(Debug)]
 pub(super) struct LedGroup {
     pub(super) arcs: Arcs,
+    pub(super) start: ServiceStart,
     /// `None` while no request may begin.
     pub(super) quorums: Option<GroupQuorums>,
     /// The uptime until which no other node can serve the group.
@@ -126,13 +128,21 @@ pub(super) struct Leading {
 }
 
 impl Leading {
-    pub(super) fn add(&mut self, arcs: Arcs) -> &mut LedGroup {
+    pub(super) fn add(&mut self, arcs: Arcs, start: ServiceStart) -> &mut LedGroup {
         assert!(
             self.groups.iter().all(|it| it.arcs.intersection(&arcs).is_empty()),
             "a key has one log"
         );
         let (quorums, lease_until, granted_until, waiting) = Default::default();
-        self.groups.push(LedGroup { arcs, quorums, lease_until, granted_until, turn: 1, waiting });
+        self.groups.push(LedGroup {
+            arcs,
+            start,
+            quorums,
+            lease_until,
+            granted_until,
+            turn: 1,
+            waiting,
+        });
         self.index = ArcIndex::new(self.groups.iter().map(|group| &group.arcs));
         self.groups.last_mut().expect("it has been added")
     }

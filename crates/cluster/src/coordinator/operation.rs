@@ -12,6 +12,7 @@ use super::super::version::Version;
 use super::ClientRef;
 use super::chains::ChainLink;
 use super::phase::Phase;
+use super::repeating::Dispatch;
 use super::transaction_keys::{Decision, Transaction};
 use ringlane_ring::Point;
 use ringlane_types::call::KeyCommand;
@@ -161,6 +162,7 @@ pub(super) struct Task {
     /// With several groups, the read does without the leader.
     pub reads_any_replica: bool,
     pub chain: ChainLink,
+    pub dispatch: Option<Dispatch>,
     /// The newest version issued for the operation. Replicas may hold a write under it.
     pub version: Version,
     pub versioning: Versioning,
@@ -203,6 +205,7 @@ impl Task {
             is_hot: false,
             reads_any_replica: false,
             chain: ChainLink::default(),
+            dispatch: None,
             version: Version::NONE,
             versioning: Versioning::Open,
             attempts: 0,

@@ -2,6 +2,7 @@
 
 use super::congested::reply_must_wait;
 use super::operation::{Ending, Kind, Origin, RequestInfo, Step, Versioning};
+use super::repeating::Dispatch;
 use super::transaction_keys::Transaction;
 use super::{Coordinator, Effects, Turn};
 use crate::link::Peer;
@@ -28,8 +29,8 @@ impl Coordinator {
             Route::Coordinator { stamp } => {
                 !has_groups && self.view().is_some_and(|view| view.stamp() == stamp)
             }
-            Route::LeaderAfter(predecessor) => self.chains.has_executed(from, predecessor),
-            Route::Leader | Route::Replica => has_groups,
+            Route::LeaderAfter(predecessor) => self.chains.executed_in(from, predecessor).is_some(),
+            Route::Leader { .. } | Route::Replica => has_groups,
         };
         if self.clock.observe(forward.after, turn.now).is_err() || !known {
             return reply_not_begun(from, asked, turn);
@@ -53,7 +54,8 @@ impl Coordinator {
                     return self.begin_forwarded(from, forward, request, true, turn);
                 }
                 if has_groups {
-                    self.chains.record_executed(from, asked);
+                    // No write follows a read.
+                    self.chains.record_executed(from, asked, 0);
                 }
                 self.reply_as_sole_replica(from, asked, request, turn);
             }
@@ -83,12 +85,21 @@ impl Coordinator {
             return reply_not_begun(from, forward.operation, turn);
         };
         operation.task.reads_any_replica = forward.route == Route::Replica;
-        if forward.is_fixed {
+        let term = match forward.route {
+            Route::Leader { term } => Some(term),
+            Route::LeaderAfter(predecessor) => self.chains.executed_in(from, predecessor),
+            Route::Coordinator { .. } | Route::Replica => None,
+        };
+        let is_fixed = forward.is_fixed && term.is_none();
+        if is_fixed {
             operation.task.versioning = Versioning::Fixed(forward.after);
+        } else if let Some(term) = term.filter(|_| forward.after != Version::NONE) {
+            operation.task.dispatch =
+                Some(Dispatch { term, version: forward.after, is_repeated: forward.is_fixed });
         }
         // Only a single write may carry a version from the forwarding node.
         let transaction = Transaction::of(request, self.settings.pinned);
-        let is_whole = transaction.as_ref().is_ok_and(|it| !forward.is_fixed || it.is_none());
+        let is_whole = transaction.as_ref().is_ok_and(|it| !is_fixed || it.is_none());
         operation.task.set_keys(request, transaction.unwrap_or_default());
         operation.task.request.extend_from_slice(forward.request);
         self.start(operation, turn, |this, operation, turn| match waits {

@@ -49,13 +49,34 @@ impl GroupTerm {
         Some(Position { term: ends.clone().max()?.term + 1, index: ends.map(|it| it.index).max()? })
     }
 
-    pub(super) fn write_list(groups: &[Self], out: &mut impl Writer) {
+    /// If several groups are `known` to the reader, each of those is encoded as its position there, from 1.
+    pub(super) fn write_list(groups: &[Self], known: &[Self], out: &mut impl Writer) {
         out.put_u32(groups.len() as u32);
-        groups.iter().for_each(|group| group.write(out));
+        for group in groups {
+            let place = group.place_in(known).filter(|_| known.len() > 1);
+            if known.len() > 1 {
+                out.put_u32(place.map_or(0, |at| at as u32 + 1));
+            }
+            if place.is_none() {
+                group.write(out);
+            }
+        }
     }
 
-    pub(super) fn read_list(reader: &mut Reader<'_>) -> Result<Vec<Self>, CodecError> {
-        (0..reader.u32()?).map(|_| Self::read(reader)).collect()
+    pub(super) fn read_list(
+        known: &[Self],
+        reader: &mut Reader<'_>,
+    ) -> Result<Vec<Self>, CodecError> {
+        (0..reader.u32()?)
+            .map(|_| match if known.len() > 1 { reader.u32()? } else { 0 } {
+                0 => Self::read(reader),
+                place => known.get(place as usize - 1).cloned().ok_or(CodecError::Unknown),
+            })
+            .collect()
+    }
+
+    pub(crate) fn place_in(&self, groups: &[Self]) -> Option<usize> {
+        groups.binary_search_by(|it| it.arcs.cmp(&self.arcs)).ok().filter(|at| groups[*at] == *self)
     }
 
     /// Whether `groups` are in the order of their arcs, and give each point of the ring one group.
@@ -76,7 +97,7 @@ impl GroupTerm {
             current.iter().cloned().partition(|group| arcs.contains(group.arcs.first()));
         next.extend_from_slice(successors);
         next.sort_by_key(|group| group.arcs.first());
-        let are_seen = replaced.iter().all(|group| seen.contains(group));
+        let are_seen = replaced.iter().all(|group| group.place_in(seen).is_some());
         (are_seen && Self::cover_the_ring(&next)).then_some(next)
     }
 

@@ -4,8 +4,11 @@
 //! positions, so a split just lets its parts go on separately. A merge gives one new name to the last
 //! positions of its sources. Neither copies a key. `docs/internals/groups.md` states the rules.
 
+use std::sync::Arc;
+
 use super::{Succession, TermFacts, node_of, unused_number};
 use crate::roster::{GroupTerm, SourceEnd};
+use crate::view::View;
 use ringlane_replication::{NodeId, Progress, Replica, Term};
 use ringlane_ring::{Arcs, NodeIndex};
 use ringlane_types::key::{Database, Databases, Key};
@@ -33,11 +36,26 @@ impl Succession {
     #[must_use]
     pub fn for_arcs(&self, arcs: Arcs) -> Self {
         let mut other = Self { arcs, current: TermFacts::default(), ..self.clone() };
-        other.parts = other.place();
+        other.locate();
         other
     }
 
-    pub(super) fn place(&self) -> Vec<Part> {
+    /// Takes a `view` with the same members and quorums, if it leaves this group as it is too.
+    pub fn take_if_unaffected(&mut self, view: &Arc<View>) -> bool {
+        let row = self.group().and_then(|group| group.place_in(view.roster().groups()));
+        if row.is_some() {
+            (self.row, self.view) = (row, Some(view.clone()));
+        }
+        row.is_some()
+    }
+
+    /// Finds the group in the current view.
+    pub(super) fn locate(&mut self) {
+        (self.row, self.parts) =
+            (self.roster().and_then(|it| it.place_of_group(&self.arcs)), self.place());
+    }
+
+    fn place(&self) -> Vec<Part> {
         let Some(view) = &self.view else { return Vec::new() };
         let ring = view.ring();
         let part = |nodes: &[NodeIndex], arcs| Part {

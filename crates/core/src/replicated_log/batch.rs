@@ -131,7 +131,10 @@ impl Batch {
                 JournalRecord::Layout(_)
                 | JournalRecord::Libraries { .. }
                 | JournalRecord::Mark(_) => {}
-                JournalRecord::Turn { .. } | JournalRecord::Clear | JournalRecord::Drop(_) => {
+                JournalRecord::Turn { .. }
+                | JournalRecord::Clear
+                | JournalRecord::Drop(_)
+                | JournalRecord::Patch { .. } => {
                     unreachable!("no request logs these")
                 }
             }

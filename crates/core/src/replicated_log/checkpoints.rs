@@ -38,7 +38,9 @@ impl Checkpoints {
             let definitions =
                 groups.iter().map(|it| it.store().definitions()).max_by_key(|it| it.next_version);
             self.encoded.clear();
-            let held = |row: &GroupCheckpoint| groups.get(row.arcs.first()).in_shards(row.progress);
+            let held = |row: &GroupCheckpoint, out: &mut _| {
+                groups.get(row.arcs.first()).in_shards(row.progress).write(out)
+            };
             ledger.checkpoint().write_as(held, definitions.as_ref(), &mut self.encoded);
             shard.keep_recovery_metadata(&self.encoded);
         }

@@ -11,7 +11,7 @@ use super::lag::Lag;
 use super::lease::GrantedLease;
 use super::ledger::Ledger;
 use super::post::{Post, Topic};
-use super::store::Store;
+use super::store::{Condition, Store};
 use super::streams::Delivery;
 use super::surroundings::Surroundings;
 use crate::checkpoint::ADOPTED;
@@ -55,6 +55,14 @@ impl<'g> GroupContext<'g, '_> {
     }
 }
 
+/// Whether a node has what it should have of a group, the worst case first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Settlement {
+    LacksKeys,
+    Pending,
+    Settled,
+}
+
 /// One group on one node, which need not be a member.
 pub(super) struct Group {
     /// `None` until the roster has admitted this process, and while the roster has no such group.
@@ -72,6 +80,11 @@ pub(super) struct Group {
     pub(super) around: Surroundings,
     /// The heartbeats since any leader was known to serve the group.
     pub(super) unserved_for: u32,
+    /// What was last published of its keys.
+    pub(super) was_readable: bool,
+    pub(super) last_condition: Condition,
+    /// As of the last review.
+    pub(super) settlement: Settlement,
     leading: Leading,
     /// Exists while the cores execute the group's requests.
     pub(super) service: Option<Box<Service>>,
@@ -95,6 +108,9 @@ impl Group {
             succession: succession.for_arcs(store.keys().arcs.clone()),
             around: Surroundings::new(store),
             unserved_for: 0,
+            was_readable: false,
+            settlement: Settlement::Pending,
+            last_condition: Condition::default(),
             leading: Leading::default(),
             service: None,
             lag: Lag::default(),
@@ -148,6 +164,18 @@ impl Group {
     /// Whether nothing changes the group's keys, or is on its way to the disk.
     pub(super) fn has_ended(&self) -> bool {
         self.replica.is_none() && self.store().is_idle()
+    }
+
+    /// Whether the group may have something to do before its next message, report or heartbeat.
+    pub(super) fn has_work(&self) -> bool {
+        self.has_new_roster
+            || self.is_outdated
+            || !self.parked.is_empty()
+            || self.lease.is_contested()
+            || self.leading.has_work()
+            || self.succession.next_deadline().is_some()
+            || self.around.has_work()
+            || self.service.as_deref().is_some_and(Service::has_work)
     }
 
     /// Ends an outdated replica, if that is possible now. True if it has.
@@ -372,6 +400,7 @@ impl Group {
         let durable = self.around.store.take_durable(cx.ledger);
         let Some(replica) = &mut self.replica else { return };
         self.around.copies.set_pace(cx.uptime, rate);
+        self.around.is_stalled = false;
         let effects = &mut self.around.with(cx.post, cx.cores);
         durable.into_iter().for_each(|progress| replica.on_stored(progress, effects));
         replica.on_capacity(effects);
@@ -433,17 +462,15 @@ impl Group {
         }
     }
 
-    /// The epoch up to which this node has what it should have of the group, given what it has `reported`.
-    pub(super) fn settled_epoch(&self, reported: u64, ledger: &Ledger) -> u64 {
-        let Some(replica) = self.current_replica() else { return reported };
-        let epoch = self.succession.roster().map_or(0, |roster| roster.epoch);
+    pub(super) fn current_settlement(&self, ledger: &Ledger) -> Settlement {
+        let Some(replica) = self.current_replica() else { return Settlement::Pending };
         // A member that copies again must not look like one on which a stop can rely.
         let [received, applied] = [replica.progress(), ledger.group(self.key()).progress]
             .map(|progress| progress.data.map(|position| position.term));
         match self.succession.is_settled(replica) && received == applied {
-            true => epoch,
-            false if received.and(applied).is_some() => reported,
-            false => reported.min(epoch.saturating_sub(1)),
+            true => Settlement::Settled,
+            false if received.and(applied).is_some() => Settlement::Pending,
+            false => Settlement::LacksKeys,
         }
     }
 }

@@ -93,7 +93,8 @@ impl GroupState {
             JournalRecord::Key(..)
             | JournalRecord::Flush(..)
             | JournalRecord::Clear
-            | JournalRecord::Drop(_) => {}
+            | JournalRecord::Drop(_)
+            | JournalRecord::Patch { .. } => {}
         }
     }
 

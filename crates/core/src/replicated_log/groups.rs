@@ -1,5 +1,7 @@
 //! The groups of a node, which cover the ring. They begin as its checkpoint has them, and then follow the
 //! roster's splits and merges.
+//!
+//! A turn visits only the groups that are *awake*. Any mutable access wakes a group, and it sleeps again when it has no work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,14 +13,18 @@ use crate::shared_replication::GroupKey;
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::roster::{GroupTerm, Roster};
 use ringlane_cluster::succession::{Grouping, Succession, inherit};
-use ringlane_replication::{Change, Progress};
-use ringlane_ring::Arcs;
+use ringlane_replication::{Change, NodeId, Progress};
+use ringlane_ring::{ArcIndex, Arcs};
 
 /// All groups, as one node knows them.
 pub(super) struct Groups {
     /// In the order of their arcs.
     all: Vec<Group>,
     by_digest: BTreeMap<u64, usize>,
+    /// The positions of those that are awake, in ascending order.
+    awake: Vec<usize>,
+    /// The nodes of whose frames all groups know, since the last heartbeat or notice.
+    heard: BTreeSet<NodeId>,
     /// The roster has admitted this boot. Earlier rosters may be older than the node's data.
     has_joined: bool,
     /// The groups have yet to be compared with the latest roster.
@@ -29,8 +35,10 @@ pub(super) struct Groups {
 
 impl Groups {
     pub(super) fn new(all: Vec<Group>) -> Self {
-        let (by_digest, has_joined, has_new_roster, needed_terms) = Default::default();
-        let mut groups = Self { all, by_digest, has_joined, has_new_roster, needed_terms };
+        let (by_digest, awake, heard, has_joined, has_new_roster, needed_terms) =
+            Default::default();
+        let mut groups =
+            Self { all, by_digest, awake, heard, has_joined, has_new_roster, needed_terms };
         groups.arrange();
         groups
     }
@@ -53,6 +61,48 @@ impl Groups {
             "each key has one group"
         );
         self.by_digest = self.iter().map(|group| group.around.digest).zip(0..).collect();
+        self.wake_all();
+    }
+
+    fn wake_all(&mut self) {
+        self.awake.clear();
+        self.awake.extend(0..self.all.len());
+        self.heard.clear();
+    }
+
+    fn wake(&mut self, at: usize) -> &mut Group {
+        if let Err(place) = self.awake.binary_search(&at) {
+            self.awake.insert(place, at);
+        }
+        &mut self.all[at]
+    }
+
+    pub(super) fn awake(&self) -> impl Iterator<Item = &Group> {
+        self.awake.iter().map(|at| &self.all[*at])
+    }
+
+    pub(super) fn awake_mut(&mut self) -> impl Iterator<Item = &mut Group> {
+        let (mut rest, mut next) = (self.all.iter_mut(), 0);
+        self.awake.iter().filter_map(move |at| rest.nth(at - std::mem::replace(&mut next, at + 1)))
+    }
+
+    pub(super) fn are_all_awake(&self) -> bool {
+        self.awake.len() == self.all.len()
+    }
+
+    /// Lets the groups without work sleep. An only group never does.
+    pub(super) fn end_turn(&mut self) {
+        self.awake.retain(|at| self.all.len() == 1 || self.all[*at].has_work());
+    }
+
+    /// Records a frame from `node`. True if that leads a group, and had been silent.
+    pub(super) fn on_frame(&mut self, node: NodeId) -> bool {
+        let has_returned = self.heard.insert(node)
+            && self.all.iter_mut().fold(false, |any, it| it.succession.on_frame(node) | any);
+        if has_returned {
+            self.wake_all();
+        }
+        has_returned
     }
 
     pub(super) fn iter(&self) -> std::slice::Iter<'_, Group> {
@@ -60,6 +110,7 @@ impl Groups {
     }
 
     pub(super) fn iter_mut(&mut self) -> std::slice::IterMut<'_, Group> {
+        self.wake_all();
         self.all.iter_mut()
     }
 
@@ -69,7 +120,7 @@ impl Groups {
     }
 
     pub(super) fn first_mut(&mut self) -> &mut Group {
-        &mut self.all[0]
+        self.wake(0)
     }
 
     pub(super) fn get(&self, key: GroupKey) -> &Group {
@@ -82,12 +133,12 @@ impl Groups {
 
     pub(super) fn find(&mut self, key: GroupKey) -> Option<&mut Group> {
         let at = self.all.binary_search_by_key(&key, Group::key).ok()?;
-        Some(&mut self.all[at])
+        Some(self.wake(at))
     }
 
     /// The group that a message names.
     pub(super) fn named(&mut self, digest: u64) -> Option<&mut Group> {
-        Some(&mut self.all[*self.by_digest.get(&digest)?])
+        Some(self.wake(*self.by_digest.get(&digest)?))
     }
 
     /// What every group knows of the nodes.
@@ -108,7 +159,19 @@ impl Groups {
     }
 
     pub(super) fn on_notice(&mut self, notice: &ManagerNotice) {
-        self.iter_mut().for_each(|group| group.on_notice(notice));
+        match notice {
+            ManagerNotice::ViewChanged(view)
+                if self.roster().is_some_and(|it| it.differs_only_in_groups(view.roster())) =>
+            {
+                self.heard.clear();
+                for at in 0..self.all.len() {
+                    if !self.all[at].succession.take_if_unaffected(view) {
+                        self.wake(at).on_notice(notice);
+                    }
+                }
+            }
+            _ => self.iter_mut().for_each(|group| group.on_notice(notice)),
+        }
         match notice {
             ManagerNotice::ViewChanged(_) => {
                 (self.has_new_roster, self.needed_terms) = (true, Vec::new())
@@ -130,12 +193,14 @@ impl Groups {
             has_changed = true;
         }
         if self.has_new_roster
-            && self.iter().all(|it| it.has_ended() || !it.succession.is_regrouped())
+            && self.awake().all(|it| it.has_ended() || !it.succession.is_regrouped())
         {
-            self.regroup(cx);
+            if self.awake().any(|it| it.succession.is_regrouped()) {
+                self.regroup(cx);
+            }
             (self.has_new_roster, has_changed) = (false, true);
         }
-        self.iter_mut().fold(has_changed, |any, group| group.take_roster(cx) | any)
+        self.awake_mut().fold(has_changed, |any, group| group.take_roster(cx) | any)
     }
 
     /// Begins a boot. Keys of another cluster are worth nothing.
@@ -161,13 +226,13 @@ impl Groups {
     /// Replaces the groups that the roster no longer has, and stores the result as one checkpoint.
     fn regroup(&mut self, cx: &mut GroupContext<'_, '_>) {
         let roster = self.roster().expect("it has admitted this node").clone();
+        let index = ArcIndex::new(self.iter().map(Group::arcs));
         // A group's messages can overtake the roster that has formed it again. Regrouping by an earlier
         // roster would drop what this node has acknowledged since.
         for successor in
             roster.groups().iter().filter(|it| !self.by_digest.contains_key(&it.arcs.digest()))
         {
-            let sources =
-                self.all.iter().filter(|it| !it.arcs().intersection(&successor.arcs).is_empty());
+            let sources = index.overlapping(&successor.arcs).map(|at| &self.all[at]);
             let known = sources.map(|it| it.known_term(cx.ledger)).fold(0, u64::max);
             if known > successor.term.number {
                 self.needed_terms.push(successor.renumbered(known, cx.view.now()));
@@ -177,12 +242,11 @@ impl Groups {
             return;
         }
         let sources = Vec::from_iter(self.all.extract_if(.., |it| it.succession.is_regrouped()));
-        if sources.is_empty() {
-            return;
-        }
+
         let mut rows = Vec::from_iter(self.iter().map(|it| cx.ledger.group(it.key()).clone()));
-        let arcs = Arcs::union(sources.iter().map(Group::arcs));
-        for successor in roster.groups().iter().filter(|it| arcs.contains(it.arcs.first())) {
+        let index = ArcIndex::new(sources.iter().map(Group::arcs));
+        for successor in roster.groups().iter().filter(|it| index.find(it.arcs.first()).is_some()) {
+            let sources = Vec::from_iter(index.overlapping(&successor.arcs).map(|at| &sources[at]));
             self.succeed(successor, &sources, &mut rows, cx);
         }
         self.arrange();
@@ -195,15 +259,14 @@ impl Groups {
     fn succeed(
         &mut self,
         successor: &GroupTerm,
-        sources: &[Group],
+        sources: &[&Group],
         rows: &mut Vec<GroupCheckpoint>,
         cx: &GroupContext<'_, '_>,
     ) {
         let row_of = |source: &Group| cx.ledger.group(source.key());
-        let (sources, pieces): (Vec<_>, Vec<_>) = (sources.iter())
-            .map(|it| (it, (it.arcs().intersection(&successor.arcs), row_of(it).progress)))
-            .filter(|(_, (arcs, _))| !arcs.is_empty())
-            .unzip();
+        let pieces = Vec::from_iter(
+            sources.iter().map(|it| (it.arcs().intersection(&successor.arcs), row_of(it).progress)),
+        );
         let mut add = |arcs: &Arcs, progress, sources: &[&Group]| {
             let holders = BTreeSet::from_iter(sources.iter().flat_map(|it| &row_of(it).holders));
             let holders = holders.into_iter().copied().collect();
@@ -211,7 +274,7 @@ impl Groups {
             self.all.push(Group::succeeding(arcs.clone(), sources, cx.uptime));
         };
         if let Some(progress) = inherit(successor, &pieces) {
-            add(&successor.arcs, progress, &sources);
+            add(&successor.arcs, progress, sources);
             let status = &mut *cx.cores.shared.status();
             *(if sources.len() == 1 { &mut status.splits } else { &mut status.merges }) += 1;
         } else {

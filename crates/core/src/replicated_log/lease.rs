@@ -47,6 +47,10 @@ impl GrantedLease {
         self.wait(uptime).is_none()
     }
 
+    pub(super) fn is_contested(&self) -> bool {
+        self.is_contested
+    }
+
     /// How long the replica must get no message and no term.
     pub(super) fn wait(&mut self, uptime: Duration) -> Option<Duration> {
         self.is_contested &= uptime < self.until;

@@ -1,5 +1,6 @@
 //! Keeps a node's checkpoint, and writes it to the write-ahead log after the changes of any group.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -11,6 +12,10 @@ use ringlane_config::Fsync;
 use ringlane_journal::{JournalLane, JournalRecord, JournalTurn};
 use ringlane_replication::Progress;
 use ringlane_types::time::Instant;
+
+/// With several groups, the whole checkpoint is repeated after this many times its size in other records. What follows
+/// a damaged segment then has one too.
+const WHOLE_EVERY: usize = 32;
 
 /// What the stores of all groups share.
 pub(super) struct Ledger {
@@ -27,6 +32,40 @@ struct Disk {
     journal: Arc<SharedJournal>,
     lane: JournalLane,
     shared: Arc<SharedReplication>,
+    /// `None` if the next checkpoint has to be written whole.
+    written: Option<Written>,
+}
+
+/// The last whole checkpoint of several groups, which the write-ahead log can patch.
+struct Written {
+    /// Where the progress of each group is, and where the time is.
+    rows: Vec<Range<usize>>,
+    time_offset: usize,
+    is_doubtful: bool,
+    bytes_left: usize,
+}
+
+impl Written {
+    /// Appends the records that give a `row` this `progress`, unless that has another size, or a whole checkpoint is due.
+    fn patch(
+        &mut self,
+        row: usize,
+        progress: Progress,
+        time: Instant,
+        records: &mut Vec<u8>,
+    ) -> Option<()> {
+        let mut encoded = Vec::new();
+        progress.write(&mut encoded);
+        let place = self.rows.get(row).filter(|place| place.len() == encoded.len())?;
+        self.bytes_left = self.bytes_left.checked_sub(records.len())?;
+        JournalRecord::Patch { offset: place.start as u32, bytes: &encoded }.put(records);
+        JournalRecord::Patch {
+            offset: self.time_offset as u32,
+            bytes: &time.as_millis().to_le_bytes(),
+        }
+        .put(records);
+        Some(())
+    }
 }
 
 impl Ledger {
@@ -35,7 +74,12 @@ impl Ledger {
         node: &SharedNode,
         shared: &Arc<SharedReplication>,
     ) -> Self {
-        let disk = |journal| Disk { journal, lane: Default::default(), shared: shared.clone() };
+        let disk = |journal| Disk {
+            journal,
+            lane: Default::default(),
+            shared: shared.clone(),
+            written: None,
+        };
         Self { checkpoint, revision: 0, is_paused: false, disk: node.journal.clone().map(disk) }
     }
 
@@ -68,25 +112,64 @@ impl Ledger {
         self.change(|it| change(&mut it.groups[row]));
     }
 
-    /// Records that the shards hold this `progress` of a group. Its records have to be persisted next.
-    pub(super) fn advance(&mut self, key: GroupKey, progress: Progress, time: Instant) {
+    /// Persists the `records` with which the shards have reached this `progress` of a group.
+    pub(super) fn advance(
+        &mut self,
+        key: GroupKey,
+        progress: Progress,
+        time: Instant,
+        records: Vec<u8>,
+    ) -> u64 {
         let row = self.row_of(key);
         (self.checkpoint.groups[row].progress, self.checkpoint.time) = (progress, time);
+        self.write(records, Some(row))
+    }
+
+    /// Makes the next checkpoint independent of all earlier records, which a snapshot is about to replace.
+    pub(super) fn end_patches(&mut self) {
+        self.disk.iter_mut().for_each(|disk| disk.written = None);
     }
 
     /// Hands records and the checkpoint to the write-ahead log. Returns the position to wait for.
-    pub(super) fn persist(&mut self, mut records: Vec<u8>) -> u64 {
+    pub(super) fn persist(&mut self, records: Vec<u8>) -> u64 {
+        self.write(records, None)
+    }
+
+    /// The same, given the `row` whose progress is all that has changed, if any.
+    fn write(&mut self, mut records: Vec<u8>, row: Option<usize>) -> u64 {
         self.revision += 1;
-        let Some(Disk { journal, lane, shared }) = &mut self.disk else { return 0 };
+        let Some(Disk { journal, lane, shared, written }) = &mut self.disk else { return 0 };
         let (syncs, is_doubtful) =
             (journal.config.fsync == Fsync::Always, shared.needs_snapshot.load(SeqCst));
         let on_disk = |&GroupCheckpoint { progress, .. }: &GroupCheckpoint| {
             let progress = if syncs { progress } else { progress.without_unsynced() };
             if is_doubtful { progress.as_fallback() } else { progress }
         };
-        let mut mark = Vec::new();
-        self.checkpoint.write_as(on_disk, None, &mut mark);
-        JournalRecord::Mark(&mark).put(&mut records);
+        let Checkpoint { groups, time, .. } = &self.checkpoint;
+        let base = written.as_mut().filter(|it| it.is_doubtful == is_doubtful);
+        if base
+            .zip(row)
+            .and_then(|(it, row)| it.patch(row, on_disk(&groups[row]), *time, &mut records))
+            .is_none()
+        {
+            let (mut mark, mut rows) = (Vec::new(), Vec::new());
+            let put_progress = |group: &GroupCheckpoint, out: &mut Vec<u8>| {
+                let start = out.len();
+                on_disk(group).write(out);
+                rows.extend((groups.len() > 1).then_some(start..out.len()));
+            };
+            let time_offset = self.checkpoint.write_as(put_progress, None, &mut mark);
+            *written = (groups.len() > 1).then(|| Written {
+                rows,
+                time_offset,
+                is_doubtful,
+                bytes_left: WHOLE_EVERY * mark.len(),
+            });
+            match written {
+                Some(_) => JournalRecord::Patch { offset: 0, bytes: &mark }.put(&mut records),
+                None => JournalRecord::Mark(&mark).put(&mut records),
+            }
+        }
         journal.append(lane, &JournalTurn { records: &records, ..JournalTurn::default() });
         if syncs { journal.queue.handed() } else { 0 }
     }

@@ -12,6 +12,7 @@ use super::groups::Groups;
 use super::service::grace_of;
 use crate::shared_replication::GroupKey;
 use ringlane_cluster::roster::{GroupTerm, RosterMember};
+use ringlane_replication::Replica;
 
 /// A leader's regroupings in progress.
 #[derive(Default)]
@@ -52,9 +53,10 @@ impl Regrouper {
             self.proposal =
                 self.prepare(groups, cx).map(|successors| Proposal { parent, successors });
         }
-        groups
-            .iter_mut()
-            .for_each(|it| it.set_regrouping(self.sources.binary_search(&it.key()).is_ok()));
+        groups.awake_mut().for_each(|group| group.set_regrouping(false));
+        self.sources.iter().for_each(|key| {
+            groups.find(*key).into_iter().for_each(|group| group.set_regrouping(true))
+        });
         let successors = self.proposal.as_ref().map_or(&[][..], |proposal| &proposal.successors);
         for GroupTerm { term, ends, .. } in successors {
             ends.iter().for_each(|end| groups.get_mut(end.first).on_merging(term.number));
@@ -72,7 +74,10 @@ impl Regrouper {
         let is_steady = cx.uptime > self.steady_since + cx.cores.shared.limits.regroup_after;
         let (mut successors, mut merges) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         self.sources.clear();
-        for group in groups.iter().filter(|it| it.succession.is_admitted()) {
+        let leads = |it: &&Group| {
+            it.replica().is_some_and(Replica::is_serving) && it.succession.is_admitted()
+        };
+        for group in groups.iter().filter(leads) {
             let Some((term, replica)) = group.succession.group().zip(group.current_replica())
             else {
                 continue;

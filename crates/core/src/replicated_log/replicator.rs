@@ -221,9 +221,7 @@ impl Replicator {
         let (node, work) = (from.node.into(), &mut self.work);
         work.single.iter_mut().for_each(|single| single.on_frame(from.node));
         if from == replicator_of(node) {
-            work.groups
-                .iter_mut()
-                .for_each(|it| work.review.is_due |= it.succession.on_frame(node));
+            work.review.is_due |= work.groups.on_frame(node);
             // With several groups, the other messages are for the coordinator.
             let is_own = |it: &Result<&[u8], _>| {
                 self.grouping == Grouping::Single || it.map_or(true, is_of_log)
@@ -304,17 +302,24 @@ impl Replicator {
             cores.shared.set_log_time(time);
         }
         let Work { groups, is_stopping, .. } = &mut self.work;
-        let condition = groups
-            .iter()
-            .map(|it| it.store().condition())
-            .reduce(Condition::and)
-            .unwrap_or_default();
-        if std::mem::replace(&mut self.condition, condition) != condition {
-            let mut status = cores.shared.status();
-            (status.is_copying, status.is_empty) = (condition.is_copying, condition.is_empty);
+        let has_changed = groups.awake_mut().fold(false, |any, it| {
+            let condition = it.store().condition();
+            any | (std::mem::replace(&mut it.last_condition, condition) != condition)
+        });
+        if has_changed || groups.are_all_awake() {
+            let condition = groups
+                .iter()
+                .map(|it| it.last_condition)
+                .reduce(Condition::and)
+                .unwrap_or_default();
+            if std::mem::replace(&mut self.condition, condition) != condition {
+                let mut status = cores.shared.status();
+                (status.is_copying, status.is_empty) = (condition.is_copying, condition.is_empty);
+            }
         }
         self.checkpoints.publish(groups, &self.ledger, cx, cores.shared);
-        groups.iter_mut().for_each(|group| group.around.store.send_orders(cores));
+        groups.awake_mut().for_each(|group| group.around.store.send_orders(cores));
+        groups.end_turn();
         let has_ended = *is_stopping && groups.iter().all(|group| group.replica().is_none());
         if has_ended && !cores.shared.has_ended.swap(true, SeqCst) {
             cores.wake_all();
@@ -328,6 +333,7 @@ impl Replicator {
         match self.grouping {
             Grouping::Single => self.work.groups.first().store().time(),
             Grouping::ByRing if last == Instant::default() => now,
+            Grouping::ByRing if !self.work.groups.are_all_awake() => last,
             Grouping::ByRing => {
                 followed.map(|group| group.store().time()).min().unwrap_or(now).max(last)
             }
@@ -354,6 +360,7 @@ impl Replicator {
                     }
                 }
                 Report::Checkpoint(snapshot) => {
+                    self.ledger.end_patches();
                     for group in groups.iter_mut() {
                         match &mut group.service {
                             Some(service) => service.delay_snapshot(snapshot.clone()),
@@ -405,7 +412,7 @@ impl Work {
         self.counts.review(&self.groups, now, cx.cores);
         let waits = self
             .groups
-            .iter_mut()
+            .awake_mut()
             .flat_map(|it| [it.lease_wait(cx.uptime), it.around.copies.pause()]);
         self.resume_at =
             waits.flatten().min().map(|wait| now.after(wait + Duration::from_millis(1)));
@@ -424,11 +431,17 @@ impl Work {
     /// With several groups, reports to the cores which of them execute requests, and which serve stale reads.
     fn admit_requests(&mut self, cx: &mut GroupContext<'_, '_>) {
         self.groups
-            .iter_mut()
+            .awake_mut()
             .for_each(|group| group.with_service(cx, |it, group, cx| it.admit_requests(group, cx)));
-        let readable = self.groups.iter().filter(|group| group.is_readable_on(cx.me));
+        let has_changed = self.groups.awake_mut().fold(false, |any, it| {
+            let is_readable = it.is_readable_on(cx.me);
+            any | (std::mem::replace(&mut it.was_readable, is_readable) != is_readable)
+        });
+        let readable = self.groups.iter().filter(|group| group.was_readable);
         let digests = readable.clone().map(|group| group.around.digest);
-        if !digests.clone().eq(self.readable.iter().copied()) {
+        if (has_changed || self.groups.are_all_awake())
+            && !digests.clone().eq(self.readable.iter().copied())
+        {
             self.readable = digests.collect();
             cx.cores.order_all(&Order::Readable(readable.map(Group::arcs).cloned().collect()));
         }
@@ -450,10 +463,10 @@ impl Work {
         let is_blocked = |it: &Group, cx: &GroupContext<'_, '_>| {
             it.is_full(cx) || it.replica().is_none() && !it.has_ended()
         };
-        let blocked = self.groups.iter().filter(|it| is_blocked(it, cx)).count();
-        self.groups.iter_mut().for_each(|group| group.with_service(cx, Service::append));
+        let blocked = self.groups.awake().filter(|it| is_blocked(it, cx)).count();
+        self.groups.awake_mut().for_each(|group| group.with_service(cx, Service::append));
         self.store_changes(cx);
-        for group in self.groups.iter_mut() {
+        for group in self.groups.awake_mut() {
             has_changed |= group.advance_service(cx);
             has_changed |= group.take_events(cx.view.now()) | group.end_if_outdated(cx.cores);
         }
@@ -462,12 +475,12 @@ impl Work {
             self.single.iter_mut().for_each(|single| single.review(self.groups.first(), cx));
             return true;
         }
-        self.groups.iter().any(|it| it.service.as_deref().is_some_and(Service::is_entry_due))
-            || blocked > 0 && self.groups.iter().filter(|it| is_blocked(it, cx)).count() < blocked
+        self.groups.awake().any(|it| it.service.as_deref().is_some_and(Service::is_entry_due))
+            || blocked > 0 && self.groups.awake().filter(|it| is_blocked(it, cx)).count() < blocked
     }
 
     fn take_messages(&mut self, cx: &mut GroupContext<'_, '_>) {
-        self.groups.iter_mut().for_each(|group| group.take_parked(cx));
+        self.groups.awake_mut().for_each(|group| group.take_parked(cx));
         self.streams.deliver(|from, message| {
             match Topic::of(message, cx.post.lineage) {
                 Some((
@@ -495,9 +508,9 @@ impl Work {
     }
 
     fn store_changes(&mut self, cx: &mut GroupContext<'_, '_>) {
-        let copying = self.groups.iter().filter(|group| !group.around.copies.is_empty()).count();
+        let copying = self.groups.awake().filter(|group| !group.around.copies.is_empty()).count();
         let rate = cx.config().rebalance_bytes_per_second.div_ceil(copying.max(1) as u64);
-        for group in self.groups.iter_mut() {
+        for group in self.groups.awake_mut() {
             // Clients wait for a copy without which no quorum exists.
             group.store_changes(group.is_open().then_some(rate), cx);
         }

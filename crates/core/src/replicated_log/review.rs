@@ -1,6 +1,6 @@
 //! Decides what a node should do next about its groups, and reports that to the cluster manager.
 
-use super::group::GroupContext;
+use super::group::{GroupContext, Settlement};
 use super::groups::Groups;
 use super::regrouper::Regrouper;
 use crate::core_message::{CoreEvent, CoreMessage};
@@ -37,20 +37,30 @@ impl Review {
     }
 
     pub(super) fn run(&mut self, groups: &mut Groups, cx: &mut GroupContext<'_, '_>) {
-        for group in groups.iter_mut() {
+        for group in groups.awake_mut() {
             group.review_keys(cx);
             group.review_goal(cx);
+            group.settlement = group.current_settlement(cx.ledger);
         }
         self.propose(groups, cx);
-        let deadlines = groups.iter().filter_map(|group| group.succession.next_deadline());
+        let deadlines = groups.awake().filter_map(|group| group.succession.next_deadline());
         (self.is_due, self.due_at) = (false, deadlines.filter(|at| *at > cx.view.now()).min());
         let served = groups.iter().filter(|group| group.is_open());
         let mut status = cx.cores.shared.status();
         status.served_points = served.map(|group| group.arcs().len()).sum();
         (status.is_serving, status.groups) = (status.served_points > 0, groups.iter().len());
         drop(status);
-        let epochs = groups.iter().map(|group| group.settled_epoch(self.settled_epoch, cx.ledger));
-        let epoch = epochs.min().expect("the groups cover the ring");
+        let latest = groups.roster().map_or(0, |roster| roster.epoch);
+        let epoch = match groups
+            .iter()
+            .map(|group| group.settlement)
+            .min()
+            .expect("the groups cover the ring")
+        {
+            Settlement::Settled => latest,
+            Settlement::Pending => self.settled_epoch,
+            Settlement::LacksKeys => self.settled_epoch.min(latest.saturating_sub(1)),
+        };
         if std::mem::replace(&mut self.settled_epoch, epoch) != epoch {
             for core in 0..cx.cores.count() as u16 {
                 let event = CoreMessage::Event(CoreEvent::Settled { core, epoch });
@@ -65,7 +75,7 @@ impl Review {
             Grouping::Single => Vec::new(),
             Grouping::ByRing => self.regrouper.review(groups, cx).to_vec(),
         };
-        terms.extend(groups.iter_mut().filter_map(|group| group.propose(cx)));
+        terms.extend(groups.awake_mut().filter_map(|group| group.propose(cx)));
         terms.extend_from_slice(groups.needed_terms());
         let Some(roster) = groups.roster() else { return };
         // The first terms have to cover the ring.

@@ -111,7 +111,8 @@ impl Service {
         }
         cx.ledger.revision += 1;
         let GroupState { layout, next_version, flushed, .. } = *group.store().state();
-        let start = LogStart { arcs: group.arcs().clone(), layout, next_version, flushed };
+        let term = group.replica().expect("it is ready").promised();
+        let start = LogStart { term, arcs: group.arcs().clone(), layout, next_version, flushed };
         let mut service = Self {
             group: group.key(),
             batch: Batch::new(cx.cores.count(), layout),
@@ -138,6 +139,11 @@ impl Service {
     /// Whether no change and no reply waits for a commit.
     fn is_quiet(&self) -> bool {
         self.unlogged_bytes() == Some(0) && !self.batch.is_awaited() && self.waiting.is_empty()
+    }
+
+    /// Whether anything other than a core's report could let it go on.
+    pub(super) fn has_work(&self) -> bool {
+        !self.is_open() || !self.is_quiet() || self.served.is_none()
     }
 
     /// Bytes of the changes that are in no entry yet; `None` if the shards have left the log.

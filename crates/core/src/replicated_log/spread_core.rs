@@ -14,7 +14,7 @@ use crate::shared_replication::{
     GroupKey, LeaderOrder, LeaderReport, LogStart, Order, REPLICATOR_CORE, Report,
     SharedReplication,
 };
-use ringlane_cluster::coordinator::Coordinator;
+use ringlane_cluster::coordinator::{Coordinator, ServiceStart};
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::version::Version;
 use ringlane_engine::Engine;
@@ -117,7 +117,10 @@ impl SpreadCore {
             newest = newest.max(flushed);
         }
         coordinator(cx.engine).pass_version(newest);
-        coordinator(cx.engine).lead(start.arcs);
+        coordinator(cx.engine).lead(
+            start.arcs,
+            ServiceStart { term: start.term, version: Version(start.next_version) },
+        );
     }
 
     fn divide(&mut self, cx: &mut CoreContext<'_>) {

@@ -420,8 +420,8 @@ impl Store {
         }
         // The shards have one time, which is that of the slowest group.
         let time = if self.keys.arcs.is_whole() { round.time } else { shared.log_time() };
-        ledger.advance(self.key(), round.progress, time);
-        self.unsynced.push_back((ledger.persist(round.records), round.progress));
+        let position = ledger.advance(self.key(), round.progress, time, round.records);
+        self.unsynced.push_back((position, round.progress));
         Ok(())
     }
 

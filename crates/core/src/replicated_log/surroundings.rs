@@ -21,6 +21,8 @@ pub(super) struct Surroundings {
     pub(super) digest: u64,
     /// What the replica has reported since the replicator last looked.
     pub(super) events: Vec<Event>,
+    /// The replica waits for capacity of a stream, or for a part of a copy.
+    pub(super) is_stalled: bool,
 }
 
 /// The surroundings of a replica during one call.
@@ -33,7 +35,14 @@ pub(super) struct ReplicaEffects<'e, 'c> {
 impl Surroundings {
     pub(super) fn new(store: Store) -> Self {
         let (copies, digest) = (Copies::new(store.keys().clone()), store.keys().arcs.digest());
-        Self { store, copies, digest, events: Vec::new() }
+        Self { store, copies, digest, events: Vec::new(), is_stalled: false }
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        self.is_stalled
+            || !self.store.is_idle()
+            || !self.copies.is_empty()
+            || !self.events.is_empty()
     }
 
     pub(super) fn with<'e, 'c>(
@@ -67,7 +76,9 @@ impl Effects for ReplicaEffects<'_, '_> {
     }
 
     fn has_capacity(&mut self, to: NodeId) -> bool {
-        self.post.has_capacity(to)
+        let has_capacity = self.post.has_capacity(to);
+        self.around.is_stalled |= !has_capacity;
+        has_capacity
     }
 
     fn store(&mut self, change: Change<'_>, progress: Progress) -> Result<(), NotStored> {
@@ -105,6 +116,7 @@ impl Effects for ReplicaEffects<'_, '_> {
     }
 
     fn read_part(&mut self, query: PartQuery<'_>, part: &mut Vec<u8>) -> PartOutcome {
+        self.around.is_stalled = true;
         let Surroundings { store, copies, .. } = &mut *self.around;
         if !store.is_applied() {
             return PartOutcome::Pending;

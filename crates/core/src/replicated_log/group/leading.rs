@@ -33,6 +33,8 @@ pub(super) struct Leading {
     goal: Goal,
     /// The node stops executing, to split or merge the group.
     is_regrouping: bool,
+    /// The last review has had a term to propose, which each further one has to repeat.
+    is_proposing: bool,
     /// Waits for a quorum before the cores begin. Without one, clients get errors instead of waiting.
     probe: Option<Barrier>,
     is_executing: bool,
@@ -41,6 +43,12 @@ pub(super) struct Leading {
     cut_off_for: Option<u32>,
     /// The uptime since which this leader's clients have been waiting for its next term to begin.
     between_terms_since: Option<Duration>,
+}
+
+impl Leading {
+    pub(super) fn has_work(&self) -> bool {
+        self.is_regrouping || self.is_proposing
+    }
 }
 
 impl Group {
@@ -232,6 +240,12 @@ impl Group {
 
     /// The term that this node wants for the group, if any.
     pub(crate) fn propose(&mut self, cx: &GroupContext<'_, '_>) -> Option<GroupTerm> {
+        let term = self.wanted_term(cx);
+        self.leading.is_proposing = term.is_some();
+        term
+    }
+
+    fn wanted_term(&mut self, cx: &GroupContext<'_, '_>) -> Option<GroupTerm> {
         self.current_replica().filter(|_| !self.leading.is_regrouping)?;
         let is_too_low =
             |it: &&GroupTerm| it.term.leader == cx.me && it.term.number < self.least_term;

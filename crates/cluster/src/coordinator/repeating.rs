@@ -1,0 +1,59 @@
+//! With several groups, repeats a forwarded write whose leader is gone, if the log shows that it has had no effect.
+//!
+//! A write carries the term that its sender knows, and a version of the sender's clock. A leader executes it only in a
+//! *service* that has begun by that term, and then logs a higher version with it. So a service that begins in a later term,
+//! with a log that has no higher version, knows that the write has not been committed and never will be.
+
+use super::operation::{Ending, Origin, Task};
+use crate::identity::Boot;
+use crate::version::Version;
+
+/// How a leader has begun to execute the requests of a group.
+#[derive(Clone, Copy, Debug)]
+pub struct ServiceStart {
+    /// The term. The service goes on through the later terms of the same leader.
+    pub term: u64,
+    /// The highest version that the log had then.
+    pub version: Version,
+}
+
+/// What a write has said of itself, when it was sent to a leader that may have executed it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Dispatch {
+    pub(super) term: u64,
+    pub(super) version: Version,
+    /// The sender has given that leader up.
+    pub(super) is_repeated: bool,
+}
+
+impl Task {
+    #[inline]
+    pub(super) fn is_repeated(&self) -> bool {
+        self.dispatch.is_some_and(|it| it.is_repeated)
+    }
+
+    /// Prepares a write with an unknown outcome for the next leader. False if it cannot be repeated, or has been.
+    pub(super) fn repeat(&mut self) -> bool {
+        let Some(dispatch) = self.dispatch.as_mut().filter(|it| !it.is_repeated) else {
+            return false;
+        };
+        (dispatch.is_repeated, self.attempts) = (true, 0);
+        true
+    }
+}
+
+impl ServiceStart {
+    /// The end of a `task` that this service must not execute in the process with this `boot`.
+    #[inline]
+    pub(super) fn refusal(self, task: &Task, boot: Boot) -> Option<Ending> {
+        let Dispatch { term, version, is_repeated } = task.dispatch?;
+        if !is_repeated {
+            return (self.term > term && matches!(task.asked.origin, Origin::Node(..)))
+                .then_some(Ending::NotBegun);
+        }
+        // Keys from before a restart can be ahead of their log.
+        let is_absent =
+            self.term > term && self.version <= version && boot.0 < version.instant().as_millis();
+        (!is_absent).then_some(Ending::Uncertain)
+    }
+}
