@@ -109,11 +109,7 @@ pub(super) fn begin(
     let is_elsewhere = is_saved || config.journal.is_some();
     let recovery_metadata =
         judged.as_ref().filter(|_| !is_elsewhere).and_then(|it| it.0.recovery_metadata());
-    // A snapshot that is loaded instead may be from before the migration.
-    let checkpoint = judged
-        .as_ref()
-        .filter(|(old, _)| old.is_of_use(true) || config.snapshots.is_none())
-        .and_then(|(old, _)| old.checkpoint());
+    let checkpoint = judged.as_ref().and_then(|(old, _)| old.expected_checkpoint(config));
     // In a cluster, partial data must be marked, or it would pass for all acknowledged writes.
     let needs_all = is_elsewhere
         || needs_one_moment(config)
@@ -213,6 +209,11 @@ impl Mapped {
 
     fn checkpoint(&self) -> Option<Checkpoint> {
         Checkpoint::decode(self.cores[0].recovery_metadata())
+    }
+
+    /// The checkpoint, unless a snapshot is loaded instead, which may be from before the migration.
+    fn expected_checkpoint(&self, config: &Config) -> Option<Checkpoint> {
+        self.checkpoint().filter(|_| self.is_of_use(true) || config.snapshots.is_none())
     }
 
     /// Whether a node with several groups has left it.

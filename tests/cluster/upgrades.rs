@@ -330,7 +330,7 @@ fn a_new_cluster_starts_finalized() {
 
 /// Moves a loaded cluster to several groups, from the previous release or else from this one, and restarts its nodes.
 fn migrate(name: &str, storage: &str, evidence: &str) {
-    let previous = std::env::var("RINGLANE_PREVIOUS").unwrap_or_else(|_| binary().into());
+    let previous = std::env::var("RINGLANE_PREVIOUS").unwrap_or_else(|_| binary());
     let mut deployment = Deployment::start(name, previous, storage);
     deployment.cluster.nodes.iter_mut().for_each(|node| node.knows_groups = true);
     deployment.roll(true, "roster");

@@ -303,11 +303,7 @@ impl ClusterManager {
             ManagerEvent::Asked { core, rates } => {
                 self.hot_list.record(Reporter::Core(core), rates.to_vec(), now)
             }
-            ManagerEvent::TombstonesLost { .. } if self.has_groups => {}
-            ManagerEvent::TombstonesLost { before } => {
-                self.tombstone_horizon = self.tombstone_horizon.max(before);
-                self.freshness.horizon = self.freshness.horizon.max(before);
-            }
+            ManagerEvent::TombstonesLost { before } => self.on_tombstones_lost(before),
             ManagerEvent::Replicated(core, replicated) => self.core_replicated(core, replicated),
             ManagerEvent::Usage(usage) => self.share_usage(usage, effects),
             ManagerEvent::Forget(node) => self.forget(node, now, effects),
@@ -323,6 +319,13 @@ impl ClusterManager {
                 self.gossip(MembershipEvent::Leave, now, effects);
                 self.ended = true;
             }
+        }
+    }
+
+    fn on_tombstones_lost(&mut self, before: Instant) {
+        if !self.has_groups {
+            self.tombstone_horizon = self.tombstone_horizon.max(before);
+            self.freshness.horizon = self.freshness.horizon.max(before);
         }
     }
 

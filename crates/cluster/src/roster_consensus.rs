@@ -50,6 +50,8 @@ const REQUESTS_MAX: usize = 256;
 /// Maximum decisions a member votes in at once: the ordinary one and some without gone members.
 const VOTES_MAX: usize = 8;
 
+/// The lifetime of a request for terms of several groups, which a node requests again with each heartbeat.
+const TERMS_LIFETIME: Duration = Duration::from_millis(500);
 /// How long the collector waits for the terms of further nodes, and how long those wait for it at least.
 const COLLECT_TIME: Duration = Duration::from_millis(3);
 const COLLECTOR_PATIENCE: Duration = Duration::from_millis(50);
@@ -192,10 +194,11 @@ impl RosterConsensus {
     /// Drops the requests to replace or remove other members, because they depend on the liveness
     /// and the roster at the time when they were made.
     pub(crate) fn withdraw_judgements(&mut self) {
+        let collects = self.collects_terms();
         self.requests.retain(|request| match request.change {
-            RosterChange::Replace { .. }
-            | RosterChange::Upgrade { .. }
-            | RosterChange::Terms { .. } => false,
+            RosterChange::Replace { .. } | RosterChange::Upgrade { .. } => false,
+            // Collected terms expire soon.
+            RosterChange::Terms { .. } => collects,
             RosterChange::Remove { key, .. } => key == self.me,
             RosterChange::Add(_) | RosterChange::Quorums(_) => true,
         });
@@ -241,9 +244,9 @@ impl RosterConsensus {
         if self.roster().is_some_and(|roster| roster.satisfies(&change)) {
             return;
         }
-        if is_terms(&change) && self.roster().is_some_and(|roster| roster.groups().len() > 1) {
+        if is_terms(&change) && self.collects_terms() {
             return self.request_terms(
-                RequestedChange { from, change, until: now.after(REQUEST_LIFETIME) },
+                RequestedChange { from, change, until: now.after(TERMS_LIFETIME) },
                 now,
                 effects,
             );
@@ -265,6 +268,30 @@ impl RosterConsensus {
         assert!(self.requests.len() <= REQUESTS_MAX);
         if self.propose_at.is_none() && self.can_propose() {
             self.schedule_attempt(now);
+        }
+    }
+
+    fn collects_terms(&self) -> bool {
+        self.roster().is_some_and(|roster| roster.groups().len() > 1)
+    }
+
+    /// Leaves this node's terms to the `proposer` that is about to get its promise.
+    fn follow_proposer(
+        &mut self,
+        proposer: NodeKey,
+        now: Instant,
+        effects: &mut Vec<ConsensusEffect>,
+    ) {
+        let is_new = std::mem::replace(&mut self.collector, proposer) != proposer;
+        let Some(at) = self.take_over_at.as_mut().filter(|_| proposer != self.me) else { return };
+        *at = now.after(self.random.random_range(2 * COLLECTOR_PATIENCE..6 * COLLECTOR_PATIENCE));
+        if let Some(own) =
+            self.requests.iter().find(|it| is_new && it.from == self.me && is_terms(&it.change))
+        {
+            effects.push(ConsensusEffect::Send {
+                to: proposer,
+                message: ConsensusMessage::RequestChange(own.change.clone()),
+            });
         }
     }
 
@@ -391,13 +418,7 @@ impl RosterConsensus {
                 let reply = if ballot >= vote.promised {
                     vote.promise(ballot);
                     let accepted = vote.accepted.clone();
-                    self.collector = from;
-                    self.take_over_at.iter_mut().for_each(|at| {
-                        *at = now.after(
-                            self.random
-                                .random_range(2 * COLLECTOR_PATIENCE..6 * COLLECTOR_PATIENCE),
-                        )
-                    });
+                    self.follow_proposer(from, now, effects);
                     ConsensusMessage::Promise { instance: id, ballot, accepted }
                 } else {
                     ConsensusMessage::Reject { instance: id, promised: vote.promised }

@@ -206,9 +206,7 @@ impl SharedNode {
                 .journal
                 .as_ref()
                 .map(|it| Arc::new(SharedJournal::new(it, config.core_count()))),
-            replication: replicated_log.map(|it| {
-                Arc::new(SharedReplication::new(it, config.core_count(), config.has_leader()))
-            }),
+            replication: replicated_log.map(|it| Arc::new(SharedReplication::new(it, &config))),
             connections_numbered: replicated_log.map_or(0, |_| host.random() % FIRST_IDS).into(),
             logs_changes: has_log || config.journal.is_some(),
             manager_reports: ManagerReports::default(),

@@ -374,11 +374,12 @@ impl<M> Mailbox<M> {
 }
 
 impl SharedReplication {
-    pub(crate) fn new(limits: LogLimits, cores: usize, is_running: bool) -> Self {
+    pub(crate) fn new(limits: LogLimits, config: &Config) -> Self {
+        let cores = config.core_count();
         Self {
             limits,
             coordinating_cores: AtomicU32::new(cores as u32),
-            is_running: is_running.into(),
+            is_running: config.has_leader().into(),
             scan_tag: AtomicU16::new(0),
             reports: Mailbox::new(),
             orders: (0..cores).map(|_| Mailbox::new()).collect(),

@@ -113,8 +113,10 @@ impl Coordinator {
             return Step::Wait;
         }
         let of_minority = self.topology.minority.write_refusal.filter(|_| !task.is_read_only());
-        if let Some(ending) =
-            start.refusal(task, self.topology.boot).or(quorums.shortfall(task)).or(of_minority)
+        if let Some(ending) = start
+            .refusal(task, turn.now < self.topology.leading.doubtful_until)
+            .or(quorums.shortfall(task))
+            .or(of_minority)
         {
             return Step::End(ending);
         } else if self.tag_lock.holds(asked.point) {

@@ -9,6 +9,7 @@ use crate::link::Peer;
 use crate::message::OperationId;
 use crate::quorum::Replication;
 use ringlane_ring::{ArcIndex, Arcs, Point};
+use ringlane_types::time::Instant;
 
 /// The members that a group's leader can count on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,10 +112,11 @@ impl LedGroup {
     /// nothing is before it.
     pub(super) fn take_committed(&mut self, committed: u64, uptime: Duration) -> Option<Waiter> {
         let is_leased = uptime < self.lease_until;
-        let is_due = |it: &mut Waiting| {
+        let is_due = |it: &&Waiting| {
             it.turn <= committed || is_leased && matches!(it.waiter, Waiter::Read(_))
         };
-        self.waiting.pop_front_if(is_due).map(|it| it.waiter)
+        self.waiting.front().filter(is_due)?;
+        self.waiting.pop_front().map(|it| it.waiter)
     }
 }
 
@@ -125,6 +127,8 @@ pub(super) struct Leading {
     index: ArcIndex,
     /// The groups of which the shard has whole keys, if old ones.
     pub(super) readable: ArcIndex,
+    /// Until then, a repeated write may be from before a member's restart.
+    pub(super) doubtful_until: Instant,
 }
 
 impl Leading {

@@ -105,6 +105,17 @@ impl Coordinator {
         }
         if let Some(quorums) = &mut self.settings.log_replication {
             *quorums = quorums.as_agreed(view.roster().quorums);
+            let mut restored = view
+                .roster()
+                .members()
+                .iter()
+                .filter(|it| matches!(it.data, MemberData::Restored(_)));
+            if restored
+                .any(|it| topology.view().is_none_or(|old| !old.roster().has(it.key, it.boot)))
+            {
+                topology.leading.doubtful_until =
+                    turn.now.after(2 * self.settings.retention.operation);
+            }
             topology.set_view(view);
             self.recheck(|_| true, turn);
             return self.begin_queued(turn);

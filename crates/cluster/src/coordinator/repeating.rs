@@ -5,7 +5,7 @@
 //! with a log that has no higher version, knows that the write has not been committed and never will be.
 
 use super::operation::{Ending, Origin, Task};
-use crate::identity::Boot;
+
 use crate::version::Version;
 
 /// How a leader has begun to execute the requests of a group.
@@ -43,17 +43,16 @@ impl Task {
 }
 
 impl ServiceStart {
-    /// The end of a `task` that this service must not execute in the process with this `boot`.
+    /// The end of a `task` that this service must not execute. Soon after a member's restart, the log `is_doubtful`:
+    /// it may have begun again from stored keys that are ahead of their entries.
     #[inline]
-    pub(super) fn refusal(self, task: &Task, boot: Boot) -> Option<Ending> {
+    pub(super) fn refusal(self, task: &Task, is_doubtful: bool) -> Option<Ending> {
         let Dispatch { term, version, is_repeated } = task.dispatch?;
         if !is_repeated {
             return (self.term > term && matches!(task.asked.origin, Origin::Node(..)))
                 .then_some(Ending::NotBegun);
         }
-        // Keys from before a restart can be ahead of their log.
-        let is_absent =
-            self.term > term && self.version <= version && boot.0 < version.instant().as_millis();
+        let is_absent = self.term > term && self.version <= version && !is_doubtful;
         (!is_absent).then_some(Ending::Uncertain)
     }
 }

@@ -172,6 +172,7 @@ impl Group {
             || self.is_outdated
             || !self.parked.is_empty()
             || self.lease.is_contested()
+            || self.settlement == Settlement::Settled && self.store().condition().is_copying
             || self.leading.has_work()
             || self.succession.next_deadline().is_some()
             || self.around.has_work()

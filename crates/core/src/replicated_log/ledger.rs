@@ -14,7 +14,7 @@ use ringlane_replication::Progress;
 use ringlane_types::time::Instant;
 
 /// With several groups, the whole checkpoint is repeated after this many times its size in other records. What follows
-/// a damaged segment then has one too.
+/// a damaged segment then soon has one too.
 const WHOLE_EVERY: usize = 32;
 
 /// What the stores of all groups share.

@@ -37,9 +37,10 @@ impl Origin {
             (ManagerNotice::FreshnessWatermark(it), None) => self.metadata = Some((**it).clone()),
             (ManagerNotice::Restarted { boot, .. }, None) => *self = Self::new(self.me, *boot),
             (ManagerNotice::ViewChanged(view), None) if view.roster().spreads_log() => {
-                if view.roster().has(self.me, self.boot) {
-                    self.checkpoint = Some(self.checkpoint_in(view).unwrap_or_default());
-                }
+                self.checkpoint = view
+                    .roster()
+                    .has(self.me, self.boot)
+                    .then(|| self.checkpoint_in(view).unwrap_or_default());
             }
             (ManagerNotice::ViewChanged(view), None) => {
                 self.member_of = view.roster().has(self.me, self.boot).then(|| view.stamp())

@@ -369,6 +369,8 @@ impl Replicator {
                     }
                 }
                 Report::Pause(sender) => {
+                    // The write-ahead log has just begun a segment.
+                    self.ledger.end_patches();
                     (self.checkpoints.snapshot, self.ledger.is_paused) = (Some(sender), true)
                 }
                 Report::Count(request) => counts.add(core, request),

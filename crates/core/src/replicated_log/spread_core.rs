@@ -167,13 +167,14 @@ impl SpreadCore {
         coordinator
             .take_count_requests()
             .for_each(|request| cores.report(self.core, Report::Count(request)));
-        let has_closed = |group: &GroupKey, _: &mut _| {
-            !has_backlogs && !coordinator.is_using(*group, cx.node.clock.uptime())
-        };
-        for (group, _) in self.closing.extract_if(.., has_closed) {
-            self.divider.remove(group);
-            cores.report(self.core, Report::Led(group, LeaderReport::Done));
-        }
+        self.closing.retain(|&group, _| {
+            let waits = has_backlogs || coordinator.is_using(group, cx.node.clock.uptime());
+            if !waits {
+                self.divider.remove(group);
+                cores.report(self.core, Report::Led(group, LeaderReport::Done));
+            }
+            waits
+        });
         let is_due = coordinator.next_deadline().is_some_and(|at| at <= cx.now);
         self.drops.advance(cx, cores) || is_due || cx.engine.has_replies()
     }
