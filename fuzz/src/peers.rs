@@ -457,7 +457,7 @@ impl Core {
                 };
                 Message::Forward(Forward {
                     operation,
-                    stamp,
+                    route: ringlane_cluster::message::Route::Coordinator { stamp },
                     consistency,
                     point,
                     after,

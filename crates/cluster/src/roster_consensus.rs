@@ -276,7 +276,7 @@ impl RosterConsensus {
     }
 
     /// Leaves this node's terms to the `proposer` that is about to get its promise.
-    fn follow_proposer(
+    fn defer_to_proposer(
         &mut self,
         proposer: NodeKey,
         now: Instant,
@@ -418,7 +418,7 @@ impl RosterConsensus {
                 let reply = if ballot >= vote.promised {
                     vote.promise(ballot);
                     let accepted = vote.accepted.clone();
-                    self.follow_proposer(from, now, effects);
+                    self.defer_to_proposer(from, now, effects);
                     ConsensusMessage::Promise { instance: id, ballot, accepted }
                 } else {
                     ConsensusMessage::Reject { instance: id, promised: vote.promised }

@@ -570,7 +570,7 @@ impl Succession {
 }
 
 /// Stands for the keys at the end of the migration that `roster` has decided. Only a restart can make a cluster
-/// migrate again, so the latest boot tells two migrations apart.
+/// migrate again, so the latest boot distinguishes two migrations.
 pub fn migrated_position(roster: &Roster) -> Position {
     let boot = roster.members().iter().map(|member| member.boot.0).fold(1, u64::max);
     Position { term: boot.saturating_mul(TERMS_PER_MILLISECOND), index: 0 }

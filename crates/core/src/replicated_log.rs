@@ -39,7 +39,6 @@ mod remote_clients;
 mod replica_reads;
 mod replicator;
 mod review;
-mod service;
 mod single_core;
 mod single_group;
 mod spread_core;

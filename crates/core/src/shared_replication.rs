@@ -218,6 +218,9 @@ pub(crate) struct LogStart {
     pub(crate) flushed: Flushed,
 }
 
+/// A leader's core reports its time at most this often.
+pub(crate) const TIME_EVERY: Duration = Duration::from_millis(50);
+
 /// The replies that may still leave a former leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Confirmed {

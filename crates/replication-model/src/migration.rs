@@ -32,8 +32,8 @@ pub enum Rule {
     TrackBeforeScan,
     /// Undoing a write is such a change.
     TrackUndo,
-    /// A node answers a comparison only once it tracks changes under the same roster.
-    AnswerWhileTracking,
+    /// A node replies to a comparison only once it tracks changes under the same roster.
+    ReplyWhileTracking,
     /// A key is pending until all other replicas agree.
     CompareWithAll,
     /// A reply counts only if it was asked for after the key's last change.

@@ -9,7 +9,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use super::clients::QueueKey;
-use super::operation::{Operation, Origin, Progress, Task};
+use super::operation::{ChainLink, Operation, Origin, Progress, Task};
 use super::operations::Operations;
 use super::phase::Phase;
 use crate::flow::LONG_BYTES;
@@ -19,19 +19,6 @@ use crate::message::OperationId;
 
 /// The executed requests that a leader remembers. One that it forgets only costs its successors a round trip.
 const EXECUTED_MAX: usize = 4096;
-
-/// A request's place in its chain.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct ChainLink {
-    /// False for the requests of other nodes, and for those from before the migration.
-    is_linked: bool,
-    pub(super) predecessor: Option<OperationId>,
-    successor: Option<OperationId>,
-    /// Its last attempt has named a predecessor.
-    pub(super) has_followed: bool,
-    /// A later request has its reply, so this one must not be executed again.
-    pub(super) is_overtaken: bool,
-}
 
 /// The chains of one core. Each entry stands for an operation, which bounds them.
 #[derive(Debug)]

@@ -10,9 +10,7 @@ use super::super::message::OperationId;
 use super::super::record::RecordBuf;
 use super::super::version::Version;
 use super::ClientRef;
-use super::chains::ChainLink;
 use super::phase::Phase;
-use super::repeating::Dispatch;
 use super::transaction_keys::{Decision, Transaction};
 use ringlane_ring::Point;
 use ringlane_types::call::KeyCommand;
@@ -125,6 +123,28 @@ impl Versioning {
             Self::Open | Self::ByCoordinator => None,
         }
     }
+}
+
+/// A request's place in its [chain](super::chains).
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ChainLink {
+    /// False for the requests of other nodes, and for those from before the migration.
+    pub(super) is_linked: bool,
+    pub(super) predecessor: Option<OperationId>,
+    pub(super) successor: Option<OperationId>,
+    /// Its last attempt has named a predecessor.
+    pub(super) has_followed: bool,
+    /// A later request has its reply, so this one must not be executed again.
+    pub(super) is_overtaken: bool,
+}
+
+/// What a write has said of itself, when it was sent to a leader that may have executed it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Dispatch {
+    pub(super) term: u64,
+    pub(super) version: Version,
+    /// The sender has given that leader up.
+    pub(super) is_repeated: bool,
 }
 
 /// Buffers that the next operation reuses.

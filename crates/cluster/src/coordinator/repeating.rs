@@ -4,7 +4,7 @@
 //! *service* that has begun by that term, and then logs a higher version with it. So a service that begins in a later term,
 //! with a log that has no higher version, knows that the write has not been committed and never will be.
 
-use super::operation::{Ending, Origin, Task};
+use super::operation::{Dispatch, Ending, Origin, Task};
 
 use crate::version::Version;
 
@@ -15,15 +15,6 @@ pub struct ServiceStart {
     pub term: u64,
     /// The highest version that the log had then.
     pub version: Version,
-}
-
-/// What a write has said of itself, when it was sent to a leader that may have executed it.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Dispatch {
-    pub(super) term: u64,
-    pub(super) version: Version,
-    /// The sender has given that leader up.
-    pub(super) is_repeated: bool,
 }
 
 impl Task {

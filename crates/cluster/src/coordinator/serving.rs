@@ -1,8 +1,7 @@
 //! Serves the requests that other nodes forward for this core to coordinate.
 
 use super::congested::reply_must_wait;
-use super::operation::{Ending, Kind, Origin, RequestInfo, Step, Versioning};
-use super::repeating::Dispatch;
+use super::operation::{Dispatch, Ending, Kind, Origin, RequestInfo, Step, Versioning};
 use super::transaction_keys::Transaction;
 use super::{Coordinator, Effects, Turn};
 use crate::link::Peer;

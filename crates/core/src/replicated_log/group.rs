@@ -27,10 +27,10 @@ use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 mod leading;
+mod service;
 
-use super::service::Service;
-pub(super) use leading::Goal;
 use leading::Leading;
+pub(super) use service::{Service, grace_of};
 
 /// The pause before a replica whose store has failed tries again. It doubles up to the maximum.
 const RETRY_MIN: Duration = Duration::from_millis(250);
@@ -61,6 +61,19 @@ pub(super) enum Settlement {
     LacksKeys,
     Pending,
     Settled,
+}
+
+/// What the node should do if its replica leads, the most urgent last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Goal {
+    #[default]
+    Serve,
+    /// Stop once the requests in progress have their replies.
+    HandOver,
+    /// Stop, because too few members take part to confirm any reply.
+    Suspend,
+    /// Stop at once: there is another leader.
+    StepDown,
 }
 
 /// One group on one node, which need not be a member.

@@ -19,9 +19,6 @@ use ringlane_journal::JournalReplay;
 use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
-/// A leader's core reports its time at most this often.
-pub(super) const TIME_EVERY: Duration = Duration::from_millis(50);
-
 /// How a core executes requests.
 enum Execution {
     Single(SingleCore),

@@ -7,9 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::group::{Group, GroupContext};
+use super::group::{Group, GroupContext, grace_of};
 use super::groups::Groups;
-use super::service::grace_of;
 use crate::shared_replication::GroupKey;
 use ringlane_cluster::roster::{GroupTerm, RosterMember};
 use ringlane_replication::Replica;

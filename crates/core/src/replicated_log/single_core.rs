@@ -9,14 +9,13 @@ use super::batch::KEPT_BYTES;
 use super::cores::Cores;
 use super::demands::Demands;
 use super::forwarder::wake_stranded;
-use super::log_core::TIME_EVERY;
 use crate::commits::Commits;
 use crate::connection::Connection;
 use crate::context::CoreContext;
 use crate::sending::{SendContext, Sending};
 use crate::shared_replication::{
     Confirmed, GroupKey, Leader, LeaderOrder, LeaderReport, LogStart, Order, Report,
-    SharedReplication,
+    SharedReplication, TIME_EVERY,
 };
 use ringlane_engine::{Engine, Leadership};
 use ringlane_io::IoQueue;

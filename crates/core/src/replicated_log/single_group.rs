@@ -2,11 +2,10 @@
 //! leader, and passes scripts and settings on. With several groups, the coordinators have those jobs.
 
 use super::event_setting::SentEventSettings;
-use super::group::{Group, GroupContext};
+use super::group::{Group, GroupContext, grace_of};
 use super::loaded_scripts::LoadedScripts;
 use super::post::Topic;
 use super::replica_reads::ReplicaReads;
-use super::service::grace_of;
 use crate::node::SharedNode;
 use crate::shared_replication::{Leader, Order};
 use ringlane_cluster::identity::NodeKey;

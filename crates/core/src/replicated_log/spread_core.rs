@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use super::cores::Cores;
 use super::divider::Divider;
-use super::log_core::TIME_EVERY;
 use crate::context::CoreContext;
 use crate::links::LinkTable;
 use crate::shared_replication::{
     GroupKey, LeaderOrder, LeaderReport, LogStart, Order, REPLICATOR_CORE, Report,
-    SharedReplication,
+    SharedReplication, TIME_EVERY,
 };
 use ringlane_cluster::coordinator::{Coordinator, ServiceStart};
 use ringlane_cluster::flushed::Flushed;

@@ -40,11 +40,11 @@ impl Migration {
         Some(())
     }
 
-    /// Another replica answers about the pending key. If they differ, the newer record is sent.
+    /// Another replica replies about the pending key. If they differ, the newer record is sent.
     pub(super) fn compare(&self, state: &mut State, node: usize, other: usize) -> Option<()> {
         let (own, theirs) = (state.nodes[node], state.nodes[other]);
         require(!matches!(theirs.stage, Stage::Unlisted | Stage::AtOrigin | Stage::Copying))?;
-        require(own.roster == theirs.roster || !self.has(Rule::AnswerWhileTracking))?;
+        require(own.roster == theirs.roster || !self.has(Rule::ReplyWhileTracking))?;
         let is_left_out = self.evicts && own.record.and(theirs.record).is_none();
         if is_left_out || state.visible(own.record) == state.visible(theirs.record) {
             state.nodes[node].awaited =

@@ -63,7 +63,7 @@ fn an_invariant_fails_without_any_one_rule() {
         (ScanLiveKeys, ONE_WRITE),
         (TrackBeforeScan, ONE_WRITE),
         (TrackUndo, pair(LATE_WRITES)),
-        (AnswerWhileTracking, ONE_WRITE),
+        (ReplyWhileTracking, ONE_WRITE),
         (CompareWithAll, ONE_WRITE),
         (DiscardEarlierReplies, ONE_WRITE),
         (EqualAwaitsRequests, ONE_WRITE),
@@ -135,8 +135,8 @@ fn a_merge_after_equal_would_give_an_evicted_key_an_old_value() {
 }
 
 #[test]
-fn an_answer_before_the_start_would_hide_a_deletion() {
-    let model = Migration { without: Some(Rule::AnswerWhileTracking), ..ONE_WRITE };
+fn a_reply_before_the_start_would_hide_a_deletion() {
+    let model = Migration { without: Some(Rule::ReplyWhileTracking), ..ONE_WRITE };
     let steps = [start(2), round(2), write(1, false), start(0), start(1)];
     assert_stale(model, true, &steps.concat(), &[]);
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::super::post::Topic;
-use super::super::service::Service;
-use super::{Group, GroupContext};
+use super::service::Service;
+use super::{Goal, Group, GroupContext};
 use ringlane_cluster::roster::GroupTerm;
 use ringlane_cluster::succession::{Grouping, OwnState};
 use ringlane_engine::Quorums;
@@ -13,19 +13,6 @@ use ringlane_types::time::Instant;
 
 /// The heartbeats for which a leader that reaches too few members only pauses its clients.
 const CUT_OFF_HEARTBEATS_MAX: u32 = 2;
-
-/// What the node should do if its replica leads, the most urgent last.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Goal {
-    #[default]
-    Serve,
-    /// Stop once the requests in progress have their replies.
-    HandOver,
-    /// Stop, because too few members take part to confirm any reply.
-    Suspend,
-    /// Stop at once: there is another leader.
-    StepDown,
-}
 
 /// How far a node is in leading a group.
 #[derive(Debug, Default)]

@@ -12,9 +12,9 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use super::batch::{Batch, Turn};
-use super::group::{Goal, Group, GroupContext};
-use super::group_state::GroupState;
+use super::super::batch::{Batch, Turn};
+use super::super::group_state::GroupState;
+use super::{Goal, Group, GroupContext};
 use crate::commits::StoredIndexes;
 use crate::shared_replication::{Confirmed, GroupKey, LeaderOrder, LeaderReport, LogStart, Order};
 use ringlane_cluster::coordinator::GroupQuorums;
@@ -30,7 +30,7 @@ const GATHER_MAX: Duration = Duration::from_millis(1);
 const BYTES_PER_SECOND_MIN: usize = 8 << 20;
 
 /// How long a change of role waits for a slow client, given the operation `timeout`.
-pub(super) fn grace_of(timeout: Duration) -> Duration {
+pub(crate) fn grace_of(timeout: Duration) -> Duration {
     timeout / 5
 }
 
@@ -73,7 +73,7 @@ struct Waiting {
 
 /// The leader's side of a group.
 #[derive(Debug, Default)]
-pub(super) struct Service {
+pub(crate) struct Service {
     phase: Phase,
     /// For each core, whether it has completed the order of this phase.
     done: Vec<bool>,
@@ -103,7 +103,7 @@ pub(super) struct Service {
 
 impl Service {
     /// Has the cores prepare to execute the requests of a `group` that is ready.
-    pub(super) fn start(group: &mut Group, cx: &mut GroupContext<'_, '_>) -> Self {
+    pub(crate) fn start(group: &mut Group, cx: &mut GroupContext<'_, '_>) -> Self {
         group.begin_executing();
         if let Some(replica) = group.replica().filter(|_| cx.grouping == Grouping::Single) {
             cx.cores.shared.scan_tag.store(KeyCursor::tag_of(replica.promised()), SeqCst);
@@ -122,17 +122,17 @@ impl Service {
         service
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.phase == Phase::Ended
     }
 
     /// Whether the cores admit requests.
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.phase == Phase::Open
     }
 
     /// A time before which no change of a later entry is executed.
-    pub(super) fn time(&self) -> Instant {
+    pub(crate) fn time(&self) -> Instant {
         self.batch.time()
     }
 
@@ -142,40 +142,40 @@ impl Service {
     }
 
     /// Whether anything other than a core's report could let it go on.
-    pub(super) fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         !self.is_open() || !self.is_quiet() || self.served.is_none()
     }
 
     /// Bytes of the changes that are in no entry yet; `None` if the shards have left the log.
-    pub(super) fn unlogged_bytes(&self) -> Option<usize> {
+    pub(crate) fn unlogged_bytes(&self) -> Option<usize> {
         (!self.has_diverged).then(|| self.batch.len())
     }
 
     /// The uptime until which followers may be busy with the entries so far.
-    pub(super) fn commit_by(&self) -> Duration {
+    pub(crate) fn commit_by(&self) -> Duration {
         self.commit_by
     }
 
     /// Keeps a `snapshot` waiting until all changes so far are in entries.
-    pub(super) fn delay_snapshot(&mut self, snapshot: Sender<()>) {
+    pub(crate) fn delay_snapshot(&mut self, snapshot: Sender<()>) {
         self.snapshot = Some((self.logged_bytes + self.batch.len() as u64, snapshot));
     }
 
     /// Takes the snapshot that need not wait any longer.
-    pub(super) fn take_snapshot(&mut self) -> Option<Sender<()>> {
+    pub(crate) fn take_snapshot(&mut self) -> Option<Sender<()>> {
         let (bytes, _) = self.snapshot.as_ref()?;
         let is_due = self.has_ended() || !self.has_diverged && self.logged_bytes >= *bytes;
         self.snapshot.take_if(|_| is_due).map(|(_, snapshot)| snapshot)
     }
 
     /// Whether replies wait for the next entry, and for no earlier one.
-    pub(super) fn is_entry_due(&self) -> bool {
+    pub(crate) fn is_entry_due(&self) -> bool {
         self.batch.is_awaited() && self.waiting.is_empty()
     }
 
     /// Handles a report about execution. Those from before a core was prepared, or from after the last
     /// entry, hold only evictions, which each replica decides for itself.
-    pub(super) fn on_report(&mut self, core: u32, report: LeaderReport) {
+    pub(crate) fn on_report(&mut self, core: u32, report: LeaderReport) {
         let is_logged = match self.phase {
             Phase::Confirming | Phase::Ended => false,
             Phase::Preparing => self.done[core as usize],
@@ -193,7 +193,7 @@ impl Service {
     }
 
     /// Appends an entry if replies wait for it.
-    pub(super) fn append(&mut self, group: &mut Group, cx: &mut GroupContext<'_, '_>) {
+    pub(crate) fn append(&mut self, group: &mut Group, cx: &mut GroupContext<'_, '_>) {
         let limits = &cx.cores.shared.limits;
         let bytes_max = limits.entry_bytes_max;
         if self.batch.len() > bytes_max && !std::mem::replace(&mut self.has_diverged, true) {
@@ -235,7 +235,7 @@ impl Service {
     }
 
     /// Releases the committed replies, and goes on to the next phase if that is due. True if it was.
-    pub(super) fn advance(&mut self, group: &mut Group, cx: &mut GroupContext<'_, '_>) -> bool {
+    pub(crate) fn advance(&mut self, group: &mut Group, cx: &mut GroupContext<'_, '_>) -> bool {
         self.report_stored(group, cx);
         let (has_failed, timeout) =
             (!self.commit(group, cx) || self.has_diverged, cx.config().operation_timeout);
@@ -281,7 +281,7 @@ impl Service {
     }
 
     /// With several groups, has the cores execute requests while the log can take their changes.
-    pub(super) fn admit_requests(&mut self, group: &Group, cx: &mut GroupContext<'_, '_>) {
+    pub(crate) fn admit_requests(&mut self, group: &Group, cx: &mut GroupContext<'_, '_>) {
         let quorums = group.quorums().filter(|_| !group.is_behind(cx));
         let served = quorums.map(|Quorums { replication, reachable, storing }| GroupQuorums {
             replication,
