@@ -26,7 +26,7 @@ const GROUPS_VARIABLE: &str = "RINGLANE_TEST_GROUPS";
 pub(super) fn may_run_log(config: &Config) -> bool {
     config.has_leader()
         || cfg!(debug_assertions)
-            && std::env::var_os(GROUPS_VARIABLE).is_some()
+            && std::env::var_os(GROUPS_VARIABLE).is_some_and(|it| it == "1")
             && config.cluster.as_ref().is_some_and(|cluster| cluster.replication.is_strict())
 }
 

@@ -5,6 +5,8 @@
 
 mod cases;
 mod cluster;
+mod leaderless;
+mod messages;
 mod migration;
 mod size;
 

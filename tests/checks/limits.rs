@@ -204,7 +204,9 @@ impl Check for Limits {
         comparison.audit(&Vec::from_iter(setup.vocabulary.keys()), report);
         ballast.audit(&mut comparison.subject, report);
         count_overflows(&comparison.subject.simulation, report);
-        crate::replicas::report_log(&comparison.subject.simulation, report);
+        // Only one of several leaders can have memory for a write that its followers lack. They then count for no quorum.
+        let may_be_full = *self == Self::Groups && !comparison.subject.may_evict(false);
+        crate::replicas::report_replicas(&comparison.subject.simulation, may_be_full, report);
     }
 }
 

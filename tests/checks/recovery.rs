@@ -166,8 +166,11 @@ impl<'c> Run<'c> {
         let needs_log = may_discard || !shifted.is_empty();
         let log = if needs_log { self.deployment.stop() } else { String::new() };
         // One replica's memory is no loss while the others have theirs.
-        let warning =
-            if self.setup.mode.has_leader { "may be lost" } else { "in the middle of a write" };
+        let warning = if self.setup.mode.has_leader || self.setup.mode.has_groups {
+            "may be lost"
+        } else {
+            "in the middle of a write"
+        };
         if may_discard && log.contains(warning) {
             // The node has said so, and goes back to its last snapshot, or to no keys at all.
             report.count("discarded memory");
@@ -220,4 +223,9 @@ fn backup_and_restore() {
 #[test]
 fn replicated_log() {
     check("replicated log", modes::REPLICATED_LOG);
+}
+
+#[test]
+fn several_groups() {
+    check("several groups", modes::GROUPS);
 }

@@ -146,8 +146,13 @@ fn for_each_tag(pipeline: &[Words]) -> Vec<Words> {
 
 /// Counts the copies of the nodes that run the replicated log. None may have failed to apply it.
 pub fn report_log(simulation: &Simulation, report: &mut Report) {
+    report_replicas(simulation, false, report);
+}
+
+/// Like [`report_log`]. A replica that `may_be_full` may fail to apply a record, but only for lack of memory.
+pub fn report_replicas(simulation: &Simulation, may_be_full: bool, report: &mut Report) {
     for status in simulation.nodes.iter().flatten().filter_map(|node| node.log_status()) {
-        if status.store_failures > 0 {
+        if status.divergences > 0 || status.store_failures > 0 && !may_be_full {
             report.fail("a replica cannot apply the log", format!("{status:?}"));
         }
         // A new node begins with a copy.

@@ -102,3 +102,9 @@ fn real_cluster() {
 fn real_replicated_log() {
     processes::Hosts::with(|hosts| run(&processes::Real::Log(hosts), ["SET", "EXEC", "Crash"]));
 }
+
+#[cfg(feature = "server")]
+#[test]
+fn several_real_groups() {
+    processes::Hosts::with(|hosts| run(&processes::Real::Groups(hosts), ["SET", "EXEC", "Crash"]));
+}

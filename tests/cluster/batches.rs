@@ -35,7 +35,10 @@ fn each_write_of_a_batch_counts_once_and_in_its_connections_order() {
         assert!(counts.iter().all(|counts| counts.is_sorted()), "{command}");
         assert_eq!(BTreeSet::from_iter(counts.concat()), (1..=1800).collect(), "{command}");
     }
-    assert!(cluster.nodes.iter().all(|node| node.stat("batched_writes") > 900));
+    // The log gathers all writes into entries, and needs no batches.
+    assert!(
+        cluster.nodes.iter().all(|node| node.has_groups() || node.stat("batched_writes") > 900)
+    );
     cluster.nodes[0].kill();
     let mut client = cluster.nodes[1].client();
     wait_for("the other nodes to serve the counts", || {
@@ -61,7 +64,7 @@ fn an_error_in_a_batch_affects_only_its_own_write() {
         let replies = pipeline(&mut node.client(), &commands);
         let words = Vec::from_iter(replies.iter().map(|it| it.split(' ').next().unwrap()));
         assert_eq!(words, [":1", ":2", "-WRONGTYPE", "-ERR", ":3", ":1", ":1"], "node {number}");
-        assert!(node.stat("batched_writes") > 0);
+        assert!(node.has_groups() || node.stat("batched_writes") > 0);
         assert_eq!(node.client().ask("DEL key"), ":1");
     }
 }

@@ -183,7 +183,12 @@ fn a_busy_queue_moves_to_new_nodes_and_outlives_all_that_had_it() {
             cluster.nodes[at].kill();
             cluster.nodes[at].start();
             cluster.wait_ready();
-            assert!(cluster.nodes[at].stat("collections_copied") >= 4);
+            let node = &cluster.nodes[at];
+            assert!(if node.has_groups() {
+                node.log().contains("copying all keys")
+            } else {
+                node.stat("collections_copied") >= 4
+            });
         }
         cluster.grow();
         cluster.wait_ready();

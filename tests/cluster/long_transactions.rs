@@ -131,9 +131,11 @@ fn a_script_that_never_settles_on_its_keys_times_out_where_one_replica_is_a_read
     wait_for("the set", || ask(client, &format!("SADD {{r}} {members}")).starts_with(':'));
     let script =
         "return redis.call('incr', '{r}' .. table.concat(redis.call('srandmember', KEYS[1], -9)))";
-    assert!(run(client, "EVAL", script, "1 {r}")[0].starts_with('-'));
+    // A leader has all keys, and runs the script only once.
+    let (reply, keys) = if cluster.nodes[0].has_groups() { (":1", ":2") } else { ("-", ":1") };
+    assert!(run(client, "EVAL", script, "1 {r}")[0].starts_with(reply));
     for node in &cluster.nodes {
-        assert_eq!(ask(&mut node.client(), "DBSIZE"), ":1");
+        assert_eq!(ask(&mut node.client(), "DBSIZE"), keys);
     }
 }
 
@@ -156,10 +158,15 @@ fn what_needs_too_many_keys_or_too_much_memory_is_undone() {
     let cluster = form(&[&THREE_COPIES[..], &["--link-queue", "1m", "-I", "1m"]].concat());
     let client = &mut cluster.nodes[0].client();
     run(client, "EVAL", "for i = 1, 2000 do redis.call('rpush', KEYS[1], i) end", "1 {u}");
+    // An entry of the log need not fit into the queue of a link.
+    let limits = if cluster.nodes[0].has_groups() { 1 } else { 2 };
     for rest in [
         "for i = 1, 20000 do redis.call('get', KEYS[1] .. i) end",
         "for i = 1, 20 do redis.call('set', KEYS[1] .. i, string.rep('x', 100000)) end",
-    ] {
+    ]
+    .into_iter()
+    .take(limits)
+    {
         let reported =
             run(client, "EVAL", &format!("redis.call('ltrim', KEYS[1], 5, 9) {rest}"), "1 {u}");
         assert!(reported[0].contains("too much: nothing was performed"), "{reported:?}");

@@ -208,7 +208,10 @@ fn a_rejected_log_is_set_aside_without_the_record_that_clears_it() {
     let mut cluster = disks.cluster(3, &strict(&["--log-dir", "--tombstone-memory", "256KiB"]));
     outlive_last_node(&mut cluster);
     expect_changed(&cluster);
-    assert_eq!(disks.open_set_aside("n2").connect().fetch("key:0").unwrap(), b"old");
+    // No data is too old for the log.
+    if !cluster.nodes[0].has_groups() {
+        assert_eq!(disks.open_set_aside("n2").connect().fetch("key:0").unwrap(), b"old");
+    }
 }
 
 #[test]
@@ -217,6 +220,9 @@ fn rejected_memory_stops_a_node_that_does_not_evict() {
     let flags = strict(&["--memory-dir", "--eviction", "none", "--tombstone-memory", "256KiB"]);
     let mut cluster = memory.cluster(3, &flags);
     outlive_last_node(&mut cluster);
+    if cluster.nodes[0].has_groups() {
+        return expect_changed(&cluster);
+    }
     wait_for("its exit", || cluster.nodes[2].exit_code() == Some(1));
     wait_until_said(&cluster.nodes[2], "remove that memory to join without data");
 }
@@ -349,14 +355,21 @@ fn a_core_that_was_caught_is_filled_before_it_answers_and_the_others_are_compare
     require!(several_cores() != "1", "two CPUs");
     let memory = Disks::in_memory("filled");
     let mut cluster = memory.cluster(3, &strict(&["--memory-dir", "-t", "2"]));
-    wait_for_recovery_metadata(&memory, "n2");
+    // The log has one checkpoint for all shards.
+    let has_groups = cluster.nodes[0].has_groups();
+    if !has_groups {
+        wait_for_recovery_metadata(&memory, "n2");
+    }
     stop(&mut cluster, 2);
     memory.catch("n2");
     change(&cluster.nodes[0]);
     cluster.nodes[2].start();
     assert_eq!([0..100, 100..KEYS].map(|keys| hits(&cluster.nodes[2], keys)), [0, 500]);
     expect_changed(&cluster);
-    wait_until_said(&cluster.nodes[2], "from 1 of 2 shards");
+    wait_until_said(
+        &cluster.nodes[2],
+        if has_groups { "in the middle of a write" } else { "from 1 of 2 shards" },
+    );
 }
 
 #[test]

@@ -54,12 +54,14 @@ fn a_node_that_has_missed_more_deletions_than_are_kept_restores_no_key() {
     cluster.wait_state(2, "dead");
     each(&mut client, 200, |key| format!("delete key:{key}\r\n"), "DELETED\r\n");
     churn(&mut client, 6000);
+    // The log needs no tombstones.
+    let has_groups = cluster.nodes[0].has_groups();
     wait_for("it to be forgotten", || {
-        cluster.up().all(|node| node.view()["member:n2:roster"] == "none")
+        has_groups || cluster.up().all(|node| node.view()["member:n2:roster"] == "none")
     });
     cluster.nodes[2].resume();
     cluster.wait_ready();
-    assert!(cluster.nodes[2].log().contains("rejoining without data"));
+    assert_eq!(cluster.nodes[2].log().contains("rejoining without data"), !has_groups);
     client.ask("consistency all");
     each(&mut client, 200, |key| format!("mg key:{key}\r\n"), "EN\r\n");
     each(&mut client, 200, |key| format!("mg key:{}\r\n", key + 200), "HD\r\n");

@@ -92,7 +92,7 @@ impl Deployment {
             let mut flags = vec!["-t", "1", "-m", "10", "--memory-max", "10", "--join", &join];
             flags.extend(THREE_COPIES.into_iter().chain(storage.split_whitespace()));
             let mut node = Node::new_at(*ip, &[], &format!("n{at}"), None, &flags);
-            node.release = Some(previous.clone());
+            (node.release, node.knows_groups) = (Some(previous.clone()), Some(false));
             node
         });
         let nodes = nodes.collect();
@@ -332,7 +332,7 @@ fn a_new_cluster_starts_finalized() {
 fn migrate(name: &str, storage: &str, evidence: &str) {
     let previous = std::env::var("RINGLANE_PREVIOUS").unwrap_or_else(|_| binary());
     let mut deployment = Deployment::start(name, previous, storage);
-    deployment.cluster.nodes.iter_mut().for_each(|node| node.knows_groups = true);
+    deployment.cluster.nodes.iter_mut().for_each(|node| node.knows_groups = Some(true));
     deployment.roll(true, "roster");
     deployment.under_load([0, 2], |cluster| {
         assert!(shown(&cluster.nodes[1], &FINALIZE).starts_with("the upgrade is finalized"));

@@ -115,6 +115,7 @@ mod former_holders;
 mod forwarding;
 mod handoff;
 mod intents;
+mod leaderless;
 mod leaders;
 mod leading;
 mod listers;
@@ -129,6 +130,7 @@ mod operation;
 mod operations;
 mod phase;
 mod progress;
+mod publishing;
 mod queries;
 mod range_transfer;
 mod read_cache;
@@ -163,6 +165,7 @@ mod writing;
 pub use ack_count::AckCount;
 pub use client_ref::ClientRef;
 pub use committing::CountRequest;
+pub use leaderless::ReadRequest;
 pub use leading::GroupQuorums;
 pub use listers::Listers;
 pub use not_stored::NotStored;
@@ -287,6 +290,8 @@ pub struct Coordinator {
     queries: queries::Queries,
     chains: chains::Chains,
     count_requests: Vec<CountRequest>,
+    read_requests: Vec<ReadRequest>,
+    publishing: publishing::Publishing,
     stepping_down: stepping_down::SteppingDown,
 
     // The records of this core.
@@ -329,6 +334,8 @@ impl Coordinator {
             queries: queries::Queries::default(),
             chains: chains::Chains::new(hasher()),
             count_requests: Vec::new(),
+            read_requests: Vec::new(),
+            publishing: Default::default(),
             stepping_down: stepping_down::SteppingDown::default(),
             replica: LocalReplica::new(settings.hash_secret.clone()),
             intents: Intents::new(me, &settings),
@@ -461,17 +468,18 @@ impl Coordinator {
             return;
         };
         let (id, bytes) = (operation.task.id, operation.task.request.len());
-        operation.task.is_batchable = self.is_batchable(request, bytes, consistency);
+        // Only its first view shows a starting node whether the cluster has groups.
+        let is_chained = self.has_groups() || self.may_have_groups() && self.view().is_none();
+        operation.task.is_batchable = !is_chained && self.is_batchable(request, bytes, consistency);
         // Half, so that the message around the request need not be measured.
         let may_be_overtaken =
             self.settings.replication.replicas() > 1 || bytes > crate::flow::LONG_BYTES / 2;
-        let mut may_start = if self.settings.has_groups() {
+        if is_chained {
             self.chains.enter(&mut operation.task, &mut self.operations);
-            // Requests from before the migration may still have a queue.
-            self.clients.admit(requester, request.full_key(), id, false)
-        } else {
-            self.clients.admit(requester, request.full_key(), id, may_be_overtaken)
-        };
+        }
+        // Requests from before the migration may still have a queue.
+        let needs_queue = may_be_overtaken && !self.has_groups();
+        let mut may_start = self.clients.admit(requester, request.full_key(), id, needs_queue);
         if may_start && operation.task.is_batchable {
             let hash = self.settings.hash(request.full_key()).to_bits();
             may_start = self.clients.batches().try_lead(hash, requester);

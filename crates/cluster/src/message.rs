@@ -42,7 +42,7 @@ pub(crate) use intent::{put_rows, read_rows};
 pub use lease::LeaseMessage;
 pub use leave::{ForgottenNode, LeaveMessage};
 pub use migration::{MigrationMessage, MigrationStage};
-pub use node::NodeMessage;
+pub use node::{MessageOrigin, NodeMessage};
 pub use outcome::{ForwardOutcome, ReadOutcome, WriteOutcome};
 pub use transaction::{CommitState, Entry, TransactionMessage};
 pub use wait::{WaitNote, Waiter};

@@ -62,6 +62,7 @@ pub struct Succession {
     /// The last leader to miss more than half of the allowed heartbeats, until its next frame.
     hung: Option<NodeId>,
     is_leaving: bool,
+    is_stalled: bool,
     has_history: bool,
     current: TermFacts,
 }
@@ -127,6 +128,7 @@ impl Succession {
             forgotten,
             hung: None,
             is_leaving,
+            is_stalled: false,
             has_history: false,
             current,
         }
@@ -283,6 +285,11 @@ impl Succession {
         (count > 1 && missed < silent_max).then_some(leader)
     }
 
+    /// Records whether this node's disk has stalled, so that it takes no message of the log.
+    pub fn set_stalled(&mut self, is_stalled: bool) {
+        self.is_stalled = is_stalled;
+    }
+
     /// Whether `node` stopped sending while it led. Another node may have found that out first.
     pub fn seems_hung(&self, node: NodeId) -> bool {
         self.hung == Some(node)
@@ -322,6 +329,17 @@ impl Succession {
                 && self.is_current(node, replica)
                 && (must_go || is_preferred(node) && !has_just_led(node))
         })
+    }
+
+    /// The members that have left the roster, if the others follow this leader and are enough to replace them.
+    pub fn dispensable(&self, replica: &Replica) -> Vec<NodeId> {
+        let Some((roster, term)) = self.roster().zip(self.term()) else { return Vec::new() };
+        let stays = |node: &NodeId| roster.member((*node).into()).is_some();
+        let current =
+            self.members().iter().filter(|it| stays(it) && self.is_current(**it, replica)).count();
+        let are_enough = stays(&self.me)
+            && current >= term.members.write_quorum().max(term.members.read_quorum());
+        self.members().iter().copied().filter(|node| are_enough && !stays(node)).collect()
     }
 
     /// Whether the log is where the ring places it, as far as this node is concerned.
@@ -431,6 +449,8 @@ impl Succession {
             Some(self.led_by(leader, term))
         } else if is_established && term.former.is_some() {
             Some(Term { former: None, ..term.clone() })
+        } else if let Some(substitute) = self.substitute(term, own.replica) {
+            Some(self.led_by(substitute, term))
         } else if let Some(successor) = self.successor(own.replica).filter(|_| is_established) {
             (!own.is_executing).then(|| self.led_by(successor, term))
         } else {
@@ -442,6 +462,24 @@ impl Succession {
             (next.members != term.members || next.learner != term.learner || has_forgotten)
                 .then_some(next)
         }
+    }
+
+    /// The member that replaces this leader without a handover, because its disk has stalled and the others have their quorums.
+    fn substitute(&self, term: &Term, replica: &Replica) -> Option<NodeId> {
+        // If all disks have stalled, each new leader keeps its term for a while.
+        let is_due =
+            self.is_stalled && (replica.is_established() || self.current.predecessor.is_none());
+        let roster = self.roster().filter(|_| is_due)?;
+        let mut others = Vec::from_iter(
+            self.reachable_members().filter(|it| *it != self.me && !replica.has_dropped_out(*it)),
+        );
+        others.sort_by_key(|it| {
+            (roster.member((*it).into()).is_none(), !replica.is_followed_by(*it))
+        });
+        others
+            .first()
+            .copied()
+            .filter(|_| others.len() >= term.members.write_quorum().max(term.members.read_quorum()))
     }
 
     /// The next reachable node that the ring names, and that is no member yet.
@@ -505,7 +543,8 @@ impl Succession {
         // A node that is cut off would depose a healthy leader on its return.
         let is_present = |it: &&RosterMember| self.reachable_boot(node_of(it)) == Some(it.boot);
         let mut present = Vec::from_iter(roster.members().iter().filter(is_present).map(node_of));
-        if !(is_lost || has_left) || 2 * present.len() <= roster.members().len() {
+        if !(is_lost || has_left) || self.is_stalled || 2 * present.len() <= roster.members().len()
+        {
             self.current.takeover_at = None;
             return None;
         }
@@ -551,9 +590,20 @@ impl Succession {
     }
 
     /// `nodes` with the agreed quorums; `None` if they are too few.
+    ///
+    /// One of several groups can begin and grow with fewer than W members. It then serves only reads, because its
+    /// leader admits writes by at least the configured quorums.
     fn members_of(&self, nodes: Vec<NodeId>) -> Option<Members> {
         let agreed = self.replication.as_agreed(self.roster()?.quorums);
-        Members::new(nodes, agreed.write_quorum().into(), agreed.read_quorum().into())
+        let may_be_short = self.grouping == Grouping::ByRing
+            && agreed.write_quorum() == self.replication.with_quorums(0, 0).write_quorum()
+            && nodes.len() >= self.members().len();
+        let write = usize::from(agreed.write_quorum()).min(if may_be_short {
+            nodes.len()
+        } else {
+            usize::MAX
+        });
+        Members::new(nodes, write, agreed.read_quorum().into())
     }
 
     fn reachable_boot(&self, node: NodeId) -> Option<Boot> {

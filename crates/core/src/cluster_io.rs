@@ -224,21 +224,24 @@ impl CoreCluster {
         let now = view.now();
         // Tombstones that do not fit during loading are old: the recovery metadata accounts for
         // them.
-        if now < self.report_at || engine.has_groups() || engine.service() != LoadingState::Full {
+        if now < self.report_at || engine.service() != LoadingState::Full {
             return;
         }
         self.report_at = now.after(Duration::from_secs(1));
-        let before = engine.shard().tombstone_horizon();
-        if std::mem::replace(&mut self.horizon, before) != before {
-            report(CoreEvent::TombstonesLost(before), mesh);
-        }
         let coordinator = engine.coordinator().expect("the node is in a cluster");
-        report(CoreEvent::Replicated(self.core, coordinator.replicated(now)), mesh);
+        if !engine.has_groups() {
+            let before = engine.shard().tombstone_horizon();
+            if std::mem::replace(&mut self.horizon, before) != before {
+                report(CoreEvent::TombstonesLost(before), mesh);
+            }
+            report(CoreEvent::Replicated(self.core, coordinator.replicated(now)), mesh);
+        }
         if self.node.is_leaving() {
-            report(
-                CoreEvent::Released { core: self.core, epoch: coordinator.released_epoch() },
-                mesh,
-            );
+            let epoch = self
+                .node
+                .running_log()
+                .map_or_else(|| coordinator.released_epoch(), |it| it.status().released_epoch);
+            report(CoreEvent::Released { core: self.core, epoch }, mesh);
         }
     }
 

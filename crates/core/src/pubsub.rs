@@ -4,7 +4,6 @@
 //! messages, and disconnects subscribers that read too slowly.
 
 use crate::links::LinkTable;
-use crate::node_commands::peer_queries::reply_to_peer;
 use ringlane_cluster::coordinator::PeerTicket;
 use ringlane_io::Token;
 use slab::Slab;
@@ -159,9 +158,11 @@ impl Publications {
     }
 
     /// Sends the complete subscriber counts to the nodes that wait for them.
-    pub(crate) fn send_counts(&mut self, links: &mut LinkTable) {
+    pub(crate) fn send_counts(&mut self, cx: &mut CoreContext<'_>, links: &mut LinkTable) {
         for RemoteCount { ticket, receivers, .. } in self.counted.drain(..) {
-            reply_to_peer(links, ticket, &receivers.to_le_bytes());
+            cx.engine.coordinate(cx.now, links, |it, turn| {
+                it.report_receivers(ticket, receivers, turn.effects)
+            });
         }
     }
 

@@ -46,6 +46,7 @@ mod store;
 mod stream;
 mod streams;
 mod surroundings;
+mod verdicts;
 
 pub(crate) use cores::Cores;
 pub(crate) use forwarder::{Forwarder, wake_stranded};

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::checkpoint::Checkpoint;
 use crate::commits::StoredIndexes;
 use crate::shared_journal::POISON;
-use ringlane_cluster::coordinator::{CountRequest, GroupQuorums};
+use ringlane_cluster::coordinator::{CountRequest, GroupQuorums, ReadRequest};
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::message::OperationId;
@@ -105,6 +105,10 @@ pub struct LogStatus {
     pub copied_bytes: u64,
     /// How often its data could not follow the log.
     pub store_failures: u64,
+    /// How often a change has not found the value that the leader had. Other failures are for lack of memory.
+    pub divergences: u64,
+    /// The epoch of the roster, if all its groups have their quorums without this node.
+    pub released_epoch: Option<u64>,
     /// How often its keys have left the log's order. No snapshot may span such a moment.
     pub discontinuities: u64,
 }
@@ -162,6 +166,8 @@ pub(crate) enum Order {
     Count(StoredIndexes),
     /// The reply to a [`Report::Count`].
     Counted { operation: OperationId, replicas: u8 },
+    /// The reply to a [`Report::Read`].
+    Verdict { operation: OperationId, is_current: bool },
     /// Admit commands by these quorums.
     Require(Quorums),
     /// Refuse the writes that add data, or no longer: see [`SharedReplication::are_followers_full`].
@@ -289,6 +295,8 @@ pub(crate) enum Report {
     Led(GroupKey, LeaderReport),
     /// With several groups, a committed reply waits for more replicas.
     Count(CountRequest),
+    /// With several groups, a strict read has no leader.
+    Read(ReadRequest),
     /// A snapshot waits for this sender to be dropped, when the write-ahead log has all changes so far.
     Checkpoint(Sender<()>),
     /// A [`Pause`] begins, or ends.

@@ -319,7 +319,7 @@ impl Core {
         more |= self.core.notify_changes(outbound(&mut self.mesh, &mut self.cluster));
         let cx = &mut self.core.context();
         more |= self.publications.deliver_messages(cx, &mut self.key_changes, &mut self.mesh);
-        self.cluster.iter_mut().for_each(|it| self.publications.send_counts(&mut it.links));
+        self.cluster.iter_mut().for_each(|it| self.publications.send_counts(cx, &mut it.links));
         self.core.end_part(StallCause::Notifications);
         more |= self.send_all();
         self.record_outcome(self.event_count > 0, more);

@@ -12,6 +12,7 @@ use std::mem;
 use super::{BoundedOutput, Engine, Outbox, Session, Stop};
 use crate::admission::BUSY;
 use crate::message_order::Place;
+use crate::transaction::cluster_messages::has_hash_tag;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_protocol::compact::push::encode_invalidation;
 use ringlane_protocol::pipeline::{Allowed, Order};
@@ -59,9 +60,11 @@ impl Engine {
     ) -> Option<Stop<'static>> {
         let now = context.now;
         if let ChannelCommand::Publish { channel, message, .. } = command {
-            let needs_lock =
-                self.router.orders_events || self.router.message_order.has_publishers();
-            if let (true, ReplyForm::Resp(form)) = (needs_lock, reply_context.form) {
+            let is_transaction = match self.coordinator() {
+                Some(coordinator) => coordinator.has_groups() && has_hash_tag(channel),
+                None => self.router.orders_events || self.router.message_order.has_publishers(),
+            };
+            if let (true, ReplyForm::Resp(form)) = (is_transaction, reply_context.form) {
                 if !session.pipeline.is_empty() {
                     return Some(Stop::HeldBack);
                 }

@@ -590,7 +590,8 @@ impl Engine {
     #[inline]
     pub fn has_replies(&self) -> bool {
         self.storage.cluster.as_ref().is_some_and(|cluster_part| {
-            !cluster_part.replies.list.is_empty() || cluster_part.replies.settled.is_some()
+            let Replies { list, settled, publications, .. } = &cluster_part.replies;
+            !list.is_empty() || settled.is_some() || !publications.is_empty()
         })
     }
 

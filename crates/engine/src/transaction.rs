@@ -58,6 +58,7 @@ use ringlane_types::transaction::{ReplySizeEstimate, SHORT_REPLY_BYTES, WatchedS
 mod attempt;
 pub(crate) mod claims;
 mod cluster_continuation;
+pub(crate) mod cluster_messages;
 mod clustered;
 mod continuation;
 mod executing;
@@ -123,6 +124,7 @@ pub struct Transaction {
     /// Whether this is a continuation: one long request of a pipeline.
     is_continuation: bool,
     in_cluster: cluster_continuation::ClusterContinuation,
+    messages: Option<Box<cluster_messages::ClusterMessages>>,
     /// Whether the keys may be written one by one if they are too large to replicate as a unit.
     may_split_by_key: bool,
     /// The consistency level of the reads, if the transaction fans out.
@@ -373,6 +375,7 @@ impl Transaction {
             is_continuation: false,
             may_split_by_key: false,
             in_cluster: Default::default(),
+            messages: None,
             consistency: Consistency::Configured,
             wait: None,
             is_woken: false,

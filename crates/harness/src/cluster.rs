@@ -25,6 +25,8 @@ const ADMIN_PORT: u16 = 9310;
 pub const CLUSTER_PORT: u16 = 7100;
 /// The prefix of a node that runs the replicated log, if its cluster is strict.
 pub const REPLICATED_LOG: [&str; 2] = ["env", "RINGLANE_PINNED_DATABASES=all"];
+/// The prefix of a node that runs several groups, if its cluster is strict and its build is a debug build.
+pub const SEVERAL_GROUPS: [&str; 2] = ["env", "RINGLANE_TEST_GROUPS=1"];
 /// The setting that shortens the waits of tests.
 const FAST_PROBES: [&str; 2] = ["--probe-period", "250ms"];
 
@@ -34,8 +36,8 @@ pub struct Node {
     pub id: String,
     /// The binary of another release, which the next start runs without a prefix.
     pub release: Option<String>,
-    /// Whether the next start of a debug build can run the replicated log with several groups.
-    pub knows_groups: bool,
+    /// Whether the next start of a debug build can run several groups. With `None`, the environment decides.
+    pub knows_groups: Option<bool>,
     ip: Ipv4Addr,
     prefix: Vec<String>,
     flags: Vec<String>,
@@ -80,7 +82,7 @@ impl Node {
         Self {
             id: id.into(),
             release: None,
-            knows_groups: false,
+            knows_groups: None,
             ip,
             prefix,
             flags,
@@ -111,7 +113,7 @@ impl Node {
             None => (ringlane_by(&self.prefix), crate::cpu::thread_flags(&self.flags)),
         };
         command
-            .envs(self.knows_groups.then_some(("RINGLANE_TEST_GROUPS", "1")))
+            .envs(self.knows_groups.map(|it| ("RINGLANE_TEST_GROUPS", if it { "1" } else { "0" })))
             .args(["-l", &self.ip.to_string(), "-p", &CLIENT_PORT.to_string()])
             .args(["--allow-anonymous", "--node-id", &self.id])
             .args(["--admin", &self.admin_address()])
@@ -127,6 +129,11 @@ impl Node {
         self.forget_process();
         self.stopped = false;
         self.process.insert(Process::spawn(&mut command))
+    }
+
+    /// Whether its cluster runs several groups.
+    pub fn has_groups(&self) -> bool {
+        self.stat("link_version") >= 19
     }
 
     /// The running process.

@@ -28,6 +28,7 @@ mod message;
 mod position;
 mod replica;
 mod term;
+mod testimony;
 
 pub use effects::{Change, Effects, Event, NotStored, PartOutcome, PartQuery};
 pub use leader::Acknowledged;
@@ -35,3 +36,4 @@ pub use message::{Body, CopyScope, Message};
 pub use position::{Position, Progress};
 pub use replica::{Barrier, Limits, Outcome, Replica, Start};
 pub use term::{Members, NodeId, Term};
+pub use testimony::Testimony;

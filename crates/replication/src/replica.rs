@@ -9,7 +9,7 @@ use crate::feed::Subscription;
 use crate::intake::Intake;
 use crate::leader::{Acknowledged, Leader};
 use crate::local_log::LocalLog;
-use crate::{Body, Effects, Event, Message, NodeId, Position, Progress, Term};
+use crate::{Body, Effects, Event, Message, NodeId, Position, Progress, Term, Testimony};
 use source::Source;
 
 /// The bounds of a replica's memory.
@@ -99,6 +99,7 @@ pub struct Replica {
     /// It has committed an entry in one of those terms, which was settled. So no other node can
     /// confirm a read.
     has_no_rival: bool,
+    has_replica_reads: bool,
     /// The last round of reads.
     round: u64,
 }
@@ -118,6 +119,7 @@ impl Replica {
             reign: 0,
             is_author: false,
             has_no_rival: false,
+            has_replica_reads: false,
             round: 0,
         }
     }
@@ -135,6 +137,45 @@ impl Replica {
     /// The highest term that this replica has heard of.
     pub fn promised(&self) -> u64 {
         self.promised
+    }
+
+    /// Makes each change of members fence the readers among the former members, because those serve reads without a leader.
+    #[must_use]
+    pub fn with_replica_reads(self, has_replica_reads: bool) -> Self {
+        Self { has_replica_reads, ..self }
+    }
+
+    /// What this replica can report for a read without the leader, if it is complete, has promised exactly `term`, and is a member
+    /// both before and after that.
+    pub fn testimony(&self, term: &Term) -> Option<Testimony> {
+        let is_member =
+            term.former.iter().chain([&term.members]).all(|it| it.nodes().contains(&self.node));
+        let Progress { data, bound, .. } = self.progress();
+        let end = data.filter(|end| bound.is_some_and(|it| it <= *end) && self.has_caught_up())?;
+        (is_member && self.promised == term.number).then(|| Testimony {
+            term: term.number,
+            end,
+            stored: self.log.stored().unwrap_or_default(),
+        })
+    }
+
+    /// The last committed position, if this node [serves](Self::is_serving).
+    pub fn committed(&self) -> Option<Position> {
+        self.serving()
+            .map(|leader| Position { term: self.promised, index: leader.committed() })
+            .filter(|it| it.index > 0)
+    }
+
+    /// Whether the log has this position, and the backlog all entries after it.
+    pub fn has_position(&self, position: Position) -> bool {
+        self.log.backlog().last_within(position) == Some(position)
+    }
+
+    /// The records of the entries after a position that it [has](Self::has_position).
+    pub fn entries_after(&self, position: Position) -> impl Iterator<Item = &[u8]> {
+        (position.index + 1..)
+            .map_while(|index| self.log.backlog().get(index))
+            .map(|(_, records)| &records[..])
     }
 
     /// Whether `term` ends this node's right to append. A message of a higher term does too.
@@ -264,7 +305,7 @@ impl Replica {
     pub fn on_term(&mut self, term: &Term, effects: &mut impl Effects) {
         self.is_author &= !self.is_deposed_by(term);
         self.has_no_rival |= self.is_established() && self.serving().is_some();
-        self.has_no_rival &= self.is_author;
+        self.has_no_rival &= self.is_author && !self.has_replica_reads;
         if term.number > self.promised && term.leader == self.node {
             let election = Election::new(term.clone(), self.has_no_rival);
             self.enter(term.number, Role::Electing(election));

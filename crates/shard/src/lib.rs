@@ -89,6 +89,7 @@ pub use observers::snapshot::{SaveBacklog, SnapshotLost};
 pub use pool::PagePool;
 pub use record::PutRecordError;
 pub use region::{PinToken, Region, RegionOwner};
+pub use replaying::NotApplied;
 pub use ringlane_collections::Thresholds;
 pub use stats::{ClassStats, Gauges, ScanCursor};
 pub use undo::UndoLog;

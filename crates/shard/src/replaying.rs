@@ -37,6 +37,15 @@ const KEYS_PER_DROP: usize = 512;
 /// The version and deadline of each overdue item.
 pub(super) type Overdue = HashMap<KeyBuf, (u64, Deadline)>;
 
+/// Why a replica could not apply a record of its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NotApplied {
+    /// Its item is too large, or there is no memory for it.
+    NoSpace,
+    /// It changes a value that the shard does not have.
+    OtherBase,
+}
+
 impl Shard {
     /// Prepares to load a snapshot followed by a journal.
     pub fn expect_replay(&mut self) {
@@ -49,16 +58,24 @@ impl Shard {
         self.replay_each(batch, false, now, |shard, change| shard.replay(change, now))
     }
 
-    /// Applies a leader's records at the `time` of its log, without logging them. False if a key is now
-    /// missing that the policy would not have evicted. While the shard `is_copying`, any may be missing.
-    #[must_use]
-    pub fn apply_replicated(&mut self, batch: &[u8], is_copying: bool, time: Instant) -> bool {
+    /// Applies a leader's records at the `time` of its log, without logging them.
+    ///
+    /// # Errors
+    /// If a key is now missing that the policy would not have evicted. While the shard `is_copying`, any may be missing.
+    pub fn apply_replicated(
+        &mut self,
+        batch: &[u8],
+        is_copying: bool,
+        time: Instant,
+    ) -> Result<(), NotApplied> {
         let journal = self.observers.suspend_journal(&mut self.items, &self.versions);
         // The leader enforces the item limit, and spreads the keys over its cores differently.
         let items_max = self.allocator.replace_items_max(u64::MAX);
         // In a cluster with a leader, the subscribers are all on that node.
         let is_announced = self.versions.has_tombstones() && !is_copying;
+        let mut first_error = None;
         let left_out = self.replay_each(batch, is_announced, time, |shard, change| {
+            let mut error = NotApplied::NoSpace;
             shard.save_before(change, time);
             let (outcome, deadline) = match *change {
                 // The delta of a backed key stands for its commit, which the caller tracks.
@@ -66,7 +83,12 @@ impl Shard {
                     return LoadOutcome::Done;
                 }
                 JournalRecord::Key(key, KeyState::Amended(delta)) => {
-                    (shard.amend_exactly(key, &delta, is_copying, time), delta.deadline)
+                    let outcome =
+                        shard.amend_exactly(key, &delta, is_copying, time).unwrap_or_else(|| {
+                            error = NotApplied::OtherBase;
+                            shard.leave_out(&shard.look_up(key))
+                        });
+                    (outcome, delta.deadline)
                 }
                 // No policy evicts a write that the database lacks.
                 JournalRecord::Key(key, KeyState::Item(item, _))
@@ -77,12 +99,15 @@ impl Shard {
                 _ => return shard.replay(change, time),
             };
             let may_lack = deadline.is_past(time) || shard.allocator.may_evict_with(deadline);
+            if outcome == LoadOutcome::NoSpace && !may_lack {
+                first_error.get_or_insert(error);
+            }
             if may_lack { LoadOutcome::Done } else { outcome }
         });
         self.allocator.replace_items_max(items_max);
         self.collections.replayed_versions().clear();
         self.observers.resume_journal(journal);
-        left_out == 0
+        if left_out == 0 { Ok(()) } else { Err(first_error.unwrap_or(NotApplied::NoSpace)) }
     }
 
     /// Whether a flush by version covers this state of a key, and so every earlier one. The flush can come
@@ -108,7 +133,7 @@ impl Shard {
                 JournalRecord::Key(key, KeyState::Gone(None)).put(&mut found);
             }
         });
-        assert!(self.apply_replicated(&found, true, time), "a removal needs no memory");
+        self.apply_replicated(&found, true, time).expect("a removal needs no memory");
         next
     }
 
@@ -129,22 +154,21 @@ impl Shard {
     }
 
     /// Unlike a snapshot, a follower has no later state of a key, so a delta must find its own base.
+    /// Returns `None` if the key has another base.
     fn amend_exactly(
         &mut self,
         key: Key<'_>,
         delta: &Delta<'_>,
         is_copying: bool,
         now: Instant,
-    ) -> LoadOutcome {
+    ) -> Option<LoadOutcome> {
         let request = self.look_up(key);
         match delta.before.map(|before| (before, self.amended_item(&request, delta, now))) {
-            Some((_, None)) if is_copying => LoadOutcome::Done,
-            Some((before, head)) if head.is_none_or(|it| it.version != before) => {
-                self.leave_out(&request)
-            }
+            Some((_, None)) if is_copying => Some(LoadOutcome::Done),
+            Some((before, head)) if head.is_none_or(|it| it.version != before) => None,
             _ => {
                 self.record_replayed(key, delta.after);
-                self.amend(key, delta, now)
+                Some(self.amend(key, delta, now))
             }
         }
     }

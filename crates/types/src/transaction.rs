@@ -18,8 +18,10 @@ use crate::time::Deadline;
 use crate::wire::{Reader, Writer};
 
 mod expected;
+mod message;
 
 pub use expected::{ESTIMATE_BYTES_MAX, ReplySizeEstimate, SHORT_REPLY_BYTES};
+pub use message::{Receivers, StepMessage};
 
 /// Maximum steps of a transaction, and keys that they name: some work visits all in one turn.
 pub const STEPS_MAX: usize = KEYS_MAX;
@@ -98,6 +100,8 @@ pub enum Role {
     Command,
     /// Like `Command`, for an inspection whose miss is reported as an [`absence`].
     Watch,
+    /// The request is not executed, and has no reply. It carries a [`StepMessage`]. Since link version 19.
+    Message,
     /// A part of RENAME or a similar command in link version 17. The transaction is refused with
     /// [`MIXED_VERSIONS`].
     Obsolete,
@@ -123,6 +127,7 @@ impl<'b> TransactionStep<'b> {
             Role::Obsolete => (4, &[]),
             Role::Condition(WatchedState::NothingSince(mark)) => (5, &[mark]),
             Role::Watch => (6, &[]),
+            Role::Message => (7, &[]),
         };
         let bytes = codec::encoded_request_bytes(&request);
         steps.put_u32((1 + size_of_val(numbers) + bytes) as u32);
@@ -165,6 +170,7 @@ impl<'b> TransactionStep<'b> {
             4 | 16..34 => Role::Obsolete,
             5 => Role::Condition(WatchedState::NothingSince(reader.u64()?)),
             6 => Role::Watch,
+            7 => Role::Message,
             _ => return Err(CodecError::Unknown),
         };
         let request = codec::decode_request(reader.rest())?;
@@ -186,6 +192,21 @@ pub fn steps_of<'b>(operation: &Operation<'b>) -> Option<&'b [u8]> {
     }
 }
 
+/// The words of a script's step before the number of its keys.
+pub const SCRIPT_HEAD_WORDS: usize = 7;
+
+/// The keys that a script declares, if the operation is the step of one.
+pub fn declared_keys<'b>(
+    operation: &Operation<'b>,
+) -> Option<impl Iterator<Item = &'b [u8]> + use<'b>> {
+    let Operation::Call(Call { function: KeyCommand::Script, mut arguments, .. }) = *operation
+    else {
+        return None;
+    };
+    let count = str::from_utf8(arguments.nth(SCRIPT_HEAD_WORDS)?).ok()?.parse().ok()?;
+    Some(arguments.take(count))
+}
+
 /// Returns the state that WATCH records from the response to a read.
 pub fn seen_in(response: &Response<'_>) -> WatchedState {
     match response {
@@ -203,7 +224,8 @@ pub fn seen_in(response: &Response<'_>) -> WatchedState {
 /// a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionOutcome<'b> {
-    /// The replies, one for each executed step.
+    /// The replies, one for each executed step. If a leader has published the messages, one more follows, whose data has
+    /// a `u32` for each [`Role::Message`]: the number of its receivers.
     Executed(&'b [u8]),
     /// Nothing was done: a condition does not hold.
     Changed,
@@ -233,6 +255,12 @@ impl<'b> TransactionOutcome<'b> {
             _ => None,
         }
     }
+}
+
+/// Appends a response to an encoded list of replies.
+pub fn push_reply(replies: &mut Vec<u8>, response: &Response<'_>) {
+    replies.extend_from_slice(&(codec::encoded_response_bytes(response) as u32).to_le_bytes());
+    codec::append_response(response, replies);
 }
 
 /// Decodes the responses in a list of replies, which may hold arbitrary bytes.
@@ -265,7 +293,7 @@ mod tests {
             WatchedState::NothingSince(8),
             WatchedState::Item(7, Deadline::from_millis(9)),
         ];
-        for role in [Role::Command, Role::Obsolete, Role::Watch]
+        for role in [Role::Command, Role::Obsolete, Role::Watch, Role::Message]
             .into_iter()
             .chain(seen.map(Role::Condition))
         {

@@ -10,7 +10,7 @@ use crate::replicas::group::Group;
 
 pub(super) const KEYS: usize = 60;
 
-fn form(shape: Shape) -> Cluster {
+pub(super) fn form(shape: Shape) -> Cluster {
     Cluster::form(ringlane_seeded::seed(), shape)
 }
 
@@ -20,6 +20,21 @@ pub(super) fn for_all(command: &str) -> impl Iterator<Item = String> {
 }
 
 impl Cluster {
+    /// A cluster in which node 0 leads every group that it has a part in.
+    pub(super) fn led_by_first(shape: Shape) -> Self {
+        let mut cluster = form(shape);
+        cluster.simulation.promote(0);
+        cluster.settle();
+        cluster
+    }
+
+    /// Sends a pipeline on a new connection, without waiting for the replies.
+    pub(super) fn send(&mut self, node: usize, commands: &[&str]) -> Connection {
+        let client = Connection::open(&mut self.simulation, node, 0).unwrap();
+        client.send(&self.simulation, &Vec::from_iter(commands.iter().map(|it| words(it))));
+        client
+    }
+
     #[track_caller]
     pub(super) fn expect_all(&mut self, node: usize, command: &str, number: i64) {
         assert_eq!(self.call_all(node, for_all(command)), [number; KEYS].map(Number), "{command}");
@@ -434,4 +449,79 @@ fn a_write_executes_at_most_once_whenever_its_leader_dies() {
         outcomes.insert(error_of(&reply).is_some());
     }
     assert_eq!(outcomes.len(), 2);
+}
+
+#[test]
+fn a_pipeline_keeps_its_order_on_a_node_that_has_yet_to_join() {
+    let mut shape = Cluster::shape(3, 1);
+    shape.config.cluster.as_mut().unwrap().operation_timeout = 5 * SECOND;
+    let mut cluster = form(shape);
+    let node = cluster.simulation.grow();
+    let mut client = cluster.send(node, &["INCR {t}a", "INCR {t}a", "INCR {t}a", "INCR {t}b"]);
+    let until = cluster.simulation.net.now() + 2 * SECOND;
+    let mut readers = [0, 1, 2].map(|node| cluster.send(node, &[]));
+    while cluster.simulation.net.now() < until {
+        readers.iter().for_each(|it| it.send(&cluster.simulation, &[words("MGET {t}a {t}b")]));
+        cluster.simulation.pass(10 * TICK);
+        for reply in readers.iter_mut().flat_map(|it| it.receive(&cluster.simulation).unwrap()) {
+            assert!(
+                reply.list()[1] == RedisReply::Nothing || reply.list()[0].bytes() == b"3",
+                "{reply:?}"
+            );
+        }
+    }
+    assert_eq!(client.receive(&cluster.simulation).unwrap(), [1, 2, 3, 1].map(Number));
+}
+
+#[test]
+fn a_script_evicts_no_key_that_it_has_declared() {
+    let mut shape = Cluster::shape(3, 1).with_memory(2 << 20);
+    shape.config.eviction = ringlane_shard::Eviction::Fifo;
+    let mut cluster = Cluster::led_by_first(shape);
+    let script = "redis.call('setrange',KEYS[1],399999,'x');return(redis.call('exists',KEYS[2]))";
+    cluster.call(0, "SETRANGE {t} 399999 x");
+    for key in 0..8 {
+        assert_eq!(cluster.call(0, &format!("EVAL {script} 2 {{t}}{key} {{t}}")), Number(1));
+    }
+    assert!(cluster.items()[0] < 9);
+}
+
+#[test]
+fn a_full_follower_stops_the_growth_of_its_own_groups_only() {
+    let mut cluster = form(Cluster::shape(5, 1).with_memory(4 << 20));
+    let store =
+        |key| cluster.try_all(0, [format!("SETRANGE {key} 19999 x")]).unwrap() == [Number(20_000)];
+    let outcomes = Vec::from_iter((0..500).map(store));
+    assert!(outcomes.iter().skip_while(|is_stored| **is_stored).any(|is_stored| *is_stored));
+    assert_eq!(cluster.each(|it| it.store_failures), [0; 5]);
+}
+
+#[test]
+fn a_node_that_returns_to_more_keys_than_it_can_store_loses_none_and_catches_up_once_they_fit() {
+    let mut cluster = form(Cluster::shape(6, 1).with_memory(4 << 20));
+    let mut tags = Vec::from_iter(0..KEYS);
+    tags.retain(|tag| {
+        let before = cluster.items()[3];
+        cluster.call(0, &format!("INCR {tag}"));
+        cluster.simulation.pass(SECOND / 100);
+        cluster.items()[3] > before
+    });
+    cluster.simulation.inject(Fault::Partition, 3, 7 * SECOND);
+    cluster.simulation.pass(2 * SECOND);
+    let mut keys =
+        Vec::from_iter(tags.iter().cycle().zip(0..400).map(|(tag, key)| format!("{{{tag}}}{key}")));
+    keys.retain(|key| {
+        cluster.try_all(0, [format!("SETRANGE {key} 19999 x")]).unwrap() == [Number(20_000)]
+    });
+    cluster.simulation.pass(6 * SECOND);
+    assert!(cluster.each(|it| it.store_failures)[3] > 0, "{:?}", cluster.items());
+    assert!(!cluster.simulation.is_healthy());
+    for key in keys {
+        assert_eq!(
+            cluster.call_all(3, [format!("STRLEN {key}"), format!("DEL {key}")]),
+            [Number(20_000), Number(1)]
+        );
+    }
+    cluster.settle();
+    assert_eq!(cluster.items().iter().sum::<u64>(), 3 * KEYS as u64);
 }

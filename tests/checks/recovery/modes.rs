@@ -31,8 +31,9 @@ pub struct Mode {
     /// `DATA`, `LOG` and `MEMORY` stand for a node's directories.
     pub flags: &'static str,
     pub nodes: usize,
-    /// Whether the nodes run the replicated log.
+    /// Whether the nodes run the replicated log with one leader, or with several groups.
     pub has_leader: bool,
+    pub has_groups: bool,
     pub snapshots: Snapshots,
     pub ending: Ending,
     /// Whether every acknowledged write must survive a crash.
@@ -46,6 +47,7 @@ impl Mode {
             flags,
             nodes: 1,
             has_leader: false,
+            has_groups: false,
             snapshots,
             ending: Ending::Crash,
             keeps_every_write: false,
@@ -66,6 +68,10 @@ impl Mode {
 
     const fn with_leader(self) -> Self {
         Self { has_leader: true, ..self.on_three_nodes() }
+    }
+
+    const fn with_groups(self) -> Self {
+        Self { has_groups: true, ..self.on_three_nodes() }
     }
 
     /// Whether one node executes all commands, as a standalone node does.
@@ -141,4 +147,12 @@ pub const REPLICATED_LOG: &[Mode] = &[
     Mode::new("replicated-snapshot-at-stop", "--snapshot-dir DATA", Never).ended_by(Stop).with_leader(),
     Mode::new("replicated-backup", "--snapshot-dir DATA --log-dir LOG", Never).ended_by(Restore).with_leader(),
     Mode::new("replicated-warm", "--memory-dir MEMORY", Never).keeping_every_write().with_leader(),
+];
+
+#[rustfmt::skip]
+pub const GROUPS: &[Mode] = &[
+    Mode::new("groups-with-rewrites", "--log-dir LOG --fsync always --log-rewrite-size 1MiB --snapshot-rate 8MiB", UnderWrites).keeping_every_write().with_groups(),
+    Mode::new("groups-at-stop", "--log-dir LOG --fsync everysec", WhileIdle).ended_by(Stop).with_groups(),
+    Mode::new("groups-snapshot-at-stop", "--snapshot-dir DATA", Never).ended_by(Stop).with_groups(),
+    Mode::new("groups-warm", "--memory-dir MEMORY", Never).keeping_every_write().with_groups(),
 ];

@@ -7,7 +7,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::cluster::{Cluster, Node, REPLICATED_LOG, SEVERAL_GROUPS};
 use ringlane_harness::{Server, scratch_dir, wait_for};
 use ringlane_simulation::Fault;
 
@@ -24,14 +24,23 @@ pub enum Real<'h> {
     Node,
     Cluster,
     Log(&'h Hosts),
+    Groups(&'h Hosts),
 }
 
-impl Real<'_> {
+impl<'h> Real<'h> {
+    fn hosts(self) -> Option<&'h Hosts> {
+        match self {
+            Self::Log(hosts) | Self::Groups(hosts) => Some(hosts),
+            Self::Node | Self::Cluster => None,
+        }
+    }
+
     fn label(self) -> &'static str {
         match self {
             Self::Node => "Node",
             Self::Cluster => "Cluster",
             Self::Log(_) => "Log",
+            Self::Groups(_) => "Groups",
         }
     }
 }
@@ -63,7 +72,7 @@ impl Check for Real<'_> {
             has_long_values: !is_cluster,
             faults: vec![Fault::Pause, Fault::Crash],
             changes_size: is_cluster,
-            has_log: matches!(self, Self::Log(_)),
+            has_log: self.hosts().is_some(),
         };
         if planner.has_log {
             planner.faults.extend([
@@ -111,7 +120,7 @@ impl<'h> Processes<'h> {
             faults: Vec::new(),
             is_full: false,
         };
-        if let Real::Log(_) = kind {
+        if kind.hosts().is_some() {
             // A failed case leaves its faults behind.
             processes.apply_to_hosts();
         }
@@ -129,13 +138,14 @@ impl<'h> Processes<'h> {
         let (id, mut flags) = (format!("n{}", nodes.len()), self.flags(nodes.len()));
         flags += " --replicas 3 --write-quorum 2 --read-quorum 2 --cpus {cpu},{cpu}";
         match self.kind {
-            Real::Log(hosts) => hosts.node(nodes.len(), &id, &flags),
+            Real::Log(hosts) => hosts.node(nodes.len(), REPLICATED_LOG, &id, &flags),
+            Real::Groups(hosts) => hosts.node(nodes.len(), SEVERAL_GROUPS, &id, &flags),
             _ => Node::new(&id, nodes.first(), &Vec::from_iter(flags.split(' '))),
         }
     }
 
     fn flags(&self, node: usize) -> String {
-        let memory = if matches!(self.kind, Real::Log(_)) { hosts::MEBIBYTES } else { 64 };
+        let memory = if self.kind.hosts().is_some() { hosts::MEBIBYTES } else { 64 };
         format!(
             "-t 2 -m {memory} --consolidate off --fsync always --log-dir {}/{node}",
             self.directory
@@ -187,8 +197,7 @@ impl<'h> Processes<'h> {
     }
 
     fn hosts(&self) -> &Hosts {
-        let Real::Log(hosts) = self.kind else { unreachable!("the other plans need none") };
-        hosts
+        self.kind.hosts().expect("the other plans need none")
     }
 
     fn apply_to_hosts(&self) {
@@ -225,7 +234,7 @@ impl Target for Processes<'_> {
     }
 
     fn needs_hash_tags(&self) -> bool {
-        matches!(self.kind, Real::Cluster)
+        matches!(self.kind, Real::Cluster | Real::Groups(_))
     }
 
     fn connect(&mut self, node: usize) -> Option<TcpStream> {
@@ -264,7 +273,7 @@ impl Target for Processes<'_> {
         let has_begun = match (disturbance, &self.servers) {
             // A node that starts with a wrong clock waits until the cluster has reached its time.
             (Disturbance::Fault { fault: Fault::ClockStep(_), node, .. }, Servers::Many(it))
-                if !is_sound(node) || !it.nodes[*node].process().log().contains("; led by ") =>
+                if !is_sound(node) || !knows_a_term(&it.nodes[*node]) =>
             {
                 false
             }
@@ -296,7 +305,7 @@ impl Target for Processes<'_> {
             self.faults.is_empty()
         });
         if let Servers::Many(cluster) = &self.servers {
-            if let Real::Log(_) = self.kind {
+            if self.kind.hosts().is_some() {
                 hosts::await_service(cluster);
             }
             cluster.wait_ready();
@@ -305,4 +314,8 @@ impl Target for Processes<'_> {
         }
         Ok(())
     }
+}
+
+fn knows_a_term(node: &Node) -> bool {
+    node.process().log().lines().any(|line| line.contains("; led by ") || line.ends_with(" groups"))
 }

@@ -2,7 +2,7 @@
 //! or seen. The core passes the log's decisions on, and names each group by its first point.
 //!
 //! ```text
-//! executed -> Log -> [Count, for more replicas than the write quorum] -> [Leases] -> reply
+//! executed -> Log -> [Count, for more replicas than the write quorum] -> [Leases] -> [Messages] -> reply
 //! ```
 //!
 //! Each request waits only for its own group. If the leader resigns first, a write has an unknown outcome,
@@ -78,6 +78,12 @@ impl Coordinator {
         }
     }
 
+    /// Whether this turn of a `group` needs an entry even without any change. True once.
+    #[inline]
+    pub fn take_needs_entry(&mut self, group: Point) -> bool {
+        std::mem::take(&mut self.topology.leading.at_mut(group).needs_entry)
+    }
+
     /// Ends the turn of a `group`, after its changes have been passed on. Returns the turn's number, if it needs a commit.
     #[inline]
     pub fn end_turn_of(&mut self, group: Point, has_changes: bool) -> Option<u64> {
@@ -100,7 +106,10 @@ impl Coordinator {
         {
             match waiter {
                 Waiter::Write(id) | Waiter::Read(id) => {
-                    self.resume_commit(id, turn, Self::await_count)
+                    self.resume_commit(id, turn, |this, operation, turn| {
+                        this.publishing.on_committed(&mut operation.task);
+                        this.await_count(operation, turn)
+                    })
                 }
                 Waiter::Grant(grant) => {
                     let out = turn
@@ -143,7 +152,7 @@ impl Coordinator {
         reached: u8,
         turn: &mut Turn<'_, S, O>,
     ) {
-        self.resume_commit(id, turn, |this, operation, now| {
+        self.resume_commit(id, turn, |this, operation, turn| {
             let task = &mut operation.task;
             if task.asked.kind == Kind::AckCount {
                 let count = AckCount { floor: Version::NONE, replicas: reached }.to_bytes();
@@ -152,7 +161,7 @@ impl Coordinator {
             }
             match this.needs_count(task).filter(|needed| reached < *needed) {
                 Some(needed) => Step::End(Ending::Short { needed, reached }),
-                None => this.await_holders(operation, now),
+                None => this.await_holders(operation, turn),
             }
         });
         self.begin_queued(turn);
@@ -163,12 +172,10 @@ impl Coordinator {
         &mut self,
         id: OperationId,
         turn: &mut Turn<'_, S, O>,
-        act: impl FnOnce(&mut Self, &mut Operation, Instant) -> Step,
+        act: impl FnOnce(&mut Self, &mut Operation, &mut Turn<'_, S, O>) -> Step,
     ) {
         self.with(id, turn, |this, operation, turn| match operation.phase {
-            Phase::Committing(_) if operation.task.round_id() == id => {
-                act(this, operation, turn.now)
-            }
+            Phase::Committing(_) if operation.task.round_id() == id => act(this, operation, turn),
             _ => Step::Wait,
         });
     }
@@ -179,6 +186,9 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
+        if matches!(operation.phase, Phase::Inquiring) {
+            return Step::End(Ending::Executed);
+        }
         let task = &mut operation.task;
         let (asked, is_read) = (task.asked, task.is_read_only());
         let group = self.topology.leading.at_mut(asked.point);
@@ -197,7 +207,10 @@ impl Coordinator {
         task.begin_round();
         if is_confirmed {
             self.counters.leased_reads += u64::from(task.is_hot);
-            return self.await_count(operation, turn.now);
+            return self.await_count(operation, turn);
+        }
+        if let Some(messages) = task.unsent_messages() {
+            (messages.term, group.needs_entry) = (group.start.term, true);
         }
         let waiter = if is_read { Waiter::Read } else { Waiter::Write };
         group.push(Some(asked.point), waiter(task.round_id()));
@@ -218,17 +231,21 @@ impl Coordinator {
         }
     }
 
-    fn await_count(&mut self, operation: &mut Operation, now: Instant) -> Step {
+    fn await_count<S, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
         let task = &operation.task;
         let Some(mut replicas) = self.needs_count(task) else {
-            return self.await_holders(operation, now);
+            return self.await_holders(operation, turn);
         };
         // The reply has to arrive before the client's node gives up. `WAIT` asks again.
         let (point, mut until) = (task.asked.point, task.asked.until.before(CHECK_EVERY));
         if task.asked.kind == Kind::AckCount {
             let storing =
                 self.topology.leading.at_mut(point).quorums.map_or(replicas, |it| it.storing);
-            (replicas, until) = (replicas.min(storing), now.after(CHECK_EVERY));
+            (replicas, until) = (replicas.min(storing), turn.now.after(CHECK_EVERY));
         }
         self.count_requests.push(CountRequest {
             operation: task.round_id(),
@@ -240,11 +257,15 @@ impl Coordinator {
         Step::Wait
     }
 
-    /// Replies, unless another node may still serve an older copy of a key.
+    /// Goes on, unless another node may still serve an older copy of a key.
     #[inline]
-    pub(super) fn await_holders(&mut self, operation: &mut Operation, now: Instant) -> Step {
-        if !self.read_cache.await_revocations(&operation.task, now) {
-            return Step::End(Ending::Executed);
+    pub(super) fn await_holders<S, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        if !self.read_cache.await_revocations(&operation.task, turn.now) {
+            return self.await_messages(operation, turn);
         }
         operation.phase = Phase::Committing(Commit::Leases);
         Step::Wait

@@ -3,7 +3,7 @@
 
 use super::congested::silent_after;
 use super::operation::{Ending, Operation, Origin, Step, Task, Versioning};
-use super::phase::{Congested, Phase};
+use super::phase::{Commit, Congested, Phase};
 use super::replica::reply_not_ready;
 use super::serving::reply_forward;
 use super::shared::shared;
@@ -49,6 +49,7 @@ impl Coordinator {
             }
             Phase::Writing(_) => return self.give_up_write(operation, turn),
             Phase::Executing => unreachable!("only its slices act on it"),
+            Phase::Committing(Commit::Messages) => return self.await_messages(operation, turn),
             Phase::Committing(_) => {
                 let needed = self
                     .needed(task.asked.kind, task.asked.consistency)
@@ -61,7 +62,9 @@ impl Coordinator {
                 return Step::End(Ending::Short { needed: read.needed, reached: read.needed - 1 });
             }
             Phase::Reading(read) => read.needed(),
-            Phase::Waiting | Phase::Queued => self.needed(task.asked.kind, task.asked.consistency),
+            Phase::Waiting | Phase::Queued | Phase::Inquiring => {
+                self.needed(task.asked.kind, task.asked.consistency)
+            }
         };
         let reached = operation.reached() as u8;
         assert!(reached < needed, "what has its quorum is not given up");

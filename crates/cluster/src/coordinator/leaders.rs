@@ -93,6 +93,8 @@ impl Coordinator {
     ) -> Step {
         let (task, me) = (&mut operation.task, (self.topology.me, self.topology.boot));
         let asked = task.asked;
+        // A strict read returns to the leader as soon as there is one.
+        task.reads_any_replica = task.reads_any_replica && accepts_stale(task, &self.settings);
         if let Some(ending) = carry_over(task) {
             return Step::End(ending);
         } else if task.chain.is_overtaken {
@@ -137,17 +139,20 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let task = &mut operation.task;
+        let task = &operation.task;
         let group = self.view().and_then(|view| view.group_at(task.asked.point));
         let (leader, term) = (
             group.map(|it| (it.term.leader.into(), it.leader_boot)),
             group.map_or(0, |it| it.term.number),
         );
-        let Some((node, boot)) =
-            leader.filter(|(node, boot)| self.topology.is_present(*node, *boot))
-        else {
-            return self.await_leader(operation, turn);
-        };
+        let leader = leader.filter(|(node, boot)| self.topology.is_present(*node, *boot));
+        if self.tries_without(leader.map(|(node, _)| node), task, turn.now)
+            && let Some(step) = self.read_without_leader(operation, turn)
+        {
+            return step;
+        }
+        let Some((node, boot)) = leader else { return self.await_leader(operation, turn) };
+        let task = &mut operation.task;
         // A lease serves only the first request of a chain.
         if task.is_hot && task.chain.predecessor.is_some()
             || !may_go(task, Some(node), &self.operations)
@@ -173,7 +178,7 @@ impl Coordinator {
     }
 
     /// Waits for a leader, unless too few members are left for any to serve the request.
-    fn await_leader<S: ReplicaStore, O: Effects>(
+    pub(super) fn await_leader<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -189,6 +194,11 @@ impl Coordinator {
                 self.read_any_replica(operation, turn)
             }
             (Some(ending), Origin::Client(_)) => Step::End(ending),
+            (Some(ending), _)
+                if self.topology.is_among(&self.topology.members(task.asked.point)) =>
+            {
+                Step::End(ending)
+            }
             (None, Origin::Client(_)) => Step::Wait,
             _ if turn.now.since(arrived) < CHECK_EVERY => Step::Wait,
             // Only the client's node can say at the deadline that the request has had no effect.
@@ -248,6 +258,7 @@ impl Coordinator {
         if is_gone
             || is_replaced && needs_leader
             || looks_further(forwarded, task, &self.settings, topology, now)
+            || self.leaves_leader(task, forwarded, now)
         {
             task.begin_round();
             return Step::Route;

@@ -62,6 +62,8 @@ pub(super) struct LedGroup {
     pub(super) lease_until: Duration,
     /// The uptime until which other nodes may serve its hot keys.
     pub(super) granted_until: Duration,
+    /// This turn has messages. Its version must reach the log, or the next leader would [repeat](super::repeating) them.
+    pub(super) needs_entry: bool,
     turn: u64,
     /// The leader resigns within the operation timeout if it cannot commit, which bounds these.
     waiting: VecDeque<Waiting>,
@@ -144,6 +146,7 @@ impl Leading {
             quorums,
             lease_until,
             granted_until,
+            needs_entry: false,
             turn: 1,
             waiting,
         });

@@ -249,6 +249,7 @@ impl Coordinator {
         self.barriers = former.barriers;
         self.timers.bring_forward(Timer::Barriers, turn.now);
         self.queries = former.queries;
+        self.publishing = former.publishing;
         self.timers.bring_forward(Timer::Queries, turn.now);
         self.counters = former.counters;
         self.operations = former.operations;

@@ -181,6 +181,10 @@ pub(super) struct Task {
     pub is_hot: bool,
     /// With several groups, the read does without the leader.
     pub reads_any_replica: bool,
+    /// The read has given up on a silent leader. It waits for the next that it is sent to, which may only be busy with it.
+    pub has_left_leader: bool,
+    /// How often the read has been tried without the leader.
+    pub inquiries: u8,
     pub chain: ChainLink,
     pub dispatch: Option<Dispatch>,
     /// The newest version issued for the operation. Replicas may hold a write under it.
@@ -224,6 +228,8 @@ impl Task {
             is_blind_write: false,
             is_hot: false,
             reads_any_replica: false,
+            has_left_leader: false,
+            inquiries: 0,
             chain: ChainLink::default(),
             dispatch: None,
             version: Version::NONE,
@@ -469,7 +475,11 @@ impl Operation {
             Phase::Fetching(fetch) => fetch.holders.has_asked(node),
             Phase::Reading(read) => read.replicas.has_asked(node),
             Phase::Writing(write) => write.replicas.has_asked(node),
-            Phase::Waiting | Phase::Queued | Phase::Executing | Phase::Committing(_) => false,
+            Phase::Waiting
+            | Phase::Queued
+            | Phase::Executing
+            | Phase::Committing(_)
+            | Phase::Inquiring => false,
         }
     }
 

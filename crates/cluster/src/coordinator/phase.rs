@@ -32,6 +32,8 @@ pub(super) enum Phase {
     Forwarded(Forwarded),
     /// The leader of its group has executed the request, and keeps the reply back.
     Committing(Commit),
+    /// The log finds out whether this replica can serve the read without a leader.
+    Inquiring,
 }
 
 /// What a leader's reply waits for.
@@ -43,6 +45,8 @@ pub(super) enum Commit {
     Count,
     /// The holders of leases on its keys.
     Leases,
+    /// The nodes that get its messages, or the earlier messages of its hash tag.
+    Messages,
 }
 
 impl Phase {

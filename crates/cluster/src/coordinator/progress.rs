@@ -98,7 +98,7 @@ impl Coordinator {
             let awaited = operation.awaited().filter(|_| progress == Progress::Waits);
             self.replica_selector.recount(&mut operation.task.counted, awaited);
         }
-        if self.settings.has_groups() {
+        if operation.task.chain.is_linked {
             self.chains.review(&operation, progress, &mut self.operations);
         }
         self.tag_lock.review_reservation(&operation, &mut self.timers);
@@ -129,7 +129,9 @@ impl Coordinator {
             } else if let Some((hash, firsts)) = self.clients.batches().take_due() {
                 self.begin_batches(hash, &firsts, turn);
             } else if let Some(id) = self.chains.woken.pop_front() {
-                if self.operations.get(id).is_some_and(|it| matches!(it.phase, Phase::Waiting)) {
+                if self.operations.get(id).is_some_and(|it| {
+                    matches!(it.phase, Phase::Waiting | Phase::Committing(Commit::Messages))
+                }) {
                     self.with(id, turn, Self::check);
                 }
             } else {
@@ -220,9 +222,13 @@ impl Coordinator {
                 self.check_leader(task, forwarded, turn.now)
             }
             Phase::Forwarded(_) => self.check_forwarded(operation, turn),
-            Phase::Committing(Commit::Leases) => self.await_holders(operation, turn.now),
+            Phase::Committing(Commit::Leases) => self.await_holders(operation, turn),
+            Phase::Committing(Commit::Messages) => self.await_messages(operation, turn),
             Phase::Committing(_) if is_impatient(task, &self.settings, turn.now) => Step::Route,
-            Phase::Committing(_) => Step::Wait,
+            Phase::Committing(Commit::Log) if self.passes_uncommitted(task) => {
+                self.await_holders(operation, turn)
+            }
+            Phase::Committing(_) | Phase::Inquiring => Step::Wait,
             Phase::Congested(Congested { with, stamp: its_stamp }) => {
                 let may_wait = self.topology.peers.may_be_asked(with.node, turn.now);
                 if may_wait && *its_stamp == stamp { Step::Wait } else { Step::Route }

@@ -2,7 +2,7 @@
 //! the subscriber count of PUBLISH, SCRIPT LOAD and others.
 //!
 //! This module matches replies to queries and gives up on silent nodes. It does not interpret the
-//! queries. Each query ends with exactly one call of [`Effects::end_query`].
+//! queries. A client's query ends with exactly one call of [`Effects::end_query`].
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -12,7 +12,7 @@ use super::timer::Timer;
 use super::{CHECK_EVERY, ClientRef, Coordinator, Effects};
 use crate::identity::{Boot, NodeKey};
 use crate::link::{Peer, PeerBuffer, PeerFacts};
-use crate::message::NodeMessage;
+use crate::message::{NodeMessage, OperationId};
 use ringlane_ring::NodeIndex;
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::time::Instant;
@@ -43,7 +43,7 @@ pub struct ReachableMember {
 }
 
 /// The queries of one core that await a reply. Each holds a slot of a client's pipeline or belongs
-/// to a background task, which bounds their number.
+/// to an operation or a background task, which bounds their number.
 #[derive(Debug, Default)]
 pub(super) struct Queries {
     by_ticket: BTreeMap<u64, Query>,
@@ -52,9 +52,20 @@ pub(super) struct Queries {
     silent: BTreeMap<NodeKey, Instant>,
 }
 
+/// Who gets the reply to a query.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Asker {
+    Client(ClientRef),
+    /// An operation that has published a message, and the one of its counts to which the receivers are added.
+    Transaction {
+        operation: OperationId,
+        count: Option<usize>,
+    },
+}
+
 #[derive(Debug)]
 struct Query {
-    requester: ClientRef,
+    asker: Asker,
     to: Peer,
     sent_at: Instant,
 }
@@ -103,7 +114,8 @@ impl Coordinator {
         effects: &mut impl Effects,
     ) {
         let Some(out) = effects.buffer_for(to) else { return effects.end_query(requester, None) };
-        NodeMessage::Query { ticket: self.open_query(requester, to, now), body }.write(out);
+        NodeMessage::Query { ticket: self.open_query(Asker::Client(requester), to, now), body }
+            .write(out);
     }
 
     /// The number of nodes whose subscribers [`Self::publish`] can count.
@@ -111,7 +123,7 @@ impl Coordinator {
         self.topology.linked().filter(|(node, _)| self.counts_subscribers(*node, now)).count()
     }
 
-    fn counts_subscribers(&self, node: NodeKey, now: Instant) -> bool {
+    pub(super) fn counts_subscribers(&self, node: NodeKey, now: Instant) -> bool {
         self.topology.peers.is_present(node)
             && self.topology.has_link_version(QUERY_LINK_VERSION)
             && !self.is_silent(node, now)
@@ -138,7 +150,7 @@ impl Coordinator {
             match (effects.request_buffer(to, channel.len() + message.len()), requester.flatten()) {
                 (PeerBuffer::Open(out), requester) => {
                     self.counters.messages_published += 1;
-                    match requester.map(|it| self.open_query(it, to, now)) {
+                    match requester.map(|it| self.open_query(Asker::Client(it), to, now)) {
                         Some(ticket) => {
                             NodeMessage::CountedPublish { ticket, is_shard, channel, message }
                         }
@@ -159,11 +171,11 @@ impl Coordinator {
         Peer { node, core: self.settings.core % facts.core_count }
     }
 
-    fn open_query(&mut self, requester: ClientRef, to: Peer, now: Instant) -> u64 {
+    pub(super) fn open_query(&mut self, asker: Asker, to: Peer, now: Instant) -> u64 {
         self.timers.bring_forward(Timer::Queries, now.after(CHECK_EVERY));
         self.queries.last_ticket += 1;
         let ticket = self.queries.last_ticket;
-        self.queries.by_ticket.insert(ticket, Query { requester, to, sent_at: now });
+        self.queries.by_ticket.insert(ticket, Query { asker, to, sent_at: now });
         ticket
     }
 
@@ -177,7 +189,39 @@ impl Coordinator {
         if let Entry::Occupied(query) = self.queries.by_ticket.entry(ticket)
             && query.get().to == peer
         {
-            effects.end_query(query.remove().requester, Some(body));
+            let asker = query.remove().asker;
+            self.end_query(asker, Some(body), effects);
+        }
+    }
+
+    /// Reports how many of this node's subscribers have got the message with this ticket.
+    pub fn report_receivers(&mut self, to: PeerTicket, receivers: u32, effects: &mut impl Effects) {
+        let body = &receivers.to_le_bytes();
+        if to.peer.node == self.topology.me {
+            self.on_query_reply(to, body, effects);
+        } else if let Some(out) = effects.buffer_for(to.peer) {
+            NodeMessage::QueryReply { ticket: to.ticket, body }.write(out);
+        }
+    }
+
+    fn end_query(&mut self, asker: Asker, reply: Option<&[u8]>, effects: &mut impl Effects) {
+        let (id, count) = match asker {
+            Asker::Client(requester) => return effects.end_query(requester, reply),
+            Asker::Transaction { operation, count } => (operation, count),
+        };
+        let Some(transaction) =
+            self.operations.get_mut(id).and_then(|it| it.task.transaction.as_mut())
+        else {
+            return;
+        };
+        let receivers = reply.and_then(<[u8]>::first_chunk).map_or(0, |it| u32::from_le_bytes(*it));
+        if let Some((counts, at)) = transaction.messages.counts.as_mut().zip(count) {
+            counts[at] = counts[at].saturating_add(receivers);
+        }
+        transaction.messages.awaited -= 1;
+        if transaction.messages.awaited == 0 {
+            self.chains.woken.push_back(id);
+            self.timers.bring_forward(Timer::Queries, Instant::default());
         }
     }
 
@@ -188,17 +232,19 @@ impl Coordinator {
         }
         let Queries { by_ticket, silent, .. } = &mut self.queries;
         silent.retain(|_, until| now < *until);
+        let mut failed = Vec::new();
         by_ticket.retain(|_, query| {
             let is_late = now.distance(query.sent_at) >= REPLY_TIMEOUT;
             if is_late {
                 silent.insert(query.to.node, now.after(SILENCE));
             }
-            let has_failed = is_late || !self.topology.peers.is_present(query.to.node);
-            if has_failed {
-                effects.end_query(query.requester, None);
-            }
+            let has_failed = is_late
+                || query.to.node != self.topology.me
+                    && !self.topology.peers.is_present(query.to.node);
+            failed.extend(has_failed.then_some(query.asker));
             !has_failed
         });
         self.timers.set(Timer::Queries, (!by_ticket.is_empty()).then(|| now.after(CHECK_EVERY)));
+        failed.into_iter().for_each(|asker| self.end_query(asker, None, effects));
     }
 }

@@ -123,6 +123,10 @@ impl Coordinator {
             NodeMessage::CountedPublish { ticket, is_shard, channel, message } => {
                 turn.effects.publish(publication(is_shard, channel, message), Some(of(ticket)));
             }
+            NodeMessage::OrderedPublish { origin, ticket, is_shard, channel, message } => {
+                let publication = publication(is_shard, channel, message);
+                self.on_ordered_message(publication, origin, ticket.map(of), turn.effects);
+            }
             NodeMessage::Query { ticket, body } => turn.effects.serve_query(of(ticket), body),
             NodeMessage::QueryReply { ticket, body } => {
                 self.on_query_reply(of(ticket), body, turn.effects);

@@ -220,7 +220,7 @@ impl Coordinator {
                 Phase::Writing(_) => this.evaluate_acks(operation, turn),
                 Phase::Reading(read) if read.is_write_back => this.read(operation, 0, turn),
                 Phase::Committing(super::phase::Commit::Leases) => {
-                    this.await_holders(operation, turn.now)
+                    this.await_holders(operation, turn)
                 }
                 _ => Step::Wait,
             });

@@ -84,6 +84,7 @@ impl Coordinator {
             return reply_not_begun(from, forward.operation, turn);
         };
         operation.task.reads_any_replica = forward.route == Route::Replica;
+        operation.task.chain.has_followed = matches!(forward.route, Route::LeaderAfter(_));
         let term = match forward.route {
             Route::Leader { term } => Some(term),
             Route::LeaderAfter(predecessor) => self.chains.executed_in(from, predecessor),

@@ -234,7 +234,10 @@ impl TagLock {
             let message = NodeMessage::read(bytes);
             !matches!(message, Ok(Flush { .. } | FlushRequest { .. } | FlushReply { .. }))
                 && !matches!(message, Ok(Publish { .. } | Wait(_) | Track | Changed { .. }))
-                && !matches!(message, Ok(PromiseFloor(_)))
+                && !matches!(
+                    message,
+                    Ok(PromiseFloor(_) | OrderedPublish { .. } | QueryReply { .. })
+                )
         } else if LeaseMessage::is_one(bytes) {
             matches!(LeaseMessage::read(bytes), Ok(LeaseMessage::Lease { key, .. }) if is_held(key))
         } else if TransactionMessage::is_one(bytes) {

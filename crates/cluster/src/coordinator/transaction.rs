@@ -166,7 +166,10 @@ impl Coordinator {
             operation.task.version = self.clock.next(turn.now);
         }
         turn.store.record_slice(SliceMark::Begins);
-        self.run_slice(operation, Run::new(members.clone(), turn.now), Pace::Slice, turn)
+        // The tag lock does not hold back the records of a leader.
+        let pace =
+            if matches!(operation.phase, Phase::Inquiring) { Pace::Settle } else { Pace::Slice };
+        self.run_slice(operation, Run::new(members.clone(), turn.now), pace, turn)
     }
 
     /// Runs the next slice of the transaction that holds its tag.

@@ -13,7 +13,9 @@ use ringlane_types::key::{Databases, KEY_BYTES_MAX, Key, KeyBuf};
 use ringlane_types::limit_errors::INVALID_KEY;
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::Request;
-use ringlane_types::transaction::{KEYS_MAX, STEPS_MAX, TOO_LONG, TransactionStep, steps_of};
+use ringlane_types::transaction::{
+    KEYS_MAX, STEPS_MAX, StepMessage, TOO_LONG, TransactionStep, steps_of,
+};
 
 const MALFORMED: &[u8] = b"-ERR the transaction is malformed or spans several hash tags\r\n";
 
@@ -63,6 +65,22 @@ pub(super) struct Transaction {
     pub repairs: u8,
     /// Whether the first write of this run frees memory. The others may then use the overdraft.
     pub frees_first: Option<bool>,
+    pub messages: Messages,
+}
+
+/// The messages that a leader [publishes](super::publishing) for a transaction. Its request or its response has
+/// them too, which bounds them.
+#[derive(Debug, Default)]
+pub(super) struct Messages {
+    pub unsent: Vec<StepMessage>,
+    /// The term of the service that has executed the transaction.
+    pub term: u64,
+    /// Once they are sent, the receivers so far of each that has a reply.
+    pub counts: Option<Vec<u32>>,
+    /// The queries that have no reply yet.
+    pub awaited: usize,
+    /// Whether shorter messages could overtake the last that was sent.
+    pub is_last_long: bool,
 }
 
 /// The state of one key of a transaction.

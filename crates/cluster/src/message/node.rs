@@ -8,6 +8,7 @@ use super::super::roster_consensus;
 use super::super::version::Version;
 use super::{LeaveMessage, MigrationMessage, WaitNote};
 use crate::node_usage::NodeUsage;
+use ringlane_ring::Point;
 use ringlane_types::MemoryPressure;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
@@ -203,6 +204,20 @@ pub enum NodeMessage<'b> {
         /// The message.
         message: &'b [u8],
     },
+    /// Like [`NodeMessage::CountedPublish`], from the leader of a transaction's keys to the core that has their hash tag.
+    /// Since link version 19.
+    OrderedPublish {
+        /// Where the transaction was executed.
+        origin: MessageOrigin,
+        /// Identifies the sender's query, if it waits for a reply. It is never 0.
+        ticket: Option<u64>,
+        /// Whether the channel is a shard channel.
+        is_shard: bool,
+        /// The channel's name.
+        channel: &'b [u8],
+        /// The message.
+        message: &'b [u8],
+    },
     /// A query for a command that covers all nodes, such as SCAN. Since link version 18.
     Query {
         /// Identifies the sender's query.
@@ -217,6 +232,15 @@ pub enum NodeMessage<'b> {
         /// The reply, as the cores encode it.
         body: &'b [u8],
     },
+}
+
+/// The place of a transaction's messages in the order of its hash tag.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MessageOrigin {
+    /// The point of the hash tag.
+    pub point: Point,
+    /// The term in which its leader has begun to serve.
+    pub term: u64,
 }
 
 impl<'b> NodeMessage<'b> {
@@ -368,6 +392,15 @@ impl<'b> NodeMessage<'b> {
                 out.put_u64(*ticket);
                 out.put(body);
             }
+            NodeMessage::OrderedPublish { origin, ticket, is_shard, channel, message } => {
+                out.put_u8(NODE_TAGS + 173);
+                out.put_u32(origin.point.0);
+                out.put_u64(origin.term);
+                out.put_u64(ticket.unwrap_or(0));
+                out.put_u8(*is_shard as u8);
+                out.put_long(channel);
+                out.put(message);
+            }
             NodeMessage::Track => out.put_u8(NODE_TAGS + 12),
             NodeMessage::Changed { key } => {
                 out.put_u8(NODE_TAGS + 13);
@@ -464,6 +497,13 @@ impl<'b> NodeMessage<'b> {
             }
             171 => NodeMessage::Query { ticket: reader.u64()?, body: reader.rest() },
             172 => NodeMessage::QueryReply { ticket: reader.u64()?, body: reader.rest() },
+            173 => NodeMessage::OrderedPublish {
+                origin: MessageOrigin { point: Point(reader.u32()?), term: reader.u64()? },
+                ticket: Some(reader.u64()?).filter(|it| *it != 0),
+                is_shard: reader.u8()? == 1,
+                channel: reader.long()?,
+                message: reader.rest(),
+            },
             180 => NodeMessage::HasDirtyRecords { ticket: reader.u64()? },
             181 => NodeMessage::WorkReport { key: reader.key()?, report: reader.rest() },
             152 => NodeMessage::Leave(LeaveMessage::read(&mut reader)?),

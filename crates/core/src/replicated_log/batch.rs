@@ -112,7 +112,9 @@ impl Batch {
                         self.records.extend_from_slice(encoded);
                     }
                 }
-                JournalRecord::Flush(_, Some(_)) => self.records.extend_from_slice(encoded),
+                JournalRecord::Flush(_, Some(_)) | JournalRecord::Turn { .. } => {
+                    self.records.extend_from_slice(encoded)
+                }
                 JournalRecord::Flush(databases, None) => {
                     let first = self.flushes.count(core as usize, databases);
                     if first != Databases::NONE {
@@ -131,10 +133,7 @@ impl Batch {
                 JournalRecord::Layout(_)
                 | JournalRecord::Libraries { .. }
                 | JournalRecord::Mark(_) => {}
-                JournalRecord::Turn { .. }
-                | JournalRecord::Clear
-                | JournalRecord::Drop(_)
-                | JournalRecord::Patch { .. } => {
+                JournalRecord::Clear | JournalRecord::Drop(_) | JournalRecord::Patch { .. } => {
                     unreachable!("no request logs these")
                 }
             }

@@ -43,8 +43,8 @@ impl Counts {
 impl Count {
     /// `None` unless this node leads the group.
     fn replicas(&mut self, groups: &Groups) -> Option<u8> {
-        let group = groups.iter().find(|group| group.arcs().contains(self.request.point))?;
-        let leader = group.replica().filter(|replica| replica.is_serving())?;
+        let leader =
+            groups.at(self.request.point).replica().filter(|replica| replica.is_serving())?;
         let end = leader.progress().data?;
         self.entry.take_if(|entry| entry.term != end.term);
         let index = self.entry.get_or_insert(end).index;

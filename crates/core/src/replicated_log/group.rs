@@ -26,15 +26,19 @@ use ringlane_ring::{Arcs, RING_LENGTH};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
+mod inquiry;
 mod leading;
 mod service;
 
+use inquiry::Inquiry;
 use leading::Leading;
 pub(super) use service::{Service, grace_of};
 
 /// The pause before a replica whose store has failed tries again. It doubles up to the maximum.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(16);
+/// A leader repeats a release with each heartbeat, unless it needs the node again.
+const RELEASE_LIFETIME: Duration = Duration::from_millis(600);
 /// Sessions are numbered from the time of the start, so that they follow those of earlier replicas.
 const SESSIONS_PER_MILLISECOND: u64 = 1 << 16;
 
@@ -99,8 +103,11 @@ pub(super) struct Group {
     /// As of the last review.
     pub(super) settlement: Settlement,
     leading: Leading,
+    inquiry: Inquiry,
     /// Exists while the cores execute the group's requests.
     pub(super) service: Option<Box<Service>>,
+    /// The epoch in which the leader has last allowed this node to exit, and the uptime at which that expires.
+    released: Option<(u64, Duration)>,
     lag: Lag,
     lease: GrantedLease,
     /// The messages that wait for the end of a lease or of this leader, so that other groups need not.
@@ -125,7 +132,9 @@ impl Group {
             settlement: Settlement::Pending,
             last_condition: Condition::default(),
             leading: Leading::default(),
+            inquiry: Inquiry::default(),
             service: None,
+            released: None,
             lag: Lag::default(),
             lease,
             parked: VecDeque::new(),
@@ -141,7 +150,9 @@ impl Group {
         let lease = sources.iter().fold(sources[0].lease, |all, it| all.and(it.lease, uptime));
         let promised = sources.iter().try_fold(0, |all, it| Some(it.promised?.max(all)));
         let least_term = sources.iter().map(|it| it.least_term).fold(0, u64::max);
-        Self { promised, least_term, ..Self::new(store, &sources[0].succession, lease) }
+        let inquiry =
+            if let [source] = sources { source.inquiry.split() } else { Inquiry::default() };
+        Self { promised, least_term, inquiry, ..Self::new(store, &sources[0].succession, lease) }
     }
 
     pub(super) fn key(&self) -> GroupKey {
@@ -205,7 +216,7 @@ impl Group {
 
     /// Begins a boot, which knows no promise of its predecessors, and so has to expect this `lease`.
     pub(super) fn begin_boot(&mut self, lease: GrantedLease) {
-        (self.promised, self.lease) = (None, lease);
+        (self.promised, self.lease, self.inquiry) = (None, lease, Inquiry::default());
     }
 
     pub(super) fn on_notice(&mut self, notice: &ManagerNotice) {
@@ -286,6 +297,7 @@ impl Group {
         let term = self.known_term(cx.ledger).max(of_roster.map_or(0, |term| term.number));
         let first_session = cx.view.now().as_millis() * SESSIONS_PER_MILLISECOND;
         Replica::new(Start { node: cx.me, term, progress, first_session }, self.limits(cx))
+            .with_replica_reads(cx.grouping == Grouping::ByRing)
     }
 
     /// The highest term that the ended replicas have promised or stored.
@@ -320,7 +332,13 @@ impl Group {
             _ if self.replica.is_none() || self.is_outdated => {}
             Topic::Started => self.begin_again_with(from, cx.post, cx.cores),
             Topic::Resigned => self.succession.request_leader(Reader::new(body).u64()?, cx.me),
+            Topic::Released => {
+                self.released = Some((Reader::new(body).u64()?, cx.uptime + RELEASE_LIFETIME))
+            }
             Topic::Time => self.on_time(&mut Reader::new(body))?,
+            Topic::Committed | Topic::Inquiry | Topic::Testimony => {
+                self.on_inquiry(from, topic, &mut Reader::new(body), cx.post)?
+            }
             _ if self.is_full(cx) => return Ok(Delivery::Waits),
             _ if self.parked_bytes as u64 > cx.cores.shared.limits.queued_bytes_max => {
                 return Ok(Delivery::Waits);
@@ -373,12 +391,30 @@ impl Group {
     pub(super) fn send_time(&mut self, post: &mut Post) {
         let Some(time) = self.service.as_deref().map(Service::time) else { return };
         let Some(end) = self.replica().and_then(|replica| replica.progress().data) else { return };
-        let body =
-            [self.around.digest, end.term, end.index, time.as_millis()].map(u64::to_le_bytes);
+        let words = [end.term, end.index, time.as_millis()];
         post.nodes()
             .into_iter()
-            .for_each(|node| _ = post.offer(node, Topic::Time, body.as_flattened()));
+            .for_each(|node| post.offer_words(node, Topic::Time, self.around.digest, &words));
+        self.announce_commit(true, post);
         self.around.store.pass_time(time);
+    }
+
+    /// Allows the members that have left the roster to exit, if this node leads and can do without them.
+    pub(super) fn release_departed(&self, post: &mut Post) {
+        let Some(replica) = self.current_replica().filter(|it| it.is_serving()) else { return };
+        let epoch = self.succession.roster().map_or(0, |roster| roster.epoch);
+        for node in self.succession.dispensable(replica) {
+            post.offer_words(node, Topic::Released, self.around.digest, &[epoch]);
+        }
+    }
+
+    /// Whether the group can do without this `node`.
+    pub(super) fn releases(&self, node: NodeId, uptime: Duration) -> bool {
+        let Some((roster, term)) = self.succession.roster().zip(self.succession.term()) else {
+            return false;
+        };
+        !term.nodes().contains(&node)
+            || self.released.is_some_and(|(epoch, until)| epoch == roster.epoch && uptime < until)
     }
 
     fn on_time(&mut self, body: &mut Reader<'_>) -> Result<(), CodecError> {

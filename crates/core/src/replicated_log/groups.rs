@@ -14,13 +14,14 @@ use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::roster::{GroupTerm, Roster};
 use ringlane_cluster::succession::{Grouping, Succession, inherit};
 use ringlane_replication::{Change, NodeId, Progress};
-use ringlane_ring::{ArcIndex, Arcs};
+use ringlane_ring::{ArcIndex, Arcs, Point};
 
 /// All groups, as one node knows them.
 pub(super) struct Groups {
     /// In the order of their arcs.
     all: Vec<Group>,
     by_digest: BTreeMap<u64, usize>,
+    by_point: ArcIndex,
     /// The positions of those that are awake, in ascending order.
     awake: Vec<usize>,
     /// The nodes of whose frames all groups know, since the last heartbeat or notice.
@@ -35,10 +36,18 @@ pub(super) struct Groups {
 
 impl Groups {
     pub(super) fn new(all: Vec<Group>) -> Self {
-        let (by_digest, awake, heard, has_joined, has_new_roster, needed_terms) =
+        let (by_digest, by_point, awake, heard, has_joined, has_new_roster, needed_terms) =
             Default::default();
-        let mut groups =
-            Self { all, by_digest, awake, heard, has_joined, has_new_roster, needed_terms };
+        let mut groups = Self {
+            all,
+            by_digest,
+            by_point,
+            awake,
+            heard,
+            has_joined,
+            has_new_roster,
+            needed_terms,
+        };
         groups.arrange();
         groups
     }
@@ -61,6 +70,7 @@ impl Groups {
             "each key has one group"
         );
         self.by_digest = self.iter().map(|group| group.around.digest).zip(0..).collect();
+        self.by_point = ArcIndex::new(self.iter().map(Group::arcs));
         self.wake_all();
     }
 
@@ -121,6 +131,10 @@ impl Groups {
 
     pub(super) fn first_mut(&mut self) -> &mut Group {
         self.wake(0)
+    }
+
+    pub(super) fn at(&self, point: Point) -> &Group {
+        &self.all[self.by_point.find(point).expect("the groups cover the ring")]
     }
 
     pub(super) fn get(&self, key: GroupKey) -> &Group {

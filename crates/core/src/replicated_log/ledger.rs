@@ -16,6 +16,8 @@ use ringlane_types::time::Instant;
 /// With several groups, the whole checkpoint is repeated after this many times its size in other records. What follows
 /// a damaged segment then soon has one too.
 const WHOLE_EVERY: usize = 32;
+/// A disk that takes nothing for this many heartbeats is not merely slow.
+const STALL_HEARTBEATS: u32 = 4;
 
 /// What the stores of all groups share.
 pub(super) struct Ledger {
@@ -26,6 +28,8 @@ pub(super) struct Ledger {
     /// A snapshot is about to begin, so the cores get no further round.
     pub(super) is_paused: bool,
     disk: Option<Disk>,
+    /// The heartbeats for which the write-ahead log has been full, without taking any group further.
+    full_heartbeats: u32,
 }
 
 struct Disk {
@@ -80,7 +84,13 @@ impl Ledger {
             shared: shared.clone(),
             written: None,
         };
-        Self { checkpoint, revision: 0, is_paused: false, disk: node.journal.clone().map(disk) }
+        Self {
+            checkpoint,
+            revision: 0,
+            is_paused: false,
+            full_heartbeats: 0,
+            disk: node.journal.clone().map(disk),
+        }
     }
 
     pub(super) fn checkpoint(&self) -> &Checkpoint {
@@ -122,6 +132,7 @@ impl Ledger {
     ) -> u64 {
         let row = self.row_of(key);
         (self.checkpoint.groups[row].progress, self.checkpoint.time) = (progress, time);
+        self.full_heartbeats = 0;
         self.write(records, Some(row))
     }
 
@@ -172,6 +183,13 @@ impl Ledger {
         }
         journal.append(lane, &JournalTurn { records: &records, ..JournalTurn::default() });
         if syncs { journal.queue.handed() } else { 0 }
+    }
+
+    /// Counts a heartbeat. True if the disk has stalled.
+    pub(super) fn on_heartbeat(&mut self) -> bool {
+        self.full_heartbeats =
+            if self.is_full() { self.full_heartbeats.saturating_add(1) } else { 0 };
+        self.full_heartbeats >= STALL_HEARTBEATS
     }
 
     /// Whether the disk does not keep up.

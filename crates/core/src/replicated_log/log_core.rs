@@ -16,6 +16,7 @@ use crate::sending::Sending;
 use crate::shared_replication::{Order, Report, SharedReplication};
 use ringlane_engine::Engine;
 use ringlane_journal::JournalReplay;
+use ringlane_shard::NotApplied;
 use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
@@ -131,7 +132,11 @@ impl LogCore {
                     Execution::Spread(_) => spread_core::take_flushes(&records, cx, links),
                 }
                 let time = cx.engine.shard().expiry_time(cx.now);
-                let is_stored = cx.engine.shard_mut().apply_replicated(&records, is_copying, time);
+                let outcome = cx.engine.shard_mut().apply_replicated(&records, is_copying, time);
+                if outcome == Err(NotApplied::OtherBase) {
+                    cores.shared.status().divergences += 1;
+                }
+                let is_stored = outcome.is_ok();
                 cores.report(cx.engine.config().core, Report::Applied { group, is_stored });
             }
             Order::Rearrange(layout) => {
@@ -164,7 +169,7 @@ impl LogCore {
         };
         self.parts.advance(cx.engine, cx.engine.shard().expiry_time(cx.now), cores);
         let is_overdrawn =
-            self.single().is_none_or(|it| it.is_following()) && cx.engine.shard().is_overdrawn();
+            self.single().is_some_and(|it| it.is_following()) && cx.engine.shard().is_overdrawn();
         cores.count_overdrawn(&mut self.is_overdrawn, is_overdrawn);
         has_more
             || cx.now < self.paused_until && !cores.shared.pauses_clients()

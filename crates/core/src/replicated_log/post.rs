@@ -30,9 +30,25 @@ pub(super) enum Topic {
     Time,
     /// The sender has stopped leading a group, and cannot propose the receiver because it has left the roster.
     Resigned,
+    /// The position up to which a group's log is committed.
+    Committed,
+    /// Asks a member where its log stands, for a read without the leader.
+    Inquiry,
+    /// The reply to that.
+    Testimony,
+    /// In this epoch, the group has its quorums without the receiver, which has left the roster.
+    Released,
 }
 
 impl Topic {
+    /// Whether its body begins with the digest of a group.
+    pub(super) fn is_of_group(self) -> bool {
+        !matches!(
+            self,
+            Self::Scripts | Self::ScriptProbe | Self::AllScripts | Self::Full | Self::Events
+        )
+    }
+
     /// The topic and the body of a message, if it is from the cluster with this `lineage`.
     pub(super) fn of(message: &[u8], lineage: u64) -> Option<(Self, &[u8])> {
         let (topic, body) = message.strip_prefix(&lineage.to_le_bytes())?.split_first()?;
@@ -46,6 +62,10 @@ impl Topic {
             Self::Started,
             Self::Time,
             Self::Resigned,
+            Self::Committed,
+            Self::Inquiry,
+            Self::Testimony,
+            Self::Released,
         ];
         Some((*topics.get(usize::from(*topic))?, body))
     }
@@ -76,6 +96,16 @@ impl Post {
             self.send(to, topic, |out| out.put(body), &Bytes::new());
         }
         has_capacity
+    }
+
+    /// Sends some numbers about the group with this `digest`, unless the stream is full or there is none.
+    pub(super) fn offer_words(&mut self, to: NodeId, topic: Topic, digest: u64, words: &[u64]) {
+        if self.has_capacity(to) {
+            let write = |out: &mut Vec<u8>| {
+                [digest].iter().chain(words).for_each(|word| out.put_u64(*word))
+            };
+            self.send(to, topic, write, &Bytes::new());
+        }
     }
 
     /// Sends what `write` encodes and then the `tail`, if there is a stream.

@@ -20,6 +20,7 @@ use super::review::Review;
 use super::single_group::SingleGroup;
 use super::store::{Condition, Shards, Store};
 use super::streams::{Delivery, Streams, replicator_of};
+use super::verdicts::Verdicts;
 use crate::checkpoint::Checkpoint;
 use crate::context::CoreContext;
 use crate::links::LinkTable;
@@ -63,6 +64,7 @@ struct Work {
     single: Option<SingleGroup>,
     full_members: FullMembers,
     counts: Counts,
+    verdicts: Verdicts,
     /// The digests of the groups that the cores may use for stale reads.
     readable: Vec<u64>,
     /// The node stops, and has no clients left.
@@ -108,6 +110,7 @@ impl Replicator {
             single: has_leader.then(|| SingleGroup::new(node)),
             full_members: FullMembers::default(),
             counts: Counts::default(),
+            verdicts: Verdicts::default(),
             readable: Vec::new(),
             is_stopping: false,
             resume_at: None,
@@ -128,11 +131,17 @@ impl Replicator {
 
     /// When [`Self::advance`] has work without any event, apart from heartbeats.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        let Work { review, streams, counts, resume_at, .. } = &self.work;
-        [review.due_at(), streams.flush_at(), counts.next_deadline(), *resume_at]
-            .into_iter()
-            .flatten()
-            .min()
+        let Work { review, streams, counts, verdicts, resume_at, .. } = &self.work;
+        [
+            review.due_at(),
+            streams.flush_at(),
+            counts.next_deadline(),
+            verdicts.next_deadline(),
+            *resume_at,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// A leader shows that it runs, and the other nodes count how long it has not.
@@ -149,8 +158,10 @@ impl Replicator {
         review.is_due = true;
         single.iter_mut().for_each(SingleGroup::on_heartbeat);
         let lags_since = groups.iter_mut().filter_map(|it| it.on_heartbeat(cx.now)).min();
+        let is_stalled = self.ledger.on_heartbeat() && single.is_none();
         let is_serving = groups.iter().any(Group::is_open);
         for group in groups.iter_mut() {
+            group.succession.set_stalled(is_stalled);
             if let Some(leader) = group.succession.on_heartbeat(silent_max) {
                 cx.node.report_to_manager(ManagerReport::Silent(leader.into()));
             }
@@ -159,6 +170,7 @@ impl Replicator {
             }
             if single.is_none() {
                 group.send_time(&mut self.post);
+                group.release_departed(&mut self.post);
             }
         }
         // A router knows no groups, so any leader that serves has to do.
@@ -178,6 +190,10 @@ impl Replicator {
         status.has_serving_leader = worst.unserved_for <= 1 + u32::from(single.is_none());
         status.outage =
             (worst.unserved_for > silent_max + FAILOVER_HEARTBEATS).then(|| awaited.collect());
+        let is_released = single.is_none()
+            && cx.node.is_leaving()
+            && groups.iter().all(|it| it.releases(self.me, cx.node.clock.uptime()));
+        status.released_epoch = groups.roster().filter(|_| is_released).map(|it| it.epoch);
         (status.leader, status.lags_since) =
             (worst.succession.term().map(|it| it.leader.into()), lags_since);
     }
@@ -340,7 +356,7 @@ impl Replicator {
     }
 
     fn take_reports(&mut self, cores: &mut Cores<'_>) {
-        let Work { groups, single, counts, .. } = &mut self.work;
+        let Work { groups, single, counts, verdicts, .. } = &mut self.work;
         let mut bytes = 0;
         for (core, report) in self.reports.try_iter() {
             if let Report::Led(_, LeaderReport::Changes { records, .. }) = &report {
@@ -373,6 +389,7 @@ impl Replicator {
                     (self.checkpoints.snapshot, self.ledger.is_paused) = (Some(sender), true)
                 }
                 Report::Count(request) => counts.add(core, request),
+                Report::Read(request) => verdicts.add(core, request),
                 Report::Resume => self.ledger.is_paused = false,
                 Report::ReadsEnded => {
                     single.iter_mut().for_each(|it| it.on_reads_ended(groups.first_mut()))
@@ -411,15 +428,16 @@ impl Work {
         self.single.iter_mut().for_each(|single| single.send(self.groups.first(), cx));
         while self.step(cx) {}
         self.counts.review(&self.groups, now, cx.cores);
+        self.verdicts.review(&mut self.groups, cx);
         let waits = self
             .groups
             .awake_mut()
             .flat_map(|it| [it.lease_wait(cx.uptime), it.around.copies.pause()]);
         self.resume_at =
             waits.flatten().min().map(|wait| now.after(wait + Duration::from_millis(1)));
-        self.limit_growth(cx);
         let Some(single) = &mut self.single else { return self.admit_requests(cx) };
         let group = self.groups.first_mut();
+        self.full_members.review(group, cx);
         single.offer_reads(group, cx);
         let is_full = group.is_open() && group.is_behind(cx)
             || group.is_executing() && (group.is_cut_off() || group.goal() == Goal::Suspend);
@@ -431,9 +449,10 @@ impl Work {
 
     /// With several groups, reports to the cores which of them execute requests, and which serve stale reads.
     fn admit_requests(&mut self, cx: &mut GroupContext<'_, '_>) {
-        self.groups
-            .awake_mut()
-            .for_each(|group| group.with_service(cx, |it, group, cx| it.admit_requests(group, cx)));
+        for group in self.groups.awake_mut() {
+            group.with_service(cx, |it, group, cx| it.admit_requests(group, cx));
+            group.announce_commit(false, cx.post);
+        }
         let has_changed = self.groups.awake_mut().fold(false, |any, it| {
             let is_readable = it.is_readable_on(cx.me);
             any | (std::mem::replace(&mut it.was_readable, is_readable) != is_readable)
@@ -484,10 +503,7 @@ impl Work {
         self.groups.awake_mut().for_each(|group| group.take_parked(cx));
         self.streams.deliver(|from, message| {
             match Topic::of(message, cx.post.lineage) {
-                Some((
-                    topic @ (Topic::Log | Topic::Started | Topic::Time | Topic::Resigned),
-                    body,
-                )) => {
+                Some((topic, body)) if topic.is_of_group() => {
                     self.review.is_due |= topic == Topic::Resigned;
                     let Some((digest, body)) = body.split_first_chunk() else {
                         return Delivery::Malformed;
@@ -514,30 +530,6 @@ impl Work {
         for group in self.groups.awake_mut() {
             // Clients wait for a copy without which no quorum exists.
             group.store_changes(group.is_open().then_some(rate), cx);
-        }
-    }
-
-    /// Reports whether this node is full, and has the cores refuse to grow while followers are.
-    fn limit_growth(&mut self, cx: &mut GroupContext<'_, '_>) {
-        let (is_full, group) =
-            (cx.cores.shared.overdrawn_cores.load(SeqCst) > 0, self.groups.first());
-        let limits = if self.single.is_some() {
-            let Some((replica, quorums)) = group.replica().zip(group.quorums()) else { return };
-            self.full_members.send(is_full, group.succession.members(), cx.post);
-            self.full_members.limits(replica, quorums.replication.write_quorum())
-        } else {
-            // The client's node admits a write, whichever group it is for.
-            self.full_members.send_to_all(is_full, cx.post);
-            is_full || self.full_members.has_any()
-        };
-        if cx.cores.shared.are_followers_full.load(SeqCst) != limits {
-            cx.cores.shared.are_followers_full.store(limits, SeqCst);
-            cx.cores.order_all(&Order::ReviewMemory);
-            if limits {
-                log::warn!(kind = "not-stored";
-                    "followers are out of memory, so writes that add data are refused: check that \
-                     their --memory is that of this node");
-            }
         }
     }
 }

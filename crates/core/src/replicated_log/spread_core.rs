@@ -58,6 +58,11 @@ impl SpreadCore {
                 cx.engine
                     .coordinate(cx.now, links, |it, turn| it.on_counted(operation, replicas, turn));
             }
+            Order::Verdict { operation, is_current } => {
+                cx.engine.coordinate(cx.now, links, |it, turn| {
+                    it.on_verdict(operation, is_current, turn)
+                });
+            }
             Order::DropMetadata => {
                 coordinator(cx.engine).drop_recovery_metadata();
                 if self.core != REPLICATOR_CORE {
@@ -146,7 +151,10 @@ impl SpreadCore {
         let coordinator = coordinator(cx.engine);
         let is_time_due =
             cx.now >= self.time.after(TIME_EVERY) && coordinator.held_point().is_none();
-        for (group, records) in self.divider.take_all() {
+        for (group, mut records) in self.divider.take_all() {
+            if coordinator.take_needs_entry(group) && records.is_empty() {
+                JournalRecord::Turn { core: 0, next_version: 0 }.put(&mut records);
+            }
             if let Some(turn) = coordinator.end_turn_of(group, !records.is_empty()) {
                 if !records.is_empty() {
                     let next_version = coordinator.next_version(cx.now).0;
@@ -166,6 +174,9 @@ impl SpreadCore {
         coordinator
             .take_count_requests()
             .for_each(|request| cores.report(self.core, Report::Count(request)));
+        coordinator
+            .take_read_requests()
+            .for_each(|request| cores.report(self.core, Report::Read(request)));
         self.closing.retain(|&group, _| {
             let waits = has_backlogs || coordinator.is_using(group, cx.node.clock.uptime());
             if !waits {

@@ -69,7 +69,7 @@ pub(super) struct Asking {
 #[derive(Debug, Default)]
 struct Tag {
     steps: Vec<u8>,
-    /// The number of steps that are commands, which get a response, and the number of conditions,
+    /// The number of steps that are commands, which get a response, and the number of conditions and messages,
     /// which do not.
     commands: usize,
     conditions: usize,
@@ -108,7 +108,7 @@ impl Asking {
                 asking.tags.push(Tag::default());
             }
             step.write(&mut asking.tags[number].steps);
-            if let Role::Condition(_) = step.role {
+            if let Role::Condition(_) | Role::Message = step.role {
                 asking.tags[number].conditions += 1;
             } else {
                 asking.tags[number].commands += 1;
@@ -160,7 +160,7 @@ impl TagState {
 }
 
 impl Part {
-    fn steps(&self) -> impl Iterator<Item = TransactionStep<'_>> {
+    pub(super) fn steps(&self) -> impl Iterator<Item = TransactionStep<'_>> {
         self.requests.iter().enumerate().map(|(number, message)| TransactionStep {
             role: self.role(number),
             request: codec::decode_request(message).expect(OWN),
@@ -185,7 +185,11 @@ impl Replicating {
                 role: if is_watch { Role::Watch } else { step.role },
                 ..step
             });
-            transaction.parts[due].asking = Asking::of(steps, pinned);
+            let asking = match &transaction.messages {
+                Some(messages) => Asking::of(messages.among(steps).into_iter(), pinned),
+                None => Asking::of(steps, pinned),
+            };
+            transaction.parts[due].asking = asking;
         }
         transaction.parts[due].asking.next = 0;
         while self.by_number.contains_key(&self.last_number) {
@@ -400,7 +404,12 @@ impl Participant<'_> {
             }
             replies.push_reply(&response);
         }
-        drop(lists);
+        for (mut list, tag) in lists.into_iter().zip(&part.asking.tags) {
+            if let (TagState::Executed(_), Some(counts)) = (&tag.state, list.next()) {
+                let count = transaction.messages.get_or_insert_default().set_counts(&counts);
+                self.pubsub.counters.messages_published += count as u64;
+            }
+        }
         self.traffic.count(transaction.client.core == self.router.core(), replies.count() as u64);
         part.replies = replies;
     }

@@ -33,7 +33,7 @@ use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::program::ProgramNeeds;
-use ringlane_types::request::{Get, ItemRef, Operation, Request, Value};
+use ringlane_types::request::{Get, ItemRef, Operation, Request, Response, Value};
 use ringlane_types::time::Instant;
 
 /// Reply capacity, in bytes, that a transaction gets before its actual need is known.
@@ -519,6 +519,21 @@ impl Engine {
             }
         }
         outbox.transact(core, transaction);
+    }
+}
+
+/// The result of a script, for its client.
+struct ScriptReply<'r, 'b> {
+    form: RespForm,
+    response: &'r Response<'b>,
+    /// Whether the leader of its keys has published its messages.
+    is_published: bool,
+}
+
+impl<'r, 'b> ScriptReply<'r, 'b> {
+    /// That of a script which has not left this core.
+    fn local(form: RespForm, response: &'r Response<'b>) -> Self {
+        Self { form, response, is_published: false }
     }
 }
 

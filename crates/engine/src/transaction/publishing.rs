@@ -127,6 +127,9 @@ impl Transaction {
 
     /// Returns the receivers of the next PUBLISH command, if the transaction has published it.
     pub(super) fn next_receivers(&mut self) -> Option<u32> {
+        if let Some(messages) = &mut self.messages {
+            return messages.next_receivers();
+        }
         let Publications { messages, read, .. } = &mut self.plan.as_mut()?.publications;
         *read += 1 + messages[*read..].iter().position(|it| !it.is_from_script)?;
         Some(messages[*read - 1].receivers)

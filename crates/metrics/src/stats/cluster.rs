@@ -154,7 +154,9 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         emit(format_args!("leader"), format_args!("{}", leader.id));
     }
     if let Some(version) = view.link_version {
-        let is_finalized = u8::from(version >= link::VERSION);
+        let own =
+            view.members.iter().find(|it| *it.id == *config.node_id).and_then(|it| it.link_version);
+        let is_finalized = u8::from(version >= own.unwrap_or(link::VERSION));
         emit(format_args!("link_version"), format_args!("{version}"));
         emit(format_args!("upgrade_finalized"), format_args!("{is_finalized}"));
     }

@@ -33,6 +33,7 @@ struct Holdings {
     item_bytes: u64,
     handed_records: u64,
     handed_bytes: u64,
+    has_log: bool,
 }
 
 /// Leaves the roster, waits for other nodes to copy this node's items, and stops the node. It
@@ -144,6 +145,7 @@ async fn holdings(driver: &ClusterDriver) -> Option<Holdings> {
             item_bytes: sum.item_bytes + item_bytes,
             handed_records: sum.handed_records + counters.handed_records,
             handed_bytes: sum.handed_bytes + counters.handed_bytes,
+            has_log: driver.node.running_log().is_some(),
         }
     }))
 }
@@ -151,6 +153,10 @@ async fn holdings(driver: &ClusterDriver) -> Option<Holdings> {
 fn copied(before: Holdings, now: Holdings) -> String {
     let records = now.handed_records - before.handed_records;
     let bytes = now.handed_bytes - before.handed_bytes;
+    if now.has_log {
+        // The leaders send the copies, so this node cannot count them.
+        return "other nodes copied from their leaders".into();
+    }
     format!("other nodes copied {records} items, {}", mebibytes(bytes))
 }
 
@@ -191,8 +197,13 @@ mod tests {
         let alone = ClusterConfig::new(address);
         let replication = Replication::new(3, 2, 2).expect("valid");
         let three = ClusterConfig { replication, ..ClusterConfig::new(address) };
-        let before =
-            Holdings { items: 1000, item_bytes: 8 << 20, handed_records: 50, handed_bytes: 4096 };
+        let before = Holdings {
+            items: 1000,
+            item_bytes: 8 << 20,
+            handed_records: 50,
+            handed_bytes: 4096,
+            has_log: false,
+        };
         let now = Holdings { handed_records: 800, handed_bytes: 4096 + (6 << 20), ..before };
         assert_eq!(
             account(&alone, true, before, now),

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node, REPLICATED_LOG};
+use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
 use ringlane_harness::network::Network;
 use ringlane_harness::resp::command;
 use ringlane_harness::{ShiftedClock, private_file, ringlane, wait_for};
@@ -40,10 +40,10 @@ impl Hosts {
         });
     }
 
-    /// A node of the replicated log that is not started yet.
-    pub fn node(&self, host: usize, id: &str, flags: &str) -> Node {
+    /// A node that is not started yet, with the prefix that chooses its `protocol`.
+    pub fn node(&self, host: usize, protocol: [&str; 2], id: &str, flags: &str) -> Node {
         let prefix = [self.network.inside(host), self.clocks[host].prefix().into()].concat();
-        let prefix = Vec::from_iter(prefix.iter().map(String::as_str).chain(REPLICATED_LOG));
+        let prefix = Vec::from_iter(prefix.iter().map(String::as_str).chain(protocol));
         let join = [0, 1, 2].map(|it| format!("--join={}:{CLUSTER_PORT}", Network::address(it)));
         let flags = format!("{flags} {FLAGS} {} {}", self.key_flag, join.join(" "));
         Node::new_at(Network::address(host), &prefix, id, None, &Vec::from_iter(flags.split(' ')))
@@ -96,8 +96,10 @@ pub fn set_ballast(node: SocketAddr, is_full: bool) {
 
 /// Waits until every node has accepted writes for longer than a handover takes.
 pub fn await_service(cluster: &Cluster) {
+    // Enough keys for each of several groups to have one.
+    let request = format!("DEL{}\r\n", String::from_iter((0..100).map(|key| format!(" k{key}"))));
     let serves = |node: &Node| {
-        converse(node.address(), b"DEL k\r\n").is_ok_and(|it| it[..] == *b":0\r\n+OK\r\n")
+        converse(node.address(), request.as_bytes()).is_ok_and(|it| it[..] == *b":0\r\n+OK\r\n")
     };
     let mut successes = 0;
     wait_for("all nodes to serve", || {

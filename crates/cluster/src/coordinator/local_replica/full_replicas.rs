@@ -67,12 +67,15 @@ impl FullReplicas {
     pub(super) fn pressure_on(
         &self,
         key: Key<'_>,
-
         topology: &Topology,
         now: Instant,
     ) -> MemoryPressure {
         let notice_of = |(node, _)| self.peers.get(&topology.peer(node, key)?);
-        let notices = topology.members(topology.point_of(key)).into_iter().filter_map(notice_of);
+        let (point, has_groups) =
+            (topology.point_of(key), topology.view().is_some_and(|it| it.roster().spreads_log()));
+        let members =
+            if has_groups { topology.present_in_group(point) } else { topology.members(point) };
+        let notices = members.into_iter().filter_map(notice_of);
         notices.filter(|(_, until)| *until > now).map(|it| it.0).max().unwrap_or_default()
     }
 }

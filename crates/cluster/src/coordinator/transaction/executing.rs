@@ -12,7 +12,10 @@ use ringlane_types::data::EncodedResp;
 use ringlane_types::key::Key;
 use ringlane_types::limit_errors::{LONG_REPLY, LONG_VALUE, allows_long_reply};
 use ringlane_types::request::{Get, Operation as Command, ReplyLimit, Request, Response};
-use ringlane_types::transaction::{ReplySizeEstimate, Role, TransactionStep, absence, seen_in};
+use ringlane_types::transaction::{
+    KEYS_MAX, ReplySizeEstimate, Role, StepMessage, TransactionStep, absence, declared_keys,
+    push_reply, seen_in,
+};
 use ringlane_types::{MemoryPressure, codec};
 
 mod pinned_keys;
@@ -29,6 +32,8 @@ pub(super) struct Steps {
     at: usize,
     /// The encoded list of the replies so far.
     pub replies: Vec<u8>,
+    /// The messages so far.
+    pub messages: Vec<StepMessage>,
     /// The current step, if it is a program that has started.
     program: Option<programs::StepProgram>,
     /// Runs the single-key commands.
@@ -101,7 +106,11 @@ impl StepRunner<'_> {
                 if !seen.holds(found, || turn.held_version(key).0) {
                     return Err(Refusal::Changed);
                 }
-            } else {
+            } else if role != Role::Message {
+                for bytes in declared_keys(&request.operation).into_iter().flatten().take(KEYS_MAX)
+                {
+                    turn.store.use_key(Key { bytes, ..key });
+                }
                 let request = &Request { hash: self.settings.hash(key), ..request };
                 let asked = (request, codec::encoded_request_bytes(request));
                 let bytes_of =
@@ -127,7 +136,8 @@ impl StepRunner<'_> {
     ) -> Result<bool, Refusal> {
         steps.has_begun = true;
         while let Some((step, next)) = TransactionStep::at(list, steps.at) {
-            if matches!(step.role, Role::Condition(_)) {
+            if matches!(step.role, Role::Condition(_) | Role::Message) {
+                steps.messages.extend(StepMessage::of(&step));
                 steps.at = next;
                 continue;
             }
@@ -284,12 +294,6 @@ fn refusal_for_loss<S: ReplicaStore, O>(
     };
     let has_expired = found.is_some_and(|record| record.visible(turn.now).is_none());
     if has_expired { Refusal::Overtaken } else { Refusal::NoMemory }
-}
-
-/// Appends a response to an encoded list of replies.
-fn push_reply(replies: &mut Vec<u8>, response: &Response<'_>) {
-    replies.extend_from_slice(&(codec::encoded_response_bytes(response) as u32).to_le_bytes());
-    codec::append_response(response, replies);
 }
 
 /// The work units of a request, in addition to those that the store counts.

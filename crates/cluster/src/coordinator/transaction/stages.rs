@@ -175,7 +175,12 @@ impl StepRunner<'_> {
                 task.needs_decided_keys = true;
                 return SliceEnd::Unchanged(Step::Route);
             }
-            Ok(()) => Some(TransactionOutcome::Executed(&run.steps.replies).to_data()),
+            Ok(()) => {
+                if self.settings.has_groups() {
+                    transaction.messages.unsent = std::mem::take(&mut run.steps.messages);
+                }
+                Some(TransactionOutcome::Executed(&run.steps.replies).to_data())
+            }
             Err(Refusal::Overtaken) if transaction.failed_runs > PROMPT_RERUNS_MAX => {
                 return SliceEnd::Postponed;
             }

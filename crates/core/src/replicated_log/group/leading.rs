@@ -212,8 +212,7 @@ impl Group {
         let successor = self.succession.successor(replica);
         let has_departed = cx.grouping == Grouping::ByRing && !self.succession.is_admitted();
         if let Some(node) = successor.filter(|_| has_departed && !self.is_executing()) {
-            let body = [self.around.digest, replica.promised()].map(u64::to_le_bytes);
-            cx.post.offer(node, Topic::Resigned, body.as_flattened());
+            cx.post.offer_words(node, Topic::Resigned, self.around.digest, &[replica.promised()]);
         }
         self.leading.goal = match successor {
             _ if is_stuck || self.leading.cut_off_for >= Some(CUT_OFF_HEARTBEATS_MAX) => {

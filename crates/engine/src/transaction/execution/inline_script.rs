@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::ScriptReply;
 use super::inline::{InlineCores, InlineKeys, Obstacle, Started, add_core};
 use super::scripting::{
     InlineScript, Need, Runner, ScriptCall, ScriptHost, ScriptLocks, ScriptProgram, further_need,
@@ -156,7 +157,13 @@ impl Engine {
         if has_finished {
             let outcome = further_need(&executor.reply()).map_or(Ok(()), Err);
             if outcome.is_ok() {
-                self.reply_to_script(session, (form, &executor.reply()), context, out, outbox);
+                self.reply_to_script(
+                    session,
+                    ScriptReply::local(form, &executor.reply()),
+                    context,
+                    out,
+                    outbox,
+                );
             }
             self.end_inline(cores, runner.is_aborted(), context.now, outbox);
             self.publish_inline(session, &runner.take_publications(), out, outbox);

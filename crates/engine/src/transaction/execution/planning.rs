@@ -19,7 +19,7 @@ use ringlane_types::key::{Database, Key};
 use ringlane_types::limit_errors::is_limit_error;
 use ringlane_types::program::ProgramCall;
 use ringlane_types::request::{Delete, Get, Operation, Request, Store};
-use ringlane_types::transaction::WatchedState;
+use ringlane_types::transaction::{Receivers, StepMessage, WatchedState};
 
 impl Planner<'_> {
     /// Plans conditions and commands, and counts them in `planned`. Returns false if planning
@@ -149,7 +149,13 @@ impl Planner<'_> {
             Step::Channel { consumed, command, .. } => {
                 *position += consumed;
                 let is_alone = execution.purpose == Purpose::MultiKey;
-                self.plan_on_channel(command, transaction, is_alone, &mut execution.has_subscribed);
+                self.plan_on_channel(
+                    command,
+                    session,
+                    transaction,
+                    is_alone,
+                    &mut execution.has_subscribed,
+                );
             }
             Step::Transaction {
                 consumed,
@@ -185,6 +191,7 @@ impl Planner<'_> {
                 assert_eq!(*position, commands.len(), "collected as whole commands");
                 // A SELECT in the transaction takes effect only once the transaction has executed.
                 decoder.select(*database);
+                self.place_messages(transaction, *database);
                 return Ok(false);
             }
             step => unreachable!("no transaction has {step:?}"),
@@ -207,19 +214,25 @@ impl Planner<'_> {
     }
 
     /// Adds a message to the transaction, unless it has to follow a change of the client's own
-    /// subscriptions. Such a message, and any in a cluster, is published when its reply is due.
+    /// subscriptions. Such a message, and any with coordinators, is published when its reply is due.
     fn plan_on_channel(
         &self,
         command: ChannelCommand<'_>,
+        session: &Session,
         transaction: &mut Transaction,
         is_alone: bool,
         has_subscribed: &mut bool,
     ) {
         match command {
-            _ if *has_subscribed || self.coordinator.is_some() => {}
+            _ if *has_subscribed || self.coordinator.is_some_and(|it| !it.has_groups()) => {}
             ChannelCommand::Publish { kind, channel, message } => {
                 let publication = Publication::new(kind, channel, message);
-                self.plan_publication(transaction, publication, is_alone);
+                let receivers =
+                    if session.is_per_node { Receivers::OfClientNode } else { Receivers::All };
+                match self.coordinator {
+                    Some(_) => transaction.push_message(&StepMessage { publication, receivers }),
+                    None => self.plan_publication(transaction, publication, is_alone),
+                }
             }
             ChannelCommand::Track(_) => {}
             _ => *has_subscribed = true,

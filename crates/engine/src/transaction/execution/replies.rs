@@ -7,7 +7,7 @@ use super::super::rollback::LONG_REPLIES;
 use super::super::{OWN, Transaction, Verdict};
 use super::dependent::Dependent;
 use super::split_read;
-use super::{Execution, Purpose, Stage, inspection, resp, take_word};
+use super::{Execution, Purpose, ScriptReply, Stage, inspection, resp, take_word};
 use crate::defer::write_reply;
 use crate::micro_clock::with_micros;
 use crate::{BoundedOutput, Engine, Outbox, Session, Stop, quantum};
@@ -101,7 +101,9 @@ impl Engine {
         if let (Purpose::Script, Stage::Replying(transaction)) =
             (execution.purpose, &mut execution.stage)
         {
-            let reply = (execution.form, &transaction.next_program_reply());
+            let (form, is_published) = (execution.form, transaction.is_published());
+            let reply =
+                ScriptReply { form, response: &transaction.next_program_reply(), is_published };
             self.reply_to_script(session, reply, context, out, outbox);
             return None;
         }
@@ -200,8 +202,10 @@ impl Engine {
                 let ReplyForm::Resp(form) = reply_context.form else { unreachable!("not RESP") };
                 *position += consumed;
                 self.commands.call(&reply_context.form);
-                let reply = transaction.next_program_reply();
-                self.reply_to_script(session, (form, &reply), context, out, outbox);
+                let is_published = transaction.is_published();
+                let reply =
+                    ScriptReply { form, response: &transaction.next_program_reply(), is_published };
+                self.reply_to_script(session, reply, context, out, outbox);
             }
             // Planning skips the commands about the connection, and the user may have lost one since.
             Step::Admin { consumed, command: AdminCommand::Denied(denial), reply_context } => {

@@ -81,7 +81,7 @@ pub(crate) struct ScriptCall<A> {
     pub(crate) user: Option<Arc<User>>,
     /// What the script locks: the node, the cores of its declared keys, or in a cluster nothing.
     pub(crate) scope: LockScope,
-    /// Whether those locks include that of the [messages](crate::message_order).
+    /// Whether those locks include that of the [messages](crate::message_order). In a cluster, whether the script is a step.
     pub(crate) may_publish: bool,
     /// The cores that the script locks, as a bit mask like [`Scripts::busy_cores`].
     pub(crate) cores: u64,

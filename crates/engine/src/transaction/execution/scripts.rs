@@ -19,7 +19,9 @@ use super::inline_script::InlineCall;
 use super::scripting::{
     Need, ScriptCall, ScriptHost, ScriptLocks, ScriptProgram, published_and_reply,
 };
-use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, program_transaction, resp};
+use super::{
+    CAPACITY_BYTES_MIN, ScriptReply, Stage, await_script, needs_of, program_transaction, resp,
+};
 use crate::defer::write_reply;
 use crate::message_order::MESSAGES_KEY;
 use crate::transaction::libraries::changes_libraries;
@@ -234,7 +236,13 @@ impl Engine {
         let Some(host) = self.scripts.take() else {
             let error = format!("-{SWITCHED_OFF}\r\n");
             let response = Response::Data(EncodedResp(error.as_bytes()));
-            return self.reply_to_script(session, (form, &response), context, out, outbox);
+            return self.reply_to_script(
+                session,
+                ScriptReply::local(form, &response),
+                context,
+                out,
+                outbox,
+            );
         };
         let locks = self.script_locks(&host, (asked.1, asked.2), database);
         let call = self.planner().script_call(session, asked, database, locks);
@@ -307,7 +315,7 @@ impl Engine {
     pub(super) fn reply_to_script(
         &mut self,
         session: &mut Session,
-        (form, response): (RespForm, &Response<'_>),
+        ScriptReply { form, response, is_published }: ScriptReply<'_, '_>,
         context: &Context<'_>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
@@ -352,7 +360,9 @@ impl Engine {
                 }
                 break;
             };
-            if self.storage.cluster.is_some() {
+            if is_published {
+                self.pubsub.counters.messages_published += 1;
+            } else if self.storage.cluster.is_some() {
                 self.execute_on_channel(session, command, &reply_context, context.now, out, outbox);
             }
             self.commands.call(&reply_context.form);

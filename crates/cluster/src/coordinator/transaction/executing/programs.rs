@@ -16,7 +16,7 @@ use ringlane_types::limit_errors::abort_reason;
 use ringlane_types::program::{CoreView, Visit};
 use ringlane_types::program::{Program, ProgramCall, ProgramContext};
 use ringlane_types::request::{Operation, ReplyLimit, Request, Response};
-use ringlane_types::transaction::{Role, TransactionStep};
+use ringlane_types::transaction::{Receivers, Role, StepMessage, TransactionStep};
 
 /// A program's memory capacity, as a multiple of the maximum transaction size. A core runs one
 /// program at a time.
@@ -59,7 +59,7 @@ impl CommandQueue for StepQueue<'_> {
 /// Whether a step is a single-key command, and not a check or a program of its own.
 pub(super) fn is_command(step: &TransactionStep<'_>) -> bool {
     match (step.role, &step.request.operation) {
-        (Role::Condition(_), _) | (Role::Watch, Operation::Get(_)) => false,
+        (Role::Condition(_) | Role::Message, _) | (Role::Watch, Operation::Get(_)) => false,
         (_, Operation::Call(Call { function: KeyCommand::Script, .. })) => false,
         (_, operation) => ProgramCall::of_step(operation).is_none(),
     }
@@ -243,6 +243,8 @@ impl StepRunner<'_> {
                     return Err(steps.abort(&reason));
                 }
                 push_reply(&mut steps.replies, &reply);
+                let message = |publication| StepMessage { publication, receivers: Receivers::None };
+                steps.messages.extend(running.program.take_publications().into_iter().map(message));
                 return Ok(true);
             }
             Err(Halt::SliceIsOver) => {

@@ -97,6 +97,8 @@ pub(crate) struct Runner {
     messages: Vec<u8>,
     /// The same messages on a standalone node, where the script's transaction delivers them.
     publications: Vec<Publication>,
+    /// Otherwise only the client's node publishes, from the result.
+    keeps_publications: bool,
     /// The commands that the script has called while a client uses MONITOR.
     calls: Vec<u8>,
     /// The keys that the script has read, if its client caches them.
@@ -175,6 +177,7 @@ impl Runner {
             is_nested_done: false,
             messages: Vec::new(),
             publications: Vec::new(),
+            keeps_publications: false,
             calls: Vec::new(),
             reads: None,
             denied: Vec::new(),
@@ -205,6 +208,7 @@ impl Runner {
         (self.run.cores, self.scope, self.database) = (call.cores, call.scope, call.database);
         self.run.awaits_disk = true;
         self.lacks_messages = call.scope == LockScope::Cores && !call.may_publish;
+        self.keeps_publications = call.scope > LockScope::Keys || call.may_publish;
         match foreign {
             Some(text) => self.run.begin_foreign(call.command, text, call.arguments, call.version3),
             None => self.run.begin(call.command, call.arguments, call.version3),
@@ -381,9 +385,13 @@ impl Runner {
                 self.form = reply_context.form;
                 // The message is sent when the script ends, to the subscribers that are counted now.
                 self.messages.extend_from_slice(rest);
-                let publication = (self.scope > LockScope::Keys)
-                    .then(|| Publication::new(kind, channel, message));
-                match publication.as_ref().and_then(|it| receiver_tour(it, host)) {
+                let publication =
+                    self.keeps_publications.then(|| Publication::new(kind, channel, message));
+                match publication
+                    .as_ref()
+                    .filter(|_| self.scope > LockScope::Keys)
+                    .and_then(|it| receiver_tour(it, host))
+                {
                     Some(tour) => self.nested = Some(Box::new(tour)),
                     None => DataWriter(out).integer(0),
                 }

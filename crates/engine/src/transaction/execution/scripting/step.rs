@@ -20,6 +20,7 @@ use ringlane_protocol::resp::RespCommand;
 use ringlane_types::call::Arguments;
 use ringlane_types::key::Database;
 use ringlane_types::program::{LockScope, Program};
+use ringlane_types::transaction::SCRIPT_HEAD_WORDS;
 use ringlane_types::users::{Rights, User};
 
 /// Encodes unlimited permissions. No list of ACL rules starts with this.
@@ -39,7 +40,7 @@ impl ScriptHost {
         let (command, version) =
             (call.command.spec().command.name, if call.version3 { "3" } else { "2" });
         let mut step = Vec::new();
-        for word in [
+        let head: [&[u8]; SCRIPT_HEAD_WORDS] = [
             command.as_bytes(),
             version.as_bytes(),
             ttl.as_bytes(),
@@ -47,9 +48,8 @@ impl ScriptHost {
             &self.scripts.next_seed().to_le_bytes(),
             &text,
             &name,
-        ] {
-            Arguments::push(&mut step, word);
-        }
+        ];
+        head.into_iter().for_each(|word| Arguments::push(&mut step, word));
         step.extend_from_slice(rest.0);
         Ok(step)
     }
@@ -81,7 +81,7 @@ impl ScriptHost {
                 database,
                 user,
                 scope: LockScope::Keys,
-                may_publish: false,
+                may_publish: true,
                 cores: 0,
             },
             Some((text, seed)),

@@ -1,0 +1,178 @@
+//! Decides whether a member can serve a strict read without the leader, by the [testimonies](Testimony) of a read quorum.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::super::post::{Post, Topic};
+use super::super::store::Condition;
+use super::{Group, GroupContext};
+use ringlane_journal::{JournalRecord, JournalRecords};
+use ringlane_replication::{NodeId, Position, Replica, Testimony};
+use ringlane_ring::{KeyPoints, Point};
+use ringlane_types::wire::{CodecError, Reader};
+
+/// What a member knows of the other members' logs.
+#[derive(Debug, Default)]
+pub(super) struct Inquiry {
+    /// The last position that is known to be committed.
+    pub(super) committed: Position,
+    /// The last round that this node has asked for.
+    round: u64,
+    /// Each member's last reply, with its round.
+    replies: BTreeMap<NodeId, (u64, Testimony)>,
+    /// The end of the log at the last read, and the uptime at which a read has first found it there.
+    resting: Option<(Position, Duration)>,
+    doubt: Option<Doubt>,
+}
+
+/// The changes of a log that may not be committed.
+#[derive(Debug)]
+struct Doubt {
+    after: Position,
+    end: Position,
+    /// `None` if they concern all keys.
+    points: Option<BTreeSet<Point>>,
+}
+
+impl Inquiry {
+    /// That of a part of this group.
+    pub(super) fn split(&self) -> Self {
+        Self { committed: self.committed, ..Self::default() }
+    }
+
+    /// Whether the log has stayed at this `end` for a whole `lease`. Until then, a node may still serve a former value of a hot key.
+    fn has_rested(&mut self, end: Position, lease: Duration, uptime: Duration) -> bool {
+        self.resting.take_if(|(at, _)| *at != end);
+        self.resting.get_or_insert((end, uptime)).1 + lease <= uptime
+    }
+}
+
+impl Group {
+    fn testimony(&self) -> Option<Testimony> {
+        self.current_replica()?.testimony(self.succession.term()?)
+    }
+
+    fn send_to_members(&self, topic: Topic, words: &[u64], post: &mut Post) {
+        self.succession
+            .members()
+            .iter()
+            .for_each(|node| post.offer_words(*node, topic, self.around.digest, words));
+    }
+
+    /// Reports the last commit to the members, if this node serves. Unless that `is_due`, it reports only a new one, and only
+    /// if a read quorum is too small to find it.
+    pub(crate) fn announce_commit(&mut self, is_due: bool, post: &mut Post) {
+        let Some((committed, term)) =
+            self.replica().and_then(Replica::committed).zip(self.succession.term())
+        else {
+            return;
+        };
+        let is_needed = term.members.write_quorum() > term.members.read_quorum();
+        if std::mem::replace(&mut self.inquiry.committed, committed) != committed && is_needed
+            || is_due
+        {
+            self.send_to_members(Topic::Committed, &[committed.term, committed.index], post);
+        }
+    }
+
+    pub(super) fn on_inquiry(
+        &mut self,
+        from: NodeId,
+        topic: Topic,
+        body: &mut Reader<'_>,
+        post: &mut Post,
+    ) -> Result<(), CodecError> {
+        let position = |body: &mut Reader<'_>| {
+            Ok::<_, CodecError>(Position { term: body.u64()?, index: body.u64()? })
+        };
+        match topic {
+            Topic::Committed => {
+                self.inquiry.committed = self.inquiry.committed.max(position(body)?)
+            }
+            Topic::Inquiry => {
+                if let Some(Testimony { term, end, stored }) = self.testimony() {
+                    let words = [body.u64()?, term, end.term, end.index, stored.term, stored.index];
+                    post.offer_words(from, Topic::Testimony, self.around.digest, &words);
+                }
+            }
+            _ => {
+                let (round, term) = (body.u64()?, body.u64()?);
+                self.inquiry.replies.retain(|_, (_, it)| it.term >= term);
+                self.inquiry.replies.insert(
+                    from,
+                    (round, Testimony { term, end: position(body)?, stored: position(body)? }),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the shards have exactly the committed keys at `point`, for a read that has begun before this `round`.
+    /// `None` while more members have to reply.
+    pub(crate) fn verdict(
+        &mut self,
+        point: Point,
+        round: u64,
+        cx: &mut GroupContext<'_, '_>,
+    ) -> Option<bool> {
+        let (Some(own), Some(applied)) =
+            (self.testimony(), cx.ledger.group(self.key()).progress.data)
+        else {
+            return Some(false);
+        };
+        if self.is_executing()
+            || self.store().condition() != Condition::default()
+            || applied != own.end
+            || !self.inquiry.has_rested(own.end, cx.cores.shared.limits.lease, cx.uptime)
+        {
+            return Some(false);
+        }
+        let (replica, term) =
+            self.replica.as_ref().zip(self.succession.term()).expect("it has testified");
+        let replies =
+            self.inquiry.replies.values().filter(|(of, it)| *of >= round && it.term == own.term);
+        let testimonies = Vec::from_iter(replies.map(|(_, it)| *it).chain([own]));
+        if testimonies.len() < Testimony::needed_in(term) {
+            if self.inquiry.round < round {
+                self.inquiry.round = round;
+                self.send_to_members(Topic::Inquiry, &[round], cx.post);
+            }
+            return None;
+        }
+        let after = self
+            .inquiry
+            .committed
+            .max(Testimony::committed_in(term, &testimonies).unwrap_or_default());
+        self.inquiry.committed = after;
+        // A log that ends below a committed position has no committed entry that this lacks.
+        if !replica.has_position(after)
+            || testimonies.iter().any(|it| it.end > after && !replica.has_position(it.end))
+        {
+            return Some(false);
+        }
+        let points = self.store().keys().points;
+        self.inquiry.doubt.take_if(|it| (it.after, it.end) != (after, own.end));
+        let doubt = self.inquiry.doubt.get_or_insert_with(|| Doubt {
+            after,
+            end: own.end,
+            points: changed_points(replica.entries_after(after), points),
+        });
+        Some(doubt.points.as_ref().is_some_and(|it| !it.contains(&point)))
+    }
+}
+
+/// `None` if the `entries` change more than single keys.
+fn changed_points<'e>(
+    entries: impl Iterator<Item = &'e [u8]>,
+    points: KeyPoints,
+) -> Option<BTreeSet<Point>> {
+    let mut changed = BTreeSet::new();
+    for record in entries.flat_map(JournalRecords::new) {
+        match record.ok()? {
+            JournalRecord::Key(key, _) => _ = changed.insert(points.of(key)),
+            JournalRecord::Turn { .. } | JournalRecord::Mark(_) => {}
+            _ => return None,
+        }
+    }
+    Some(changed)
+}

@@ -1,0 +1,88 @@
+//! Strict reads of a group whose leader does not serve.
+
+use ringlane_config::ClusterConfig;
+use ringlane_protocol::resp::RedisReply::Number;
+use ringlane_simulation::{Fault, Shape};
+
+use super::cluster::{Cluster, SECOND};
+use crate::commands::error_of;
+
+/// As many nodes as replicas, and a router. Each key has one byte.
+fn form([replicas, write, read]: [u32; 3]) -> Cluster {
+    let mut shape = Shape { routers: 1, ..Cluster::shape(replicas as usize, 2) };
+    let settings = shape.config.cluster.as_mut().unwrap();
+    settings.replication = ClusterConfig::replication(replicas, write, read).unwrap();
+    let mut cluster = Cluster::led_by_first(shape);
+    cluster.expect_all(0, "APPEND {#} x", 1);
+    cluster.simulation.pass(SECOND / 200);
+    cluster
+}
+
+fn is_refused(cluster: &mut Cluster, node: usize, command: &str) -> bool {
+    let replies = cluster.try_all(node, [command.into()]).unwrap();
+    error_of(&replies[0]).is_some_and(|error| error.starts_with("NOREPLICAS"))
+}
+
+#[test]
+fn a_read_quorum_serves_reads_without_a_write_quorum() {
+    for (quorums, dead) in [([3, 3, 1], 1), ([3, 3, 1], 2), ([2, 2, 1], 1), ([3, 3, 2], 1)] {
+        let mut cluster = form(quorums);
+        (0..dead)
+            .for_each(|node| assert!(cluster.simulation.inject(Fault::Crash, node, 9 * SECOND)));
+        for _ in 0..2 {
+            for node in dead..=quorums[0] as usize {
+                cluster.expect_all(node, "STRLEN {#}", 1);
+                assert_eq!(cluster.call(node, "EXISTS {1} {1}other"), Number(1));
+                assert!(is_refused(&mut cluster, node, "APPEND {1} x"));
+            }
+            cluster.simulation.pass(2 * SECOND);
+        }
+    }
+}
+
+#[test]
+fn reads_do_not_wait_for_the_failover_of_a_hung_leader() {
+    for node in [1, 3] {
+        let mut cluster = form([3, 2, 2]);
+        let (begun, epoch) = (cluster.simulation.net.now(), cluster.simulation.epoch());
+        cluster.simulation.inject(Fault::Pause, 0, 3 * SECOND);
+        cluster.expect_all(node, "STRLEN {#}", 1);
+        assert!(cluster.simulation.net.now() - begun < 3 * SECOND / 10);
+        assert_eq!(cluster.simulation.epoch(), epoch);
+    }
+}
+
+#[test]
+fn only_the_keys_of_an_uncommitted_write_are_unreadable() {
+    let mut cluster = form([3, 3, 1]);
+    cluster.simulation.inject(Fault::Pause, 2, 9 * SECOND);
+    let _client = cluster.send(0, &["SET doubtful x"]);
+    cluster.simulation.pass(SECOND / 50);
+    for node in [0, 0, 1] {
+        if node == 1 {
+            cluster.simulation.inject(Fault::Crash, 0, 9 * SECOND);
+        }
+        cluster.expect_all(node, "STRLEN {#}", 1);
+        assert!(is_refused(&mut cluster, node, "GET doubtful"));
+    }
+}
+
+#[test]
+fn a_member_that_has_missed_a_write_does_not_serve_the_former_value() {
+    let mut cluster = form([3, 2, 2]);
+    cluster.simulation.inject(Fault::Cut(0), 1, 3 * SECOND);
+    cluster.expect_all(0, "APPEND {#} x", 2);
+    let replies = cluster.try_all(1, ["STRLEN {1}".into()]).unwrap();
+    assert!(replies[0] == Number(2) || error_of(&replies[0]).is_some(), "{replies:?}");
+}
+
+#[test]
+fn a_member_that_can_read_alone_is_not_replaced_without_its_promise() {
+    let mut cluster = form([3, 3, 1]);
+    cluster.simulation.inject(Fault::Partition, 2, 20 * SECOND);
+    cluster.simulation.grow();
+    cluster.simulation.pass(4 * SECOND);
+    let replies = cluster.try_all(0, super::cases::for_all("APPEND {#} x")).unwrap();
+    assert!(replies.iter().all(|reply| error_of(reply).is_some()), "{replies:?}");
+    cluster.expect_all(2, "STRLEN {#}", 1);
+}
