@@ -12,7 +12,7 @@ use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 use std::thread;
 use std::time::Instant;
 
-use ringlane_config::{Config, MemoryPlace, WarmConfig};
+use ringlane_config::{Config, MemoryPlace};
 use ringlane_scripts::{ScriptSettings, Scripts};
 use ringlane_sys::snapshot_directory;
 
@@ -22,15 +22,9 @@ pub(super) const LIBRARIES: &str = "libraries";
 /// Syncs what the cores have handed to the write-ahead log; false if that fails. Set once the log is open.
 pub(super) type LogSync = Arc<OnceLock<Box<dyn Fn() -> bool + Send + Sync>>>;
 
-/// The settings of a warm restart that must keep the libraries. A node with coordinators gets them from
-/// the other members.
-fn warm_restart(config: &Config) -> Option<&WarmConfig> {
-    config.warm.as_ref().filter(|_| config.cluster.is_none() || config.has_leader())
-}
-
 /// The directory of the file with the newest libraries, if the node has one.
 fn home(config: &Config) -> Option<&Path> {
-    match (&config.snapshots, warm_restart(config).map(|warm| &warm.place)) {
+    match (&config.snapshots, config.warm.as_ref().map(|warm| &warm.place)) {
         (Some(snapshots), _) => Some(&snapshots.directory),
         (None, Some(MemoryPlace::Directory(directory))) => Some(directory),
         (None, Some(MemoryPlace::FdStore) | None) => None,
@@ -108,7 +102,7 @@ pub(super) fn keep(
     log_sync: &LogSync,
 ) -> Result<(), String> {
     let has_log = config.journal.is_some();
-    let directory = home(config).filter(|_| has_log || warm_restart(config).is_some());
+    let directory = home(config).filter(|_| has_log || config.warm.is_some());
     let Some(directory) = directory.map(Path::to_owned) else { return Ok(()) };
     let (kept, log_sync) = (Arc::clone(scripts), Arc::clone(log_sync));
     let keeping = move || {

@@ -128,6 +128,7 @@ pub const WARM: &[Mode] = &[
     Mode::new("warm", "--memory-dir MEMORY", Never).keeping_every_write(),
     Mode::new("warm-at-stop", "--memory-dir MEMORY", Never).ended_by(Stop),
     Mode::new("warm-with-snapshots", "--memory-dir MEMORY --snapshot-dir DATA", WhileIdle).keeping_every_write(),
+    Mode::new("warm-of-cluster", "--memory-dir MEMORY", Never).ended_by(Stop).on_three_nodes(),
     Mode::new("warm-with-log", "--memory-dir MEMORY --log-dir LOG --fsync always", WhileIdle).keeping_every_write(),
 ];
 
