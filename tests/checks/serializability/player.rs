@@ -49,7 +49,7 @@ pub trait Target {
 struct Client<Socket> {
     node: usize,
     socket: Option<Socket>,
-    /// The clock when the socket was opened.
+    /// The clock when the socket was opened, or at its last cluster error. An `EXEC` that has failed can take effect after the next `WATCH`.
     connected_at: u64,
     reader: ReplyReader,
     waiting: VecDeque<Request>,
@@ -203,6 +203,9 @@ impl<'r, T: Target> Player<'r, T> {
             exchange.add_reply(reply, self.clock);
         }
         if let Some(exchange) = client.exchange.take_if(|it| it.is_complete()) {
+            if exchange.cluster_error().is_some() {
+                (client.connected_at, self.clock) = (self.clock + 1, self.clock + 2);
+            }
             self.record(id, &exchange, exchange.cluster_error());
             exchange.sequel().into_iter().for_each(|sequel| self.send(id, sequel));
         } else if self.target.now() >= client.gives_up_at {

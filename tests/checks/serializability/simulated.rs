@@ -93,15 +93,15 @@ impl Check for Simulated {
 
     fn case_count(&self) -> u64 {
         match self {
-            Self::Node | Self::LogFaults => 60,
+            Self::Node | Self::LogFaults | Self::GroupFaults => 60,
             Self::Cluster | Self::Log => 40,
-            Self::Groups | Self::GroupFaults => 20,
+            Self::Groups => 20,
         }
     }
 
     fn generate(&self, number: u64, random: &mut Random) -> Case<Setup, Step> {
         let (is_cluster, has_log) = (*self != Self::Node, self.has_log());
-        let setup = Setup {
+        let mut setup = Setup {
             seed: random.random(),
             nodes: if is_cluster {
                 pick(if self.has_groups() { &[3, 4, 5] } else { &[3, 3, 4] }, random)
@@ -122,6 +122,11 @@ impl Check for Simulated {
             turn_chance: pick(if is_cluster { &[0.9, 0.5] } else { &[0.9, 0.3, 0.2] }, random),
             has_disk: random.random(),
         };
+        if *self == Self::GroupFaults {
+            // Small clusters are much faster. `Groups` has more large ones.
+            (setup.nodes, setup.cores) =
+                (pick(&[3, 3, 3, 3, 4, 4, 5], random), pick(&[1, 1, 2], random));
+        }
         let mut steps = self.planner(number, setup.nodes + setup.routers, random).plan(random);
         // Chance seldom deposes a leader that has uncommitted writes.
         if has_log
@@ -142,6 +147,9 @@ impl Check for Simulated {
         if let Some(cluster) = &mut shape.config.cluster {
             let [replicas, write, read] = setup.quorums;
             cluster.replication = ClusterConfig::replication(replicas, write, read).expect("valid");
+            if *self == Self::GroupFaults {
+                cluster.points_per_weight = 2;
+            }
         }
         if self.has_few_clients() {
             shape = shape.with_memory(setup.cores as u64 * (2 << 20));
