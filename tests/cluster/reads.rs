@@ -78,10 +78,18 @@ fn a_hot_key_is_leased_never_stale_and_told_to_clients() {
         }
         value > 2 && cluster.up().all(|node| node.stat("leased_reads") > 0)
     });
-    assert!(cluster.up().any(|node| node.stat("leases_revoked") > 0));
+    // The leases of a leader last only milliseconds.
+    wait_for("a write to revoke a lease", || {
+        for (reader, writer) in [(0, 1), (1, 2), (2, 3), (3, 0)] {
+            read_often(&mut clients[reader], "hot", value);
+            value += 1;
+            clients[writer].store("hot", format!("{value:04}").as_bytes());
+        }
+        cluster.up().any(|node| node.stat("leases_revoked") > 0)
+    });
     let before = cluster.nodes[0].stat("leased_reads");
     wait_for("a meta get under a lease", || {
-        assert_eq!(clients[0].ask("mg hot s"), "HD s4");
+        (0..50).for_each(|_| assert_eq!(clients[0].ask("mg hot s"), "HD s4"));
         cluster.nodes[0].stat("leased_reads") > before
     });
     wait_for("one list of the cluster", || {

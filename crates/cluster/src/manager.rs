@@ -637,6 +637,7 @@ impl ClusterManager {
         // The terms of several groups would use up the rate limit of the log.
         if !self.view.as_ref().is_some_and(|view| view.roster().differs_only_in_groups(&roster)) {
             log(effects, false, roster.epoch, roster.to_string());
+            self.departures.members_epoch = roster.epoch;
         }
         self.end_migration(&roster);
         self.admit_data(&roster, effects);

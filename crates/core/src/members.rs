@@ -63,10 +63,15 @@ pub fn forgettable(
     is_forced: bool,
 ) -> Result<NodeKey, SteeringRefusal> {
     let key = manager.forgettable(id, is_forced)?;
-    // Only a leader that serves proves that the live replicas have every acknowledged write.
+    // A leader that serves proves that the live replicas have every acknowledged write.
     let is_unproven = node.running_log().is_some_and(|it| !it.status().has_serving_leader);
-
-    if !is_forced && is_unproven && manager.roster().is_some_and(|it| it.has_replica_on(key)) {
+    // With several groups, so do live members that are all complete. At W = N no new leader can serve.
+    let is_complete = !node.config.has_leader() && manager.is_rebalanced();
+    if !is_forced
+        && !is_complete
+        && is_unproven
+        && manager.roster().is_some_and(|it| it.has_replica_on(key))
+    {
         return Err(SteeringRefusal::MayHoldOnlyCopies);
     }
     Ok(key)

@@ -107,7 +107,7 @@ pub struct LogStatus {
     pub store_failures: u64,
     /// How often a change has not found the value that the leader had. Other failures are for lack of memory.
     pub divergences: u64,
-    /// The epoch of the roster, if all its groups have their quorums without this node.
+    /// While the node leaves, an epoch since which each group has been found to have its quorums without it.
     pub released_epoch: Option<u64>,
     /// How often its keys have left the log's order. No snapshot may span such a moment.
     pub discontinuities: u64,

@@ -47,3 +47,37 @@ impl ServiceStart {
         (!is_absent).then_some(Ending::Uncertain)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::coordinator::ClientRef;
+    use crate::coordinator::operation::{Kind, Operation, RequestInfo};
+    use crate::message::OperationId;
+    use ringlane_ring::Point;
+    use ringlane_types::request::Consistency;
+
+    #[test]
+    fn a_write_is_repeated_only_by_a_later_service_whose_log_certainly_lacks_it() {
+        let origin =
+            Origin::Client(ClientRef { core: 0, connection: 0, generation: 0, sequence: 0 });
+        let asked = RequestInfo {
+            origin,
+            kind: Kind::Change,
+            consistency: Consistency::Configured,
+            point: Point(0),
+            until: Default::default(),
+        };
+        let mut task = Operation::new(OperationId(0), asked).task;
+        task.dispatch = Some(Dispatch { term: 5, version: Version(70), is_repeated: false });
+        assert!(task.repeat() && !task.repeat());
+        let refusal = |term, version, is_doubtful| {
+            ServiceStart { term, version: Version(version) }.refusal(&task, is_doubtful)
+        };
+        assert_eq!(refusal(6, 70, false), None);
+        assert_eq!(
+            [refusal(5, 70, false), refusal(6, 71, false), refusal(6, 70, true)],
+            [Some(Ending::Uncertain); 3]
+        );
+    }
+}

@@ -24,11 +24,16 @@ impl Coordinator {
         let asked = forward.operation;
         // A leader knows whether it serves a key, whatever the view of the sender.
         let has_groups = self.settings.has_groups();
+        let term = match forward.route {
+            Route::Leader { term } => Some(term),
+            Route::LeaderAfter(predecessor) => self.chains.executed_in(from, predecessor),
+            Route::Coordinator { .. } | Route::Replica => None,
+        };
         let known = match forward.route {
             Route::Coordinator { stamp } => {
                 !has_groups && self.view().is_some_and(|view| view.stamp() == stamp)
             }
-            Route::LeaderAfter(predecessor) => self.chains.executed_in(from, predecessor).is_some(),
+            Route::LeaderAfter(_) => term.is_some(),
             Route::Leader { .. } | Route::Replica => has_groups,
         };
         if self.clock.observe(forward.after, turn.now).is_err() || !known {
@@ -50,7 +55,7 @@ impl Coordinator {
                 // Another node hashes with another seed.
                 request.hash = self.settings.hash(request.full_key());
                 if reply_must_wait(from, request, &self.settings, turn) {
-                    return self.begin_forwarded(from, forward, request, true, turn);
+                    return self.begin_forwarded(from, forward, term, request, true, turn);
                 }
                 if has_groups {
                     // No write follows a read.
@@ -58,7 +63,7 @@ impl Coordinator {
                 }
                 self.reply_as_sole_replica(from, asked, request, turn);
             }
-            Ok(request) => self.begin_forwarded(from, forward, request, false, turn),
+            Ok(request) => self.begin_forwarded(from, forward, term, request, false, turn),
             Err(_) => reply_not_begun(from, asked, turn),
         }
     }
@@ -69,6 +74,7 @@ impl Coordinator {
         &mut self,
         from: Peer,
         forward: &Forward<'_>,
+        term: Option<u64>,
         request: &Request<'_>,
         waits: bool,
         turn: &mut Turn<'_, S, O>,
@@ -85,11 +91,6 @@ impl Coordinator {
         };
         operation.task.reads_any_replica = forward.route == Route::Replica;
         operation.task.chain.has_followed = matches!(forward.route, Route::LeaderAfter(_));
-        let term = match forward.route {
-            Route::Leader { term } => Some(term),
-            Route::LeaderAfter(predecessor) => self.chains.executed_in(from, predecessor),
-            Route::Coordinator { .. } | Route::Replica => None,
-        };
         let is_fixed = forward.is_fixed && term.is_none();
         if is_fixed {
             operation.task.versioning = Versioning::Fixed(forward.after);

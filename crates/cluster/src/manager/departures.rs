@@ -29,6 +29,8 @@ pub(super) struct Departures {
     drain_until: Instant,
     /// For each core of this node, the epoch in which no other node depends on it.
     pub released: BTreeMap<usize, Option<u64>>,
+    /// The last epoch that has changed more than the terms of several groups.
+    pub members_epoch: u64,
     /// Members that an operator has asked this node to forget.
     pub forgetting: BTreeMap<NodeKey, Boot>,
     /// Forgotten nodes, until all members have copied their ranges.
@@ -71,8 +73,8 @@ impl ClusterManager {
 
     /// Whether this node is stopping, and its exit could still make keys unreadable or lose writes.
     pub fn is_needed(&self) -> bool {
-        let epoch = self.roster().map(|roster| roster.epoch);
-        let released = self.departures.released.values().filter(|it| **it == epoch).count();
+        let epoch = Some(self.departures.members_epoch);
+        let released = self.departures.released.values().filter(|it| **it >= epoch).count();
         self.leaves_a_quorum() && !self.handed_over && released < self.settings.core_count
     }
 

@@ -51,7 +51,7 @@ pub(super) struct Rebalancing {
 
 impl ClusterManager {
     /// Whether all live members hold the data assigned to them up to the roster in effect.
-    pub(super) fn is_rebalanced(&self) -> bool {
+    pub fn is_rebalanced(&self) -> bool {
         let alive = |member: &RosterMember| self.is_boot_alive(member);
         let (me, is_member) = (self.identity().key, self.is_in_roster());
         let roster = self.consensus.roster();

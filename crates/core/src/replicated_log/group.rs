@@ -408,13 +408,12 @@ impl Group {
         }
     }
 
-    /// Whether the group can do without this `node`.
-    pub(super) fn releases(&self, node: NodeId, uptime: Duration) -> bool {
-        let Some((roster, term)) = self.succession.roster().zip(self.succession.term()) else {
-            return false;
-        };
-        !term.nodes().contains(&node)
-            || self.released.is_some_and(|(epoch, until)| epoch == roster.epoch && uptime < until)
+    /// The latest epoch in which the group is known to do without this `node`, unless that may have changed since.
+    pub(super) fn released_epoch(&self, node: NodeId, uptime: Duration) -> Option<u64> {
+        match self.succession.term()?.nodes().contains(&node) {
+            true => self.released.filter(|(_, until)| uptime < *until).map(|(epoch, _)| epoch),
+            false => self.succession.roster().map(|roster| roster.epoch),
+        }
     }
 
     fn on_time(&mut self, body: &mut Reader<'_>) -> Result<(), CodecError> {

@@ -47,6 +47,8 @@ struct Written {
     time_offset: usize,
     is_doubtful: bool,
     bytes_left: usize,
+    /// The buffer for a patch.
+    encoded: Vec<u8>,
 }
 
 impl Written {
@@ -58,11 +60,12 @@ impl Written {
         time: Instant,
         records: &mut Vec<u8>,
     ) -> Option<()> {
-        let mut encoded = Vec::new();
-        progress.write(&mut encoded);
+        let encoded = &mut self.encoded;
+        encoded.clear();
+        progress.write(encoded);
         let place = self.rows.get(row).filter(|place| place.len() == encoded.len())?;
         self.bytes_left = self.bytes_left.checked_sub(records.len())?;
-        JournalRecord::Patch { offset: place.start as u32, bytes: &encoded }.put(records);
+        JournalRecord::Patch { offset: place.start as u32, bytes: encoded }.put(records);
         JournalRecord::Patch {
             offset: self.time_offset as u32,
             bytes: &time.as_millis().to_le_bytes(),
@@ -175,6 +178,7 @@ impl Ledger {
                 time_offset,
                 is_doubtful,
                 bytes_left: WHOLE_EVERY * mark.len(),
+                encoded: Vec::new(),
             });
             match written {
                 Some(_) => JournalRecord::Patch { offset: 0, bytes: &mark }.put(&mut records),

@@ -190,10 +190,13 @@ impl Replicator {
         status.has_serving_leader = worst.unserved_for <= 1 + u32::from(single.is_none());
         status.outage =
             (worst.unserved_for > silent_max + FAILOVER_HEARTBEATS).then(|| awaited.collect());
-        let is_released = single.is_none()
-            && cx.node.is_leaving()
-            && groups.iter().all(|it| it.releases(self.me, cx.node.clock.uptime()));
-        status.released_epoch = groups.roster().filter(|_| is_released).map(|it| it.epoch);
+        if single.is_none() && cx.node.is_leaving() {
+            status.released_epoch = groups
+                .iter()
+                .map(|it| it.released_epoch(self.me, cx.node.clock.uptime()))
+                .min()
+                .flatten();
+        }
         (status.leader, status.lags_since) =
             (worst.succession.term().map(|it| it.leader.into()), lags_since);
     }
