@@ -17,8 +17,8 @@ use ringlane_types::key::Database;
 
 const WORD_BYTES: usize = size_of::<u64>();
 const RECOVERY_METADATA_AT: usize = 4 << 10;
-/// Maximum size of the recovery metadata: enough for a cluster of about 1,600 nodes.
-pub(super) const RECOVERY_METADATA_BYTES_MAX: usize = 32 << 10;
+/// Maximum size of the recovery metadata without an annex: enough for about 1,600 nodes with coordinators.
+const RECOVERY_METADATA_BYTES_MAX: usize = 32 << 10;
 const PAGES_AT: usize = RECOVERY_METADATA_AT + RECOVERY_METADATA_BYTES_MAX;
 /// Maximum words of a summary: per page, and fixed.
 const SUMMARY_WORDS: (usize, usize) = (3, 2048);
@@ -89,6 +89,8 @@ pub(super) enum PageRole {
 /// The restart metadata of one shard.
 pub(super) struct RestartMetadata {
     bytes: Region,
+    /// Holds longer recovery metadata, which has a row for each group of the cluster.
+    pub(super) annex: Option<Region>,
     pub(super) is_changing: bool,
     /// An operation of several changes is in progress.
     pub(super) is_held: bool,
@@ -114,6 +116,7 @@ impl RestartMetadata {
     pub(super) fn new(bytes: Region) -> Self {
         Self {
             bytes,
+            annex: None,
             is_changing: false,
             is_held: false,
             is_rearranged: true,
@@ -204,14 +207,24 @@ impl RestartMetadata {
     }
 
     pub(super) fn recovery_metadata(&self) -> &[u8] {
-        let bytes =
-            (self.get(Word::RecoveryMetadataBytes) as usize).min(RECOVERY_METADATA_BYTES_MAX);
-        &self.bytes[RECOVERY_METADATA_AT..][..bytes]
+        self.space_for(self.get(Word::RecoveryMetadataBytes) as usize).unwrap_or_default()
+    }
+
+    /// The place of recovery metadata with this `length`, if there is one.
+    pub(super) fn space_for(&self, length: usize) -> Option<&[u8]> {
+        self.bytes[RECOVERY_METADATA_AT..PAGES_AT]
+            .get(..length)
+            .or_else(|| self.annex.as_ref()?.get(..length))
     }
 
     pub(super) fn set_recovery_metadata(&mut self, recovery_metadata: &[u8]) {
-        self.bytes[RECOVERY_METADATA_AT..PAGES_AT][..recovery_metadata.len()]
-            .copy_from_slice(recovery_metadata);
+        // A release without the annex finds a beginning that it cannot decode, and no older metadata.
+        let head = &recovery_metadata[..recovery_metadata.len().min(RECOVERY_METADATA_BYTES_MAX)];
+        self.bytes[RECOVERY_METADATA_AT..][..head.len()].copy_from_slice(head);
+        if head.len() < recovery_metadata.len() {
+            self.annex.as_mut().expect("it has a place")[..recovery_metadata.len()]
+                .copy_from_slice(recovery_metadata);
+        }
         self.set(Word::RecoveryMetadataBytes, recovery_metadata.len() as u64);
     }
 
@@ -269,5 +282,23 @@ impl RestartMetadata {
     #[inline]
     fn write(&mut self, at: usize, value: u64) {
         self.bytes[at..at + WORD_BYTES].copy_from_slice(&value.to_le_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_recovery_metadata_needs_a_place_in_the_annex() {
+        let mut metadata = RestartMetadata::new(vec![0; RestartMetadata::bytes_for(0, 0)].into());
+        let long = vec![7; RECOVERY_METADATA_BYTES_MAX + 1];
+        assert!(metadata.space_for(long.len()).is_none());
+        metadata.annex = Some(vec![0; long.len()].into());
+        for bytes in [&long[..], b"short"] {
+            metadata.set_recovery_metadata(bytes);
+            assert_eq!(metadata.recovery_metadata(), bytes);
+        }
+        assert!(metadata.space_for(long.len() + 1).is_none());
     }
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringlane_shard::{PersistentMemory, Region};
-use ringlane_snapshot::{MEMORY_ALIGNMENT, MemoryTerms};
+use ringlane_snapshot::{MEMORY_ALIGNMENT, MEMORY_HEADER_BYTES_MAX, MemoryTerms};
 
 /// A memory file that only this process uses. Its descriptor stays private, because truncating a
 /// mapped file makes the next access raise SIGBUS.
@@ -142,12 +142,16 @@ pub fn divide(mut bytes: Region, terms: &MemoryTerms) -> Option<(Region, Vec<Per
     let mut take = |length: usize| {
         bytes.split_front(length.next_multiple_of(MEMORY_ALIGNMENT))?.split_front(length)
     };
-    let (header, [items, ledger]) = (take(MEMORY_ALIGNMENT)?, terms.region_bytes);
+    let (mut front, [items, ledger]) = (take(MEMORY_ALIGNMENT)?, terms.region_bytes);
     let core = |_| {
         let ledger = take(ledger as usize)?;
         PersistentMemory::new([take(items as usize)?, ledger])
     };
-    Some((header, (0..terms.cores).map(core).collect::<Option<_>>()?))
+    let mut cores: Vec<_> = (0..terms.cores).map(core).collect::<Option<_>>()?;
+    let header = front.split_front(MEMORY_HEADER_BYTES_MAX)?;
+    // The first core stores the checkpoint of the replicated log.
+    cores.first_mut()?.set_annex(front);
+    Some((header, cores))
 }
 
 /// The descriptor that systemd has passed to this process under `name`. Only the first call finds one.

@@ -3,7 +3,7 @@
 //! `warm_restart` defines a change.
 
 use super::{Items, new_index};
-use crate::restart_metadata::{PageRole, RECOVERY_METADATA_BYTES_MAX, RestartMetadata, Word};
+use crate::restart_metadata::{PageRole, RestartMetadata, Word};
 use crate::ttl_wheel::TtlWheel;
 use crate::{item, piece_at};
 use ringlane_collections::{BlockId, BlockLabel};
@@ -56,17 +56,11 @@ impl Items {
     }
 
     pub(crate) fn keep_recovery_metadata(&mut self, recovery_metadata: &[u8]) {
-        let kept = if recovery_metadata.len() <= RECOVERY_METADATA_BYTES_MAX {
-            recovery_metadata
-        } else {
-            &[]
-        };
-        if self
-            .slab
-            .restart_metadata
-            .as_ref()
-            .is_some_and(|restart_metadata| restart_metadata.recovery_metadata() != kept)
-        {
+        let Some(restart_metadata) = &self.slab.restart_metadata else { return };
+        let kept = restart_metadata
+            .space_for(recovery_metadata.len())
+            .map_or(&[][..], |_| recovery_metadata);
+        if restart_metadata.recovery_metadata() != kept {
             self.changing(|items| items.restart_metadata().set_recovery_metadata(kept));
         }
     }

@@ -19,7 +19,7 @@ use ringlane_types::time::{Deadline, Instant};
 /// changes any of these must raise the version; a test detects such changes.
 ///
 /// Memory of an earlier version is valid as a later one. Version 3 adds the contents of snapshot
-/// format 3, and version 4 the compact forms of collections and streams.
+/// format 3, and version 4 the compact forms of collections and streams, and the [annex](PersistentMemory::set_annex).
 pub const MEMORY_FORMAT: u32 = 4;
 /// The version of the further state needed to reuse items in place: the summary, the slots of the
 /// TTL wheel, the hashes of elements, the bits of eviction policies.
@@ -141,6 +141,11 @@ impl PersistentMemory {
             restart_metadata: Box::new(RestartMetadata::new(restart_metadata)),
             is_forsaken: false,
         })
+    }
+
+    /// Adds a region for recovery metadata that is too long for its usual place.
+    pub fn set_annex(&mut self, annex: Region) {
+        self.restart_metadata.annex = Some(annex);
     }
 
     /// Checks the metadata, without reading any item.
