@@ -26,7 +26,7 @@ const PROBE_EVERY: Duration = Duration::from_secs(2);
 pub(crate) struct ScriptSharing {
     exchanges: Slab<Exchange>,
     /// The time of each reachable member's last probe, and the checksum that it last sent.
-    probed: BTreeMap<NodeKey, (Instant, u64)>,
+    probed: BTreeMap<NodeKey, (Instant, Option<u64>)>,
     checked_at: Instant,
 }
 
@@ -74,7 +74,7 @@ impl ScriptSharing {
                         send(
                             self.exchanges.insert(Exchange::Probe(node)),
                             node,
-                            &scripts.probe(*merged),
+                            &merged.map_or_else(Scripts::first_probe, |it| scripts.probe(it)),
                         );
                     }
                 }
@@ -98,7 +98,7 @@ impl ScriptSharing {
             Exchange::Probe(member) => {
                 if let Some((reply, (_, merged))) = reply.zip(self.probed.get_mut(member)) {
                     scripts.merge(&reply, now.as_millis());
-                    *merged = Scripts::checksum_in(&reply);
+                    *merged = Some(Scripts::checksum_in(&reply));
                 }
             }
         }

@@ -129,6 +129,12 @@ impl Scripts {
         self.sharing.entries().map_or_else(Vec::new, |it| message(&it, merged, |_| false))
     }
 
+    /// A message that asks for all entries. Equal checksums do not show that the stamps and tombstones are equal, which a
+    /// node lacks after a restart.
+    pub fn first_probe() -> Vec<u8> {
+        [u64::MAX.to_le_bytes(); 2].concat()
+    }
+
     /// The checksum of a message's sender.
     pub fn checksum_in(message: &[u8]) -> u64 {
         Reader::new(message).u64().unwrap_or(0)
