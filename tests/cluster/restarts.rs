@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
+use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node, SEVERAL_GROUPS};
 use ringlane_harness::{Server, loopback, require, wait_for};
 
 use crate::THREE_COPIES;
@@ -518,4 +518,74 @@ fn the_first_node_rejoins_although_its_snapshot_is_from_before_the_others_joined
     cluster.wait_ready();
     assert!(cluster.nodes.iter().all(|node| !node.log().contains("diverged history")));
     expect(&cluster.nodes[1], 0..KEYS, Some("new"));
+}
+
+#[test]
+fn the_memory_holds_a_checkpoint_with_thousands_of_arcs() {
+    let (memory, hosts) = (Disks::in_memory("arcs"), [(); 5].map(|()| loopback()));
+    let flags = strict(&["--memory-dir", "-t", "1", "--vnodes", "1000", "--leave-timeout", "0s"]);
+    let node =
+        |at: usize| memory.node_by(&SEVERAL_GROUPS, &format!("n{at}"), hosts[at], &hosts, &flags);
+    let mut cluster = Cluster::of((0..hosts.len()).map(node).collect());
+    set(&cluster.nodes[0], 0..KEYS, "old");
+    let file = std::fs::File::open(memory.0.join("n4/memory")).expect("it is ours");
+    wait_for("the checkpoint to outgrow its usual place", || {
+        let mut annex = [0; 8];
+        file.read_exact_at(&mut annex, 4096).is_ok() && annex != [0; 8]
+    });
+    stop(&mut cluster, 4);
+    cluster.nodes[4].start();
+    wait_until_said(&cluster.nodes[4], "from 1 of 1 shards");
+    cluster.wait_ready();
+    expect(&cluster.nodes[4], 0..KEYS, Some("old"));
+}
+
+#[test]
+fn the_log_extends_a_ttl_that_has_run_out_in_the_snapshot() {
+    for protocol in [&[][..], &SEVERAL_GROUPS] {
+        let (disks, hosts) = (Disks::new("extended"), [(); 3].map(|()| loopback()));
+        let flags = strict(&["--log-dir", "--fsync", "always", "-t", "1"]);
+        let node =
+            |at: usize| disks.node_by(protocol, &format!("n{at}"), hosts[at], &hosts, &flags);
+        let mut cluster = Cluster::of((0..hosts.len()).map(node).collect());
+        let ask = |node: &Node, command: &str| node.client().ask(command);
+        let (first, elements) = (&cluster.nodes[0], " an-element-of-20-bytes".repeat(1000));
+        wait_for("the snapshots to end within the TTL", || {
+            ask(first, "DEL list string expired");
+            for command in
+                [&format!("RPUSH list{elements}"), "SETRANGE string 9999 x", "RPUSH expired x"]
+            {
+                assert!(ask(first, command).starts_with(':'));
+            }
+            let expire =
+                |key: &&str, seconds| ask(first, &format!("EXPIRE {key} {seconds}")) == ":1";
+            ["list", "string", "expired"].iter().all(|key| expire(key, 2))
+                && cluster.nodes.iter().all(|node| ask(node, "SAVE") == "+OK")
+                && ["list", "string"].iter().all(|key| expire(key, 1000))
+        });
+        // The time of the log lags by a few heartbeats, and is stored with the next writes.
+        std::thread::sleep(Duration::from_secs(3));
+        set(first, 0..30, "old");
+        cluster.nodes.iter_mut().for_each(Node::kill);
+        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster.wait_ready();
+        let lengths =
+            ["LLEN list", "STRLEN string", "LLEN expired"].map(|it| ask(&cluster.nodes[1], it));
+        assert_eq!(lengths, [":1000", ":10000", ":0"], "{protocol:?}");
+    }
+}
+
+#[test]
+fn a_library_that_was_deleted_meanwhile_does_not_return_with_a_node() {
+    let memory = Disks::in_memory("library");
+    let mut cluster = memory.cluster(3, &strict(&["--memory-dir"]));
+    let load = r##"FUNCTION LOAD "#!lua name=old\nredis.register_function('f', function() return 1 end)""##;
+    assert_eq!(cluster.nodes[2].client().ask(load), "$3");
+    stop(&mut cluster, 2);
+    assert_eq!(cluster.nodes[0].client().ask("FUNCTION DELETE old"), "+OK");
+    cluster.nodes[2].start();
+    cluster.wait_ready();
+    wait_for("all nodes to lack it", || {
+        cluster.up().all(|node| node.client().ask("FUNCTION LIST") == "*0")
+    });
 }

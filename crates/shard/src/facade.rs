@@ -118,7 +118,7 @@ impl Shard {
 
     /// Appends the deletions of a replicated shard's scanned keys. Call it after every turn.
     pub fn save_removals(&mut self, out: &mut Vec<u8>, now: Instant) -> Result<(), SnapshotLost> {
-        self.observers.put_removals(out, now, &self.items, &self.versions)
+        self.observers.put_removals(out, self.expiry_time(now), &self.items, &self.versions)
     }
 
     /// Appends the records of the next slice. False once all keys are saved.

@@ -167,6 +167,13 @@ impl Shard {
             keyspace!(self).remove_record(key, hash);
             return LoadOutcome::Done;
         };
+        // The log may postpone the deadline of an item that has expired, so that gets no tombstone yet.
+        let is_item = saved.is_first && saved.deadline != Deadline::PAST;
+        let deadline = is_item.then(|| self.reprieve(record, saved, now));
+        let saved = &SavedItem { deadline: deadline.unwrap_or(saved.deadline), ..*saved };
+        let continued = self.continued_string(&request, saved, record.content);
+        let (saved, deadline) =
+            continued.as_ref().map_or((saved, deadline), |it| (it, Some(it.deadline)));
         if self.versions.has_tombstones() && self.load_beside_values((key, hash), saved, now) {
             let has_expired = saved.deadline.is_past(now) && saved.deadline != Deadline::PAST;
             return if has_expired { LoadOutcome::Expired } else { LoadOutcome::Done };
@@ -174,7 +181,10 @@ impl Shard {
         if !self.items.index().has_capacity() {
             self.allocator.widen_index(hash, &mut self.items);
         }
-        let saved = &SavedItem { deadline: self.reprieve(record, saved, now), ..*saved };
+        let saved = &SavedItem {
+            deadline: deadline.unwrap_or_else(|| self.reprieve(record, saved, now)),
+            ..*saved
+        };
         if saved.is_first {
             keyspace!(self).remove_record(key, hash);
         } else if self.find_settled(&request, now).is_err() {
@@ -212,6 +222,25 @@ impl Shard {
             self.versions.set_change_count(0, &self.counters);
         }
         evicted
+    }
+
+    /// What a further part of a replicated string stands for. EXPIRE can change the version and the deadline between two parts
+    /// of a rolling snapshot, and only those of the first part count.
+    fn continued_string(
+        &self,
+        request: &Request<'_>,
+        saved: &SavedItem,
+        content: &[u8],
+    ) -> Option<SavedItem> {
+        if saved.is_first
+            || saved.value_type != ValueType::String
+            || content.is_empty()
+            || !self.versions.has_tombstones()
+        {
+            return None;
+        }
+        let (_, head) = self.items.find_any(request.key, request.hash)?;
+        Some(SavedItem { version: head.version, deadline: self.items.deadline_of(&head), ..*saved })
     }
 
     /// Stores or appends the content of a record, and restores the item's metadata. Returns `None`

@@ -179,6 +179,11 @@ impl Shard {
         self.observers.repeat_persisted(self.allocator.evicts_only_volatile());
     }
 
+    /// Prepares to log the keys of a further group, which another node has logged so far.
+    pub fn begin_leading(&mut self) {
+        self.observers.begin_leading();
+    }
+
     /// Issues CAS tokens from `next_version` on, and above all that any node has issued by `now`.
     pub fn raise_versions(&mut self, next_version: u64, now: Instant) {
         self.versions.raise_versions(next_version, now, &self.counters);
@@ -294,7 +299,16 @@ impl Shard {
                 && head.version == version
                 && (deadline.is_past(now) || !self.give_deadline(&request, &head, deadline, now))
             {
+                let idle = item::seconds_between(self.items.used_at(&head), item::stamp(now));
                 keyspace!(self).remove_record(request.key, request.hash);
+                if deadline.is_past(now)
+                    && version != 0
+                    && self
+                        .versions
+                        .buries_expired(request.key.len(), Duration::from_secs(idle.into()))
+                {
+                    keyspace!(self).put_tombstone(request.key, request.hash, version, now);
+                }
                 self.unlogged_removals.push(key);
             }
         }
@@ -306,6 +320,12 @@ impl Shard {
         for key in std::mem::take(&mut self.unlogged_removals) {
             let hash = self.items.hash_key(key.get());
             self.observers.journal_drop(&key.bytes, hash, &mut self.items, &self.versions);
+            if self.items.find_any(&key.bytes, hash).is_none()
+                && let Some(version) = self.versions.record_version(&key.bytes, hash, &self.items)
+            {
+                self.observers
+                    .add_to_journal(&JournalRecord::Key(key.get(), KeyState::Gone(Some(version))));
+            }
         }
     }
 
@@ -352,6 +372,8 @@ impl Shard {
         now: Instant,
     ) -> LoadOutcome {
         if self.versions.has_tombstones() && value_type == ValueType::String {
+            // An earlier step of the same transaction has had the same version.
+            self.overdue.iter_mut().for_each(|overdue| forget(overdue, key));
             let live = LiveRecord { deadline, flags, marks, token, value: Value::Whole(content) };
             let stored =
                 self.put_record(key.bytes, self.items.hash_key(key), version, Some(&live), now);
@@ -442,7 +464,8 @@ impl Shard {
                 let is_commit = self.observers.dirty.is_some()
                     && is_dirty(head.marks)
                     && delta.before == Some(delta.after);
-                !is_commit && !self.versions.has_tombstones()
+                // Only the replicated log, whose time holds the wheel, gives a replica such deltas.
+                !is_commit && (!self.versions.has_tombstones() || self.items.wheel().is_held())
             }
             None => true,
         };

@@ -113,6 +113,7 @@ impl SpreadCore {
     fn prepare(&mut self, start: LogStart, cx: &mut CoreContext<'_>) {
         // A later entry of the former leader may have replaced a key that the shard had evicted.
         self.divide(cx);
+        cx.engine.shard_mut().begin_leading();
         self.divider.add(start.arcs.clone(), start.flushed);
         let mut newest = Version(start.next_version);
         for database in Database::all() {

@@ -55,6 +55,8 @@ pub(crate) struct Journal {
     records_misses: bool,
     /// A key that loses its deadline is recorded whole.
     repeats_persisted: bool,
+    /// The records are for the logs of several groups.
+    is_of_leader: bool,
     /// A mark has followed the last flush.
     is_marked: bool,
 }
@@ -111,6 +113,13 @@ impl Observers {
 
     pub(crate) fn repeat_persisted(&mut self, repeats: bool) {
         self.journal.iter_mut().for_each(|journal| journal.repeats_persisted = repeats);
+    }
+
+    pub(crate) fn begin_leading(&mut self) {
+        if let Some(journal) = &mut self.journal {
+            journal.is_of_leader = true;
+            journal.long_strings.forget_all();
+        }
     }
 
     pub(crate) fn refuse_writes(&mut self, refuses: bool) {
@@ -360,7 +369,14 @@ impl Observers {
         };
         let mut journal = self.journal.take().expect("it has a request");
         let Journal {
-            records, key, written, long_strings, records_misses, repeats_persisted, ..
+            records,
+            key,
+            written,
+            long_strings,
+            records_misses,
+            repeats_persisted,
+            is_of_leader,
+            ..
         } = &mut *journal;
         let (start, record) =
             (records.len(), versions.record(key, pending.hash, pending.now, items));
@@ -371,7 +387,7 @@ impl Observers {
         if is_miss || pending.before != Some(facts(record.as_ref())) {
             let key = Key { database: pending.hash.database(), bytes: key };
             match record.as_ref().and_then(|it| long_string(key, pending.hash, it)) {
-                Some(string) if self.has_deltas(versions) => {
+                Some(string) if self.has_deltas(&string, *is_of_leader, versions) => {
                     let change = pending.partial_change(written.take());
                     long_strings.put(string, change, self.is_saving(), records);
                 }
@@ -385,9 +401,11 @@ impl Observers {
         self.journal = Some(journal);
     }
 
-    /// Whether a long string may have deltas. Replicas and backed keys give those other meanings.
-    fn has_deltas(&self, versions: &Versions) -> bool {
-        !versions.has_tombstones() && self.dirty.is_none()
+    /// Whether a long string may have deltas. Coordinators and backed keys give those other meanings, and none
+    /// has the CAS token that a client has chosen in a cluster.
+    fn has_deltas(&self, string: &LongString<'_>, is_of_leader: bool, versions: &Versions) -> bool {
+        (!versions.has_tombstones() || is_of_leader && string.item.token.is_none())
+            && self.dirty.is_none()
     }
 
     /// Appends the records that give a key its current state, whatever state they meet.
@@ -404,7 +422,7 @@ impl Observers {
         let record = versions.record(key.bytes, hash, now, items);
         match record.as_ref().and_then(|it| long_string(key, hash, it)) {
             // A later delta may postpone its deadline.
-            Some(string) if self.has_deltas(versions) => {
+            Some(string) if self.has_deltas(&string, true, versions) => {
                 LongStrings::default().put(string, None, false, out)
             }
             _ => put_outcome(key, record, &pending, out, items),

@@ -42,8 +42,8 @@ pub(super) struct Rolling {
 
 /// Where the next part of a value begins.
 enum Part {
-    /// At this byte of a pinned item.
-    String { item: ItemRef, at: usize },
+    /// At this byte of a pinned item. Earlier releases take a part with another version for a CAS token.
+    String { item: ItemRef, at: usize, version: u64 },
     /// At a collection's next block; `is_repeated` if it replaced one that was being written.
     Collection { frozen: Frozen, is_repeated: bool },
 }
@@ -195,10 +195,11 @@ fn save_part(
     items: &mut Items,
     versions: &Versions,
 ) -> Option<Part> {
-    if let Some(Part::String { item, at }) = saving.part {
-        let head = Head::read(items.memory(), item);
+    if let Some(Part::String { item, at, version }) = saving.part {
+        let mut head = Head::read(items.memory(), item);
+        head.version = version;
         let next = put_with_token(&mut saving.summary, &head, at, out, now, items, versions);
-        return next.map(|at| Part::String { item, at });
+        return next.map(|at| Part::String { item, at, version });
     }
     let is_replaced = match saving.part.take() {
         Some(Part::Collection { mut frozen, is_repeated }) if frozen.chain.is_some() => {
@@ -229,5 +230,5 @@ fn save_part(
     }
     let at = put_with_token(&mut saving.summary, &head, 0, out, now, items, versions)?;
     items.pin(head.item);
-    Some(Part::String { item: head.item, at })
+    Some(Part::String { item: head.item, at, version: head.version })
 }

@@ -545,3 +545,41 @@ fn flushes_that_clear_the_index_end_the_walk() {
     });
     assert_eq!(load(&saved, shard(8, Eviction::Lru, 11)).record_count(), 0);
 }
+
+#[test]
+fn a_replicated_string_stays_whole_if_its_ttl_changes_between_its_parts() {
+    let replica = || {
+        let mut shard = shard(16, Eviction::None, 1);
+        let lifetime = std::time::Duration::from_secs(60);
+        shard.enable_tombstones(crate::TombstonePolicy {
+            lifetime,
+            bytes_max: 0,
+            written: |_| NOW,
+        });
+        shard
+    };
+    let (mut shard, value, mut versions) = (replica(), vec![b'x'; 1 << 20], 2..);
+    shard.versions.set_next_version(1);
+    set(&mut shard, "key", &value);
+    let saved = save_rolling(&mut shard, |shard| {
+        let version = versions.next().unwrap();
+        shard.versions.set_next_version(version);
+        let touch = Some(Deadline::from_millis(NOW.as_millis() + 1000 * version));
+        assert!(matches!(
+            ask(shard, "key", Operation::Get(Get { touch, ..Get::INSPECT })),
+            Response::Hit(_)
+        ));
+    });
+    let (mut of_earlier_release, first) =
+        (Vec::new(), records(&saved).next().unwrap().item.unwrap());
+    for (version, mut record) in (first.version..).zip(records(&saved)) {
+        assert_eq!(
+            std::mem::replace(&mut record.item.as_mut().unwrap().version, version),
+            first.version
+        );
+        record.put(&mut of_earlier_release);
+    }
+    for bytes in [saved, of_earlier_release] {
+        assert_eq!(get(&mut load(&bytes, replica()), "key").map(|it| it.len()), Some(value.len()));
+    }
+}
