@@ -43,6 +43,8 @@ enum Meter {
     Logged,
     /// Bytes on the links of three nodes, without their idle traffic.
     Replicated,
+    /// The same with several groups.
+    Groups,
 }
 
 /// What becomes larger.
@@ -68,7 +70,7 @@ impl Meter {
         let cost = match self {
             Self::Instructions => "instructions",
             Self::Logged => "logged bytes",
-            Self::Replicated => "replicated bytes",
+            Self::Replicated | Self::Groups => "replicated bytes",
         };
         let cause = match dimension {
             Dimension::Value => "the value",
@@ -234,4 +236,9 @@ fn logged_bytes() {
 #[test]
 fn replicated_bytes() {
     Cost::check(Meter::Replicated, "SUNIONSTORE");
+}
+
+#[test]
+fn replicated_bytes_of_several_groups() {
+    Cost::check(Meter::Groups, "SUNIONSTORE");
 }

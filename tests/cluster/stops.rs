@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
-use ringlane_harness::cluster::{Cluster, Node};
-use ringlane_harness::{Client, http, ringlane, wait_for};
+use ringlane_harness::cluster::{Cluster, Node, SEVERAL_GROUPS};
+use ringlane_harness::{Client, http, loopback, ringlane, wait_for};
 
 use crate::THREE_COPIES;
 use crate::admin::shown;
@@ -151,4 +151,22 @@ fn clients_that_reconnect_to_a_stopping_node_get_no_error() {
             assert!(reader.join().unwrap().iter().all(|reply| reply == "$5\r\nvalue\r\n"));
         }
     });
+}
+
+#[test]
+fn a_replacement_gets_ready_while_its_dead_predecessor_is_still_a_member() {
+    let flags = [&THREE_COPIES[..], &["-t", "1", "-m", "16", "--replace-after", "9m"]].concat();
+    let node =
+        |id: &str, join: Option<&Node>| Node::new_at(loopback(), &SEVERAL_GROUPS, id, join, &flags);
+    let first = node("n0", None);
+    let [second, third, mut replacement] = ["n1", "n2", "n3"].map(|id| node(id, Some(&first)));
+    let mut cluster = Cluster::of(vec![first, second, third]);
+    cluster.nodes[0].client().store("key", b"value");
+    cluster.nodes[2].kill();
+    cluster.wait_state(2, "dead");
+    replacement.start();
+    wait_for("its admin port", || TcpStream::connect(replacement.admin_address()).is_ok());
+    wait_for("it to be ready", || request(&replacement, "GET /ready", "").0 == 200);
+    assert_eq!(replacement.client().fetch("key").as_deref(), Some(&b"value"[..]));
+    assert_eq!(request(&replacement, "GET /safe-to-stop", "").0, 503);
 }

@@ -355,8 +355,18 @@ impl Succession {
             && !self.needs_split()
             && match members.contains(&self.me) {
                 true => has_entered,
-                false => !self.wanted_members().contains(&self.me),
+                false => {
+                    !self.wanted_members().contains(&self.me)
+                        || has_entered && self.awaits_dead(term)
+                }
             }
+    }
+
+    /// Whether the learner of one of several groups has to wait for a dead member to return or be replaced.
+    fn awaits_dead(&self, term: &Term) -> bool {
+        let is_dead =
+            |node: &NodeId| term.members.nodes().contains(node) && !self.alive.contains_key(node);
+        self.grouping == Grouping::ByRing && self.wanted_members().iter().any(is_dead)
     }
 
     /// The roster's term, if the log has moved away from this node for good. A node that leaves, or

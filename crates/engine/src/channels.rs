@@ -12,7 +12,6 @@ use std::mem;
 use super::{BoundedOutput, Engine, Outbox, Session, Stop};
 use crate::admission::BUSY;
 use crate::message_order::Place;
-use crate::transaction::cluster_messages::has_hash_tag;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_protocol::compact::push::encode_invalidation;
 use ringlane_protocol::pipeline::{Allowed, Order};
@@ -24,6 +23,7 @@ use ringlane_protocol::{Context, Decoder, Output, ReplyContext, ReplyForm};
 use ringlane_pubsub::{Refused, slot_of};
 use ringlane_types::channel::{ChannelKind, Publication};
 use ringlane_types::data::{DataWriter, EncodedResp};
+use ringlane_types::key::{KEY_BYTES_MAX, hash_tag};
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
@@ -452,6 +452,11 @@ impl Engine {
             self.pubsub.decline_to_track(id, key);
         }
     }
+}
+
+/// Whether the messages of a `channel` are ordered with the keys of its hash tag.
+pub(crate) fn has_hash_tag(channel: &[u8]) -> bool {
+    channel.len() <= KEY_BYTES_MAX && hash_tag(channel).len() < channel.len()
 }
 
 fn refuse(refused: Refused, out: &mut dyn Output) {

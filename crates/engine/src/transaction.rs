@@ -58,7 +58,7 @@ use ringlane_types::transaction::{ReplySizeEstimate, SHORT_REPLY_BYTES, WatchedS
 mod attempt;
 pub(crate) mod claims;
 mod cluster_continuation;
-pub(crate) mod cluster_messages;
+mod cluster_messages;
 mod clustered;
 mod continuation;
 mod executing;

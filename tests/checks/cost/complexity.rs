@@ -108,7 +108,7 @@ impl Complexity {
         };
         let rule = RULES.iter().find(|rule| {
             rule.dimension == probe.dimension
-                && rule.meters.contains(&meter)
+                && rule.meters.contains(if meter == Meter::Groups { &Replicated } else { &meter })
                 && rule.commands.contains(probe.command.name())
                 && rule.commands.split(' ').any(matches)
         });

@@ -68,6 +68,7 @@ impl Fixture {
             Meter::Instructions => Shape::new(1, 1),
             Meter::Logged => Shape::new(1, 1).with_disk(),
             Meter::Replicated => Shape::new(3, 1),
+            Meter::Groups => Shape::new(3, 1).with_memory(MEMORY_BYTES).with_groups(),
         };
         let mut simulation = Simulation::form(1, shape.with_memory(MEMORY_BYTES), None).unwrap();
         let client = Connection::open(&mut simulation, 0, 0).expect("the node runs");
@@ -244,7 +245,7 @@ impl Fixture {
                 self.wait_until_quiet();
                 logged(&mut self.simulation) - before
             }
-            Meter::Replicated => {
+            Meter::Replicated | Meter::Groups => {
                 let (begun, before) = (self.simulation.net.now(), self.simulation.link_bytes());
                 work(&mut self.simulation);
                 self.simulation.pass(REPLICATION_TIME);

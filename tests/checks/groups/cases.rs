@@ -525,3 +525,56 @@ fn a_node_that_returns_to_more_keys_than_it_can_store_loses_none_and_catches_up_
     cluster.settle();
     assert_eq!(cluster.items().iter().sum::<u64>(), 3 * KEYS as u64);
 }
+
+#[test]
+fn changes_to_long_strings_outlast_their_first_ttl_and_their_leaders() {
+    let mut cluster = Cluster::led_by_first(Cluster::shape(3, 2).with_disk());
+    cluster.expect_all(0, "SETRANGE # 9999 x", 10_000);
+    for (round, leader) in (1..).zip([1, 0, 2, 0]) {
+        cluster.expect_all(0, "PEXPIRE # 4000", 1);
+        let before = cluster.simulation.link_bytes();
+        cluster.expect_all(0, "PEXPIRE # 4500", 1);
+        cluster.expect_all(0, &format!("SETBIT # {round} 1"), 0);
+        cluster.expect_all(0, "APPEND # x", 10_000 + round);
+        assert!(cluster.simulation.link_bytes() - before < 3000 * KEYS as u64);
+        cluster.simulation.promote(leader);
+        cluster.simulation.pass(3 * SECOND);
+    }
+    cluster.expect_all(0, "PERSIST #", 1);
+    assert_eq!(cluster.each(|it| it.store_failures), [0; 3]);
+    cluster.cut_power();
+    cluster.expect_all(1, "BITCOUNT #", 4 + 5 * i64::from(b'x'.count_ones()));
+}
+
+#[test]
+fn a_later_step_of_a_transaction_removes_a_ttl_for_the_replay_too() {
+    let mut cluster = form(Cluster::shape(3, 1).with_disk());
+    let commands = [
+        "SETRANGE a 9999 x",
+        "EXPIRE a 2",
+        "HSET b f v",
+        "EXPIRE b 2",
+        "MULTI",
+        "APPEND a x",
+        "PERSIST a",
+        "EXEC",
+        "MULTI",
+        "HSET b f w",
+        "SET b x",
+        "EXEC",
+    ];
+    cluster.call_all(0, commands.map(String::from));
+    cluster.cut_power();
+    assert_eq!(["TTL a", "TTL b"].map(|it| cluster.call(0, it)), [-1, -1].map(Number));
+}
+
+#[test]
+fn many_keys_are_counted_without_a_walk() {
+    let mut cluster = form(Cluster::shape(3, 1));
+    let pairs = String::from_iter((0..300).map(|key| format!(" {{#}}{key} x")));
+    cluster.call_all(0, for_all(&format!("MSET{pairs}")));
+    cluster.settle();
+    let before = cluster.simulation.link_bytes();
+    assert_eq!(cluster.call(1, "DBSIZE"), Number(300 * KEYS as i64));
+    assert!(cluster.simulation.link_bytes() - before < 3000);
+}

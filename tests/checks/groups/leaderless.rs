@@ -86,3 +86,13 @@ fn a_member_that_can_read_alone_is_not_replaced_without_its_promise() {
     assert!(replies.iter().all(|reply| error_of(reply).is_some()), "{replies:?}");
     cluster.expect_all(2, "STRLEN {#}", 1);
 }
+
+#[test]
+fn a_cluster_without_a_write_quorum_lists_its_keys_and_refuses_a_flush() {
+    let mut cluster = form([3, 3, 1]);
+    cluster.simulation.inject(Fault::Crash, 0, 20 * SECOND);
+    cluster.simulation.pass(5 * SECOND);
+    assert!(is_refused(&mut cluster, 1, "FLUSHALL"));
+    assert_eq!(cluster.call(2, "DBSIZE"), Number(super::cases::KEYS as i64));
+    assert_eq!(cluster.each(|it| it.outage)[..2], [None, None]);
+}

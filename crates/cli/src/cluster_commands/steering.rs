@@ -185,6 +185,10 @@ fn progress(begun: &Cluster, now: &Cluster) -> String {
     // Until the roster changes, the other nodes are in sync only with the old roster.
     let is_on_roster = now.members.get(own).is_some_and(|me| me["roster"] != "none");
     let complete = if is_on_roster { 0 } else { complete };
+    // With several groups, their leaders send the copies.
+    if number(now, "link_version") >= 19 {
+        return format!("{complete} of {count} nodes are in sync");
+    }
     format!(
         "{complete} of {count} nodes are in sync, {} items and {:.1} MiB copied from here",
         copied("handed_records"),

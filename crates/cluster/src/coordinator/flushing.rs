@@ -112,6 +112,14 @@ impl Barrier {
     }
 }
 
+/// Whether this node reaches a write quorum of every group.
+fn can_commit(topology: &Topology, quorums: Replication) -> bool {
+    let groups = topology.view().map_or(&[][..], |view| view.roster().groups());
+    groups.iter().all(|group| {
+        topology.present_in_group(group.arcs.first()).len() >= quorums.write_quorum().into()
+    })
+}
+
 /// Whether each group that the roster has this node lead has committed this core's flushes.
 fn has_committed_flushes(topology: &Topology) -> bool {
     let groups = topology.view().map_or(&[][..], |view| view.roster().groups());
@@ -225,7 +233,10 @@ impl Barriers {
         let mut next = (!self.uncommitted.is_empty()).then_some(soon);
         let Self { by_ticket, ended, failed, .. } = self;
         by_ticket.retain(|_, barrier| {
-            let lacks_leader = settings.has_groups() && !barrier.has_all_leaders(shared.topology);
+            let lacks_leader = settings.has_groups()
+                && (!barrier.has_all_leaders(shared.topology)
+                    || barrier.version == Version::NONE
+                        && !can_commit(shared.topology, settings.quorums()));
             let timeout = if barrier.version == Version::NONE {
                 LEADER_TIMEOUT
             } else {

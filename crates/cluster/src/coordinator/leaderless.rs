@@ -128,19 +128,21 @@ impl Coordinator {
         forwarded: &Forwarded,
         now: Instant,
     ) -> bool {
-        if task.has_left_leader
-            || !self.is_strict_read(task)
-            || now.since(forwarded.sent_at) < PATIENCE
-        {
+        // The node may only be busy with this read, so each attempt gets more time.
+        let patience = PATIENCE * (1 << task.departures.min(16));
+        if !self.is_strict_read(task) || now.since(forwarded.sent_at) < patience {
             return false;
         }
         self.topology.peers.record_if_silent(forwarded.to, now.before(PATIENCE), now);
         // The reply to a later request of the connection would make this one fail.
         let successor = task.chain.successor.and_then(|id| self.operations.get(id));
-        task.has_left_leader = self.topology.peers.is_stalled(forwarded.to, now)
+        let leaves = self.topology.peers.is_stalled(forwarded.to, now)
             && successor.is_none_or(|it| matches!(it.phase, Phase::Waiting));
-        self.counters.hedged += u64::from(task.has_left_leader);
-        task.has_left_leader
+        if leaves {
+            (task.departures, task.inquiries) = (task.departures.saturating_add(1), 0);
+            self.counters.hedged += 1;
+        }
+        leaves
     }
 
     /// Whether a read that this leader has executed can pass the writes to other hash tags, which may never be committed.

@@ -27,6 +27,8 @@ impl Coordinator {
             let is_ready = |group: &GroupTerm| {
                 group.term.leader != topology.me.into()
                     || topology.leading.serves(group.arcs.first())
+// Each member has every acknowledged write then.
+|| group.term.members.read_quorum() == 1 && topology.leading.readable.find(group.arcs.first()).is_some()
             };
             return topology.stamp() == listers.stamp
                 && placement.view.roster().groups().iter().all(is_ready);

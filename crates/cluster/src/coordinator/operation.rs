@@ -181,9 +181,9 @@ pub(super) struct Task {
     pub is_hot: bool,
     /// With several groups, the read does without the leader.
     pub reads_any_replica: bool,
-    /// The read has given up on a silent leader. It waits for the next that it is sent to, which may only be busy with it.
-    pub has_left_leader: bool,
-    /// How often the read has been tried without the leader.
+    /// How often the read has given up on a silent node.
+    pub departures: u8,
+    /// How often the read has been tried without the leader since.
     pub inquiries: u8,
     pub chain: ChainLink,
     pub dispatch: Option<Dispatch>,
@@ -228,7 +228,7 @@ impl Task {
             is_blind_write: false,
             is_hot: false,
             reads_any_replica: false,
-            has_left_leader: false,
+            departures: 0,
             inquiries: 0,
             chain: ChainLink::default(),
             dispatch: None,

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::operation::{Ending, Operation, Origin, Step, Task};
 use super::phase::{Commit, Phase};
-use super::queries::Asker;
+use super::queries::Requester;
 use super::transaction_keys::Messages;
 use super::{Coordinator, Effects, PeerTicket, Turn};
 use crate::flow::LONG_BYTES;
@@ -123,36 +123,36 @@ impl Coordinator {
             for &to in &peers {
                 let is_counted = *receivers == Receivers::All
                     || *receivers == Receivers::OfClientNode && to.node == client_node;
-                let asker = Asker::Transaction {
+                let requester = Requester::Transaction {
                     operation: task.id,
                     count: is_counted.then_some(counts.len()),
                 };
-                let asker = (is_counted || number == unsent.len()).then_some(asker);
+                let requester = (is_counted || number == unsent.len()).then_some(requester);
                 messages.awaited +=
-                    usize::from(self.send_message(publication, origin, to, asker, turn));
+                    usize::from(self.send_message(publication, origin, to, requester, turn));
             }
             counts.extend((*receivers != Receivers::None).then_some(0));
         }
     }
 
-    /// True if the `asker` gets a reply.
+    /// True if the `requester` gets a reply.
     fn send_message<S, O: Effects>(
         &mut self,
         publication: &Publication,
         origin: MessageOrigin,
         to: Peer,
-        asker: Option<Asker>,
+        requester: Option<Requester>,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
         if to.node == self.topology.me {
             let is_admitted = self.publishing.admit(origin);
             if is_admitted {
-                let ticket = asker
+                let ticket = requester
                     .map(|it| PeerTicket { peer: to, ticket: self.open_query(it, to, turn.now) });
                 turn.effects.publish(publication.clone(), ticket);
             }
             self.counters.messages_dropped += u64::from(!is_admitted);
-            return is_admitted && asker.is_some();
+            return is_admitted && requester.is_some();
         }
         // The operation waits for a node that replies, which bounds the messages for that.
         let replies = self.counts_subscribers(to.node, turn.now);
@@ -160,7 +160,7 @@ impl Coordinator {
             || !matches!(turn.effects.request_buffer(to, publication.bytes()), PeerBuffer::Full);
         self.counters.messages_dropped += u64::from(!has_capacity);
         let Some(out) = turn.effects.buffer_for(to).filter(|_| has_capacity) else { return false };
-        let ticket = asker.filter(|_| replies).map(|it| self.open_query(it, to, turn.now));
+        let ticket = requester.filter(|_| replies).map(|it| self.open_query(it, to, turn.now));
         let (channel, message) = (publication.channel(), publication.message());
         let is_shard = publication.kind == ChannelKind::Shard;
         NodeMessage::OrderedPublish { origin, ticket, is_shard, channel, message }.write(out);

@@ -54,7 +54,7 @@ pub(super) struct Queries {
 
 /// Who gets the reply to a query.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Asker {
+pub(super) enum Requester {
     Client(ClientRef),
     /// An operation that has published a message, and the one of its counts to which the receivers are added.
     Transaction {
@@ -65,7 +65,7 @@ pub(super) enum Asker {
 
 #[derive(Debug)]
 struct Query {
-    asker: Asker,
+    requester: Requester,
     to: Peer,
     sent_at: Instant,
 }
@@ -114,7 +114,7 @@ impl Coordinator {
         effects: &mut impl Effects,
     ) {
         let Some(out) = effects.buffer_for(to) else { return effects.end_query(requester, None) };
-        NodeMessage::Query { ticket: self.open_query(Asker::Client(requester), to, now), body }
+        NodeMessage::Query { ticket: self.open_query(Requester::Client(requester), to, now), body }
             .write(out);
     }
 
@@ -150,7 +150,7 @@ impl Coordinator {
             match (effects.request_buffer(to, channel.len() + message.len()), requester.flatten()) {
                 (PeerBuffer::Open(out), requester) => {
                     self.counters.messages_published += 1;
-                    match requester.map(|it| self.open_query(Asker::Client(it), to, now)) {
+                    match requester.map(|it| self.open_query(Requester::Client(it), to, now)) {
                         Some(ticket) => {
                             NodeMessage::CountedPublish { ticket, is_shard, channel, message }
                         }
@@ -171,11 +171,11 @@ impl Coordinator {
         Peer { node, core: self.settings.core % facts.core_count }
     }
 
-    pub(super) fn open_query(&mut self, asker: Asker, to: Peer, now: Instant) -> u64 {
+    pub(super) fn open_query(&mut self, requester: Requester, to: Peer, now: Instant) -> u64 {
         self.timers.bring_forward(Timer::Queries, now.after(CHECK_EVERY));
         self.queries.last_ticket += 1;
         let ticket = self.queries.last_ticket;
-        self.queries.by_ticket.insert(ticket, Query { asker, to, sent_at: now });
+        self.queries.by_ticket.insert(ticket, Query { requester, to, sent_at: now });
         ticket
     }
 
@@ -189,8 +189,8 @@ impl Coordinator {
         if let Entry::Occupied(query) = self.queries.by_ticket.entry(ticket)
             && query.get().to == peer
         {
-            let asker = query.remove().asker;
-            self.end_query(asker, Some(body), effects);
+            let requester = query.remove().requester;
+            self.end_query(requester, Some(body), effects);
         }
     }
 
@@ -204,10 +204,15 @@ impl Coordinator {
         }
     }
 
-    fn end_query(&mut self, asker: Asker, reply: Option<&[u8]>, effects: &mut impl Effects) {
-        let (id, count) = match asker {
-            Asker::Client(requester) => return effects.end_query(requester, reply),
-            Asker::Transaction { operation, count } => (operation, count),
+    fn end_query(
+        &mut self,
+        requester: Requester,
+        reply: Option<&[u8]>,
+        effects: &mut impl Effects,
+    ) {
+        let (id, count) = match requester {
+            Requester::Client(requester) => return effects.end_query(requester, reply),
+            Requester::Transaction { operation, count } => (operation, count),
         };
         let Some(transaction) =
             self.operations.get_mut(id).and_then(|it| it.task.transaction.as_mut())
@@ -241,10 +246,10 @@ impl Coordinator {
             let has_failed = is_late
                 || query.to.node != self.topology.me
                     && !self.topology.peers.is_present(query.to.node);
-            failed.extend(has_failed.then_some(query.asker));
+            failed.extend(has_failed.then_some(query.requester));
             !has_failed
         });
         self.timers.set(Timer::Queries, (!by_ticket.is_empty()).then(|| now.after(CHECK_EVERY)));
-        failed.into_iter().for_each(|asker| self.end_query(asker, None, effects));
+        failed.into_iter().for_each(|requester| self.end_query(requester, None, effects));
     }
 }

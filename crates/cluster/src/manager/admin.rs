@@ -231,6 +231,13 @@ impl ClusterManager {
             let gained = match gains_database {
                 true => own.bytes as f64,
                 false if has_log => 0.0,
+                // During the drain, the member's usage includes what it has copied.
+                false if own_share == 0.0 => u8::from(
+                    self.rebalancing
+                        .status(member.key)
+                        .is_some_and(|it| it.settled < before.epoch()),
+                )
+                .into(),
                 false => own.bytes as f64 * transfer.share(member.key, member.boot) / own_share,
             };
             let usable = usage.limit_bytes / 100 * USABLE_MEMORY_PERCENT;

@@ -80,7 +80,11 @@ impl Route {
         }
         let has_groups = cx.node.has_groups();
         let (mut members, holders, copies) = match has_groups {
-            true => (group_leaders(view, members)?, 0, 0),
+            true => (
+                group_leaders(view, members)?,
+                view.roster().members().len(),
+                copies_of_groups(view),
+            ),
             false => listing_members(cx, view, members)?,
         };
         if !has_groups && holders == copies {
@@ -90,7 +94,7 @@ impl Route {
             members = vec![*by_cursor.or(own).or(members.first())?];
             route.first_number = u32::from(members[0].index.0) + 1;
         } else {
-            route.copies = (members.len() == holders).then_some(copies as u64);
+            route.copies = (members.len() == holders && copies > 0).then_some(copies as u64);
             route.first_number = first_number(view, &members);
         }
         let nodes = members.iter().map(|it| it.index).collect();
@@ -127,6 +131,19 @@ impl Route {
         let (_, core) = self.place()?;
         Some(KeyCursor { node: self.first_number + self.at as u32, core, position: 0 })
     }
+}
+
+/// The copies of each key on the members of the roster; 0 unless all groups have as many, and none is moving.
+fn copies_of_groups(view: &View) -> usize {
+    let (roster, groups) = (view.roster(), view.roster().groups());
+    let copies = groups.first().map_or(0, |it| it.term.members.nodes().len());
+    let are_steady = groups.iter().all(|group| {
+        let nodes = group.term.nodes();
+        group.term.learner.is_none()
+            && nodes.len() == copies
+            && nodes.into_iter().all(|it| roster.member(it.into()).is_some())
+    });
+    if are_steady { copies } else { 0 }
 }
 
 /// Selects the leaders among the reachable `members`; `None` unless that covers all groups.

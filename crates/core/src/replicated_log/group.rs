@@ -386,10 +386,13 @@ impl Group {
         true
     }
 
-    /// Reports to all nodes that this one serves the group, and executes no later entry before a time.
+    /// Reports to all nodes that this one serves the group, if only its reads, and executes no later entry before a time.
     /// An idle group would otherwise keep the shards of its followers from expiring any key.
-    pub(super) fn send_time(&mut self, post: &mut Post) {
-        let Some(time) = self.service.as_deref().map(Service::time) else { return };
+    pub(super) fn send_time(&mut self, me: NodeId, post: &mut Post) {
+        let unchanged = || self.is_read_only(me).then(|| self.store().time());
+        let Some(time) = self.service.as_deref().map(Service::time).or_else(unchanged) else {
+            return;
+        };
         let Some(end) = self.replica().and_then(|replica| replica.progress().data) else { return };
         let words = [end.term, end.index, time.as_millis()];
         post.nodes()
@@ -485,9 +488,8 @@ impl Group {
                 Event::StoreFailed => {
                     log::warn!(kind = "not-stored";
                         "this replica cannot store the log, and counts for no quorum until it has \
-                         copied all keys: check that its --memory and --max-item-size are those of \
-                         the leader");
-
+                         copied all keys: they do not fit into its --memory, or its --max-item-size is below \
+                         that of the leader");
                     self.retry_at = Some(now.after(self.retry_pause));
                     self.retry_pause = (2 * self.retry_pause).min(RETRY_MAX);
                 }

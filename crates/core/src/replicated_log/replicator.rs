@@ -169,14 +169,15 @@ impl Replicator {
                 streams.keep_alive(is_serving);
             }
             if single.is_none() {
-                group.send_time(&mut self.post);
+                group.send_time(self.me, &mut self.post);
                 group.release_departed(&mut self.post);
             }
         }
         // A router knows no groups, so any leader that serves has to do.
         let is_any_served = streams.take_served() && (single.is_some() || !groups.has_joined());
         for group in groups.iter_mut() {
-            let is_served = is_any_served || group.is_open();
+            let is_served =
+                is_any_served || group.is_open() || single.is_none() && group.is_read_only(self.me);
             group.unserved_for = if is_served { 0 } else { group.unserved_for.saturating_add(1) };
         }
         let worst = groups

@@ -6,8 +6,9 @@
 use std::collections::VecDeque;
 
 use super::{Planner, Transaction};
+use crate::channels::has_hash_tag;
 use ringlane_types::data::EncodedResp;
-use ringlane_types::key::{Database, KEY_BYTES_MAX, Key, hash_tag};
+use ringlane_types::key::{Database, Key};
 use ringlane_types::request::{Get, Operation, Request, Response};
 use ringlane_types::transaction::{STEPS_MAX, StepMessage, TransactionStep};
 
@@ -23,11 +24,6 @@ pub(super) struct ClusterMessages {
     channel: Option<Vec<u8>>,
     /// Once a leader has published, the receivers of the commands that have no reply yet.
     counts: Option<VecDeque<u32>>,
-}
-
-/// Whether the messages of a `channel` are ordered with the keys of its hash tag.
-pub(crate) fn has_hash_tag(channel: &[u8]) -> bool {
-    channel.len() <= KEY_BYTES_MAX && hash_tag(channel).len() < channel.len()
 }
 
 impl ClusterMessages {

@@ -523,16 +523,24 @@ impl Engine {
 }
 
 /// The result of a script, for its client.
-struct ScriptReply<'r, 'b> {
+struct ScriptReply<'b> {
     form: RespForm,
-    response: &'r Response<'b>,
+    response: Response<'b>,
     /// Whether the leader of its keys has published its messages.
     is_published: bool,
 }
 
-impl<'r, 'b> ScriptReply<'r, 'b> {
+impl<'b> ScriptReply<'b> {
+    fn next_of(form: RespForm, transaction: &'b mut Transaction) -> Self {
+        Self {
+            form,
+            is_published: transaction.is_published(),
+            response: transaction.next_program_reply(),
+        }
+    }
+
     /// That of a script which has not left this core.
-    fn local(form: RespForm, response: &'r Response<'b>) -> Self {
+    fn local(form: RespForm, response: Response<'b>) -> Self {
         Self { form, response, is_published: false }
     }
 }

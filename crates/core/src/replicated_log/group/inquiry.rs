@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::super::post::{Post, Topic};
 use super::super::store::Condition;
 use super::{Group, GroupContext};
+use ringlane_engine::Quorums;
 use ringlane_journal::{JournalRecord, JournalRecords};
 use ringlane_replication::{NodeId, Position, Replica, Testimony};
 use ringlane_ring::{KeyPoints, Point};
@@ -50,6 +51,17 @@ impl Inquiry {
 impl Group {
     fn testimony(&self) -> Option<Testimony> {
         self.current_replica()?.testimony(self.succession.term()?)
+    }
+
+    /// Whether this `node` is to lead, and reaches enough members for reads but too few for writes.
+    pub(crate) fn is_read_only(&self, node: NodeId) -> bool {
+        let is_between = |it: Quorums| {
+            (it.replication.read_quorum()..it.replication.write_quorum()).contains(&it.reachable)
+        };
+        self.succession.is_leader(node)
+            && self.quorums().is_some_and(is_between)
+            && self.testimony().is_some()
+            && self.replica().is_some_and(|it| it.has_position(self.inquiry.committed))
     }
 
     fn send_to_members(&self, topic: Topic, words: &[u64], post: &mut Post) {

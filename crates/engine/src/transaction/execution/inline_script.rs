@@ -159,7 +159,7 @@ impl Engine {
             if outcome.is_ok() {
                 self.reply_to_script(
                     session,
-                    ScriptReply::local(form, &executor.reply()),
+                    ScriptReply::local(form, executor.reply()),
                     context,
                     out,
                     outbox,

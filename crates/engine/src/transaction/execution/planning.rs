@@ -149,13 +149,8 @@ impl Planner<'_> {
             Step::Channel { consumed, command, .. } => {
                 *position += consumed;
                 let is_alone = execution.purpose == Purpose::MultiKey;
-                self.plan_on_channel(
-                    command,
-                    session,
-                    transaction,
-                    is_alone,
-                    &mut execution.has_subscribed,
-                );
+                let has_subscribed = &mut execution.has_subscribed;
+                self.plan_on_channel(command, session, transaction, is_alone, has_subscribed);
             }
             Step::Transaction {
                 consumed,

@@ -101,9 +101,7 @@ impl Engine {
         if let (Purpose::Script, Stage::Replying(transaction)) =
             (execution.purpose, &mut execution.stage)
         {
-            let (form, is_published) = (execution.form, transaction.is_published());
-            let reply =
-                ScriptReply { form, response: &transaction.next_program_reply(), is_published };
+            let reply = ScriptReply::next_of(execution.form, transaction);
             self.reply_to_script(session, reply, context, out, outbox);
             return None;
         }
@@ -202,9 +200,7 @@ impl Engine {
                 let ReplyForm::Resp(form) = reply_context.form else { unreachable!("not RESP") };
                 *position += consumed;
                 self.commands.call(&reply_context.form);
-                let is_published = transaction.is_published();
-                let reply =
-                    ScriptReply { form, response: &transaction.next_program_reply(), is_published };
+                let reply = ScriptReply::next_of(form, transaction);
                 self.reply_to_script(session, reply, context, out, outbox);
             }
             // Planning skips the commands about the connection, and the user may have lost one since.

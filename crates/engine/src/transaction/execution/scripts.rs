@@ -238,7 +238,7 @@ impl Engine {
             let response = Response::Data(EncodedResp(error.as_bytes()));
             return self.reply_to_script(
                 session,
-                ScriptReply::local(form, &response),
+                ScriptReply::local(form, response),
                 context,
                 out,
                 outbox,
@@ -315,12 +315,12 @@ impl Engine {
     pub(super) fn reply_to_script(
         &mut self,
         session: &mut Session,
-        ScriptReply { form, response, is_published }: ScriptReply<'_, '_>,
+        ScriptReply { form, response, is_published }: ScriptReply<'_>,
         context: &Context<'_>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) {
-        let (mut messages, response) = match *response {
+        let (mut messages, response) = match response {
             Response::Data(data) => {
                 let (reads, result) = reads_and_result(data);
                 reads.for_each(|key| session.record_past_read(&mut self.pubsub, key));

@@ -387,11 +387,7 @@ impl Runner {
                 self.messages.extend_from_slice(rest);
                 let publication =
                     self.keeps_publications.then(|| Publication::new(kind, channel, message));
-                match publication
-                    .as_ref()
-                    .filter(|_| self.scope > LockScope::Keys)
-                    .and_then(|it| receiver_tour(it, host))
-                {
+                match publication.as_ref().and_then(|it| receiver_tour(it, self.scope, host)) {
                     Some(tour) => self.nested = Some(Box::new(tour)),
                     None => DataWriter(out).integer(0),
                 }
@@ -523,13 +519,14 @@ fn record_read(reads: &mut Option<Vec<u8>>, form: ReplyForm, key: &[u8]) {
     }
 }
 
-/// The tour that counts the receivers of a message, if any core may have some.
-fn receiver_tour(message: &Publication, host: &ScriptHost) -> Option<Tour> {
+/// The tour that counts the receivers of a message, if any core may have some. A cluster counts none.
+fn receiver_tour(message: &Publication, scope: LockScope, host: &ScriptHost) -> Option<Tour> {
     let channel = message.channel();
     let may_subscribe =
         |core: &u32| host.node.as_ref().is_none_or(|it| it.may_subscribe(*core, channel));
     let cores: Vec<_> = (0..host.pools.len() as u32).filter(may_subscribe).collect();
-    (!cores.is_empty()).then(|| Tour::of_publish(message.kind, channel, cores))
+    (scope > LockScope::Keys && !cores.is_empty())
+        .then(|| Tour::of_publish(message.kind, channel, cores))
 }
 
 /// The program of a script's command that is no request, or else the command's encoded reply.
