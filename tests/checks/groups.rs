@@ -8,6 +8,7 @@ mod cluster;
 mod leaderless;
 mod messages;
 mod migration;
+mod provisional;
 mod size;
 
 use std::collections::BTreeSet;

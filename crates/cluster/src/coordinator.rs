@@ -123,6 +123,7 @@ mod local_replica;
 mod long_calls;
 mod migration;
 mod minority;
+mod nearby;
 mod not_stored;
 mod notices;
 mod on_demand_transfer;
@@ -130,6 +131,8 @@ mod operation;
 mod operations;
 mod phase;
 mod progress;
+mod provisional;
+mod provisional_records;
 mod publishing;
 mod queries;
 mod range_transfer;
@@ -300,6 +303,7 @@ pub struct Coordinator {
 
     // Repair.
     handoff: HintedHandoff,
+    provisional: provisional_records::ProvisionalRecords,
     catch_ups: CatchUps,
     transfers: RangeTransfers,
     anti_entropy: AntiEntropy,
@@ -340,6 +344,10 @@ impl Coordinator {
             replica: LocalReplica::new(settings.hash_secret.clone()),
             intents: Intents::new(me, &settings),
             handoff: HintedHandoff::new(settings.hints),
+            provisional: provisional_records::ProvisionalRecords::new(
+                settings.hints.bytes_max,
+                hasher(),
+            ),
             catch_ups: CatchUps::new(hasher()),
             transfers: RangeTransfers::new(settings.hash_secret.clone()),
             anti_entropy: AntiEntropy::default(),
@@ -569,7 +577,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         if self.is_obsolete(bytes) {
-            return;
+            return self.provisional_message(from, bytes, turn);
         }
         // By reference: moving a message right after writing it field by field would stall on store
         // forwarding.
@@ -617,6 +625,7 @@ impl Coordinator {
         self.run_recoveries(turn);
         self.begin_queued(turn);
         self.handoff.tick(&self.topology, &mut self.timers, turn);
+        self.deliver_provisional(turn);
         self.replica.announce_memory(&self.topology, &mut self.timers, turn);
         if !self.tag_lock.is_active() {
             let shared = &mut shared!(self);

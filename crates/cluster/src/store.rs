@@ -5,7 +5,7 @@
 //! trait, in one place, so that no path into the store (a client's write, a repair, a hint, a range
 //! transfer) can bypass it.
 
-use super::record::Record;
+use super::record::{Record, RecordBuf};
 use super::version::Version;
 use ringlane_types::MemoryPressure;
 use ringlane_types::call::Call;
@@ -137,6 +137,25 @@ pub trait ReplicaStore {
         now: Instant,
         response: &mut Vec<u8>,
     );
+
+    /// Like [`ReplicaStore::execute`], but on `record` or the stored record, whichever is newer. The result replaces `record`, and
+    /// the store stays as it is. False, without a response, for collections, backed keys and values that do not fit.
+    #[must_use = "the request may not have been executed"]
+    fn execute_detached(
+        &mut self,
+        _request: &Request<'_>,
+        _version: Version,
+        _record: &mut RecordBuf,
+        _now: Instant,
+        _response: &mut Vec<u8>,
+    ) -> bool {
+        false
+    }
+
+    /// Whether a database backs `key`, so that even a read can give the sidecar work.
+    fn is_backed(&self, _key: Key<'_>) -> bool {
+        false
+    }
 
     /// Visits about `count` records from `cursor` on (0 begins) and returns where to continue,
     /// which is below 2^63; `None` at the end. Every record that exists during the whole scan is

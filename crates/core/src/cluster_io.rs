@@ -212,6 +212,14 @@ impl CoreCluster {
                 NotStored::Transfer(refusal) => (cause(refusal), waits),
                 NotStored::TransferAheadOfClock => ("it is newer than this node's clock", waits),
                 NotStored::Dropped(refusal) => (cause(refusal), "this replica lacks it"),
+                NotStored::Provisional => (
+                    "too few replicas are reachable",
+                    "writes with the consistency one are lost if this node stops before they return",
+                ),
+                NotStored::Outdated => (
+                    "it is older than the tombstones, and may have been deleted since",
+                    "a write with the consistency one is lost",
+                ),
             };
             log::warn!(kind = "not-stored";
                 "core {} cannot store a record, because {cause}: {effect}", self.core);

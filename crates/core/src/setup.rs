@@ -86,6 +86,10 @@ pub fn engine(
             reply_bytes_max: cluster.effect_bytes_max(config.value_bytes_max()),
             effect_bytes_max: cluster.effect_bytes_max(config.value_bytes_max()),
             may_have_groups: node.replication.is_some(),
+            syncs_every_write: config
+                .journal
+                .as_ref()
+                .is_some_and(|it| it.fsync == ringlane_config::Fsync::Always),
             ..cluster.coordinator(core, config.core_count(), hash_secret)
         };
         let me = NodeKey::of(&cluster.node_id);

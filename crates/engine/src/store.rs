@@ -2,7 +2,7 @@
 //! records.
 
 use ringlane_cluster::delta::SentDelta;
-use ringlane_cluster::record::{Content, Form, Live, Record, RetentionTimes};
+use ringlane_cluster::record::{Content, Form, Live, Record, RecordBuf, RetentionTimes};
 use ringlane_cluster::store::{Merged, Refusal, ReplicaStore, Scanned, SliceMark};
 use ringlane_cluster::version::Version;
 use ringlane_shard::{
@@ -17,6 +17,9 @@ use ringlane_types::program::EventOverride;
 use ringlane_types::request::{Request, Response, Value};
 use ringlane_types::time::Instant;
 use ringlane_types::{MemoryPressure, ValueType};
+
+/// A scratch shard holds one record at a time.
+const SCRATCH_TOMBSTONE_BYTES: u64 = 1 << 20;
 
 /// Makes an empty shard store cluster records, with `retention` and `bytes_max` for tombstones.
 ///
@@ -182,6 +185,47 @@ impl ReplicaStore for ShardStore<'_> {
         );
         let reply = self.shard.execute_as(request, version.0, now);
         codec::append_response(&reply, response);
+    }
+
+    fn execute_detached(
+        &mut self,
+        request: &Request<'_>,
+        version: Version,
+        record: &mut RecordBuf,
+        now: Instant,
+        response: &mut Vec<u8>,
+    ) -> bool {
+        let (key, start) = (request.full_key(), response.len());
+        if self.keeps_out(key, &record.get(), now).is_some() {
+            *record = self.read(key, now).map(|it| RecordBuf::copied(&it)).unwrap_or_default();
+        }
+        if record.get().is_collection() || self.is_backed(key) {
+            return false;
+        }
+        let mut scratch = ShardStore::new(self.shard.scratch_shard(|it| {
+            enable_tombstones(it, &RetentionTimes::default(), SCRATCH_TOMBSTONE_BYTES)
+        }));
+        if record.get().visible(now).is_some()
+            && scratch.put(key, &record.get(), now) != Merged::Stored
+        {
+            return false;
+        }
+        scratch.execute(request, version, now, response);
+        *record = scratch.read(key, now).map(|it| RecordBuf::copied(&it)).unwrap_or_default();
+        scratch.shard.remove_record(&key, request.hash);
+        let is_refused = record.get().is_collection()
+            || matches!(
+                codec::decode_response(&response[start..]),
+                Ok(Response::TooLarge | Response::OutOfMemory)
+            );
+        if is_refused {
+            response.truncate(start);
+        }
+        !is_refused
+    }
+
+    fn is_backed(&self, key: Key<'_>) -> bool {
+        self.shard.is_backed(key)
     }
 
     fn scan(

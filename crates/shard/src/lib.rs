@@ -193,6 +193,8 @@ pub struct Shard {
     unlogged_removals: Vec<KeyBuf>,
     /// The background check of memory inherited from a previous process.
     verifying: Option<Verifying>,
+    /// Exists from its first use.
+    scratch_shard: Option<Box<Shard>>,
 }
 
 // A shard shares nothing with its core, so its ownership can move to another thread.
@@ -242,6 +244,7 @@ impl Shard {
             overdue: None,
             unlogged_removals: Vec::new(),
             verifying: None,
+            scratch_shard: None,
         };
         shard.allocator.size_reserve(&mut shard.items);
         shard.versions.set_change_count(0, &shard.counters);

@@ -8,6 +8,7 @@
 use std::borrow::Cow;
 
 use crate::Shard;
+use crate::config::{Eviction, ShardConfig};
 use crate::items::linking::{Content, Put};
 use crate::keyspace::{keyspace, naming};
 use crate::versions::records::{LiveRecord, RECORD_MARKS};
@@ -26,6 +27,9 @@ pub enum PutRecordError {
     OutOfMemory,
 }
 
+/// The memory limit of a scratch shard.
+const SCRATCH_BYTES: u64 = 16 << 20;
+
 impl Shard {
     /// Makes the shard retain tombstones, and use the version passed with every change: see
     /// [`Shard::execute_as`]. For shards whose items have replicas.
@@ -37,6 +41,23 @@ impl Shard {
         self.versions.retain_tombstones(policy);
         self.collections.execute_long_calls();
         self.versions.set_change_count(0, &self.counters);
+    }
+
+    /// A small shard with the same settings, for requests that must not change this one. `prepare` runs before its first use.
+    pub fn scratch_shard(&mut self, prepare: impl FnOnce(&mut Self)) -> &mut Self {
+        let scratch = self.scratch_shard.get_or_insert_with(|| {
+            let config = ShardConfig {
+                memory_bytes: SCRATCH_BYTES,
+                item_bytes_max: self.items.item_bytes_max(),
+                eviction: Eviction::Lru,
+            };
+            let mut scratch = Box::new(Self::new(&config, self.items.hash_secret(), 0, 1));
+            prepare(&mut scratch);
+            scratch
+        });
+        (scratch.default_ttl, scratch.items.memcached_bytes_max) =
+            (self.default_ttl, self.items.memcached_bytes_max);
+        scratch
     }
 
     /// Executes a client's operation in a replicated shard. A changed record gets `version`, which

@@ -137,7 +137,8 @@ impl Shard {
         next
     }
 
-    fn is_backed(&self, key: Key<'_>) -> bool {
+    /// Whether a database backs `key`.
+    pub fn is_backed(&self, key: Key<'_>) -> bool {
         self.observers.dirty.is_some()
             && self.write_mode(key.bytes, self.items.hash_key(key)).is_some()
     }

@@ -118,6 +118,9 @@ impl Coordinator {
                         .filter(|_| grant.until <= lease_until);
                     out.into_iter().for_each(|out| out.extend_from_slice(&grant.message));
                 }
+                Waiter::Provisional { holder, ticket } => {
+                    self.confirm_provisional(holder, ticket, turn.effects)
+                }
                 Waiter::Flush => self.barriers.on_commit(&mut self.timers),
             }
         }
@@ -134,7 +137,7 @@ impl Coordinator {
                     self.resume_commit(id, turn, |_, _, _| Step::End(Ending::Uncertain))
                 }
                 Waiter::Read(id) => self.resume_commit(id, turn, |_, _, _| Step::Route),
-                Waiter::Grant(_) | Waiter::Flush => {}
+                Waiter::Grant(_) | Waiter::Provisional { .. } | Waiter::Flush => {}
             }
         }
         self.begin_queued(turn);

@@ -35,7 +35,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_millis(250);
 /// How far the cluster time of an unreachable member is assumed to lag at most.
 const CLOCK_UNCERTAINTY: Duration = Duration::from_millis(250);
 /// How long the first barrier waits for the leaders of all groups, and how long they wait for the second.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+const LEADER_TIMEOUT: Duration = Duration::from_millis(2500);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The link version that introduced [`NodeMessage::FlushRequest`].
 const BARRIER_LINK_VERSION: u16 = 18;
@@ -238,7 +238,12 @@ impl Barriers {
                     || barrier.version == Version::NONE
                         && !can_commit(shared.topology, settings.quorums()));
             let timeout = if barrier.version == Version::NONE {
-                LEADER_TIMEOUT
+                // Only a hung leader is worth waiting for, until another has taken over.
+                if can_commit(shared.topology, settings.quorums()) {
+                    LEADER_TIMEOUT.min(settings.retention.operation / 2)
+                } else {
+                    REPLY_TIMEOUT
+                }
             } else {
                 settings.retention.operation
             };

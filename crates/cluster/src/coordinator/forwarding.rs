@@ -446,7 +446,7 @@ impl Coordinator {
                 // No predecessor is left to wake it.
                 let is_due = std::mem::take(&mut task.chain.has_followed)
                     && task.chain.predecessor.is_none();
-                if is_due { Step::Route } else { Step::Wait }
+                if task.nearby.on_refused() || is_due { Step::Route } else { Step::Wait }
             }
         }
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::operation::{Kind, Operation, Origin, Step, Task};
+use super::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use super::phase::{Forwarded, Phase};
 use super::stale::accepts_stale;
 use super::{CHECK_EVERY, Coordinator, Effects, Members, Turn};
@@ -50,17 +50,25 @@ impl Coordinator {
             if !matches!(operation.phase, Phase::Inquiring) || operation.task.round_id() != id {
                 return Step::Wait;
             } else if is_current && !this.barriers.pauses_requests(turn.now) {
+                this.count_execution(operation.task.asked.origin);
                 return this.execute_write(operation, &me, turn);
             }
             operation.phase = Phase::Waiting;
-            this.await_leader(operation, turn)
+            let task = &mut operation.task;
+            let may_be_nearby =
+                this.replica_selector.has_zone() && this.settings.quorums().read_quorum() == 1;
+            match task.asked.origin {
+                Origin::Client(_) if task.nearby.on_refused() => Step::Route,
+                Origin::Node(..) if may_be_nearby => Step::End(Ending::NotBegun),
+                _ => this.await_leader(operation, turn),
+            }
         });
         self.begin_queued(turn);
     }
 
     /// Whether `task` is a read for which a read quorum is enough, and that has no other way to do without the leader.
     #[inline]
-    fn is_strict_read(&self, task: &Task) -> bool {
+    pub(super) fn is_strict_read(&self, task: &Task) -> bool {
         let quorums = self.settings.quorums();
         task.is_read_only()
             && !accepts_stale(task, &self.settings)
@@ -108,17 +116,24 @@ impl Coordinator {
             && members.len() > 1
             && matches!(task.asked.origin, Origin::Client(_));
         if topology.leading.readable.find(point).is_some() && !asks_other {
-            self.read_requests.push(ReadRequest {
-                operation: task.round_id(),
-                point,
-                until: turn.now.after(4 * CHECK_EVERY),
-            });
-            operation.phase = Phase::Inquiring;
-            return Some(Step::Wait);
+            return Some(self.inquire(operation, turn.now));
         }
         task.reads_any_replica = true;
         matches!(task.asked.origin, Origin::Client(_))
             .then(|| self.forward(operation, &members, turn))
+    }
+
+    /// Asks for the verdict on a strict read of this node's replica.
+    pub(super) fn inquire(&mut self, operation: &mut Operation, now: Instant) -> Step {
+        let task = &mut operation.task;
+        task.begin_round();
+        self.read_requests.push(ReadRequest {
+            operation: task.round_id(),
+            point: task.asked.point,
+            until: now.after(4 * CHECK_EVERY),
+        });
+        operation.phase = Phase::Inquiring;
+        Step::Wait
     }
 
     /// Whether a strict read gives up on the node to which it was `forwarded`, because that is silent.

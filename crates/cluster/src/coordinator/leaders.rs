@@ -16,6 +16,7 @@ use super::{CHECK_EVERY, Coordinator, Effects, Members, Timer, Turn};
 use crate::manager_notice::ManagerNotice;
 use crate::message::{Forward, Route};
 use crate::store::ReplicaStore;
+use ringlane_types::request::Consistency;
 use ringlane_types::time::Instant;
 
 /// A write gives up on a leader that has been replaced, if that has been silent for this long.
@@ -102,7 +103,13 @@ impl Coordinator {
                 needed: self.needed(asked.kind, asked.consistency),
                 reached: 0,
             });
-        } else if task.reads_any_replica || is_impatient(task, &self.settings, turn.now) {
+        } else if (asked.consistency == Consistency::One || !self.provisional.is_empty())
+            && let Some(step) = self.route_provisional(operation, turn)
+        {
+            return step;
+        }
+        let task = &operation.task;
+        if task.reads_any_replica || is_impatient(task, &self.settings, turn.now) {
             return self.read_any_replica(operation, turn);
         }
         let Some(&LedGroup { quorums: Some(quorums), start, .. }) =
@@ -123,13 +130,22 @@ impl Coordinator {
         } else if self.tag_lock.holds(asked.point) {
             return self.tag_lock.park(operation);
         }
-        match asked.origin {
-            Origin::Client(_) => self.counters.coordinated += 1,
-            _ => self.counters.served += 1,
+        if quorums.storing < quorums.replication.replicas() {
+            // The absent member may have provisional writes, which a later deletion has to outlast.
+            turn.store.bury_missing_keys();
         }
+        self.count_execution(asked.origin);
         match asked.kind {
             Kind::AckCount => self.await_commit(operation, turn),
             _ => self.execute_write(operation, &Members::from_iter([me]), turn),
+        }
+    }
+
+    #[inline]
+    pub(super) fn count_execution(&mut self, origin: Origin) {
+        match origin {
+            Origin::Client(_) => self.counters.coordinated += 1,
+            _ => self.counters.served += 1,
         }
     }
 
@@ -152,6 +168,11 @@ impl Coordinator {
             return step;
         }
         let Some((node, boot)) = leader else { return self.await_leader(operation, turn) };
+        if self.replica_selector.has_zone()
+            && let Some(step) = self.read_nearby(node, operation, turn)
+        {
+            return step;
+        }
         let task = &mut operation.task;
         // A lease serves only the first request of a chain.
         if task.is_hot && task.chain.predecessor.is_some()
@@ -207,7 +228,7 @@ impl Coordinator {
     }
 
     /// Serves a read without the leader, from this node's replica or from another.
-    fn read_any_replica<S: ReplicaStore, O: Effects>(
+    pub(super) fn read_any_replica<S: ReplicaStore, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,

@@ -29,6 +29,8 @@ pub(super) enum Waiter {
     Write(OperationId),
     /// The reply to any other request.
     Read(OperationId),
+    /// The confirmation of a [provisional write](super::provisional).
+    Provisional { holder: Peer, ticket: u64 },
     /// The grant of a lease on a hot key.
     Grant(Box<HeldGrant>),
     /// The flushes that the shard has executed so far.
@@ -83,9 +85,10 @@ impl LedGroup {
 
     /// Whether the keys at `point` may have changes that are not committed.
     pub(super) fn has_uncommitted(&self, point: Point) -> bool {
-        self.waiting
-            .iter()
-            .any(|it| it.point == Some(point) && matches!(it.waiter, Waiter::Write(_)))
+        self.waiting.iter().any(|it| {
+            it.point == Some(point)
+                && matches!(it.waiter, Waiter::Write(_) | Waiter::Provisional { .. })
+        })
     }
 
     pub(super) fn has_committed_flushes(&self) -> bool {

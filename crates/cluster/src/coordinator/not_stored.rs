@@ -20,6 +20,10 @@ pub enum NotStored {
     /// A record that was to be restored, or that belongs to a transaction. This replica lacks it
     /// until a repair.
     Dropped(Refusal),
+    /// A write that no log can take yet, and that only this core's memory holds.
+    Provisional,
+    /// Such a write that has reached its leader too late, and is dropped.
+    Outdated,
 }
 
 impl<S: ReplicaStore, O: Effects> Turn<'_, S, O> {

@@ -103,6 +103,7 @@ impl Coordinator {
         if let Some(member) = member.filter(|member| member.boot == topology.boot) {
             self.clock.set_tie_breaker(TieBreaker::of_slot(member.slot));
         }
+        self.replica_selector.on_view(&view, self.settings.router_zone.as_deref());
         if let Some(quorums) = &mut self.settings.log_replication {
             *quorums = quorums.as_agreed(view.roster().quorums);
             let mut restored = view
@@ -129,7 +130,6 @@ impl Coordinator {
             turn.store.bury_missing_keys();
         }
         self.settings.replication = self.settings.replication.as_agreed(view.roster().quorums);
-        self.replica_selector.on_view(&view, self.settings.router_zone.as_deref());
         self.read_cache.on_view();
         self.replica.on_view();
         topology.set_view(view);
@@ -250,6 +250,8 @@ impl Coordinator {
         self.timers.bring_forward(Timer::Barriers, turn.now);
         self.queries = former.queries;
         self.publishing = former.publishing;
+        self.provisional = former.provisional;
+        self.timers.bring_forward(Timer::Provisional, turn.now);
         self.timers.bring_forward(Timer::Queries, turn.now);
         self.counters = former.counters;
         self.operations = former.operations;

@@ -147,6 +147,21 @@ pub(super) struct Dispatch {
     pub(super) is_repeated: bool,
 }
 
+/// Whether a read has gone to a replica [in its zone](super::nearby).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Nearby {
+    Untried,
+    Asked,
+    Refused,
+}
+
+impl Nearby {
+    /// Records a refusal. True if that replica had been asked, so that the read goes to the leader at once.
+    pub(super) fn on_refused(&mut self) -> bool {
+        std::mem::replace(self, Self::Refused) == Self::Asked
+    }
+}
+
 /// Buffers that the next operation reuses.
 #[derive(Debug, Default)]
 struct Buffers {
@@ -179,12 +194,13 @@ pub(super) struct Task {
     pub is_blind_write: bool,
     /// A lease may serve the request.
     pub is_hot: bool,
-    /// With several groups, the read does without the leader.
+    /// With several groups, the request does without the leader.
     pub reads_any_replica: bool,
     /// How often the read has given up on a silent node.
     pub departures: u8,
     /// How often the read has been tried without the leader since.
     pub inquiries: u8,
+    pub nearby: Nearby,
     pub chain: ChainLink,
     pub dispatch: Option<Dispatch>,
     /// The newest version issued for the operation. Replicas may hold a write under it.
@@ -230,6 +246,7 @@ impl Task {
             reads_any_replica: false,
             departures: 0,
             inquiries: 0,
+            nearby: Nearby::Untried,
             chain: ChainLink::default(),
             dispatch: None,
             version: Version::NONE,

@@ -24,6 +24,7 @@ const FOLLOW_WRITES_FOR: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct ReplicaSelector {
     me: NodeKey,
+    has_zone: bool,
     /// The other members in this node's zone.
     near: HashSet<NodeKey, ahash::RandomState>,
     /// Operations that wait for a node.
@@ -37,6 +38,7 @@ impl ReplicaSelector {
     pub(super) fn new(me: NodeKey, hasher: ahash::RandomState) -> Self {
         Self {
             me,
+            has_zone: false,
             near: HashSet::with_hasher(hasher),
             loads: Box::new([0; SLOTS]),
             written: Box::new([(Point(0), Instant::default()); SLOTS]),
@@ -50,8 +52,19 @@ impl ReplicaSelector {
         let own = router_zone.unwrap_or(own);
         let members = view.roster().members().iter();
         let near = members.filter(|it| !own.is_empty() && *it.zone == *own && it.key != self.me);
+        self.has_zone = !own.is_empty();
         self.near.clear();
         self.near.extend(near.map(|member| member.key));
+    }
+
+    #[inline]
+    pub(super) fn has_zone(&self) -> bool {
+        self.has_zone
+    }
+
+    /// Whether `node` is another member in this node's zone.
+    pub(super) fn is_near(&self, node: NodeKey) -> bool {
+        self.near.contains(&node)
     }
 
     /// Moves an operation's load from the node in `counted` to `awaited`. Either may be `None`.

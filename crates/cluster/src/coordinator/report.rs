@@ -25,10 +25,14 @@ impl Coordinator {
         CoordinatorCounters { versions_refused: self.clock.refused(), ..self.counters }
     }
 
-    /// Outcomes of hints since the start, how many there are, and their bytes.
+    /// Outcomes of hints since the start, how many there are, and their bytes. The last two include provisional writes.
     pub fn hints(&self) -> (HintCounters, usize, usize) {
         let (count, bytes) = self.handoff.hints().size();
-        (self.handoff.hints().counters(), count, bytes)
+        (
+            self.handoff.hints().counters(),
+            count + self.provisional.len(),
+            bytes + self.provisional.bytes(),
+        )
     }
 
     /// The time of the oldest write that an absent replica still lacks; `None` if there is none.

@@ -72,6 +72,8 @@ pub struct CoordinatorSettings {
     pub log_replication: Option<Replication>,
     /// Whether the node can run that log, at once or after a migration.
     pub may_have_groups: bool,
+    /// Whether a reply promises that its write is on a disk.
+    pub syncs_every_write: bool,
 }
 
 impl CoordinatorSettings {
@@ -102,6 +104,7 @@ impl CoordinatorSettings {
             router_zone: None,
             log_replication: None,
             may_have_groups: false,
+            syncs_every_write: false,
         }
     }
 

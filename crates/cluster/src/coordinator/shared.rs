@@ -4,6 +4,7 @@
 
 use super::intents::Intents;
 use super::local_replica::LocalReplica;
+use super::provisional_records::ProvisionalRecords;
 use super::topology::Topology;
 use super::{CoordinatorCounters, CoordinatorSettings, Effects, Timers, Turn};
 use crate::identity::NodeKey;
@@ -21,6 +22,7 @@ pub(super) struct Shared<'c> {
     pub counters: &'c mut CoordinatorCounters,
     pub replica: &'c mut LocalReplica,
     pub intents: &'c mut Intents,
+    pub provisional: &'c ProvisionalRecords,
 }
 
 /// Borrows a coordinator's [`Shared`] fields. A method would borrow its other fields too.
@@ -34,6 +36,7 @@ macro_rules! shared {
             counters: &mut $coordinator.counters,
             replica: &mut $coordinator.replica,
             intents: &mut $coordinator.intents,
+            provisional: &$coordinator.provisional,
         }
     };
 }

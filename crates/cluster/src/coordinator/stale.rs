@@ -76,7 +76,12 @@ pub(super) fn read_stale<S: ReplicaStore, O: Effects>(
     request.hash = shared.settings.hash(request.full_key());
     shared.replica.attempts().expose(request.full_key());
     let mut found = Vec::new();
-    turn.store.execute(&request, Version::NONE, turn.now, &mut found);
+    let provisional = shared.provisional.record_of(key).cloned();
+    if !provisional.is_some_and(|mut it| {
+        turn.store.execute_detached(&request, Version::NONE, &mut it, turn.now, &mut found)
+    }) {
+        turn.store.execute(&request, Version::NONE, turn.now, &mut found);
+    }
     let mut response = codec::decode_response(&found).expect("encoded by the store");
     let is_marked = task.asked.consistency == Consistency::Stale;
     if let Response::Hit(hit) = &mut response {

@@ -33,6 +33,8 @@ pub(super) enum Timer {
     Memory,
     /// A migration takes its next step.
     Migration,
+    /// Provisional writes are to be offered to their leaders.
+    Provisional,
     /// Hints are to be sent, or will be too old.
     Hints,
 }

@@ -70,7 +70,17 @@ impl LocalReplica {
     ) -> bool {
         !self.full_replicas.is_empty()
             && request.operation.may_grow()
-            && self.full_replicas.pressure_on(request.full_key(), topology, now) > tolerated
+            && self.pressure_on(request.full_key(), topology, now) > tolerated
+    }
+
+    /// The highest memory pressure among the other replicas of `key`.
+    pub(crate) fn pressure_on(
+        &self,
+        key: Key<'_>,
+        topology: &Topology,
+        now: Instant,
+    ) -> MemoryPressure {
+        self.full_replicas.pressure_on(key, topology, now)
     }
 
     /// Records the delta of the request that has just resulted in a large collection.
