@@ -30,6 +30,8 @@ const DEPARTURE_DELAY: Duration = Duration::from_secs(2);
 /// The heartbeats for which a former leader's rank does not win it the lead again. It may be stopping,
 /// which the roster shows only later.
 const HEARTBEATS_BEFORE_RETURN: u32 = 8;
+/// A restarted node leaves the roster before it joins again. Gossip reports its new process within this many heartbeats.
+const RETURN_HEARTBEATS: u32 = 3;
 /// A leader that passes its health checks may be silent this many times as long. It is probably busy with
 /// a long value. A failover would take that write back, and the client's next try would cause another.
 const BUSY_TIMES: u32 = 6;
@@ -57,10 +59,14 @@ pub struct Succession {
     dead: BTreeMap<NodeId, Boot>,
     /// The nodes that fail their health checks.
     excluded: BTreeSet<NodeId>,
+    /// The nodes that have no memory for a further group.
+    full: BTreeSet<NodeId>,
     /// The nodes of the term that an operator has declared lost.
     forgotten: BTreeSet<NodeId>,
     /// The last leader to miss more than half of the allowed heartbeats, until its next frame.
     hung: Option<NodeId>,
+    /// The heartbeats for which a member that has left the roster may yet turn out to be restarting.
+    return_heartbeats: u32,
     is_leaving: bool,
     is_stalled: bool,
     has_history: bool,
@@ -126,7 +132,9 @@ impl Succession {
             dead,
             excluded,
             forgotten,
+            full: BTreeSet::new(),
             hung: None,
+            return_heartbeats: 0,
             is_leaving,
             is_stalled: false,
             has_history: false,
@@ -208,6 +216,13 @@ impl Succession {
                     self.term().and_then(|it| self.roster()?.member(it.leader.into()).cloned());
                 let has_seen_beginning = self.is_admitted();
                 self.dead.retain(|node, _| view.roster().member((*node).into()).is_some());
+                let is_removed = |it: &RosterMember| {
+                    view.roster().member(it.key).is_none()
+                        && self.reachable_boot(node_of(it)) != Some(it.boot)
+                };
+                if self.roster().is_some_and(|roster| roster.members().iter().any(is_removed)) {
+                    self.return_heartbeats = RETURN_HEARTBEATS;
+                }
                 self.view = Some(view.clone());
                 self.locate();
                 self.has_history |= self.term().is_some_and(|term| term.former.is_none())
@@ -270,6 +285,7 @@ impl Succession {
     /// Counts a heartbeat. A leader that has sent nothing for `silent_max` of them is unreachable, unless it
     /// is only busy. Returns the leader if a health check has to show that.
     pub fn on_heartbeat(&mut self, silent_max: u32) -> Option<NodeId> {
+        self.return_heartbeats = self.return_heartbeats.saturating_sub(1);
         self.current.predecessor.take_if(|it| {
             it.heartbeats += 1;
             it.heartbeats >= HEARTBEATS_BEFORE_RETURN
@@ -288,6 +304,11 @@ impl Succession {
     /// Records whether this node's disk has stalled, so that it takes no message of the log.
     pub fn set_stalled(&mut self, is_stalled: bool) {
         self.is_stalled = is_stalled;
+    }
+
+    /// Records the `nodes` that have no memory for a further group.
+    pub fn set_full(&mut self, nodes: &BTreeSet<NodeId>) {
+        self.full.clone_from(nodes);
     }
 
     /// Whether `node` stopped sending while it led. Another node may have found that out first.
@@ -501,7 +522,7 @@ impl Succession {
     }
 
     /// The members one step closer to those of the ring. A node comes only once it has the log, because
-    /// no election can count it before. It comes at once only to complete a quorum.
+    /// no election can count it before. It comes at once only to complete a quorum, unless it is full.
     ///
     /// A member that is reachable goes only while all others have the log. One that has left the roster
     /// and exited goes even without a replacement, if the quorums allow that, so that no later election
@@ -521,13 +542,19 @@ impl Succession {
         let storing = self.reachable_members().filter(|it| !replica.has_dropped_out(*it)).count();
         let quorum = self.replication.as_agreed(self.roster()?.quorums).larger_quorum();
         let can_wait = storing >= quorum.into();
-        let newcomer = self.newcomer(term).filter(|it| !can_wait || self.is_current(*it, replica));
+        let newcomer = self
+            .newcomer(term)
+            .filter(|it| !can_wait && !self.full.contains(it) || self.is_current(*it, replica));
         match (newcomer, surplus) {
             (Some(node), _) if nodes.len() < self.replication.replicas().into() => nodes.push(node),
             (Some(node), Some(place)) => nodes[place] = node,
             (None, _) if term.former.is_none() && replica.is_established() => {
                 let roster = self.roster()?;
-                let stays = |it: &NodeId| is_reachable(it) || roster.member((*it).into()).is_some();
+                let stays = |it: &NodeId| {
+                    is_reachable(it)
+                        || roster.member((*it).into()).is_some()
+                        || self.may_be_restarting(*it)
+                };
                 let rest = Vec::from_iter(nodes.iter().copied().filter(stays));
                 let are_current = rest.iter().all(|node| self.is_current(*node, replica));
                 if let Some(members) = self.members_of(rest).filter(|_| are_current) {
@@ -537,6 +564,12 @@ impl Succession {
             _ => {}
         }
         self.members_of(nodes)
+    }
+
+    /// Whether a `node` that is not on the roster keeps its place in one of several groups. As a learner, it might not get its memory back.
+    fn may_be_restarting(&self, node: NodeId) -> bool {
+        self.grouping == Grouping::ByRing
+            && (self.return_heartbeats > 0 || self.alive.contains_key(&node))
     }
 
     fn as_follower(&mut self, roster: &Roster, current: &GroupTerm, now: Instant) -> Option<Term> {

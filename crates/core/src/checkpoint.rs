@@ -8,7 +8,7 @@ use ringlane_cluster::message::behind_length;
 use ringlane_cluster::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
 use ringlane_journal::{JournalLayout, JournalRecord, JournalRecords, JournalReplay};
 use ringlane_replication::{NodeId, Position, Progress};
-use ringlane_ring::Arcs;
+use ringlane_ring::{ArcIndex, Arcs, KeyPoints, KeySet};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
@@ -18,6 +18,7 @@ pub(crate) const ADOPTED: Position = Position { term: 0, index: 1 };
 /// The optional parts of an encoded checkpoint.
 const HAS_DEFINITIONS: u8 = 1;
 const HAS_SEVERAL_GROUPS: u8 = 2;
+const HAS_POINTS: u8 = 4;
 
 /// Where a replica's stored data stands.
 #[derive(Clone, Debug)]
@@ -26,6 +27,8 @@ pub struct Checkpoint {
     pub(crate) lineage: u64,
     /// They cover the ring, in the order of their arcs.
     pub(crate) groups: Vec<GroupCheckpoint>,
+    /// Which keys those arcs have; `None` in a cluster with a leader.
+    pub(crate) points: Option<KeyPoints>,
     /// The time of the log. Loading must expire no key that was alive then.
     pub time: Instant,
     /// `None` in the write-ahead log, which has records for these.
@@ -77,6 +80,7 @@ impl Default for Checkpoint {
         Self {
             lineage,
             groups: vec![GroupCheckpoint::whole(Progress::LOST)],
+            points: None,
             time,
             definitions,
             metadata,
@@ -92,8 +96,8 @@ impl Checkpoint {
         combine those of a cluster with `ringlane snapshot merge`";
 
     /// Why a node of another kind of cluster refuses to start with keys that have one.
-    pub const UNEXPECTED: &str = "the stored data belongs to a cluster with a leader: start the node \
-        with --pinned-databases all and its former quorums, or move the data away";
+    pub const UNEXPECTED: &str = "the stored data belongs to a cluster with a leader or with \
+        several groups: start the node with its former quorums and --pinned-databases, or move the data away";
 
     /// The checkpoint with which a new cluster adopts the keys of a standalone node.
     pub fn adopting(metadata: RecoveryMetadata, layout: JournalLayout, next_version: u64) -> Self {
@@ -103,6 +107,7 @@ impl Checkpoint {
                 fallback: Some(ADOPTED),
                 ..Progress::LOST
             })],
+            points: None,
             time: metadata.current_until,
             definitions: Some(Definitions { layout, next_version, library_digest: 0 }),
             metadata: Some(metadata),
@@ -121,6 +126,20 @@ impl Checkpoint {
     /// Whether it is from a cluster with several groups, and not from one with a leader.
     pub fn is_of_groups(&self) -> bool {
         self.metadata.as_ref().is_some_and(RecoveryMetadata::is_of_groups)
+    }
+
+    /// With several groups, the keys of which the data of `others` has a later state.
+    pub fn superseded_by<'c>(&self, others: impl Iterator<Item = &'c Self>) -> Option<KeySet> {
+        let (points, mut parts) = (self.points?, Vec::new());
+        let index = ArcIndex::new(self.groups.iter().map(|group| &group.arcs));
+        for other in others.filter(|it| it.lineage == self.lineage).flat_map(|it| &it.groups) {
+            let behind = index
+                .overlapping(&other.arcs)
+                .map(|at| &self.groups[at])
+                .filter(|own| own.progress.keys() < other.progress.keys());
+            parts.extend(behind.map(|own| own.arcs.intersection(&other.arcs)));
+        }
+        Some(KeySet { points, arcs: Arcs::union(&parts) })
     }
 
     /// Whether the keys of any group are at a position of its log.
@@ -183,7 +202,11 @@ impl Checkpoint {
         let time_offset = out.len();
         out.put_u64(self.time.as_millis());
         let several = if others.is_empty() { 0 } else { HAS_SEVERAL_GROUPS };
-        out.put_u8(definitions.map_or(0, |_| HAS_DEFINITIONS) | several);
+        out.put_u8(
+            definitions.map_or(0, |_| HAS_DEFINITIONS)
+                | several
+                | self.points.map_or(0, |_| HAS_POINTS),
+        );
         if !others.is_empty() {
             first.arcs.write(out);
             out.put_u32(others.len() as u32);
@@ -192,6 +215,7 @@ impl Checkpoint {
             group.arcs.write(out);
             group.write_with(&mut put_progress, out);
         }
+        self.points.into_iter().for_each(|points| points.write(out));
         definitions.into_iter().for_each(|definitions| definitions.write(out));
         self.metadata.iter().for_each(|metadata| metadata.write(out));
         time_offset
@@ -215,6 +239,7 @@ impl Checkpoint {
             lineage,
             groups,
             time,
+            points: (parts & HAS_POINTS != 0).then(|| KeyPoints::read(reader)).transpose()?,
             definitions: (parts & HAS_DEFINITIONS != 0)
                 .then(|| Definitions::read(reader))
                 .transpose()?,

@@ -85,6 +85,11 @@ impl Leader {
         }
     }
 
+    /// Records that `node` has dropped its keys.
+    pub(crate) fn on_failed(&mut self, node: NodeId) {
+        self.has_learner_entered &= self.term.learner != Some(node);
+    }
+
     /// Whether a member or the learner has stored the whole log that this term began with.
     pub(crate) fn has_entered(&self, node: NodeId) -> bool {
         self.place_of(node).is_some_and(|place| self.replies[place].stored > 0)

@@ -136,7 +136,7 @@ impl LocalLog {
 
     /// Records that the store holds no position, and that nothing beyond `bound` was acknowledged.
     pub(crate) fn on_failed(&mut self, bound: Option<Position>) {
-        (self.has_data, self.bound) = (false, bound);
+        (self.has_data, self.fallback, self.bound) = (false, None, bound);
     }
 
     /// Drops all data, for a copy of a log that ends at `end`.

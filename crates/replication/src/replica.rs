@@ -346,7 +346,10 @@ impl Replica {
                 (self.role, self.source) = (Role::Following(from), Source::default());
                 self.catch_up(effects);
             }
-            (Body::Failed { session }, _) => {
+            (Body::Failed { session }, role) => {
+                if let Role::Leading(leader) = role {
+                    leader.on_failed(from);
+                }
                 self.source.on_failed(from, session);
                 self.feed(effects);
             }

@@ -164,6 +164,20 @@ impl KeyPoints {
     pub fn of(self, key: Key<'_>) -> Point {
         self.hash.point_of(key.placed_as(self.pinned))
     }
+
+    /// Appends the bytes to store.
+    pub fn write(self, out: &mut Vec<u8>) {
+        out.put_short(self.hash.name().as_bytes());
+        out.put_u16(self.pinned.to_bits());
+    }
+
+    /// Decodes stored bytes.
+    pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let name = reader.short()?;
+        let known = RingHash::NAMES.into_iter().find(|(it, _)| it.as_bytes() == name);
+        let (_, hash) = known.ok_or(CodecError::Unknown)?;
+        Ok(Self { hash, pinned: Databases::from_bits(reader.u16()?) })
+    }
 }
 
 /// The keys at some points.
@@ -185,8 +199,7 @@ impl KeySet {
     /// The bytes to store.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        out.put_short(self.points.hash.name().as_bytes());
-        out.put_u16(self.points.pinned.to_bits());
+        self.points.write(&mut out);
         self.arcs.write(&mut out);
         out
     }
@@ -194,11 +207,7 @@ impl KeySet {
     /// Decodes stored bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let reader = &mut Reader::new(bytes);
-        let name = reader.short()?;
-        let known = RingHash::NAMES.into_iter().find(|(it, _)| it.as_bytes() == name);
-        let (_, hash) = known.ok_or(CodecError::Unknown)?;
-        let points = KeyPoints { hash, pinned: Databases::from_bits(reader.u16()?) };
-        Ok(Self { points, arcs: Arcs::read(reader)? })
+        Ok(Self { points: KeyPoints::read(reader)?, arcs: Arcs::read(reader)? })
     }
 }
 

@@ -20,6 +20,8 @@ pub struct Shape {
     pub nodes: usize,
     /// The number of routers. Their numbers follow those of the other nodes.
     pub routers: usize,
+    /// The number of zones, to which the nodes belong in turn; 0 for none.
+    pub zones: usize,
     /// The size of a receive buffer. Small buffers split requests anywhere.
     pub buffer_bytes: usize,
     /// Whether the nodes keep changing their number of threads. Otherwise each core has its own.
@@ -51,6 +53,7 @@ impl Shape {
         Self {
             nodes,
             routers: 0,
+            zones: 0,
             buffer_bytes: 16 << 10,
             moves_cores: false,
             turn_chance: 0.9,
@@ -130,6 +133,8 @@ impl Shape {
         if let Some(cluster) = &mut config.cluster {
             cluster.node_id = format!("n{node}");
             (cluster.listen, cluster.advertise) = (address(node), address(node).into());
+            cluster.zone =
+                node.checked_rem(self.zones).map(|it| format!("z{it}")).unwrap_or_default();
             cluster.backed.clone_from(&config.backed);
             if self.has_leader() {
                 (config.pinned_databases, cluster.pinned_databases) =

@@ -2,7 +2,7 @@
 
 use ringlane_config::ClusterConfig;
 use ringlane_protocol::resp::RedisReply::{self, Number};
-use ringlane_simulation::{Connection, Fault, Shape, TICK};
+use ringlane_simulation::{Connection, Fault, Shape, Simulation, TICK};
 
 use super::cluster::{Cluster, SECOND};
 use crate::commands::{error_of, words};
@@ -524,6 +524,63 @@ fn a_node_that_returns_to_more_keys_than_it_can_store_loses_none_and_catches_up_
     }
     cluster.settle();
     assert_eq!(cluster.items().iter().sum::<u64>(), 3 * KEYS as u64);
+}
+
+/// Four nodes that are full, and their keys.
+fn form_full() -> (Cluster, Vec<u32>) {
+    let mut shape = Cluster::shape(4, 1).with_memory(8 << 20);
+    let settings = shape.config.cluster.as_mut().unwrap();
+    (settings.leave_timeout, settings.points_per_weight) = (60 * SECOND, 64);
+    let mut cluster = form(shape);
+    let mut keys = Vec::from_iter(0..700);
+    keys.retain(|key| {
+        cluster.try_all(0, [format!("SETRANGE {key} 19999 x")]).unwrap() == [Number(20_000)]
+    });
+    (cluster, keys)
+}
+
+#[test]
+fn nodes_that_leave_a_full_cluster_wait_and_serve_until_their_keys_fit() {
+    for (fault, node, delay) in [
+        (Fault::Pause, 1, SECOND / 50),
+        (Fault::Partition, 2, SECOND / 5),
+        (Fault::Cut(0), 2, SECOND),
+    ] {
+        let (mut cluster, keys) = form_full();
+        assert!(cluster.simulation.leave(0) && cluster.simulation.leave(1));
+        cluster.simulation.pass(delay);
+        cluster.simulation.inject(fault, node, 2 * SECOND);
+        cluster.simulation.pass(20 * SECOND);
+        assert!(cluster.simulation.nodes[..2].iter().any(Option::is_some));
+        let lengths = cluster.call_all(3, keys.iter().map(|key| format!("STRLEN {key}")));
+        assert!(lengths.iter().all(|it| *it == Number(20_000)));
+        cluster.call(3, "FLUSHALL");
+        cluster
+            .simulation
+            .wait_for("both exit", |it| it.nodes[..2].iter().all(Option::is_none))
+            .unwrap();
+    }
+}
+
+#[test]
+fn the_copies_for_a_stopping_node_leave_memory_for_a_member_that_restarts_empty() {
+    for delay in [SECOND / 100, SECOND / 10, SECOND] {
+        let (mut cluster, keys) = form_full();
+        assert!(cluster.simulation.leave(3));
+        cluster.simulation.pass(delay);
+        cluster.simulation.inject(Fault::Crash, 1, SECOND / 10);
+        cluster.simulation.pass(20 * SECOND);
+        assert!(cluster.each(|it| it.store_failures).iter().any(|it| *it > 0));
+        let are_whole = |it: &Simulation| {
+            it.nodes.iter().flatten().all(|node| !node.log_status().unwrap().is_copying)
+        };
+        cluster.simulation.wait_for("all members have their keys", are_whole).unwrap();
+        // Its groups then need the restarted node for their quorums.
+        cluster.simulation.crash(3);
+        cluster.simulation.pass(3 * SECOND);
+        let deleted = cluster.call_all(0, keys.iter().map(|key| format!("DEL {key}")));
+        assert!(deleted.iter().all(|it| *it == Number(1)));
+    }
 }
 
 #[test]

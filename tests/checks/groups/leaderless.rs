@@ -8,8 +8,12 @@ use super::cluster::{Cluster, SECOND};
 use crate::commands::error_of;
 
 /// As many nodes as replicas, and a router. Each key has one byte.
-fn form([replicas, write, read]: [u32; 3]) -> Cluster {
-    let mut shape = Shape { routers: 1, ..Cluster::shape(replicas as usize, 2) };
+fn form(quorums: [u32; 3]) -> Cluster {
+    form_in_zones(quorums, 0)
+}
+
+fn form_in_zones([replicas, write, read]: [u32; 3], zones: usize) -> Cluster {
+    let mut shape = Shape { routers: 1, zones, ..Cluster::shape(replicas as usize, 2) };
     let settings = shape.config.cluster.as_mut().unwrap();
     settings.replication = ClusterConfig::replication(replicas, write, read).unwrap();
     let mut cluster = Cluster::led_by_first(shape);
@@ -95,4 +99,48 @@ fn a_cluster_without_a_write_quorum_lists_its_keys_and_refuses_a_flush() {
     assert!(is_refused(&mut cluster, 1, "FLUSHALL"));
     assert_eq!(cluster.call(2, "DBSIZE"), Number(super::cases::KEYS as i64));
     assert_eq!(cluster.each(|it| it.outage)[..2], [None, None]);
+}
+
+#[test]
+fn a_follower_serves_the_reads_of_its_zone_apart_from_recent_changes() {
+    let mut cluster = form_in_zones([2, 2, 1], 2);
+    let served_by_leader = |cluster: &mut Cluster| -> u64 {
+        cluster
+            .simulation
+            .node(0)
+            .cores()
+            .map(|it| it.engine().coordinator().unwrap().counters().served)
+            .sum()
+    };
+    cluster.expect_all(1, "STRLEN {#}", 1);
+    cluster.simulation.pass(SECOND / 10);
+    let before = served_by_leader(&mut cluster);
+    for length in 1..=10 {
+        assert_eq!(cluster.call(0, "APPEND changing x"), Number(length));
+        assert_eq!(cluster.call(1, "STRLEN changing"), Number(length));
+        cluster.expect_all(1, "STRLEN {#}", 1);
+    }
+    assert_eq!(served_by_leader(&mut cluster) - before, 10);
+}
+
+#[test]
+fn messages_need_no_write_quorum() {
+    let mut cluster = form([3, 3, 1]);
+    cluster.simulation.crash(0);
+    let _subscriber = cluster.send(1, &["SUBSCRIBE {1}news"]);
+    cluster.simulation.pass(SECOND);
+    assert_eq!(cluster.call(2, "PUBLISH {1}news x"), Number(1));
+}
+
+#[test]
+fn a_flush_waits_for_the_successor_of_a_hung_leader() {
+    let mut shape = Cluster::shape(3, 1);
+    let settings = shape.config.cluster.as_mut().unwrap();
+    (settings.operation_timeout, settings.dead_after) = (5 * SECOND, 3 * SECOND);
+    let mut cluster = Cluster::led_by_first(shape);
+    cluster.expect_all(0, "INCR #", 1);
+    cluster.simulation.inject(Fault::Pause, 0, 6 * SECOND);
+    cluster.call(1, "FLUSHALL");
+    cluster.settle();
+    cluster.expect_all(0, "INCR #", 1);
 }

@@ -300,8 +300,21 @@ impl Target for Processes<'_> {
     }
 
     fn recover(&mut self, _: &mut Report) -> Result<(), String> {
+        let mut flush_at = Duration::ZERO;
         wait_for("the stopped nodes to exit", || {
             self.end_faults(Duration::MAX);
+            // Nodes rightly wait while the others cannot store their keys. They have to say so, and a flush has to help.
+            if let Servers::Many(cluster) = &self.servers
+                && self.now() >= flush_at
+                && self.faults.iter().any(|it| {
+                    cluster.nodes[it.0].process().log().contains("other nodes have no memory")
+                })
+                && let Some(node) =
+                    (0..cluster.nodes.len()).find(|node| self.faults.iter().all(|it| it.0 != *node))
+            {
+                hosts::set_ballast(cluster.nodes[node].address(), false);
+                (self.is_full, flush_at) = (false, self.now() + Duration::from_secs(5));
+            }
             self.faults.is_empty()
         });
         if let Servers::Many(cluster) = &self.servers {

@@ -144,6 +144,10 @@ impl Check for Simulated {
         let mut shape = Shape::new(setup.nodes, setup.cores);
         (shape.routers, shape.moves_cores) = (setup.routers, setup.moves_cores);
         shape.turn_chance = setup.turn_chance;
+        if self.has_groups() && setup.quorums[2] == 1 && setup.seed % 5 < 3 {
+            // Followers then serve the reads of their zones.
+            shape.zones = setup.quorums[0] as usize;
+        }
         if let Some(cluster) = &mut shape.config.cluster {
             let [replicas, write, read] = setup.quorums;
             cluster.replication = ClusterConfig::replication(replicas, write, read).expect("valid");

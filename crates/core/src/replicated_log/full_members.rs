@@ -1,15 +1,20 @@
-//! In a cluster with a leader, notifies the other members when a replica is about to run out of memory.
+//! Notifies the other nodes when a replica is about to run out of memory.
 //!
 //! A follower that cannot store an entry has to copy all keys. If no write quorum were left then, the
-//! group could not even commit a deletion. So the leader refuses the writes that add data before that.
+//! group could not even commit a deletion. So the leader of a single group refuses the writes that add data before that.
+//! With several groups, the coordinators do so, and a report keeps the leaders from giving the node further groups.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
 use super::group::{Group, GroupContext};
 use super::post::{Post, Topic};
 use crate::shared_replication::Order;
 use ringlane_replication::{NodeId, Replica};
+
+/// How long a node counts as full after it has refused a learner. It spans several attempts.
+const REFUSAL_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The reports that a node has received and sent.
 #[derive(Debug, Default)]
@@ -17,6 +22,9 @@ pub(super) struct FullMembers {
     full: BTreeSet<NodeId>,
     /// The nodes that were last notified that this one is full.
     notified: BTreeSet<NodeId>,
+    /// With several groups, the uptime until which this node counts as full.
+    full_until: Duration,
+    has_warned: bool,
 }
 
 impl FullMembers {
@@ -58,6 +66,30 @@ impl FullMembers {
                     "followers are out of memory, so writes that add data are refused: check that \
                      their --memory is that of this node");
             }
+        }
+    }
+
+    /// The other nodes that are full.
+    pub(super) fn nodes(&self) -> &BTreeSet<NodeId> {
+        &self.full
+    }
+
+    /// Records that this node has had no memory for a learner.
+    pub(super) fn on_refusal(&mut self, uptime: Duration) {
+        self.full_until = uptime + REFUSAL_LIFETIME;
+    }
+
+    /// With several groups, reports to all nodes whether that was recent.
+    pub(super) fn report_refusals(&mut self, uptime: Duration, post: &mut Post) {
+        self.send(uptime < self.full_until, &post.nodes(), post);
+    }
+
+    /// Logs once why a node that leaves cannot pass its groups on.
+    pub(super) fn explain_departure(&mut self) {
+        if !self.full.is_empty() && !std::mem::replace(&mut self.has_warned, true) {
+            log::warn!(kind = "stop";
+                "leaving: other nodes have no memory for this node's keys: delete keys, raise their \
+                 --memory, or add a node");
         }
     }
 

@@ -21,17 +21,22 @@ use ringlane_cluster::identity::Boot;
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::succession::{Grouping, Succession};
 use ringlane_config::ClusterConfig;
-use ringlane_replication::{Event, Limits, Message, NodeId, Position, Replica, Start};
+use ringlane_replication::{
+    Event, Limits, Message, NodeId, Position, Progress, Replica, Start, Term,
+};
 use ringlane_ring::{Arcs, RING_LENGTH};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 mod inquiry;
 mod leading;
+mod learning;
+mod recent_changes;
 mod service;
 
 use inquiry::Inquiry;
 use leading::Leading;
+pub(super) use learning::SpareMemory;
 pub(super) use service::{Service, grace_of};
 
 /// The pause before a replica whose store has failed tries again. It doubles up to the maximum.
@@ -115,6 +120,9 @@ pub(super) struct Group {
     parked_bytes: usize,
     retry_at: Option<Instant>,
     retry_pause: Duration,
+    spare_memory: SpareMemory,
+    /// The progress that has become durable, until the replica may acknowledge it.
+    durable: Option<Progress>,
 }
 
 impl Group {
@@ -141,6 +149,8 @@ impl Group {
             parked_bytes: 0,
             retry_at: None,
             retry_pause: RETRY_MIN,
+            spare_memory: SpareMemory::Enough,
+            durable: None,
         }
     }
 
@@ -209,6 +219,7 @@ impl Group {
         if let Some(replica) = self.replica.take_if(|_| ends) {
             (self.promised, self.has_new_roster) = (Some(replica.promised()), true);
             (self.is_outdated, self.leading, self.parked, self.parked_bytes) = Default::default();
+            self.durable = None;
             self.around.copies.retain(|_, _| false, cores);
         }
         ends
@@ -451,6 +462,8 @@ impl Group {
         }
         let durable = self.around.store.take_durable(cx.ledger);
         let Some(replica) = &mut self.replica else { return };
+        self.durable = durable.or(self.durable);
+        let durable = self.durable.take_if(|_| self.spare_memory == SpareMemory::Enough);
         self.around.copies.set_pace(cx.uptime, rate);
         self.around.is_stalled = false;
         let effects = &mut self.around.with(cx.post, cx.cores);
@@ -461,6 +474,7 @@ impl Group {
     }
 
     fn on_store_failed(&mut self, cx: &mut GroupContext<'_, '_>) {
+        self.durable = None;
         let bound = cx.ledger.group(self.key()).progress.bound;
         let replica = self.replica.as_mut().expect("only a replica adds records");
         replica.on_store_failed(bound, &mut self.around.with(cx.post, cx.cores));
@@ -500,15 +514,25 @@ impl Group {
 
     /// Has a replica whose store has failed catch up again, and one that is not needed drop its keys.
     pub(super) fn review_keys(&mut self, cx: &mut GroupContext<'_, '_>) {
-        let is_current = self.current_replica().is_some();
+        let (is_current, may_retry) = (self.current_replica().is_some(), self.may_retry(cx));
         let applied = cx.ledger.group(self.key()).progress.data;
         let Some(replica) = self.replica.as_mut().filter(|_| is_current) else { return };
         if applied.is_some() && replica.progress().data.is_some() {
             (self.retry_at, self.retry_pause) = (None, RETRY_MIN);
-        } else if self.retry_at.take_if(|at| *at <= cx.view.now()).is_some() {
+        } else if self.retry_at.take_if(|at| *at <= cx.view.now() && may_retry).is_some() {
             replica.catch_up(&mut self.around.with(cx.post, cx.cores));
         }
-        if let Some(term) = self.succession.term_without_me(replica) {
+        // No leader continues the copy of a former learner.
+        let is_abandoned = |term: &&Term| {
+            cx.grouping == Grouping::ByRing
+                && self.around.store.condition().is_copying
+                && term.former.is_none()
+                && !term.nodes().contains(&cx.me)
+                && term.learner != Some(cx.me)
+        };
+        if let Some(term) =
+            self.succession.term_without_me(replica).or(self.succession.term().filter(is_abandoned))
+        {
             replica.retire(term, &mut self.around.with(cx.post, cx.cores));
         }
     }

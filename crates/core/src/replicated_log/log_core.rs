@@ -169,7 +169,7 @@ impl LogCore {
         };
         self.parts.advance(cx.engine, cx.engine.shard().expiry_time(cx.now), cores);
         let is_overdrawn =
-            self.single().is_some_and(|it| it.is_following()) && cx.engine.shard().is_overdrawn();
+            self.single().is_none_or(|it| it.is_following()) && cx.engine.shard().is_overdrawn();
         cores.count_overdrawn(&mut self.is_overdrawn, is_overdrawn);
         has_more
             || cx.now < self.paused_until && !cores.shared.pauses_clients()

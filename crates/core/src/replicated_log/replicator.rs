@@ -9,11 +9,11 @@ use super::checkpoints::Checkpoints;
 use super::cores::Cores;
 use super::counts::Counts;
 use super::full_members::FullMembers;
-use super::group::{Goal, Group, GroupContext, Service};
+use super::group::{Goal, Group, GroupContext, Service, SpareMemory};
 use super::group_state::{GroupState, put_header};
 use super::groups::Groups;
 use super::lease::GrantedLease;
-use super::ledger::Ledger;
+use super::ledger::{Ledger, key_points};
 use super::origin::Origin;
 use super::post::{Post, Topic};
 use super::review::Review;
@@ -34,7 +34,6 @@ use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{Messages, is_of_log};
 use ringlane_cluster::succession::{Grouping, Succession};
 use ringlane_replication::{NodeId, Replica};
-use ringlane_ring::KeyPoints;
 use ringlane_types::time::Instant;
 
 /// The heartbeats that a failover may take, beyond its detection, before it is reported as an outage.
@@ -82,10 +81,7 @@ impl Replicator {
         let shards = Shards {
             core_count: node.config.core_count(),
             hash_seed,
-            points: KeyPoints {
-                hash: cluster.ring().hash,
-                pinned: node.config.databases_on_one_core(),
-            },
+            points: key_points(&node.config),
             slice_bytes: shared.limits.slice_bytes,
             has_disk: node.journal.is_some(),
             scripts: node.scripts.clone().filter(|_| has_leader),
@@ -154,8 +150,11 @@ impl Replicator {
         if self.origin.is_some() {
             return;
         }
-        let Work { groups, review, streams, single, .. } = &mut self.work;
+        let Work { groups, review, streams, single, full_members, .. } = &mut self.work;
         review.is_due = true;
+        if single.is_none() {
+            full_members.report_refusals(cx.node.clock.uptime(), &mut self.post);
+        }
         single.iter_mut().for_each(SingleGroup::on_heartbeat);
         let lags_since = groups.iter_mut().filter_map(|it| it.on_heartbeat(cx.now)).min();
         let is_stalled = self.ledger.on_heartbeat() && single.is_none();
@@ -169,6 +168,7 @@ impl Replicator {
                 streams.keep_alive(is_serving);
             }
             if single.is_none() {
+                group.succession.set_full(full_members.nodes());
                 group.send_time(self.me, &mut self.post);
                 group.release_departed(&mut self.post);
             }
@@ -192,6 +192,7 @@ impl Replicator {
         status.outage =
             (worst.unserved_for > silent_max + FAILOVER_HEARTBEATS).then(|| awaited.collect());
         if single.is_none() && cx.node.is_leaving() {
+            full_members.explain_departure();
             status.released_epoch = groups
                 .iter()
                 .map(|it| it.released_epoch(self.me, cx.node.clock.uptime()))
@@ -531,7 +532,17 @@ impl Work {
     fn store_changes(&mut self, cx: &mut GroupContext<'_, '_>) {
         let copying = self.groups.awake().filter(|group| !group.around.copies.is_empty()).count();
         let rate = cx.config().rebalance_bytes_per_second.div_ceil(copying.max(1) as u64);
+        let has_learners = self.groups.awake().any(|group| group.is_learning(cx));
+        let spare = if has_learners {
+            SpareMemory::of(self.groups.iter(), cx)
+        } else {
+            SpareMemory::Enough
+        };
+        if spare == SpareMemory::Lacking {
+            self.full_members.on_refusal(cx.uptime);
+        }
         for group in self.groups.awake_mut() {
+            group.limit_to(spare, cx);
             // Clients wait for a copy without which no quorum exists.
             group.store_changes(group.is_open().then_some(rate), cx);
         }

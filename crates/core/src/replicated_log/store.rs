@@ -72,6 +72,8 @@ pub(super) struct Store {
     orders: Vec<(u32, Order)>,
     /// Clients may be reading the shards, so the cores get no further round.
     pub(super) has_readers: bool,
+    /// The node is whole without these keys, so a failed copy does not keep it from taking snapshots.
+    pub(super) is_optional: bool,
     /// All keys are being copied.
     is_copying: bool,
     /// The keys that were removed, and have yet to be copied.
@@ -132,6 +134,7 @@ impl Store {
             running: None,
             orders: Vec::new(),
             has_readers: false,
+            is_optional: false,
             is_copying: false,
             awaited_keys: BTreeSet::new(),
             unsynced: VecDeque::new(),
@@ -446,11 +449,20 @@ impl Store {
         ledger.change_group(self.key(), |it| it.progress = it.progress.without_keys());
     }
 
+    /// Has the next round fail like a copy that does not fit, unless the changes so far leave no key.
+    pub(super) fn fail_copy(&mut self, ledger: &Ledger) {
+        if !self.has_no_keys && !self.condition.is_empty {
+            let progress = ledger.group(self.key()).progress;
+            let round = self.next.get_or_insert_with(|| Round::new(progress, self.state.time));
+            (round.has_failed, round.is_copying) = (true, true);
+        }
+    }
+
     /// Empties the shards until the next attempt. A snapshot can then replace the write-ahead log, to
     /// which each attempt adds.
     fn drop_failed_copy(&mut self, ledger: &Ledger) {
         self.add(Change::Discard, ledger.group(self.key()).progress).expect("nothing is added");
-        self.next.as_mut().expect("it has the change").ends_failed_copy = true;
+        self.next.as_mut().expect("it has the change").ends_failed_copy = !self.is_optional;
     }
 
     /// The latest progress that has become durable since the last call. The core is woken for the next.

@@ -1,15 +1,14 @@
 //! Decides whether a member can serve a strict read without the leader, by the [testimonies](Testimony) of a read quorum.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use super::super::post::{Post, Topic};
 use super::super::store::Condition;
+use super::recent_changes::RecentChanges;
 use super::{Group, GroupContext};
 use ringlane_engine::Quorums;
-use ringlane_journal::{JournalRecord, JournalRecords};
 use ringlane_replication::{NodeId, Position, Replica, Testimony};
-use ringlane_ring::{KeyPoints, Point};
+use ringlane_ring::Point;
 use ringlane_types::wire::{CodecError, Reader};
 
 /// What a member knows of the other members' logs.
@@ -21,30 +20,13 @@ pub(super) struct Inquiry {
     round: u64,
     /// Each member's last reply, with its round.
     replies: BTreeMap<NodeId, (u64, Testimony)>,
-    /// The end of the log at the last read, and the uptime at which a read has first found it there.
-    resting: Option<(Position, Duration)>,
-    doubt: Option<Doubt>,
-}
-
-/// The changes of a log that may not be committed.
-#[derive(Debug)]
-struct Doubt {
-    after: Position,
-    end: Position,
-    /// `None` if they concern all keys.
-    points: Option<BTreeSet<Point>>,
+    recent: RecentChanges,
 }
 
 impl Inquiry {
     /// That of a part of this group.
     pub(super) fn split(&self) -> Self {
         Self { committed: self.committed, ..Self::default() }
-    }
-
-    /// Whether the log has stayed at this `end` for a whole `lease`. Until then, a node may still serve a former value of a hot key.
-    fn has_rested(&mut self, end: Position, lease: Duration, uptime: Duration) -> bool {
-        self.resting.take_if(|(at, _)| *at != end);
-        self.resting.get_or_insert((end, uptime)).1 + lease <= uptime
     }
 }
 
@@ -132,11 +114,7 @@ impl Group {
         else {
             return Some(false);
         };
-        if self.is_executing()
-            || self.store().condition() != Condition::default()
-            || applied != own.end
-            || !self.inquiry.has_rested(own.end, cx.cores.shared.limits.lease, cx.uptime)
-        {
+        if self.is_executing() || self.store().condition() != Condition::default() {
             return Some(false);
         }
         let (replica, term) =
@@ -158,33 +136,14 @@ impl Group {
         self.inquiry.committed = after;
         // A log that ends below a committed position has no committed entry that this lacks.
         if !replica.has_position(after)
+            || !replica.has_position(applied)
             || testimonies.iter().any(|it| it.end > after && !replica.has_position(it.end))
         {
             return Some(false);
         }
-        let points = self.store().keys().points;
-        self.inquiry.doubt.take_if(|it| (it.after, it.end) != (after, own.end));
-        let doubt = self.inquiry.doubt.get_or_insert_with(|| Doubt {
-            after,
-            end: own.end,
-            points: changed_points(replica.entries_after(after), points),
-        });
-        Some(doubt.points.as_ref().is_some_and(|it| !it.contains(&point)))
+        let (points, settled) = (self.store().keys().points, after.min(applied));
+        self.inquiry.recent.follow(replica, settled, points, cx.uptime);
+        self.inquiry.recent.forget(settled, cx.uptime.saturating_sub(cx.cores.shared.limits.lease));
+        Some(!self.inquiry.recent.concerns(point))
     }
-}
-
-/// `None` if the `entries` change more than single keys.
-fn changed_points<'e>(
-    entries: impl Iterator<Item = &'e [u8]>,
-    points: KeyPoints,
-) -> Option<BTreeSet<Point>> {
-    let mut changed = BTreeSet::new();
-    for record in entries.flat_map(JournalRecords::new) {
-        match record.ok()? {
-            JournalRecord::Key(key, _) => _ = changed.insert(points.of(key)),
-            JournalRecord::Turn { .. } | JournalRecord::Mark(_) => {}
-            _ => return None,
-        }
-    }
-    Some(changed)
 }
