@@ -269,7 +269,13 @@ mod tests {
     fn pair() -> (ControlMesh, MessageLane) {
         let bell = || Doorbell::new(File::open("/dev/null").expect("/dev/null opens").into());
         let config = Config { cpus: vec![0], ..Config::default() };
-        let node = Arc::new(Node::new(config, [bell(), bell()].into(), None, 0, true));
+        let node = Arc::new(Node::new(
+            config,
+            [bell(), bell()].into(),
+            None,
+            0,
+            ringlane_config::ShardLayout { is_pooled: true, has_overdraft: false },
+        ));
         let (near, far) = MessageLane::pair();
         (ControlMesh::new(node, vec![near]), far)
     }

@@ -284,10 +284,10 @@ fn start_cores(
     let hash_seed = snapshot_writer
         .as_ref()
         .map_or(hash_seed, |snapshot_writer| snapshot_writer.persistent_seed(hash_seed));
-    let Beginning { hash_seed, hash_secret, memory, cores: mut memories, pools_memory } =
+    let Beginning { hash_seed, hash_secret, memory, cores: mut memories, layout } =
         warm::begin(&config, hash_seed, secret).map_err(ServerError::Memory)?;
     let other_files = preflight::files_besides_connections(core_count, &config);
-    let node = Arc::new(Node::new(config, doorbells, tls, other_files, pools_memory));
+    let node = Arc::new(Node::new(config, doorbells, tls, other_files, layout));
     let ring_bytes = node.config.queues.mesh_ring_bytes as usize;
     let (meshes, lanes) = ringlane_core::mesh::build(core_count, ring_bytes, &node.host);
     let inboxes = Arc::new(Inboxes::new(core_count));

@@ -10,6 +10,7 @@ use super::recovered::Recovered;
 use super::scripts;
 use super::stored_data::StoredData;
 use ringlane_config::Config;
+use ringlane_config::ShardLayout;
 use ringlane_core::shared_replication::LogLimits;
 use ringlane_core::{Checkpoint, NodeParts, SharedNode};
 use ringlane_engine::Engine;
@@ -54,7 +55,7 @@ impl Node {
         doorbells: Arc<[Doorbell]>,
         tls: Option<Tls>,
         other_files: u64,
-        pools_memory: bool,
+        layout: ShardLayout,
     ) -> Self {
         let (host, tls) = (Linux::host(doorbells.clone()), tls.map(Arc::new));
         let layers = tls.clone().map(|tls| tls as Arc<dyn LayerAcceptor>);
@@ -63,7 +64,7 @@ impl Node {
         let layers = layers.or_else(|| Some(Arc::new(super::layer_tests::Scramblers)));
         let scripts = scripts::of(&config, host.system_time().as_micros() as u64);
         let replicated_log = may_run_log(&config).then(|| LogLimits::of(&config));
-        let parts = NodeParts { host, layers, scripts, other_files, pools_memory, replicated_log };
+        let parts = NodeParts { host, layers, scripts, other_files, layout, replicated_log };
         let state = SharedNode::new(config, parts);
         let (recovered, stored, log_sync) = Default::default();
         let consolidation = Consolidation::of(&state.config);

@@ -125,7 +125,13 @@ fn memory(config: &Config, host: &HostFacts) -> Option<Problem> {
 fn address_space(config: &Config) -> Option<Problem> {
     let bytes = config.memory_bytes_max.unwrap_or(config.memory_bytes);
     let flag = if config.memory_bytes_max.is_some() { "--memory-max" } else { "--memory" };
-    let asked = usize::try_from(bytes).ok().map(|bytes| Vec::<u8>::new().try_reserve_exact(bytes));
+    let layout = ringlane_config::ShardLayout {
+        is_pooled: false,
+        has_overdraft: super::node::may_run_log(config),
+    };
+    let reserved = config.shard_capacity_bytes(layout) * config.core_count() as u64;
+    let asked =
+        usize::try_from(reserved).ok().map(|bytes| Vec::<u8>::new().try_reserve_exact(bytes));
     (!matches!(asked, Some(Ok(())))).then(|| {
         Problem(format!(
             "{} of memory cannot be allocated on this host: run `ulimit -v unlimited`, set \

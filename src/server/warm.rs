@@ -45,6 +45,7 @@ use self::core::{State, Trial};
 use super::node::may_run_log;
 use holder::Holder;
 use reinserting::{ReadOutcome, Reinsertion};
+use ringlane_config::ShardLayout;
 
 /// Startup waits for a clock that is at most this far behind the previous process's.
 const CLOCK_PATIENCE: Duration = Duration::from_secs(1);
@@ -63,8 +64,8 @@ pub(super) struct Beginning {
     pub(super) memory: Option<Arc<WarmMemory>>,
     /// Each core's part of the memory.
     pub(super) cores: IntoIter<CoreMemory>,
-    /// Whether each shard gets addresses for the memory of the whole node.
-    pub(super) pools_memory: bool,
+    /// What each shard gets addresses for.
+    pub(super) layout: ShardLayout,
 }
 
 /// A mapped memory file.
@@ -93,14 +94,14 @@ pub(super) fn begin(
             .for_each(MemoryFile::discard);
         marks::write(config, mark, false);
         let hash_secret = secret_of(&secret);
-        let (cores, pools_memory) = (IntoIter::default(), pooling::on_heap(config));
-        return Ok(Beginning { hash_seed, hash_secret, memory: None, cores, pools_memory });
+        let (cores, layout) = (IntoIter::default(), pooling::on_heap(config));
+        return Ok(Beginning { hash_seed, hash_secret, memory: None, cores, layout });
     };
     let (begun, holder) = (Instant::now(), Holder::take(&warm.place)?);
     let old = holder.open().map_err(|error| failure(&holder, &error))?;
     check_capacity(config, &holder, old.as_ref())?;
-    let pools_memory = pooling::in_file(config, &holder, old.as_ref());
-    let fresh = MemoryHeader { terms: terms(config, pools_memory), mark, hash_seed, secret };
+    let layout = pooling::in_file(config, &holder, old.as_ref());
+    let fresh = MemoryHeader { terms: terms(config, layout), mark, hash_seed, secret };
     let judged = old.map_or(Ok(None), |file| adopt(file, config, warm, &holder, &fresh.terms))?;
     let (mut notes, seen) =
         judged.as_ref().map(|(old, _)| (old.cores[0].notes(), old.seen())).unwrap_or_default();
@@ -156,7 +157,7 @@ pub(super) fn begin(
     });
     let cores = CoreMemory::of(&shared, cores, batches).into_iter();
     let (hash_seed, hash_secret) = (header.hash_seed, secret_of(&header.secret));
-    Ok(Beginning { hash_seed, hash_secret, memory: Some(shared), cores, pools_memory })
+    Ok(Beginning { hash_seed, hash_secret, memory: Some(shared), cores, layout })
 }
 
 /// Finds what would keep [`begin`] from using the place of the memory.
@@ -243,11 +244,11 @@ fn secret_of(words: &[u64]) -> HashSecret {
     HashSecret::drawn(|| *words.next().expect("enough were drawn"))
 }
 
-fn terms(config: &Config, is_pooled: bool) -> MemoryTerms {
+fn terms(config: &Config, layout: ShardLayout) -> MemoryTerms {
     let (memory_bytes, cluster) = (config.shard().memory_bytes, config.cluster.as_ref());
     let tombstones =
         cluster.map(|it| it.core_tombstone_bytes(config.memory_bytes, config.core_count()));
-    let capacity_bytes = config.shard_capacity_bytes(may_run_log(config), is_pooled);
+    let capacity_bytes = config.shard_capacity_bytes(layout);
     MemoryTerms {
         format: MEMORY_FORMAT,
         // Pinned databases decide which core has an item.
@@ -288,9 +289,11 @@ fn space_bytes(holder: &Holder, old: Option<&MemoryFile>) -> Option<u64> {
     holder.free_bytes().map(|free| free + held)
 }
 
-/// The space that the file takes when the node is full.
+/// The least space that the file takes when the node is full.
 fn needed_bytes(config: &Config) -> u64 {
-    terms(config, false).file_bytes().expect("the memory was checked")
+    terms(config, ShardLayout { is_pooled: false, has_overdraft: config.has_leader() })
+        .file_bytes()
+        .expect("the memory was checked")
 }
 
 fn failure(holder: &Holder, error: &io::Error) -> String {

@@ -89,7 +89,7 @@ impl Deployment {
             let storage = storage
                 .replace("{disk}", &format!("{}/n{at}", disk.display()))
                 .replace("{memory}", &format!("{memory}/n{at}"));
-            let mut flags = vec!["-t", "1", "-m", "10", "--memory-max", "10", "--join", &join];
+            let mut flags = vec!["-t", "1", "-m", "10", "--join", &join];
             flags.extend(THREE_COPIES.into_iter().chain(storage.split_whitespace()));
             let mut node = Node::new_at(*ip, &[], &format!("n{at}"), None, &flags);
             (node.release, node.knows_groups) = (Some(previous.clone()), Some(false));
@@ -203,7 +203,7 @@ impl Deployment {
 }
 
 /// Upgrades, rolls back, upgrades again, and finalizes if the link version has changed. The log of
-/// each new process must show `upgraded` or, after a change of that version, `rolled_back`.
+/// each new process must show `upgraded` or, with the previous release, `rolled_back`.
 fn there_and_back(name: &str, storage: &str, [upgraded, rolled_back]: [&str; 2]) {
     let Some(previous) = previous() else { return };
     let mut deployment = Deployment::start(name, previous, storage);
@@ -211,7 +211,7 @@ fn there_and_back(name: &str, storage: &str, [upgraded, rolled_back]: [&str; 2])
     let has_same_links = view.get("link_version").is_some_and(|version| version == "18");
     deployment.roll(true, upgraded);
     deployment.assert_finalized(has_same_links);
-    deployment.roll(false, if has_same_links { upgraded } else { rolled_back });
+    deployment.roll(false, rolled_back);
     deployment.roll(true, upgraded);
     match has_same_links {
         true => deployment.assert_finalized(true),
@@ -333,7 +333,7 @@ fn migrate(name: &str, storage: &str, evidence: &str) {
     let previous = std::env::var("RINGLANE_PREVIOUS").unwrap_or_else(|_| binary());
     let mut deployment = Deployment::start(name, previous, storage);
     deployment.cluster.nodes.iter_mut().for_each(|node| node.knows_groups = Some(true));
-    deployment.roll(true, "roster");
+    deployment.roll(true, evidence);
     deployment.under_load([0, 2], |cluster| {
         assert!(shown(&cluster.nodes[1], &FINALIZE).starts_with("the upgrade is finalized"));
         cluster.wait_ready();

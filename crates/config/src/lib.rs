@@ -51,6 +51,7 @@ pub use io_back_end::IoBackEnd;
 pub use journal::{Fsync, JournalConfig};
 pub use listener::{ListenerKind, ListenerReach, TransportKind};
 pub use logging::{LogFormat, LogLevel};
+pub use memory::ShardLayout;
 use notifications::Notifications;
 pub use pinning::Pinning;
 pub use redis_limits::RedisLimits;

@@ -6,6 +6,16 @@ use super::{
     require,
 };
 
+/// What each shard has addresses for, beyond its share of the memory.
+#[derive(Clone, Copy, Debug, Default)]
+#[doc(hidden)]
+pub struct ShardLayout {
+    /// The memory of the whole node.
+    pub is_pooled: bool,
+    /// The overdraft of a follower of the replicated log.
+    pub has_overdraft: bool,
+}
+
 impl Config {
     /// The bytes to which the memory of a core can be raised, if that is more than it has.
     pub fn core_memory_bytes_max(&self) -> Option<u64> {
@@ -19,14 +29,16 @@ impl Config {
         self.core_count() > 1 && !self.lock_memory
     }
 
-    /// The memory that each shard needs addresses for: the node's if it `is_pooled`, or else its share.
-    /// A node that `has_log` needs more.
+    /// The memory that each shard needs addresses for.
     #[doc(hidden)]
-    pub fn shard_capacity_bytes(&self, has_log: bool, is_pooled: bool) -> u64 {
+    pub fn shard_capacity_bytes(
+        &self,
+        ShardLayout { is_pooled, has_overdraft }: ShardLayout,
+    ) -> u64 {
         let most = self.memory_bytes_max.unwrap_or(0).max(self.memory_bytes);
         let parts = if is_pooled && self.can_pool_memory() { 1 } else { self.core_count() as u64 };
         // A follower must store whatever fits on its leader, although its pages are used differently.
-        let overdraft = if has_log && self.memory_bytes_max.is_none() && !self.lock_memory {
+        let overdraft = if has_overdraft && self.memory_bytes_max.is_none() && !self.lock_memory {
             most / 4
         } else {
             0

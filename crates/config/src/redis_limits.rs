@@ -71,7 +71,13 @@ mod tests {
         cluster.pinned_databases = ringlane_types::key::Databases::ALL;
         let config = Config { cluster: Some(cluster), ..config(256 * MIB, 8) };
         assert_eq!(RedisLimits::for_memory(&config, false, false).value_bytes_max >> 20, 128);
-        assert_eq!(config.shard_capacity_bytes(config.has_leader(), true), 320 * MIB);
+        assert_eq!(
+            config.shard_capacity_bytes(crate::ShardLayout {
+                is_pooled: true,
+                has_overdraft: config.has_leader()
+            }),
+            320 * MIB
+        );
     }
 
     #[test]

@@ -26,6 +26,7 @@ use super::watchers::Watchers;
 use ringlane_cluster::identity::Boot;
 use ringlane_cluster::link;
 use ringlane_cluster::silences::Silences;
+use ringlane_config::ShardLayout;
 use ringlane_config::{Config, ListenerKind, LogLevel};
 use ringlane_io::Host;
 use ringlane_io::layer::LayerAcceptor;
@@ -158,8 +159,8 @@ pub struct NodeParts {
     pub scripts: Option<Arc<Scripts>>,
     /// The file descriptors that the node needs besides those of connections.
     pub other_files: u64,
-    /// Whether each shard can have addresses for the memory of the whole node.
-    pub pools_memory: bool,
+    /// What each shard has addresses for.
+    pub layout: ShardLayout,
     /// The limits of the replicated log, if a node of a strict cluster is to run it.
     pub replicated_log: Option<LogLimits>,
 }
@@ -182,16 +183,16 @@ impl SharedNode {
 
     /// The shared state of a node that is about to start.
     pub fn new(config: Config, parts: NodeParts) -> Self {
-        let NodeParts { host, layers, scripts, other_files, pools_memory, replicated_log } = parts;
+        let NodeParts { host, layers, scripts, other_files, layout, replicated_log } = parts;
         let has_log = replicated_log.is_some();
-        let page_pool = page_pool(&config, &host, pools_memory);
+        let page_pool = page_pool(&config, &host, layout.is_pooled);
         let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();
         let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());
         let detail = config.prefix_delimiter.is_some();
         let clock = Clock::start(host.clone());
         let users = config.auth_file.as_ref().map(|file| file.users.clone());
         Self {
-            shard_capacity_bytes: config.shard_capacity_bytes(has_log, pools_memory),
+            shard_capacity_bytes: config.shard_capacity_bytes(layout),
             page_pool,
             verbosity: AtomicU32::new(config.verbosity.into()),
             requires_login: AtomicBool::new(users.is_some()),

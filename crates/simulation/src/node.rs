@@ -79,7 +79,10 @@ impl SimNode {
             layers: None,
             scripts: Some(scripts),
             other_files: 0,
-            pools_memory: true,
+            layout: ringlane_config::ShardLayout {
+                is_pooled: true,
+                has_overdraft: shape.replicated_log.is_some(),
+            },
             replicated_log: shape.replicated_log,
         };
         let state = Arc::new(SharedNode::new(config, parts));

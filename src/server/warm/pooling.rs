@@ -4,28 +4,38 @@
 use super::holder::Holder;
 use super::{needed_bytes, space_bytes, terms};
 use crate::server::node::may_run_log;
-use ringlane_config::Config;
+use ringlane_config::{Config, ShardLayout};
 use ringlane_sys::host::{counts_addresses, physical_bytes};
 use ringlane_sys::mapping::MemoryFile;
 
 const COUNTED: &str = "`ulimit -v` or strict overcommit limits the address space";
 
-/// Whether shards on the heap use a pool.
-pub(super) fn on_heap(config: &Config) -> bool {
-    let obstacle = match config.shard_capacity_bytes(may_run_log(config), true) {
+/// The layout of shards on the heap.
+pub(super) fn on_heap(config: &Config) -> ShardLayout {
+    let has_overdraft = may_run_log(config);
+    let obstacle = match config.shard_capacity_bytes(ShardLayout { is_pooled: true, has_overdraft })
+    {
         _ if counts_addresses() => Some(COUNTED),
         // The kernel refuses a single allocation of that size.
         bytes if bytes > physical_bytes() => Some("the limit exceeds the machine's RAM"),
         _ => None,
     };
-    decide(config, obstacle)
+    ShardLayout { is_pooled: decide(config, obstacle), has_overdraft }
 }
 
-/// Whether shards in a memory file use a pool. They keep the layout of the `old` file, because a
+/// The layout of shards in a memory file. They keep that of the `old` file, because a
 /// cluster node cannot convert it.
-pub(super) fn in_file(config: &Config, holder: &Holder, old: Option<&MemoryFile>) -> bool {
+pub(super) fn in_file(config: &Config, holder: &Holder, old: Option<&MemoryFile>) -> ShardLayout {
     let old_bytes = old.and_then(|file| file.metadata().ok()).map(|facts| facts.len());
-    let has_layout = |is_pooled| old_bytes == terms(config, is_pooled).file_bytes();
+    let bytes_of = |is_pooled, has_overdraft| {
+        terms(config, ShardLayout { is_pooled, has_overdraft }).file_bytes()
+    };
+    // A node with several groups may have the file or the file system of one with coordinators.
+    let has_overdraft = config.has_leader()
+        || may_run_log(config)
+            && [false, true].iter().all(|is_pooled| old_bytes != bytes_of(*is_pooled, false))
+            && space_bytes(holder, old).is_none_or(|it| Some(it) >= bytes_of(false, true));
+    let has_layout = |is_pooled| old_bytes == bytes_of(is_pooled, has_overdraft);
     // A debt, an overdraft, or pages on their way to the kernel can exceed the limit for a while.
     let is_tight = space_bytes(holder, old).is_some_and(|it| it < needed_bytes(config) / 2 * 3);
     let obstacle = match () {
@@ -38,7 +48,7 @@ pub(super) fn in_file(config: &Config, holder: &Holder, old: Option<&MemoryFile>
         () if has_layout(false) => Some("the memory file has that layout until it is removed"),
         () => None,
     };
-    decide(config, obstacle)
+    ShardLayout { is_pooled: decide(config, obstacle), has_overdraft }
 }
 
 fn decide(config: &Config, obstacle: Option<&str>) -> bool {

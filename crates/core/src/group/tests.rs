@@ -60,7 +60,7 @@ impl MemoryNode {
             layers: None,
             scripts: Some(scripts),
             other_files: 0,
-            pools_memory: true,
+            layout: ringlane_config::ShardLayout { is_pooled: true, has_overdraft: false },
         };
         let node = Arc::new(SharedNode::new(config, parts));
         let thread = |(number, mesh)| {
