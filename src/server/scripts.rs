@@ -18,6 +18,8 @@ use ringlane_sys::snapshot_directory;
 
 /// The file that holds the payload of FUNCTION DUMP.
 pub(super) const LIBRARIES: &str = "libraries";
+/// The file beside it in which a cluster node records when each library has changed.
+pub(super) const HISTORY: &str = "library-history";
 
 /// Syncs what the cores have handed to the write-ahead log; false if that fails. Set once the log is open.
 pub(super) type LogSync = Arc<OnceLock<Box<dyn Fn() -> bool + Send + Sync>>>;
@@ -59,8 +61,19 @@ pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {
             };
             log::warn!(kind = "snapshot"; "the functions in {} are not loaded: {why}; {fate}", path.display());
         }
+        load_history(&scripts, &path.with_file_name(HISTORY));
     }
     Some(scripts)
+}
+
+fn load_history(scripts: &Scripts, path: &Path) {
+    let why = match fs::read(path) {
+        Ok(history) if scripts.restore_history(&history).is_ok() => return,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+        Ok(_) => "it is damaged".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    log::warn!(kind = "snapshot"; "{} is not loaded ({why}): deleted or replaced functions may return from another node", path.display());
 }
 
 /// Replaces the libraries with those in the directory `snapshot`, if it has any, and stores them as
@@ -89,6 +102,7 @@ fn replace(scripts: &Arc<Scripts>, dump: &[u8], home: &Path) -> Result<(), Strin
         return Ok(());
     }
     scripts.replace(dump)?;
+    scripts.apply_history();
     save(scripts, home, None).map_err(|error| error.to_string())
 }
 
@@ -133,9 +147,10 @@ pub(super) fn save(
     // The last thread to write must be the last to have dumped.
     static WRITING: Mutex<()> = Mutex::new(());
     let _alone = WRITING.lock().expect("a panic ends the process");
-    let dump = scripts.dump();
+    let (dump, history) = (scripts.dump(), scripts.history());
     if log_sync.and_then(|it| it.get()).is_some_and(|sync| !sync()) {
         return Err(io::Error::other("the write-ahead log could not be synced"));
     }
+    history.map_or(Ok(()), |it| snapshot_directory::replace(&directory.join(HISTORY), &it))?;
     snapshot_directory::replace(&directory.join(LIBRARIES), &dump)
 }

@@ -104,7 +104,8 @@ impl StoredData {
             return Ok(());
         }
         let growing = segments.last().filter(|_| is_log_open).cloned();
-        let companions = [snapshot_directory::SEED, super::scripts::LIBRARIES];
+        let companions =
+            [snapshot_directory::SEED, super::scripts::LIBRARIES, super::scripts::HISTORY];
         paths.extend(companions.iter().map(|name| home.join(name)).filter(|it| it.exists()));
         if log == home {
             paths.append(&mut segments);

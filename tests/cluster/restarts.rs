@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node, SEVERAL_GROUPS};
+use ringlane_harness::cluster::{CLUSTER_PORT, COORDINATORS, Cluster, Node, SEVERAL_GROUPS};
 use ringlane_harness::{Server, loopback, require, wait_for};
 
 use crate::THREE_COPIES;
@@ -77,8 +77,15 @@ impl Disks {
 
     /// A cluster of such nodes that know of each other, which holds all keys.
     pub fn cluster(&self, count: usize, flags: &[&str]) -> Cluster {
-        let all: Vec<_> = (0..count).map(|_| loopback()).collect();
-        let nodes = (0..count).map(|at| self.node(&format!("n{at}"), all[at], &all, flags));
+        self.cluster_by(&[], count, flags)
+    }
+
+    /// Like [`Self::cluster`], started by the command `prefix`.
+    pub fn cluster_by(&self, prefix: &[&str], count: usize, flags: &[&str]) -> Cluster {
+        let (all, flags) =
+            (Vec::from_iter((0..count).map(|_| loopback())), [&["-t", "1"], flags].concat());
+        let nodes =
+            (0..count).map(|at| self.node_by(prefix, &format!("n{at}"), all[at], &all, &flags));
         let cluster = Cluster::of(nodes.collect());
         set(&cluster.nodes[0], 0..KEYS, "old");
         cluster
@@ -179,7 +186,7 @@ fn a_node_that_returns_with_old_data_shows_nothing_that_was_changed_or_flushed()
 fn data_from_before_lost_tombstones_is_dropped() {
     let disks = Disks::new("outlived");
     let flags = strict(&["--snapshot-dir", "--tombstone-memory", "256KiB"]);
-    let mut cluster = disks.cluster(3, &flags);
+    let mut cluster = disks.cluster_by(&COORDINATORS, 3, &flags);
     stop(&mut cluster, 2);
     change(&cluster.nodes[0]);
     churn(&mut cluster.nodes[0].client(), 6000);
@@ -587,5 +594,30 @@ fn a_library_that_was_deleted_meanwhile_does_not_return_with_a_node() {
     cluster.wait_ready();
     wait_for("all nodes to lack it", || {
         cluster.up().all(|node| node.client().ask("FUNCTION LIST") == "*0")
+    });
+}
+
+#[test]
+fn changes_of_libraries_outlast_a_restart_of_all_nodes_with_one_that_has_missed_them() {
+    let load = |name: &str, result: u8| {
+        format!(
+            r##"FUNCTION LOAD REPLACE "#!lua name={name}\nredis.register_function('{name}', function() return {result} end)""##
+        )
+    };
+    let disks = Disks::in_memory("library-history");
+    let mut cluster = disks.cluster(3, &strict(&["--log-dir"]));
+    for name in ["a", "b"] {
+        assert_eq!(cluster.nodes[2].client().ask(&load(name, 2)), "$1");
+    }
+    cluster.nodes[2].kill();
+    assert_eq!(cluster.nodes[0].client().ask("FUNCTION DELETE a"), "+OK");
+    assert_eq!(cluster.nodes[0].client().ask(&load("b", 1)), "$1");
+    cluster.nodes[..2].iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    wait_for("all nodes to have the changes", || {
+        cluster.up().all(|node| {
+            ["FUNCTION LIST", "FCALL b 0"].map(|it| node.client().ask(it)) == ["*1", ":1"]
+        })
     });
 }

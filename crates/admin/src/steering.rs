@@ -12,6 +12,10 @@ use std::time::Duration;
 use ringlane_cluster::keys::{AuthKey, RotationRound};
 use ringlane_types::time::Instant;
 
+/// The error of a `finalize` that goes on. Repeating the command waits for its outcome.
+pub const STILL_COMPARING: &str = "the members are still comparing their replicas, and finalize the \
+    upgrade afterwards: run this command again to see whether they have";
+
 /// How far the clocks of operator and node may differ; a request is accepted no longer than that.
 const AGE_MAX: Duration = Duration::from_secs(30);
 /// Scheme of the `Authorization` field.

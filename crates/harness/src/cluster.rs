@@ -27,6 +27,8 @@ pub const CLUSTER_PORT: u16 = 7100;
 pub const REPLICATED_LOG: [&str; 2] = ["env", "RINGLANE_PINNED_DATABASES=all"];
 /// The prefix of a node that runs several groups, if its cluster is strict and its build is a debug build.
 pub const SEVERAL_GROUPS: [&str; 2] = ["env", "RINGLANE_TEST_GROUPS=1"];
+/// The prefix for a test of what only coordinators do, even if all other tests run several groups.
+pub const COORDINATORS: [&str; 2] = ["env", "RINGLANE_TEST_GROUPS=0"];
 /// The setting that shortens the waits of tests.
 const FAST_PROBES: [&str; 2] = ["--probe-period", "250ms"];
 

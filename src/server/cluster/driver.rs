@@ -75,6 +75,8 @@ pub(crate) struct ClusterDriver {
     /// Incoming handshakes in progress, by host.
     replying: RefCell<HashMap<IpAddr, u32>>,
     queue_bytes_max: usize,
+    /// An operator has yet to learn how the migration has ended.
+    is_migration_awaited: Cell<bool>,
     /// Other nodes have copied everything they need from here.
     pub(super) handed_over: Cell<bool>,
 }
@@ -108,10 +110,10 @@ impl ClusterDriver {
         let party = Arc::new(setup::party(&node, advertised, hash_seed));
         let mut manager = setup::manager(&node, advertised);
         let dialler = Dialler::new(NodeKey::of(&party.id), party.core_count, node.host.random());
-        node.recovered
-            .take()
-            .into_iter()
-            .for_each(|recovery_metadata| manager.restore(recovery_metadata));
+        match node.recovered.take() {
+            Some(recovery_metadata) => manager.restore(recovery_metadata),
+            None => node.scripts.iter().for_each(|scripts| scripts.forget_history()),
+        }
         let (deadline_moved_sender, deadline_moves) = async_channel::bounded(1);
         let driver = Rc::new(Self {
             node,
@@ -132,6 +134,7 @@ impl ClusterDriver {
             dialling: Cell::new(0),
             replying: RefCell::new(HashMap::new()),
             queue_bytes_max: config.link_queue_bytes_max as usize,
+            is_migration_awaited: Cell::new(false),
             handed_over: Cell::new(false),
         });
         tasks::spawn(driver.clone().receive_gossip(Async::new(sockets.gossip.into())?)).detach();
@@ -218,6 +221,7 @@ impl ClusterDriver {
             _ if self.node.stored.refusal().is_some() => self.node.stop(),
             ManagerEffect::DataRejected(why) => {
                 self.node.stored.preserve_rejected(&self.node.config, &why);
+                self.node.scripts.iter().for_each(|scripts| scripts.forget_history());
             }
             ManagerEffect::Datagram { to, bytes } => {
                 self.state.borrow_mut().gossip.sent += bytes.len() as u64;

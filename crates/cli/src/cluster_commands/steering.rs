@@ -5,7 +5,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use ringlane_admin::steering::{SteeringCommand, SteeringRequest};
+use ringlane_admin::steering::{STILL_COMPARING, SteeringCommand, SteeringRequest};
 use ringlane_cluster::keys::AuthKey;
 use ringlane_types::time::Instant;
 
@@ -113,7 +113,14 @@ pub(super) fn forget(order: &NodeOrder) -> Result<String, CliError> {
 
 pub(super) fn finalize(order: &Order) -> Result<String, CliError> {
     order.confirm("Finalize the upgrade? It cannot be rolled back afterwards.")?;
-    order.give(SteeringCommand::Finalize, None, false)
+    loop {
+        match order.give(SteeringCommand::Finalize, None, false) {
+            Err(CliError(text)) if text.contains(STILL_COMPARING) => {
+                render("comparing the replicas\n")
+            }
+            outcome => return outcome,
+        }
+    }
 }
 
 pub(super) fn promote(order: &NodeOrder) -> Result<String, CliError> {

@@ -8,6 +8,12 @@
 //! message  checksum u64 | the receiver's checksum as last merged u64 | entry ...
 //! entry    1 if a library + 2 if not a tombstone, u8 | name | stamp u64 | source
 //! ```
+//!
+//! A node also stores the stamps and tombstones of its libraries, so that they outlast a restart of all nodes.
+//!
+//! ```text
+//! history  "RLLIBHST-1" | (name | stamp u64 | checksum u64, 0 for a tombstone) ...
+//! ```
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -23,12 +29,14 @@ use crate::code::{self, Code};
 /// Maximum tombstones. The oldest are forgotten.
 const TOMBSTONES_MAX: usize = 8192;
 
+const HISTORY_SIGNATURE: &[u8] = b"RLLIBHST-1";
+
 /// Whether an entry is a library, and its name or digest.
 type Name = (bool, Vec<u8>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Entry {
-    /// The time of the change in milliseconds; 0 for a library that was loaded from the disk.
+    /// The time of the change in milliseconds; 0 for a library that was loaded without its history.
     stamp: u64,
     /// `None` for a tombstone.
     text: Option<Arc<[u8]>>,
@@ -50,11 +58,20 @@ impl Entry {
 
 type Entries = BTreeMap<Name, Entry>;
 
+/// When a library got the source with this checksum.
+#[derive(Debug)]
+struct StoredStamp {
+    name: Name,
+    stamp: u64,
+    checksum: u64,
+}
+
 /// The sharing state of a node. Each change by a client creates a new revision.
 #[derive(Debug, Default)]
 pub(crate) struct Sharing {
     /// Set on a cluster node.
     entries: OnceLock<Mutex<Entries>>,
+    stored: Mutex<Vec<StoredStamp>>,
     /// The replicated log carries the libraries, and no reply waits for the scripts.
     is_beside_log: AtomicBool,
     latest: AtomicU64,
@@ -66,6 +83,10 @@ pub(crate) struct Sharing {
 impl Sharing {
     fn entries(&self) -> Option<MutexGuard<'_, Entries>> {
         Some(self.entries.get()?.lock().expect("a panic ends the process"))
+    }
+
+    fn stored(&self) -> MutexGuard<'_, Vec<StoredStamp>> {
+        self.stored.lock().expect("a panic ends the process")
     }
 
     /// Records a client's change. Returns its revision, or 0 on a standalone node.
@@ -91,16 +112,81 @@ impl Scripts {
     /// Starts to record changes for other nodes. From now on the reply to a change waits for
     /// [`Scripts::record_shared`].
     pub fn begin_sharing(&self) {
-        let mut entries = Entries::new();
-        self.record_changes(&mut entries, 0);
-        entries.values_mut().for_each(|entry| entry.is_unsent = false);
-        self.sharing.entries.get_or_init(|| Mutex::new(entries));
+        self.sharing.entries.get_or_init(Mutex::default);
+        self.apply_history();
     }
 
     /// Starts to record the changes of loaded scripts alone, for which no reply waits.
     pub fn begin_sharing_beside_log(&self) {
         self.sharing.is_beside_log.store(true, SeqCst);
         self.begin_sharing();
+    }
+
+    /// The stamps and tombstones of the libraries, to store before them. It repeats those of the last call, in case of a crash in between.
+    /// `None` unless this node shares its libraries.
+    pub fn history(&self) -> Option<Vec<u8>> {
+        let mut entries =
+            self.sharing.entries().filter(|_| !self.sharing.is_beside_log.load(SeqCst))?.clone();
+        // A change that has no stamp yet counts as just after its predecessor.
+        self.record_changes(&mut entries, 0);
+        entries.retain(|(is_library, _), _| *is_library);
+        let current = entries.iter().map(|(name, it)| StoredStamp {
+            name: name.clone(),
+            stamp: it.stamp,
+            checksum: it.checksum,
+        });
+        let mut former = std::mem::replace(&mut *self.sharing.stored(), current.clone().collect());
+        former.retain(|old| entries.get(&old.name).is_some_and(|it| it.checksum != old.checksum));
+        let mut out = HISTORY_SIGNATURE.to_vec();
+        for StoredStamp { name: (_, name), stamp, checksum } in former.into_iter().chain(current) {
+            out.put_long(&name);
+            out.put_u64(stamp);
+            out.put_u64(checksum);
+        }
+        Some(out)
+    }
+
+    /// Takes a stored [history](Self::history) for [`Scripts::begin_sharing`].
+    ///
+    /// # Errors
+    /// If it is damaged.
+    pub fn restore_history(&self, history: &[u8]) -> Result<(), CodecError> {
+        let (mut reader, mut stamps) = (
+            Reader::new(history.strip_prefix(HISTORY_SIGNATURE).ok_or(CodecError::Unknown)?),
+            Vec::new(),
+        );
+        while reader.left() > 0 {
+            stamps.push(StoredStamp {
+                name: (true, reader.long()?.to_vec()),
+                stamp: reader.u64()?,
+                checksum: reader.u64()?,
+            });
+        }
+        *self.sharing.stored() = stamps;
+        Ok(())
+    }
+
+    /// Makes the libraries yield to those of all other nodes, because this node has no data of its cluster.
+    pub fn forget_history(&self) {
+        self.sharing.stored().clear();
+        self.apply_history();
+        self.keeping.record_change();
+    }
+
+    /// Records that the libraries are from the disk, and no client's change. Each gets its stored stamp, if that is for the same source.
+    pub fn apply_history(&self) {
+        let Some(mut entries) = self.sharing.entries() else { return };
+        entries.retain(|(is_library, _), _| !is_library);
+        self.record_changes(&mut entries, 0);
+        entries.values_mut().for_each(|entry| entry.is_unsent = false);
+        for stored in
+            self.sharing.stored().iter().filter(|_| !self.sharing.is_beside_log.load(SeqCst))
+        {
+            if entries.get(&stored.name).map_or(0, |it| it.checksum) == stored.checksum {
+                entries.entry(stored.name.clone()).or_insert(Entry::new(0, None)).stamp =
+                    stored.stamp;
+            }
+        }
     }
 
     /// Takes the changes that no core has sent yet, as a revision and a message for
@@ -113,6 +199,9 @@ impl Scripts {
         let mut entries = self.sharing.entries()?;
         self.sharing.taken.fetch_max(revision, SeqCst);
         self.record_changes(&mut entries, millis);
+        if entries.iter().any(|((is_library, _), entry)| *is_library && entry.is_unsent) {
+            self.keeping.record_change();
+        }
         let message = message(&entries, 0, |entry| entry.is_unsent);
         entries.values_mut().for_each(|entry| entry.is_unsent = false);
         Some((revision, message))
@@ -161,6 +250,9 @@ impl Scripts {
             let known = entries.get(&name).map(|it| (it.stamp, it.text.as_deref()));
             let is_same = known.is_some_and(|(_, known)| known == text);
             if known < Some((stamp, text)) && (is_same || self.apply(&name, text).is_ok()) {
+                if name.0 {
+                    self.keeping.record_change();
+                }
                 entries.insert(
                     name,
                     Entry { is_foreign: true, ..Entry::new(stamp, text.map(Arc::from)) },
@@ -179,10 +271,7 @@ impl Scripts {
             (true, Some(text)) => {
                 return self.execute_now(RespCommand::FunctionLoad, &[b"REPLACE", text]);
             }
-            (true, None) => {
-                self.revise(|registry| registry.delete_library(name));
-                self.keeping.record_change();
-            }
+            (true, None) => _ = self.revise(|registry| registry.delete_library(name)),
             (false, Some(text)) => {
                 let script = Code::script(self.next_number(), text, code::digest(text))?;
                 self.registry().add_script(&script, true);

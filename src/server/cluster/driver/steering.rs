@@ -9,7 +9,7 @@ use futures_lite::future::or;
 
 use super::ClusterDriver;
 use crate::server::tasks;
-use ringlane_admin::steering::{SteeringCommand, SteeringRequest};
+use ringlane_admin::steering::{STILL_COMPARING, SteeringCommand, SteeringRequest};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::keys::{AuthKey, Keyring, RotationRound};
 use ringlane_cluster::manager::{ManagerEvent, SteeringRefusal};
@@ -88,18 +88,28 @@ impl ClusterDriver {
 
     async fn finalize(self: &Rc<Self>) -> Result<String, String> {
         let is_finalized = || self.state.borrow().manager.is_finalized();
-        if is_finalized() {
+        let is_migrating = || self.state.borrow().manager.is_migrating();
+        let was_awaited = self.is_migration_awaited.get();
+        if is_finalized() && !was_awaited {
             return Ok("the upgrade is already finalized".into());
         }
-        let checked = self.state.borrow().manager.check_finalize();
-        checked.map_err(|refusal| refused("the upgrade", "finalized", &refusal))?;
-        self.event(ManagerEvent::Finalize);
+        if !was_awaited {
+            let checked = self.state.borrow().manager.check_finalize();
+            checked.map_err(|refusal| refused("the upgrade", "finalized", &refusal))?;
+            self.event(ManagerEvent::Finalize);
+        }
+        let has_migration = was_awaited || is_migrating();
         or(self.mesh.until(is_finalized), tasks::sleep(DECISION_WAIT)).await;
+        self.is_migration_awaited.set(is_migrating());
         match is_finalized() {
             true => Ok("the upgrade is finalized: nodes of the older release cannot join".into()),
-            false if self.state.borrow().manager.is_migrating() => Err("the members are still comparing their replicas, and finalize the upgrade afterwards: \
-                run this command again to see whether they have".into()),
-false => {
+            false if is_migrating() => Err(STILL_COMPARING.into()),
+            false if has_migration => {
+                Err("the comparison of the replicas was cancelled, and nothing has \
+                changed: see the logs of the members, and try again"
+                    .into())
+            }
+            false => {
                 Err("the members have not agreed to finalize the upgrade yet, and still may: \
                 check `ringlane cluster status`, and try again"
                     .into())
