@@ -4,7 +4,7 @@
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::cluster::{COORDINATORS, Cluster, Node, SEVERAL_GROUPS};
 use ringlane_harness::{Server, loopback, wait_for};
 
 use crate::admin::ringlane;
@@ -167,7 +167,7 @@ fn the_merged_snapshots_of_coordinators_begin_a_cluster_with_a_leader() {
 fn a_merge_applies_the_flushes_that_a_node_has_missed_and_warns_of_lost_tombstones() {
     let disks = Disks::in_memory("adopt-stale");
     let flags = ["--snapshot-dir", "--leave-timeout", "0s", "--tombstone-memory", "256KiB"];
-    let mut cluster = disks.cluster(3, &strict(&flags));
+    let mut cluster = disks.cluster_by(&COORDINATORS, 3, &strict(&flags));
     assert_eq!(cluster.nodes[2].client().ask("SAVE"), "+OK");
     assert_eq!(cluster.nodes[0].client().ask("FLUSHALL"), "+OK");
     set(&cluster.nodes[0], 0..3, "new");
@@ -181,4 +181,20 @@ fn a_merge_applies_the_flushes_that_a_node_has_missed_and_warns_of_lost_tombston
     let report = merge(&disks.of("merged"), &disks, &["n0", "n1", "n2"]);
     assert!(report.starts_with("merged 3 items"), "{report}");
     assert_eq!(report.matches("taken while its node served").count(), 1);
+}
+
+#[test]
+fn a_merge_takes_each_group_from_its_most_advanced_snapshot() {
+    let disks = Disks::in_memory("adopt-groups");
+    let flags = ["--snapshot-dir", "--leave-timeout", "0s", "--tombstone-memory", "256KiB"];
+    let mut cluster = disks.cluster_by(&SEVERAL_GROUPS, 4, &strict(&flags));
+    assert_eq!(cluster.nodes[3].client().ask("SAVE"), "+OK");
+    change(&cluster.nodes[0]);
+    assert_eq!(cluster.nodes[0].client().ask(&format!("FUNCTION LOAD {LIBRARY}")), "$1");
+    churn(&mut cluster.nodes[0].client(), 6000);
+    cluster.nodes.pop().unwrap().kill();
+    stop_all(&mut cluster);
+    let report = merge(&disks.of("merged"), &disks, &["n0", "n1", "n2", "n3"]);
+    assert!(report.starts_with("merged 500 items") && !report.contains("deleted keys"), "{report}");
+    assert!(report.contains("the function libraries differ"), "{report}");
 }

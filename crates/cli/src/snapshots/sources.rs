@@ -7,6 +7,7 @@ use std::time;
 use crate::transfer::{REPORT_EVERY, libraries};
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
+use ringlane_core::Checkpoint;
 use ringlane_snapshot::{
     LoadSelection, LoadVerdict, MergeChoice, SavedItem, SavedRecord, SnapshotManifest,
     SnapshotOrigin,
@@ -23,8 +24,10 @@ pub(super) struct Sources(Vec<Source>);
 struct Source {
     generation: Generation,
     manifest: SnapshotManifest,
-    /// `Some` for a member of a cluster with coordinators.
+    /// `Some` for a member of a cluster that spreads its keys.
     metadata: Option<RecoveryMetadata>,
+    /// `Some` if that cluster runs several groups.
+    checkpoint: Option<Checkpoint>,
 }
 
 /// Reports on standard error how far the two passes over the snapshots are.
@@ -60,12 +63,8 @@ impl Sources {
     /// The newest code of each function library, by its name.
     pub(super) fn libraries(&self) -> Result<BTreeMap<String, Vec<u8>>, String> {
         let mut all = BTreeMap::new();
-        for Source { generation, .. } in &self.0 {
-            // Imports, merges and earlier releases have the file only beside their snapshots.
-            let mut places = generation.path.ancestors().take(2);
-            if let Some(directory) = places.find(|it| libraries::file(it).exists()) {
-                all.extend(libraries::read(directory)?);
-            }
+        for source in &self.0 {
+            all.extend(source.libraries()?);
         }
         Ok(all)
     }
@@ -85,12 +84,17 @@ impl Sources {
         for (from, source) in self.0.iter().enumerate() {
             let mut flushed = Flushed::NOTHING;
             self.cluster_of(source).for_each(|member| _ = flushed.add(&member.flushed));
+            let checkpoints = self.0.iter().flat_map(|it| &it.checkpoint);
+            let superseded =
+                source.checkpoint.as_ref().and_then(|it| it.superseded_by(checkpoints));
             source.read(now, &mut progress, |number, record| {
                 let versions = 1..=flushed.upto(record.key.database).0;
                 let is_flushed = |item: SavedItem| versions.contains(&item.version);
                 if source.metadata.is_some() && is_intent(record.key.bytes) {
                     has_intents |= record.item.is_some();
-                } else if !record.item.is_some_and(is_flushed) {
+                } else if !record.item.is_some_and(is_flushed)
+                    && superseded.as_ref().is_none_or(|it| !it.contains(record.key))
+                {
                     choice.record((from, number), record);
                 }
                 Ok(())
@@ -105,10 +109,19 @@ impl Sources {
             })?;
         }
         let mut warnings = BTreeSet::from_iter(self.0.iter().flat_map(|it| self.warnings_of(it)));
+        if are_members
+            && self.0.iter().map(Source::libraries).collect::<Result<BTreeSet<_>, _>>()?.len() > 1
+        {
+            warnings.insert(
+                "the function libraries differ, so deleted or replaced ones may return".into(),
+            );
+        }
         if has_intents {
             warnings.insert("some transactions were undecided, and may be applied in part".into());
         }
-        if self.0.iter().filter(|source| is_of_replica(&source.manifest)).count() > 1 {
+        if self.0.iter().filter(|it| is_of_replica(&it.manifest) && it.checkpoint.is_none()).count()
+            > 1
+        {
             let text = "the snapshots of a cluster with a leader record no deletions, so deleted keys \
                         may return: use only the newest";
             warnings.insert(text.into());
@@ -133,7 +146,12 @@ impl Sources {
                 .push(format!("{path} was taken while its node served, and lacks later writes"));
         }
         let Some(metadata) = &source.metadata else { return warnings };
-        if self.cluster_of(source).any(|other| metadata.is_outdated_by(other)) {
+        // Groups are compared by their positions, and keep no tombstones for the snapshots of coordinators.
+        if source.checkpoint.is_none()
+            && self
+                .cluster_of(source)
+                .any(|other| other.is_of_groups() || metadata.is_outdated_by(other))
+        {
             warnings.push(format!(
                 "{} is older than the tombstones of another snapshot, so deleted keys may return",
                 path.display()
@@ -156,8 +174,22 @@ impl Source {
         let cores = manifest.files.iter().filter(|_| !is_of_replica(&manifest)).map(|file| {
             RecoveryMetadata::read(&mut Reader::new(&file.summary.recovery_metadata)).ok()
         });
-        let metadata = cores.reduce(|all, core| all?.and(&core?)).flatten();
-        Ok(Self { generation, manifest, metadata })
+        let checkpoint = Checkpoint::decode(&manifest.files[0].summary.recovery_metadata)
+            .filter(Checkpoint::is_of_groups);
+        let metadata = match &checkpoint {
+            Some(checkpoint) => checkpoint.metadata.clone(),
+            None => cores.reduce(|all, core| all?.and(&core?)).flatten(),
+        };
+        Ok(Self { generation, manifest, metadata, checkpoint })
+    }
+
+    fn libraries(&self) -> Result<BTreeMap<String, Vec<u8>>, String> {
+        // Imports, merges and earlier releases have the file only beside their snapshots.
+        let mut places = self.generation.path.ancestors().take(2);
+        places
+            .find(|it| libraries::file(it).exists())
+            .map_or(Ok(Vec::new()), libraries::read)
+            .map(BTreeMap::from_iter)
     }
 
     /// Visits the records that a node would load, in the databases where clients would find them. Each
@@ -193,7 +225,7 @@ impl Source {
     }
 }
 
-/// Whether a node of a cluster with a leader has written the snapshot.
+/// Whether a node that runs the replicated log has written the snapshot.
 fn is_of_replica(manifest: &SnapshotManifest) -> bool {
     manifest.files[0].summary.recovery_metadata.starts_with(CHECKPOINT_SIGNATURE)
 }
