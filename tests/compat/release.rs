@@ -22,7 +22,7 @@ pub struct Release {
 }
 
 impl Release {
-    fn named(name: &str) -> Self {
+    pub fn named(name: &str) -> Self {
         Self { name: name.into(), directory: repository().join("tests/data/compat").join(name) }
     }
 
@@ -31,9 +31,10 @@ impl Release {
         std::env::var("RINGLANE_RECORD").ok().map(|name| Self::named(&name))
     }
 
+    /// All builds, apart from those of which only some stored data is recorded.
     pub fn all() -> Vec<Self> {
         let mut directories = entries(&repository().join("tests/data/compat"));
-        directories.retain(|path| path.is_dir());
+        directories.retain(|path| path.join("interfaces").is_dir());
         let all: Vec<_> = directories.iter().map(|path| Self::named(file_name(path))).collect();
         assert!(all.iter().any(|release| release.name == "180dc55"));
         all

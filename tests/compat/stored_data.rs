@@ -9,6 +9,7 @@ use crate::inventory;
 use crate::node::{IDS, Node, RECORDED_AT, ShiftedClock, scratch, word};
 use crate::release::{Facts, Release, assert_subset, write_new};
 use crate::script::{call, execute, try_call};
+use ringlane_harness::cluster::SEVERAL_GROUPS;
 
 const FIVE_MINUTES: u64 = 300;
 const TEN_YEARS: u64 = 3653 * 86_400;
@@ -50,6 +51,15 @@ const WITH_LEADER: [Fixture; 3] = [
     Fixture { name: "cluster-leader-snapshots", ..SNAPSHOT },
     Fixture { name: "cluster-leader-snapshots-and-logs", ..LOG },
     Fixture { name: "cluster-leader-memory", ..MEMORY },
+];
+/// With several groups, the checkpoints have arcs, and the write-ahead log patches them.
+const WITH_GROUPS: [Fixture; 2] = [
+    Fixture { name: "cluster-groups-snapshots-and-logs", ..CLUSTER_LOGS },
+    Fixture {
+        name: "cluster-groups-memory",
+        flags: "--replicas 3 --write-quorum 2 --read-quorum 2 --memory-max-age 100000h --memory-dir",
+        ..MEMORY
+    },
 ];
 const LEADER_FLAGS: &str = "--replicas 3 --write-quorum 2 --read-quorum 2 --pinned-databases all";
 
@@ -109,8 +119,11 @@ impl Fixture {
         write_new(&key, release.text("input/cluster.key").as_bytes());
         let leader = if self.has_leader() { LEADER_FLAGS } else { "" };
         let cluster = format!("--cluster-key-file {} --leave-timeout 0 {leader}", word(&key));
-        let nodes =
-            Node::cluster(&clock, |id| format!("-m 10 --memory-max 10 {cluster} {flags}/{id}"));
+        let prefix =
+            if self.name.starts_with("cluster-groups") { &SEVERAL_GROUPS[..] } else { &[] };
+        let nodes = Node::cluster_by(prefix, &clock, |id| {
+            format!("-m 10 --memory-max 10 {cluster} {flags}/{id}")
+        });
         // This data uses link version 18, but is older than the field that records it.
         if release.name == "snapshot-3" {
             Node::finalize(&nodes, &clock, &key);
@@ -226,6 +239,13 @@ fn record() {
 }
 
 #[test]
+#[ignore = "writes the records of a release"]
+fn record_groups() {
+    let release = &ringlane_harness::skip_unless!(Release::to_record(), "RINGLANE_RECORD");
+    WITH_GROUPS.iter().for_each(|fixture| fixture.record(release));
+}
+
+#[test]
 fn a_snapshot_opens_whole() {
     SNAPSHOT.check();
 }
@@ -273,6 +293,36 @@ fn the_data_of_both_releases_moves_whole_into_a_cluster_with_a_leader() {
     assert_eq!(releases.len(), 2);
     for fixture in [SNAPSHOT, SNAPSHOT_AND_LOG, CLUSTER_SNAPSHOTS, CLUSTER_LOGS] {
         releases.iter().for_each(|release| fixture.move_to_leader(release));
+    }
+}
+
+#[test]
+fn the_data_of_several_groups_opens_whole() {
+    let release = Release::named("link-19");
+    for (fixture, age) in WITH_GROUPS.iter().zip([TEN_YEARS, FIVE_MINUTES]) {
+        fixture.open(&release, age, 1);
+    }
+}
+
+#[test]
+fn the_data_of_both_releases_migrates_whole_to_several_groups() {
+    for release in ["180dc55", "28ad6141"].map(Release::named) {
+        let (data, key, time) =
+            (CLUSTER_LOGS.directory(), scratch().join("key"), RECORDED_AT + FIVE_MINUTES);
+        release.unpack(&format!("stored/{}", CLUSTER_LOGS.name), &data.0);
+        write_new(&key, release.text("input/cluster.key").as_bytes());
+        let mut nodes = WITH_GROUPS[0].start(&release, &data, time, 1);
+        Node::finalize(
+            &nodes,
+            &ShiftedClock::at(nodes[0].server.connect().stats_of("")["time"].parse().unwrap()),
+            &key,
+        );
+        CLUSTER_LOGS.compare(&release, FIVE_MINUTES, &nodes, "after the migration");
+        nodes.iter().for_each(|node| node.server.signal("KILL"));
+        nodes.iter_mut().for_each(|node| _ = node.server.wait());
+        nodes = WITH_GROUPS[0].start(&release, &data, time + FIVE_MINUTES, 1);
+        assert_eq!(nodes[0].server.connect().stats_of("cluster")["link_version"], "19");
+        CLUSTER_LOGS.compare(&release, 2 * FIVE_MINUTES, &nodes, "after a crash of the groups");
     }
 }
 
