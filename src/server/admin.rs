@@ -319,6 +319,12 @@ impl Admin {
         {
             (body["status"], body["reason"]) = (name.into(), reason.into());
             passes = check == HealthCheck::Serving && view.is_filled;
+        } else if passes && self.node.provisional_writes() > 0 {
+            (body["status"], body["reason"]) = (
+                "rebalancing".into(),
+                "only this node has some writes with the consistency one".into(),
+            );
+            passes = check == HealthCheck::Serving;
         }
         if let (Some(view), Some(cluster)) = (self.node.members(), &self.node.settings().cluster)
             && let Some(summary) = view.summary(cluster.replication)

@@ -77,6 +77,12 @@ impl Node {
         self.running_log().expect("the node runs the log").restore(checkpoint, replay);
     }
 
+    /// The acknowledged writes that would end with this process, because no log has taken them yet.
+    pub(super) fn provisional_writes(&self) -> u64 {
+        self.running_log()
+            .map_or(0, |log| log.provisional_writes.load(std::sync::atomic::Ordering::SeqCst))
+    }
+
     /// Whether this replica of the log is copying its keys, so that no snapshot can hold them.
     pub(super) fn is_copying(&self) -> bool {
         self.running_log().is_some_and(|log| log.status().is_copying)

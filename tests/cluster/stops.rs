@@ -170,3 +170,28 @@ fn a_replacement_gets_ready_while_its_dead_predecessor_is_still_a_member() {
     assert_eq!(replacement.client().fetch("key").as_deref(), Some(&b"value"[..]));
     assert_eq!(request(&replacement, "GET /safe-to-stop", "").0, 503);
 }
+
+#[test]
+fn writes_without_a_quorum_reach_the_log_before_their_node_stops() {
+    let flags = ["-t", "1", "-m", "64", "--replicas", "2", "--write-quorum", "2"];
+    let first = Node::new_at(loopback(), &SEVERAL_GROUPS, "n0", None, &flags);
+    let second = Node::new_at(loopback(), &SEVERAL_GROUPS, "n1", Some(&first), &flags);
+    let mut cluster = Cluster::of(vec![first, second]);
+    cluster.nodes[1].kill();
+    cluster.wait_state(1, "dead");
+    let (mut client, value) = (cluster.nodes[0].client(), vec![b'x'; 300_000]);
+    client.ask("consistency one");
+    (0..60).for_each(|key| client.store(&key.to_string(), &value));
+    cluster.nodes[1].start();
+    wait_for("a safe stop", || request(&cluster.nodes[0], "GET /safe-to-stop", "").0 == 200);
+    assert_eq!(cluster.nodes[0].stat("hints"), 0);
+    cluster.nodes[0].kill();
+    let mut client = cluster.nodes[1].client();
+    client.ask("consistency one");
+    (0..60).for_each(|key| assert_eq!(client.ask(&format!("mg {key} s")), "HD s300000"));
+    client.store("late", b"x");
+    cluster.nodes[1].process().signal("TERM");
+    wait_for("the departure", || cluster.nodes[1].log().contains("leaving the cluster"));
+    cluster.nodes[1].leave();
+    assert!(cluster.nodes[1].log().contains("1 writes with the consistency one are lost"));
+}

@@ -336,6 +336,8 @@ pub struct SharedReplication {
     pub(crate) is_full: AtomicBool,
     /// The cores of a follower whose shard can soon store no more of the log.
     pub(crate) overdrawn_cores: AtomicU32,
+    /// The acknowledged writes that wait in the memory of the cores for a write quorum.
+    pub provisional_writes: AtomicU64,
     /// The leader needs such a follower for its write quorum.
     pub(crate) are_followers_full: AtomicBool,
     /// When `notify-keyspace-events` was last set on any node, in milliseconds; 0 for the value that this
@@ -400,6 +402,7 @@ impl SharedReplication {
             lease_micros: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
             overdrawn_cores: AtomicU32::new(0),
+            provisional_writes: AtomicU64::new(0),
             are_followers_full: AtomicBool::new(false),
             events_version: AtomicU64::new(0),
             last_part: AtomicU64::new(0),

@@ -22,7 +22,7 @@ impl Cluster {
 
     fn provisional_writes(&self) -> usize {
         let cores = self.simulation.nodes.iter().flatten().flat_map(|node| node.cores());
-        cores.map(|core| core.engine().coordinator().unwrap().hints().1).sum()
+        cores.map(|core| core.engine().coordinator().unwrap().provisional_writes()).sum()
     }
 
     /// Cuts each of these `nodes` off for five seconds, and waits until the others know.

@@ -524,7 +524,7 @@ impl Coordinator {
 }
 
 /// Whether `task` is an unconditional delete with the configured consistency.
-fn is_plain_delete(task: &Task) -> bool {
+pub(super) fn is_plain_delete(task: &Task) -> bool {
     let operation = codec::decode_request(&task.request).map(|request| request.operation);
     // The deadline of a plain `md` has no effect.
     let is_plain = |delete| Delete { deadline: None, ..delete } == Delete::default();

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use super::forwarding::is_plain_delete;
 use super::leading::Waiter;
 use super::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use super::provisional_records::is_provisional;
@@ -21,7 +22,7 @@ use ringlane_types::key::Key;
 use ringlane_types::request::Consistency;
 use ringlane_types::{MemoryPressure, codec};
 
-/// How long a write waits for the delivery of its key, which a full cluster refuses.
+/// How long a deletion waits for the delivery of its key, which a full cluster refuses.
 const DELIVERY_PATIENCE: Duration = Duration::from_millis(500);
 /// Stands for a change that no operation waits for.
 const NO_OPERATION: OperationId = OperationId(u64::MAX);
@@ -33,6 +34,12 @@ impl Coordinator {
             && (self.topology.minority.write_refusal.is_some()
                 || self.topology.present_in_group(point).len()
                     < self.settings.quorums().write_quorum().into())
+    }
+
+    /// The number of acknowledged writes that only this core holds.
+    #[inline]
+    pub fn provisional_writes(&self) -> usize {
+        self.provisional.len()
     }
 
     /// Routes an operation that concerns a provisional record. `None` for any other.
@@ -56,7 +63,8 @@ impl Coordinator {
                 Vec::from_iter(task.keys().filter_map(|key| self.provisional.ticket_of(key)));
             tickets.iter().for_each(|ticket| self.offer_provisional(*ticket, turn));
             let waited = turn.now.since(task.asked.until.before(self.settings.retention.operation));
-            return (!tickets.is_empty() && waited < DELIVERY_PATIENCE).then_some(Step::Wait);
+            let passes = waited >= DELIVERY_PATIENCE && is_plain_delete(task);
+            return (!tickets.is_empty() && !passes).then_some(Step::Wait);
         }
         let members = self.topology.present_in_group(point);
         let can_hold = |node| match node == self.topology.me {
@@ -218,6 +226,10 @@ impl Coordinator {
         let fits = turn.store.evicts_any_key()
             || pressure == MemoryPressure::Normal && turn.store.has_space_for(record.value_bytes());
         let held = turn.held_version(key);
+        if quorums.is_some() {
+            // A deletion can pass a record that has to wait.
+            turn.store.bury_missing_keys();
+        }
         if quorums.is_none_or(|it| it.storing < it.replication.write_quorum())
             || self.tag_lock.is_active()
             || self.barriers.pauses_requests(turn.now)

@@ -9,6 +9,7 @@ use super::intents::Clearance;
 use super::not_stored::may_drop;
 use super::operation::{Kind, Operation, Origin, RequestInfo, Step};
 use super::phase::Phase;
+use super::provisional_records::is_provisional;
 use super::range_transfer::{Arrival, Part};
 use super::recovery::send_report;
 use super::shared::shared;
@@ -60,6 +61,8 @@ impl Coordinator {
                     self.act(from, bytes, message, turn);
                 }
             }
+            // This process has yet to learn that its cluster runs several groups.
+            Message::Merge { ticket, .. } if is_provisional(ticket) => {}
             Message::Merge { ticket, key, ref record } => {
                 self.take_merge(from, ticket, key, record, turn)
             }

@@ -32,6 +32,8 @@ pub(super) struct SpreadCore {
     /// The last time that was reported.
     time: Instant,
     drops: Drops,
+    /// What the node counts of this core.
+    provisional_writes: u64,
 }
 
 impl SpreadCore {
@@ -136,6 +138,13 @@ impl SpreadCore {
         });
     }
 
+    fn count_provisional(&mut self, writes: u64, shared: &SharedReplication) {
+        let before = std::mem::replace(&mut self.provisional_writes, writes);
+        if before != writes {
+            shared.provisional_writes.fetch_add(writes.wrapping_sub(before), SeqCst);
+        }
+    }
+
     /// Reports the changes of this turn, and asks for its commits. True if the core needs another turn at once.
     pub(super) fn end_turn(
         &mut self,
@@ -186,6 +195,7 @@ impl SpreadCore {
             }
             waits
         });
+        self.count_provisional(coordinator.provisional_writes() as u64, cores.shared);
         let is_due = coordinator.next_deadline().is_some_and(|at| at <= cx.now);
         self.drops.advance(cx, cores) || is_due || cx.engine.has_replies()
     }

@@ -55,6 +55,7 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
     }
     let begun = Instant::now();
     let mut limited_since = begun;
+    wait_for_provisional_writes(&driver, limit).await;
     driver.event(ManagerEvent::Leave);
     let (mut now, mut report_at) = (before, REPORT_EVERY);
     let is_over = || driver.handed_over.get() || driver.node.is_hurried();
@@ -99,6 +100,17 @@ async fn stop_when_shown(driver: &Rc<ClusterDriver>) {
     stop(driver).await;
 }
 
+/// Waits up to `limit` until the leaders have the writes that only this node holds. It stays a member meanwhile.
+async fn wait_for_provisional_writes(driver: &ClusterDriver, limit: Duration) {
+    let (node, begun) = (&driver.node, Instant::now());
+    while node.provisional_writes() > 0
+        && !node.is_hurried()
+        && (node.is_draining() || begun.elapsed() < limit)
+    {
+        tasks::sleep(RELEASE_POLL).await;
+    }
+}
+
 fn is_needed(driver: &ClusterDriver) -> bool {
     driver.state.borrow().manager.is_needed()
 }
@@ -123,6 +135,9 @@ async fn stop(driver: &Rc<ClusterDriver>) {
     node.stop();
     while !node.has_closed_clients() {
         tasks::sleep(CLOSING_STEP).await;
+    }
+    if let count @ 1.. = node.provisional_writes() {
+        log::warn!(kind = "stop"; "{count} writes with the consistency one are lost: they have reached no write quorum");
     }
     driver.event(ManagerEvent::Shutdown);
     // Let the datagrams leave before the links break.

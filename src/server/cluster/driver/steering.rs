@@ -56,6 +56,7 @@ impl ClusterDriver {
         match &outcome {
             // A successful command is always logged.
             Ok(text) => log::warn!(kind = LogKind::Operator.name(); "operator request: {text}"),
+            Err(text) if text == STILL_COMPARING => {}
             Err(text) => {
                 let line = format_args!("operator request refused: {text}");
                 self.node.log(log::Level::Warn, LogKind::Operator, text, line);
