@@ -124,12 +124,13 @@ fn a_follower_serves_the_reads_of_its_zone_apart_from_recent_changes() {
 }
 
 #[test]
-fn messages_need_no_write_quorum() {
+fn only_ordered_messages_need_a_write_quorum() {
     let mut cluster = form([3, 3, 1]);
     cluster.simulation.crash(0);
-    let _subscriber = cluster.send(1, &["SUBSCRIBE {1}news"]);
+    let _subscriber = cluster.send(1, &["SUBSCRIBE {1}news news"]);
     cluster.simulation.pass(SECOND);
-    assert_eq!(cluster.call(2, "PUBLISH {1}news x"), Number(1));
+    assert_eq!(cluster.call(2, "PUBLISH news x"), Number(1));
+    assert!(is_refused(&mut cluster, 2, "PUBLISH {1}news x"));
 }
 
 #[test]

@@ -82,9 +82,7 @@ impl Planner<'_> {
         else {
             return;
         };
-        if let Some(bytes) = messages.channel.as_ref().filter(|_| transaction.parts.is_empty())
-            && !coordinator.lacks_write_quorum(coordinator.point_of(Key { database, bytes }))
-        {
+        if let Some(bytes) = messages.channel.as_ref().filter(|_| transaction.parts.is_empty()) {
             let hash = self.router.hash(Key { database, bytes });
             let request = Request { key: bytes, hash, operation: Operation::Get(Get::INSPECT) };
             transaction.push(self.router.owner(&request), &request);
