@@ -387,7 +387,12 @@ impl Succession {
     fn awaits_dead(&self, term: &Term) -> bool {
         let is_dead =
             |node: &NodeId| term.members.nodes().contains(node) && !self.alive.contains_key(node);
-        self.grouping == Grouping::ByRing && self.wanted_members().iter().any(is_dead)
+        // A member that leaves would exit once all nodes have settled, although the group still needs it.
+        let stays =
+            |node: &NodeId| self.roster().is_some_and(|it| it.member((*node).into()).is_some());
+        self.grouping == Grouping::ByRing
+            && self.wanted_members().iter().any(is_dead)
+            && term.members.nodes().iter().all(stays)
     }
 
     /// The roster's term, if the log has moved away from this node for good. A node that leaves, or
@@ -683,4 +688,42 @@ fn has_data(member: &&RosterMember) -> bool {
 
 fn node_of(member: &RosterMember) -> NodeId {
     member.key.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::roster::RosterChange;
+    use crate::roster::tests::member;
+    use ringlane_ring::{RingHash, RingParameters};
+
+    #[test]
+    fn a_learner_beside_a_dead_member_does_not_settle_while_another_member_leaves() {
+        let added = ["b", "c"].map(|id| RosterChange::Add(member(id, 1)));
+        let roster = Roster::initial(member("a", 1), 0).with(&added).unwrap();
+        let ring = RingParameters { hash: RingHash::Md5, points_per_weight: 2, replicas: 2 };
+        let view = Arc::new(View::new(Arc::new(roster), ring).unwrap());
+        let mut succession = Succession::new(
+            NodeKey::of("a"),
+            Boot(1),
+            Replication::new(2, 2, 1).unwrap(),
+            Grouping::ByRing,
+        );
+        succession.on_notice(&ManagerNotice::ViewChanged(view.clone()));
+        let wanted = succession.wanted_members();
+        let surplus = view.roster().members().iter().map(node_of).find(|it| !wanted.contains(it));
+        let awaits_dead_beside = |leader| {
+            let members = Members::new(vec![leader, wanted[0]], 2, 1).unwrap();
+            succession.awaits_dead(&Term {
+                number: 1,
+                leader,
+                members,
+                former: None,
+                forgotten: Vec::new(),
+                learner: Some(wanted[1]),
+            })
+        };
+        assert!(awaits_dead_beside(surplus.unwrap()));
+        assert!(!awaits_dead_beside(NodeKey::of("leaving").into()));
+    }
 }
