@@ -97,7 +97,8 @@ impl Checkpoint {
 
     /// Why a node of another kind of cluster refuses to start with keys that have one.
     pub const UNEXPECTED: &str = "the stored data belongs to a cluster with a leader or with \
-        several groups: start the node with its former quorums and --pinned-databases, or move the data away";
+        several groups: start the node with its former quorums and, for a leader, \
+        --pinned-databases all, or move the data away";
 
     /// The checkpoint with which a new cluster adopts the keys of a standalone node.
     pub fn adopting(metadata: RecoveryMetadata, layout: JournalLayout, next_version: u64) -> Self {

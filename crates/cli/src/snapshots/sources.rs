@@ -6,6 +6,7 @@ use std::time;
 
 use crate::transfer::{REPORT_EVERY, libraries};
 use ringlane_cluster::flushed::Flushed;
+use ringlane_cluster::link::VERSION_MIN;
 use ringlane_cluster::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
 use ringlane_core::Checkpoint;
 use ringlane_snapshot::{
@@ -109,7 +110,10 @@ impl Sources {
             })?;
         }
         let mut warnings = BTreeSet::from_iter(self.0.iter().flat_map(|it| self.warnings_of(it)));
-        if are_members
+        // With the first link version, each node has its own libraries.
+        let shares_libraries =
+            |it: &Source| it.metadata.as_ref().is_some_and(|it| it.link_version > VERSION_MIN);
+        if self.0.iter().all(shares_libraries)
             && self.0.iter().map(Source::libraries).collect::<Result<BTreeSet<_>, _>>()?.len() > 1
         {
             warnings.insert(

@@ -168,9 +168,11 @@ impl Scripts {
 
     /// Makes the libraries yield to those of all other nodes, because this node has no data of its cluster.
     pub fn forget_history(&self) {
-        self.sharing.stored().clear();
-        self.apply_history();
-        self.keeping.record_change();
+        let forgotten = std::mem::take(&mut *self.sharing.stored());
+        if !forgotten.is_empty() {
+            self.apply_history();
+            self.keeping.record_change();
+        }
     }
 
     /// Records that the libraries are from the disk, and no client's change. Each gets its stored stamp, if that is for the same source.
