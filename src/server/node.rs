@@ -18,10 +18,12 @@ use ringlane_io::layer::LayerAcceptor;
 use ringlane_journal::JournalReplay;
 use ringlane_metrics::stats::ProcessStats;
 use ringlane_sys::doorbell::Doorbell;
+use ringlane_sys::host::HostFacts;
 use ringlane_tls::Tls;
 
 /// Makes the strict clusters of a debug build run the replicated log with several groups.
 const GROUPS_VARIABLE: &str = "RINGLANE_TEST_GROUPS";
+const BACKLOG_BYTES_MIN: u64 = 4 << 20;
 
 /// Whether the node runs the replicated log, at once or after a migration.
 pub(super) fn may_run_log(config: &Config) -> bool {
@@ -29,6 +31,15 @@ pub(super) fn may_run_log(config: &Config) -> bool {
         || cfg!(debug_assertions)
             && std::env::var_os(GROUPS_VARIABLE).is_some_and(|it| it == "1")
             && config.cluster.as_ref().is_some_and(|cluster| cluster.replication.is_strict())
+}
+
+/// The backlog always fills up, so it gets at most a quarter of the memory that the items leave on the `host`.
+fn log_limits(config: &Config, host: &HostFacts) -> LogLimits {
+    let mut limits = LogLimits::of(config);
+    let spare_bytes = host.memory_bytes.saturating_sub(config.memory_bytes);
+    let backlog_bytes = &mut limits.replica.backlog_bytes_max;
+    *backlog_bytes = (spare_bytes / 4).max(BACKLOG_BYTES_MIN).min(*backlog_bytes);
+    limits
 }
 
 /// A node's shared state.
@@ -63,7 +74,8 @@ impl Node {
         #[cfg(test)]
         let layers = layers.or_else(|| Some(Arc::new(super::layer_tests::Scramblers)));
         let scripts = scripts::of(&config, host.system_time().as_micros() as u64);
-        let replicated_log = may_run_log(&config).then(|| LogLimits::of(&config));
+        let replicated_log =
+            may_run_log(&config).then(|| log_limits(&config, &HostFacts::gather()));
         let parts = NodeParts { host, layers, scripts, other_files, layout, replicated_log };
         let state = SharedNode::new(config, parts);
         let (recovered, stored, log_sync) = Default::default();
@@ -128,5 +140,20 @@ impl Deref for Node {
 
     fn deref(&self) -> &SharedNode {
         &self.state
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_backlog_fits_beside_the_items() {
+        let config = Config { memory_bytes: 896 << 20, ..Config::default() };
+        let backlogs = [896, 1024, 2048].map(|mebibytes: u64| {
+            let host = HostFacts { memory_bytes: mebibytes << 20, ..HostFacts::gather() };
+            log_limits(&config, &host).replica.backlog_bytes_max >> 20
+        });
+        assert_eq!(backlogs, [4, 32, 112]);
     }
 }
