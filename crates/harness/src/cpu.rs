@@ -137,7 +137,8 @@ fn allowed_cpus() -> Vec<usize> {
     (0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu)).collect()
 }
 
-/// The sum of the times for which the allowed CPUs have been idle or have waited for a disk.
+/// The sum of the times for which the allowed CPUs have been idle, have waited for a disk, or have run
+/// processes of low priority, which yield to the tests.
 fn idle_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/stat").expect("/proc is mounted");
     let allowed = allowed_cpus();
@@ -145,7 +146,8 @@ fn idle_time() -> Duration {
         let mut fields = line.strip_prefix("cpu")?.split(' ');
         allowed.contains(&fields.next()?.parse().ok()?).then_some(())?;
         // The fields are user, nice, system, idle and iowait.
-        fields.skip(3).take(2).map(|ticks| ticks.parse::<u64>().ok()).sum::<Option<u64>>()
+        let unused = [fields.nth(1)?, fields.nth(1)?, fields.next()?];
+        unused.iter().map(|ticks| ticks.parse::<u64>().ok()).sum::<Option<u64>>()
     });
     TICK.mul_f64(ticks.sum::<u64>() as f64)
 }
