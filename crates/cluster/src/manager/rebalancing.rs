@@ -192,7 +192,10 @@ impl Rebalancing {
     /// acknowledged.
     pub(super) fn is_handed_over(&self, roster: &Roster, me: NodeKey) -> bool {
         let mut others = roster.members().iter().filter(|member| member.key != me);
-        others.all(|member| self.has_settled(member.key, roster.epoch))
+        // A replica of the log skips the copies that a later roster no longer asks of it.
+        let is_ahead =
+            |node| !roster.groups().is_empty() && self.has_settled(node, roster.epoch + 1);
+        others.all(|member| self.has_settled(member.key, roster.epoch) && !is_ahead(member.key))
     }
 
     fn has_settled(&self, node: NodeKey, epoch: u64) -> bool {
@@ -210,5 +213,37 @@ impl Rebalancing {
         self.announced = self.announced.max(epoch);
         assert!(self.announced >= epoch, "an epoch is announced once");
         news
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identity::Boot;
+    use crate::roster::tests::member;
+    use crate::roster::{GroupTerm, RosterChange};
+    use ringlane_replication::{Members, Term};
+    use ringlane_ring::Arcs;
+
+    #[test]
+    fn a_replica_that_has_settled_a_later_roster_does_not_release_a_leaving_node() {
+        let (roster, node) = (Roster::initial(member("a", 1), 0), NodeKey::of("a"));
+        let (leader, members) = (node.into(), Members::new(vec![node.into()], 1, 1).unwrap());
+        let term =
+            Term { number: 1, leader, members, former: None, forgotten: Vec::new(), learner: None };
+        let groups = vec![GroupTerm {
+            term,
+            leader_boot: Boot(1),
+            arcs: Arcs::whole(),
+            ends: Default::default(),
+        }];
+        let roster =
+            roster.with(&[RosterChange::Terms { parent: roster.digest(), groups }]).unwrap();
+        let verdicts = [roster.epoch - 1, roster.epoch, roster.epoch + 1].map(|settled| {
+            let mut rebalancing = Rebalancing::new(1);
+            rebalancing.reported(node, Status { epoch: settled, settled, heard: None });
+            rebalancing.is_handed_over(&roster, NodeKey::of("leaving"))
+        });
+        assert_eq!(verdicts, [false, true, false]);
     }
 }
