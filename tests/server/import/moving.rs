@@ -48,6 +48,17 @@ fn every_key_and_function_moves_between_two_nodes() {
 }
 
 #[test]
+fn a_peer_in_a_cluster_gives_the_databases_that_only_other_nodes_hold() {
+    let cluster = Cluster::form(2, &[]);
+    run_all(&mut cluster.nodes[0].client(), &["SELECT 3", "SET key value"]);
+    for peer in cluster.addresses() {
+        let server = plain_node();
+        warm(&server, &["--peer", &peer.to_string()]);
+        converse(&server, &[("SELECT 3", "+OK"), ("STRLEN key", ":5")]);
+    }
+}
+
+#[test]
 fn a_peer_without_dump_is_read_in_pages() {
     let Some(peer) = reference::valkey_9(&["--rename-command", "DUMP", ""]) else { return };
     store_everything(&peer);

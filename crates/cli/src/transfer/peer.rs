@@ -4,6 +4,7 @@
 //! that, or its payload has an unknown encoding, the value is read in pages under WATCH, and skipped
 //! if it changes meanwhile.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
 use super::{Fate, Item, Transfer, database, expansion_max, unreadable, wall_time};
@@ -12,7 +13,7 @@ use crate::client::{Port, RedisReply, Wire};
 use ringlane_rdb::{Field, RdbFault, Value, read_payload};
 use ringlane_types::ValueType;
 use ringlane_types::dump::{self, Dumped};
-use ringlane_types::key::KeyBuf;
+use ringlane_types::key::{Database, KeyBuf};
 use ringlane_types::time::{Deadline, Instant};
 
 /// Elements in a page of a long collection.
@@ -27,9 +28,19 @@ pub(super) fn read(port: Port<'_>, transfer: &mut Transfer<'_>) -> Result<(), St
     }
     let libraries = resp::ask(&mut wire, &[b"FUNCTION", b"LIST", b"WITHCODE"]).map_err(failed)?;
     deliver_libraries(&libraries, transfer)?;
-    let databases: Vec<_> = info.lines().filter_map(keyspace_line).collect();
-    transfer.expected += databases.iter().map(|(_, keys)| keys).sum::<u64>();
-    for (number, _) in databases {
+    let mut databases = BTreeMap::from_iter(info.lines().filter_map(keyspace_line));
+    // INFO shows only the keys of one node, while SCAN covers its cluster.
+    if info.contains("\nringlane_version:") {
+        for number in 0..Database::COUNT_MAX as u64 {
+            let reply = resp::ask(&mut wire, &[b"SELECT", number.to_string().as_bytes()])
+                .map_err(failed)?;
+            if number == 0 || !matches!(reply, RedisReply::Error(_)) {
+                databases.entry(number).or_default();
+            }
+        }
+    }
+    transfer.expected += databases.values().sum::<u64>();
+    for number in databases.into_keys() {
         let mut wire = resp::open(port, 0).map_err(failed)?;
         select(&mut wire, number).map_err(failed)?;
         let mut cursor = b"0".to_vec();
