@@ -3,6 +3,7 @@
 import os
 import signal
 import threading
+from unittest.mock import patch
 
 from bare import cluster, run_checks
 from harness import binary_from_arguments, require
@@ -100,21 +101,45 @@ def subscribers_of_all_nodes_count():
         assert clients[0].publish("all", 1) == 2 and clients[0].pubsub_numsub("all") == [(b"all", 2)]
 
 
+def assert_each_event_once(nodes):
+    subscribers = [subscribed(redis.Redis(port=port), "__keyevent@0__:set") for port in nodes.cluster_ports]
+    keys, heard = filled(clients_of(nodes)[0], 30), []
+
+    def listen(seconds):
+        for subscriber in subscribers:
+            while message := subscriber.get_message(timeout=seconds):
+                heard.append(message["data"])
+        return len(heard)
+
+    until(lambda: listen(0.01) >= len(keys), 30, "an event for each key")
+    # A duplicate may still be on its way.
+    listen(0.5)
+    assert sorted(heard) == keys
+
+
 def cluster_clients_get_each_keyspace_event_once():
     with cluster(BINARY, 3, *THREE_COPIES, "--notify-keyspace-events", "EA") as nodes:
-        subscribers = [subscribed(redis.Redis(port=port), "__keyevent@0__:set") for port in nodes.cluster_ports]
-        keys, heard = filled(clients_of(nodes)[0], 30), []
+        assert_each_event_once(nodes)
 
-        def listen(seconds):
-            for subscriber in subscribers:
-                while message := subscriber.get_message(timeout=seconds):
-                    heard.append(message["data"])
-            return len(heard)
 
-        until(lambda: listen(0.01) >= len(keys), 30, "an event for each key")
-        # A duplicate may still be on its way.
-        listen(0.5)
-        assert sorted(heard) == keys
+def a_node_that_is_copying_hides_no_key_or_event_of_its_slots():
+    flags = [*THREE_COPIES, "--cores", "1", "--notify-keyspace-events", "EA", "--rebalance-rate", "1MiB"]
+    for has_groups in [False, True]:
+        with patch.dict(os.environ, RINGLANE_TEST_GROUPS=str(int(has_groups))), cluster(BINARY, 2, *flags) as nodes:
+            assert clients_of(nodes)[0].mset({f"old{number}": b"x" * 10_000 for number in range(300)})
+            nodes.grow()
+            # Coordinators report each copied key too.
+            if has_groups:
+                assert_each_event_once(nodes)
+            until(lambda: lists_all_slots(nodes, "old*", 300), 30, "the end of the copy")
+
+
+def lists_all_slots(nodes, pattern, count):
+    try:
+        assert sum(len(redis.Redis(port=port).keys(pattern)) for port in nodes.cluster_ports) == count
+    except redis.exceptions.TryAgainError:
+        return False
+    return True
 
 
 def scripts_and_functions_reach_every_node():
@@ -188,6 +213,7 @@ CHECKS = [
     three_copies_are_listed_once_while_nodes_join_and_die,
     subscribers_of_all_nodes_count,
     cluster_clients_get_each_keyspace_event_once,
+    a_node_that_is_copying_hides_no_key_or_event_of_its_slots,
     scripts_and_functions_reach_every_node,
     queues_see_data_that_is_there,
     transactions_and_values_exceed_a_mebibyte,

@@ -13,13 +13,13 @@
 //! restart, and in a cluster without strict quorums, they may hold the only copies. The transfer is
 //! then an *exchange*: every member copies all its ranges from those nodes.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arrayvec::ArrayVec;
 
 use super::identity::{Boot, NodeKey};
 use super::quorum::Replication;
-use super::roster::{Roster, RosterChange, RosterMember};
+use super::roster::{GroupTerm, Roster, RosterChange, RosterMember};
 use ringlane_ring::{ArcIndex, NodeIndex, Point, REPLICAS_MAX, Ring, RingError, RingParameters};
 
 mod departures;
@@ -31,6 +31,8 @@ pub struct View {
     roster: Arc<Roster>,
     ring: Ring,
     groups: ArcIndex,
+    /// For each group, the nodes on which the ring places any of its keys. Few clusters need them.
+    places: OnceLock<Vec<Vec<NodeIndex>>>,
 }
 
 impl View {
@@ -40,7 +42,7 @@ impl View {
         assert!(ring.point_count() > 0, "every key has a place");
         assert!(!roster.members().is_empty());
         let groups = ArcIndex::new(roster.groups().iter().map(|group| &group.arcs));
-        Ok(Self { roster, ring, groups })
+        Ok(Self { roster, ring, groups, places: OnceLock::new() })
     }
 
     /// The roster.
@@ -86,8 +88,18 @@ impl View {
 
     /// The group of `point`, if the roster has groups.
     #[inline]
-    pub fn group_at(&self, point: Point) -> Option<&crate::roster::GroupTerm> {
+    pub fn group_at(&self, point: Point) -> Option<&GroupTerm> {
         Some(&self.roster.groups()[self.groups.find(point)?])
+    }
+
+    /// The groups of which the ring places any key on `node`. It need not be a member of them yet.
+    pub fn groups_placed_on(&self, node: NodeIndex) -> impl Iterator<Item = &GroupTerm> {
+        let groups = self.roster.groups().iter();
+        let nodes_of = |group: &GroupTerm| {
+            self.ring.divide(&group.arcs).flat_map(|(nodes, _)| nodes).collect()
+        };
+        let places = self.places.get_or_init(|| groups.clone().map(nodes_of).collect());
+        groups.zip(places).filter(move |(_, nodes)| nodes.contains(&node)).map(|(group, _)| group)
     }
 
     /// Whether this boot of a node is among the replicas of `point`.

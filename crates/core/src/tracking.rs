@@ -90,10 +90,11 @@ impl KeyChanges {
     /// Notifies clients of changed keys, for about the time of `budget` requests.
     pub(crate) fn notify_keys(&mut self, cx: &mut CoreContext<'_>, budget: u32, mesh: &Mesh) {
         let (announcer, mut reported) = (Announcer::new(cx.node, cx.now), 0);
-        let (pubsub, has_events) = (cx.engine.pubsub_mut(), mesh.reports_events());
+        let has_events = mesh.reports_events();
         while reported < budget
             && let Some(keys) = self.lists.front_mut()
         {
+            let pubsub = cx.engine.pubsub_mut();
             if keys.take_all() {
                 reported += pubsub.invalidate_all();
                 if has_events {
@@ -112,7 +113,8 @@ impl KeyChanges {
             };
             reported += pubsub.invalidate(key.bytes, author);
             if has_events && let Some(change) = change {
-                reported += announcer.announce(key, change, pubsub);
+                let audience = announcer.audience(key, cx.engine.coordinator());
+                reported += announcer.announce(key, change, audience, cx.engine.pubsub_mut());
             }
         }
         let announced = self.lists.iter().find_map(ChangedKeys::number).unwrap_or(self.next);

@@ -102,6 +102,17 @@ fn a_cluster_without_a_write_quorum_lists_its_keys_and_refuses_a_flush() {
 }
 
 #[test]
+fn one_of_two_nodes_lists_the_keys_of_its_dead_leader() {
+    let mut cluster = form([2, 2, 1]);
+    cluster.simulation.inject(Fault::Crash, 0, 20 * SECOND);
+    cluster.simulation.pass(5 * SECOND);
+    for node in [1, 2] {
+        assert_eq!(cluster.call(node, "DBSIZE"), Number(super::cases::KEYS as i64));
+        assert_eq!(cluster.call(node, "KEYS *").list().len(), super::cases::KEYS);
+    }
+}
+
+#[test]
 fn a_follower_serves_the_reads_of_its_zone_apart_from_recent_changes() {
     let mut cluster = form_in_zones([2, 2, 1], 2);
     let served_by_leader = |cluster: &mut Cluster| -> u64 {

@@ -16,6 +16,7 @@ use super::{CHECK_EVERY, Coordinator, Effects, Members, Timer, Turn};
 use crate::manager_notice::ManagerNotice;
 use crate::message::{Forward, Route};
 use crate::store::ReplicaStore;
+use ringlane_types::key::Key;
 use ringlane_types::request::Consistency;
 use ringlane_types::time::Instant;
 
@@ -63,6 +64,12 @@ impl Coordinator {
     #[inline]
     pub fn may_have_groups(&self) -> bool {
         self.settings.may_have_groups
+    }
+
+    /// Whether the roster has this node lead the group of `key`.
+    pub fn leads(&self, key: Key<'_>) -> bool {
+        let leader = self.view().and_then(|view| view.leader_at(self.point_of(key)));
+        leader.is_some_and(|(node, _)| node == self.topology.me)
     }
 
     /// Has the next tick route all operations that wait.

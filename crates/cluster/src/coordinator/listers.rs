@@ -2,10 +2,12 @@
 //! each key once.
 //!
 //! The client's core picks the *listers*: the members that are reachable and have their data. A key
-//! is listed by the first lister in its preference list, or by the leader of its group.
+//! is listed by the first lister in its preference list, or by [that of its group](Listers::of_group).
 
 use super::Coordinator;
+use super::topology::Topology;
 use crate::roster::GroupTerm;
+use crate::view::View;
 use ringlane_ring::{NodeIndex, Point};
 use ringlane_types::key::Key;
 
@@ -18,6 +20,22 @@ pub struct Listers {
     pub nodes: Vec<NodeIndex>,
 }
 
+impl Listers {
+    /// The one that lists a `group`: its leader or, if each member has every acknowledged write, another member.
+    pub fn of_group(&self, group: &GroupTerm, view: &View) -> Option<NodeIndex> {
+        let (nodes, members) = (self.nodes.iter().copied(), &group.term.members);
+        let leader = view.index_of(group.term.leader.into(), group.leader_boot);
+        let can_list = |it: &NodeIndex| {
+            members.read_quorum() == 1 && members.nodes().contains(&view.member(*it).key.into())
+        };
+        // A leader that has restarted may be empty.
+        let has_restarted = |it: &NodeIndex| view.member(*it).key == group.term.leader.into();
+        leader
+            .filter(|it| self.nodes.contains(it))
+            .or_else(|| nodes.filter(can_list).min_by_key(has_restarted))
+    }
+}
+
 impl Coordinator {
     /// Whether this core shares the view of `listers`, and holds every key that it has to list.
     pub fn can_list(&self, listers: &Listers) -> bool {
@@ -25,10 +43,11 @@ impl Coordinator {
         let Some(placement) = &topology.placement else { return false };
         if self.settings.has_groups() {
             let is_ready = |group: &GroupTerm| {
-                group.term.leader != topology.me.into()
-                    || topology.leading.serves(group.arcs.first())
-// Each member has every acknowledged write then.
-|| group.term.members.read_quorum() == 1 && topology.leading.readable.find(group.arcs.first()).is_some()
+                let point = group.arcs.first();
+                !self.lists_at(listers, point)
+                    || topology.leading.serves(point)
+                    || group.term.members.read_quorum() == 1
+                        && topology.leading.readable.find(point).is_some()
             };
             return topology.stamp() == listers.stamp
                 && placement.view.roster().groups().iter().all(is_ready);
@@ -39,18 +58,31 @@ impl Coordinator {
             && !placement.transfers.iter().any(|transfer| transfer.points().any(is_missing))
     }
 
+    /// Whether this node has yet to copy the keys at any of these `points`, for which clients that follow the ring already ask it.
+    pub fn lacks_any(&self, mut points: impl Iterator<Item = Point>) -> bool {
+        let Topology { me, boot, leading, placement, .. } = &self.topology;
+        let Some(placement) = placement else { return false };
+        if !self.has_groups() {
+            return !placement.transfers.is_empty()
+                && points.any(|point| self.topology.pending_transfer(point, 0).is_some());
+        }
+        let Some(node) = placement.view.index_of(*me, *boot) else { return false };
+        let is_missing = |point| !leading.serves(point) && leading.readable.find(point).is_none();
+        placement.view.groups_placed_on(node).any(|group| is_missing(group.arcs.first()))
+            && points.any(|point| is_missing(point) && placement.view.holds(*me, *boot, point))
+    }
+
     /// Whether this node lists `key`.
     pub fn lists(&self, listers: &Listers, key: Key<'_>) -> bool {
-        if self.settings.has_groups() {
-            let leader = self.view().and_then(|view| view.leader_at(self.point_of(key)));
-            return leader.is_some_and(|(node, _)| node == self.topology.me);
-        }
         listers.nodes.len() == 1 || self.lists_at(listers, self.point_of(key))
     }
 
     fn lists_at(&self, listers: &Listers, point: Point) -> bool {
         self.view().is_some_and(|view| {
-            let first = view.ring().walk(point).find(|it| listers.nodes.binary_search(it).is_ok());
+            let first = match view.group_at(point) {
+                Some(group) => listers.of_group(group, view),
+                None => view.ring().walk(point).find(|it| listers.nodes.binary_search(it).is_ok()),
+            };
             first.is_some_and(|node| view.member(node).key == self.topology.me)
         })
     }

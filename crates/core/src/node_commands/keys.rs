@@ -10,9 +10,11 @@ use super::route::Route;
 use super::walks::{Collected, Frame, Walk};
 use crate::context::encoded;
 use crate::core_message::{CoreQuery, KeySlots, KeysQuery, Slice};
+use ringlane_cluster::coordinator::Coordinator;
 use ringlane_engine::Engine;
 use ringlane_io::Host;
 use ringlane_protocol::resp::Scan;
+use ringlane_ring::{SLOTS, slot_point};
 use ringlane_types::ValueType;
 use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 use ringlane_types::glob::Pattern;
@@ -268,7 +270,15 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Opt
         KeySlots::Listed(listers) => Some((engine.coordinator()?, listers)),
         _ => None,
     };
-    if listing.is_some_and(|(coordinator, listers)| !coordinator.can_list(listers)) {
+    let lacks_keys = |coordinator: &Coordinator| match &query.slots {
+        KeySlots::All => false,
+        KeySlots::One(slot) => coordinator.lacks_any([slot_point(*slot)].into_iter()),
+        KeySlots::Own(map) => {
+            coordinator.lacks_any((0..SLOTS).filter(|it| map.is_own(*it)).map(slot_point))
+        }
+        KeySlots::Listed(listers) => !coordinator.can_list(listers),
+    };
+    if engine.coordinator().is_some_and(lacks_keys) {
         return None;
     }
     let database = engine.databases().stored(query.database);

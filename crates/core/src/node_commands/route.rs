@@ -81,7 +81,7 @@ impl Route {
         let has_groups = cx.node.has_groups();
         let (mut members, holders, copies) = match has_groups {
             true => (
-                group_leaders(view, members)?,
+                group_listers(view, members)?,
                 view.roster().members().len(),
                 copies_of_groups(view),
             ),
@@ -146,13 +146,13 @@ fn copies_of_groups(view: &View) -> usize {
     if are_steady { copies } else { 0 }
 }
 
-/// Selects the leaders among the reachable `members`; `None` unless that covers all groups.
-fn group_leaders(view: &View, mut members: Vec<ReachableMember>) -> Option<Vec<ReachableMember>> {
-    let groups = view.roster().groups().iter();
-    let leaders = groups.map(|it| view.index_of(it.term.leader.into(), it.leader_boot));
-    let leaders: std::collections::BTreeSet<_> = leaders.collect::<Option<_>>()?;
-    members.retain(|it| leaders.contains(&it.index));
-    (members.len() == leaders.len() && !members.is_empty()).then_some(members)
+/// Selects the listers of the groups among the reachable `members`; `None` unless each group has one.
+fn group_listers(view: &View, mut members: Vec<ReachableMember>) -> Option<Vec<ReachableMember>> {
+    let all = Listers { stamp: view.stamp(), nodes: members.iter().map(|it| it.index).collect() };
+    let chosen = view.roster().groups().iter().map(|group| all.of_group(group, view));
+    let chosen: std::collections::BTreeSet<_> = chosen.collect::<Option<_>>()?;
+    members.retain(|it| chosen.contains(&it.index));
+    (!members.is_empty()).then_some(members)
 }
 
 /// Selects the listers among the reachable `members`. Also returns the number of members that hold

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use base64ct::{Base64, Encoding};
 
 use crate::node::SharedNode;
+use ringlane_cluster::coordinator::Coordinator;
 use ringlane_config::notifications::Notifications;
 use ringlane_pubsub::PubSub;
 use ringlane_types::channel::ChannelKind;
@@ -36,12 +37,25 @@ impl<'s> Announcer<'s> {
         }
     }
 
+    /// Who hears of a change of `key`. Every replica reports it, and a Redis Cluster client subscribes at all of them.
+    pub(super) fn audience(&self, key: Key<'_>, coordinator: Option<&Coordinator>) -> Audience {
+        let is_own = self.slots.as_ref().is_none_or(|slots| match coordinator {
+            // The slot's owner sees no changes while it copies the group.
+            Some(coordinator) if coordinator.has_groups() => coordinator.leads(key),
+            _ => slots.is_own(slot_of(key.bytes)),
+        });
+        if is_own { Audience::All } else { Audience::ExceptPerNode }
+    }
+
     /// Publishes a change to this core's subscribers. Returns the cost in requests.
-    pub(super) fn announce(&self, key: Key<'_>, change: KeyChange, pubsub: &mut PubSub) -> u32 {
+    pub(super) fn announce(
+        &self,
+        key: Key<'_>,
+        change: KeyChange,
+        audience: Audience,
+        pubsub: &mut PubSub,
+    ) -> u32 {
         let mut reported = 0;
-        // Every replica reports a change, and a Redis Cluster client subscribes at all of them.
-        let is_own = self.slots.as_ref().is_none_or(|slots| slots.is_own(slot_of(key.bytes)));
-        let audience = if is_own { Audience::All } else { Audience::ExceptPerNode };
         let mut publish = |channel: &[u8], message: &[u8]| {
             let receivers = pubsub.publish_to(audience, ChannelKind::Channel, channel, message);
             reported += 1 + receivers + pubsub.pattern_requests();
