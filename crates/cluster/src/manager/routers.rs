@@ -111,7 +111,8 @@ impl ClusterManager {
         let has_ended = !own.members().iter().any(|member| self.is_boot_alive(member));
         let is_same_cluster = own.lineage == last.lineage;
         if is_member && (has_ended || is_same_cluster && last.supersedes(own)) {
-            if !is_same_cluster {
+            // The members may have restored a backup from before a flush.
+            if has_ended {
                 self.flushed = Flushed::NOTHING;
             }
             self.restart(
