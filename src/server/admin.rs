@@ -348,7 +348,13 @@ impl Admin {
         }
         let members = self.node.members();
         // Until the cluster manager has reported a cluster, this node belongs to none.
-        let members = members.as_deref().cloned().unwrap_or_default();
+        let mut members = members.as_deref().cloned().unwrap_or_default();
+        // All nodes lack the same groups, so a load balancer would turn that into the loss of all keys.
+        if members.epoch > 0
+            && self.node.running_log().is_some_and(|it| it.status().has_served_group)
+        {
+            members.awaits = None;
+        }
         let cluster =
             self.node.settings().cluster.as_ref().map(|cluster| (&members, cluster.replication));
         health::report(self.node.is_leaving(), cluster, self.node.clock.now())

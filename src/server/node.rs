@@ -3,6 +3,7 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU16;
 
 use super::consolidation::Consolidation;
 use super::linux::Linux;
@@ -52,6 +53,8 @@ pub struct Node {
     pub tls: Option<Arc<Tls>>,
     /// In a cluster, the recovery metadata of the loaded data.
     pub(super) recovered: Recovered,
+    /// The databases in which each core may have keys from the disk.
+    pub(super) loaded_databases: Box<[AtomicU16]>,
     /// The stored data that the node could not use.
     pub(super) stored: StoredData,
     pub(super) log_sync: scripts::LogSync,
@@ -80,7 +83,17 @@ impl Node {
         let state = SharedNode::new(config, parts);
         let (recovered, stored, log_sync) = Default::default();
         let consolidation = Consolidation::of(&state.config);
-        Self { state: Arc::new(state), doorbells, tls, recovered, stored, log_sync, consolidation }
+        let loaded_databases = state.config.cpus.iter().map(|_| AtomicU16::new(0)).collect();
+        Self {
+            state: Arc::new(state),
+            doorbells,
+            tls,
+            recovered,
+            loaded_databases,
+            stored,
+            log_sync,
+            consolidation,
+        }
     }
 
     /// Gives the replicator and the cluster manager the checkpoint of the loaded keys.

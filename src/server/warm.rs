@@ -217,6 +217,13 @@ impl Mapped {
         self.checkpoint().filter(|_| self.is_of_use(true) || config.snapshots.is_none())
     }
 
+    /// Refuses settings that place any key in another group, since it is not known yet which keys there are.
+    fn check_placement(&self, config: &Config) -> Result<(), String> {
+        let checkpoint = self.checkpoint().filter(|it| it.has_keys() && config.cluster.is_some());
+        checkpoint
+            .map_or(Ok(()), |it| it.check_placement(config, ringlane_types::key::Databases::ALL))
+    }
+
     /// Whether a node with several groups has left it.
     fn is_of_groups(&self) -> bool {
         self.checkpoint().is_some_and(|it| it.is_of_groups())
@@ -341,7 +348,7 @@ fn adopt(
                 is_on_disk && unusable::may_not_fit(config, &old.header.terms, terms);
             match judge(&mut old, config, warm, terms) {
                 Ok(MemoryUse::Reinserted) if prefers_disk => (old.file, MemoryRefusal::OtherTerms),
-                Ok(used) => return Ok(Some((old, used))),
+                Ok(used) => return old.check_placement(config).map(|()| Some((old, used))),
                 Err(refusal) => (old.file, refusal),
             }
         }

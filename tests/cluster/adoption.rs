@@ -1,5 +1,5 @@
 //! A new cluster with a leader adopts the snapshot of a standalone node, or the merged snapshots of a
-//! cluster with coordinators.
+//! cluster with coordinators. Other clusters take stored data only if that keeps its meaning.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -9,7 +9,8 @@ use ringlane_harness::{Server, loopback, wait_for};
 
 use crate::admin::ringlane;
 use crate::replica_restarts::{LIBRARY, LOSS, form, logs, nodes_at, start_all, stop_all};
-use crate::restarts::{Disks, KEYS, change, set, strict};
+use crate::restarts::{Disks, KEYS, change, expect, set, strict};
+use crate::routers::router_of;
 use crate::tombstones::churn;
 
 const ADOPTED: &str = "starts from a snapshot that it has not written itself";
@@ -197,4 +198,43 @@ fn a_merge_takes_each_group_from_its_most_advanced_snapshot() {
     let report = merge(&disks.of("merged"), &disks, &["n0", "n1", "n2", "n3"]);
     assert!(report.starts_with("merged 500 items") && !report.contains("deleted keys"), "{report}");
     assert!(report.contains("the function libraries differ"), "{report}");
+}
+
+#[test]
+fn stored_keys_are_refused_under_settings_that_place_them_elsewhere() {
+    for storage in ["--log-dir", "--memory-dir"] {
+        let (disks, hosts) = (Disks::in_memory("placement"), [(); 3].map(|()| loopback()));
+        let node = |at: usize, more: &[&str]| {
+            let flags = strict(
+                &[&[storage, "-t", "1", "-m", "10", "--leave-timeout", "0s"], more].concat(),
+            );
+            disks.node_by(&SEVERAL_GROUPS, &format!("n{at}"), hosts[at], &hosts, &flags)
+        };
+        let form = |more| Cluster::of((0..hosts.len()).map(|at| node(at, more)).collect());
+        let mut cluster = form(&[]);
+        set(&cluster.nodes[0], 0..KEYS, "old");
+        assert_eq!(cluster.nodes[0].client().ask("MOVE key:0 1"), ":1");
+        stop_all(&mut cluster);
+        assert_refused(&mut node(0, &["--ring-hash", "xxh3"]), "--ring-hash md5");
+        if storage == "--log-dir" {
+            assert_refused(&mut node(0, &["--pinned-databases", "1"]), "database 1 not in");
+            expect(&form(&["--pinned-databases", "2"]).nodes[0], 1..KEYS, Some("old"));
+        }
+    }
+}
+
+#[test]
+fn a_router_does_not_flush_a_restored_backup() {
+    let disks = Disks::in_memory("router-flush");
+    let mut cluster = disks.cluster(3, &strict(&["--snapshot-dir"]));
+    let router = router_of(&cluster, "r", &strict(&[]));
+    cluster.up().for_each(|node| assert_eq!(node.client().ask("SAVE"), "+OK"));
+    assert_eq!(router.client().ask("FLUSHALL"), "+OK");
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    wait_for("the router", || router.client().ask("EXISTS key:0").starts_with(':'));
+    // The router reports its flushes with each status.
+    std::thread::sleep(Duration::from_secs(2));
+    expect(&router, 0..KEYS, Some("old"));
 }

@@ -14,6 +14,7 @@ use ringlane_harness::{Client, http, loopback, ringlane, wait_for};
 use crate::THREE_COPIES;
 use crate::admin::shown;
 use crate::load::{Load, Plan};
+use crate::restarts::Disks;
 
 fn request(node: &Node, line: &str, body: &str) -> (u16, String) {
     let stream = TcpStream::connect(node.admin_address()).expect("the admin port accepts");
@@ -169,6 +170,20 @@ fn a_replacement_gets_ready_while_its_dead_predecessor_is_still_a_member() {
     wait_for("it to be ready", || request(&replacement, "GET /ready", "").0 == 200);
     assert_eq!(replacement.client().fetch("key").as_deref(), Some(&b"value"[..]));
     assert_eq!(request(&replacement, "GET /safe-to-stop", "").0, 503);
+}
+
+#[test]
+fn nodes_stay_ready_while_only_some_keys_lack_a_quorum() {
+    let disks = Disks::new("partial");
+    let mut cluster = disks.cluster_by(&SEVERAL_GROUPS, 5, &THREE_COPIES);
+    cluster.nodes[3..].iter_mut().for_each(Node::kill);
+    for node in cluster.up() {
+        wait_for("the outage", || {
+            request(node, "GET /health", "").1.contains("some keys are unavailable")
+        });
+        assert_eq!(request(node, "GET /ready", "").0, 200);
+        assert_eq!(request(node, "GET /safe-to-stop", "").0, 503);
+    }
 }
 
 #[test]

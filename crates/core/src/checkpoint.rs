@@ -6,9 +6,11 @@ use std::sync::Arc;
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::message::behind_length;
 use ringlane_cluster::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
+use ringlane_config::Config;
 use ringlane_journal::{JournalLayout, JournalRecord, JournalRecords, JournalReplay};
 use ringlane_replication::{NodeId, Position, Progress};
 use ringlane_ring::{ArcIndex, Arcs, KeyPoints, KeySet};
+use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
@@ -19,6 +21,12 @@ pub(crate) const ADOPTED: Position = Position { term: 0, index: 1 };
 const HAS_DEFINITIONS: u8 = 1;
 const HAS_SEVERAL_GROUPS: u8 = 2;
 const HAS_POINTS: u8 = 4;
+
+/// How the cluster of a node with this `config` maps keys to points.
+pub(crate) fn key_points(config: &Config) -> KeyPoints {
+    let cluster = config.cluster.as_ref().expect("only a cluster replicates");
+    KeyPoints { hash: cluster.ring().hash, pinned: config.databases_on_one_core() }
+}
 
 /// Where a replica's stored data stands.
 #[derive(Clone, Debug)]
@@ -127,6 +135,28 @@ impl Checkpoint {
     /// Whether it is from a cluster with several groups, and not from one with a leader.
     pub fn is_of_groups(&self) -> bool {
         self.metadata.as_ref().is_some_and(RecoveryMetadata::is_of_groups)
+    }
+
+    /// Checks that a cluster node with this `config` leaves the keys of the `used` databases in their groups.
+    ///
+    /// # Errors
+    /// A sentence that says why the node does not start. It would drop the keys that now belong to other nodes' groups.
+    pub fn check_placement(&self, config: &Config, used: Databases) -> Result<(), String> {
+        let Some(stored) = self.points else { return Ok(()) };
+        let wanted = key_points(config);
+        let is_repinned = |it: &_| stored.pinned.contains(*it) != wanted.pinned.contains(*it);
+        let setting = if stored.hash != wanted.hash && used != Databases::NONE {
+            format!("--ring-hash {}", stored.hash.name())
+        } else if let Some(database) = used.iter().find(is_repinned) {
+            let place = if stored.pinned.contains(database) { "in" } else { "not in" };
+            format!("database {} {place} --pinned-databases", database.number())
+        } else {
+            return Ok(());
+        };
+        Err(format!(
+            "the stored keys were placed on their nodes with {setting}: start the node with its \
+             former settings, and copy the keys to a new cluster with `ringlane warm --peer`"
+        ))
     }
 
     /// With several groups, the keys of which the data of `others` has a later state.

@@ -45,7 +45,9 @@ pub fn publish(
         if let Some(why) = &view.awaits
             && node.members().is_some_and(|it| it.epoch > 0 && it.awaits != view.awaits)
         {
-            log::warn!(kind = "members"; "the cluster is unavailable: {why}");
+            let subject =
+                if log.status().has_served_group { "some keys are" } else { "the cluster is" };
+            log::warn!(kind = "members"; "{subject} unavailable: {why}");
         }
     }
     let slot_map = slot_map(node, manager, me, &view);

@@ -89,10 +89,14 @@ pub struct LogStatus {
     /// Set if no leader has served for longer than a failover takes. On the node that is to lead, it
     /// lists the nodes that it waits for.
     pub outage: Option<Vec<NodeKey>>,
+    /// Whether any group has no such outage.
+    pub has_served_group: bool,
     /// The position of its data, as of the last heartbeat; `None` during a copy.
     pub position: Option<Position>,
     /// Whether its keys are incomplete, because a copy is running or due.
     pub is_copying: bool,
+    /// The number of points of the ring whose keys those are.
+    pub copying_points: u64,
     /// Whether it has dropped all keys, and has begun no copy since.
     pub is_empty: bool,
     /// On the leader, since when some member has not kept up with the log.

@@ -221,7 +221,7 @@ impl Statistics {
             oldest_hint: status.lags_since,
             link_bytes: self.link_bytes as u64,
             link_counters: self.link_counters,
-            arriving: u8::from(status.is_copying).into(),
+            arriving: status.copying_points as f64 / ringlane_ring::RING_LENGTH as f64,
             transfers: status.is_copying.into(),
             ..stats
         }

@@ -100,6 +100,9 @@ impl Backlog {
             let entry = self.entries.pop_front().expect("only entries have bytes");
             self.base = Position { term: entry.term, index: self.base.index + 1 };
         }
+        if self.entries.capacity() > 4 * self.entries.len().max(16) {
+            self.entries.shrink_to(2 * self.entries.len());
+        }
         if self.bytes_after(0) <= bytes_max {
             self.longest = 0;
         }

@@ -9,7 +9,9 @@ use crate::{Change, Effects, NotStored, Position, Progress};
 #[derive(Debug)]
 pub(crate) struct LocalLog {
     backlog: Backlog,
-    backlog_bytes_max: u64,
+    pub(crate) backlog_bytes_max: u64,
+    /// The bytes of all entries that this process has appended.
+    appended_bytes: u64,
     /// Whether the store holds exactly the log.
     has_data: bool,
     /// Whether the last change of this process has discarded all keys.
@@ -27,6 +29,7 @@ impl LocalLog {
         Self {
             backlog: Backlog::new(progress.data.unwrap_or_default()),
             backlog_bytes_max,
+            appended_bytes: 0,
             has_data: progress.data.is_some(),
             is_discarded: false,
             bound: progress.bound,
@@ -38,6 +41,10 @@ impl LocalLog {
 
     pub(crate) fn backlog(&self) -> &Backlog {
         &self.backlog
+    }
+
+    pub(crate) fn appended_bytes(&self) -> u64 {
+        self.appended_bytes
     }
 
     pub(crate) fn is_discarded(&self) -> bool {
@@ -98,6 +105,7 @@ impl LocalLog {
         effects: &mut impl Effects,
     ) -> Position {
         assert!(self.has_data, "a leader has the whole log");
+        self.appended_bytes += records.len() as u64;
         let position = self.backlog.push(term, records.clone());
         self.target.get_or_insert(position);
         self.store(Change::Executed(records), effects).expect("the store has these records");
@@ -112,6 +120,7 @@ impl LocalLog {
         effects: &mut impl Effects,
     ) -> Result<(), NotStored> {
         let index = self.end().index + 1;
+        self.appended_bytes += records.len() as u64;
         if records.len() as u64 > self.backlog_bytes_max {
             self.backlog = Backlog::new(Position { term, index });
         } else {

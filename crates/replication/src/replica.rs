@@ -573,6 +573,25 @@ impl Replica {
         }
     }
 
+    /// The bytes of all entries that this replica has appended.
+    pub fn appended_bytes(&self) -> u64 {
+        self.log.appended_bytes()
+    }
+
+    /// Changes [`Limits::backlog_bytes_max`]. A follower drops no entry beyond the `committed` index now, and none
+    /// before its leader has accepted it, because it may have to take those back.
+    pub fn limit_backlog(&mut self, bytes_max: u64, committed: u64) {
+        self.log.backlog_bytes_max = bytes_max;
+        let index = match &self.role {
+            Role::Leading(leader) => leader.committed(),
+            Role::Following(_) if self.intake.as_ref().is_some_and(|it| !it.is_requested()) => {
+                committed.min(self.log.end().index)
+            }
+            _ => return,
+        };
+        self.log.trim(index, self.source.demand());
+    }
+
     fn record_stored(&mut self, node: NodeId, position: Position, effects: &mut impl Effects) {
         let Role::Leading(leader) = &mut self.role else { return };
         let before = leader.committed();

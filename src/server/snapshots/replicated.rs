@@ -19,6 +19,7 @@ use ringlane_core::shared_replication::{Pause, SharedReplication};
 use ringlane_journal::{JournalLayout, JournalRecovery, JournalReplay};
 use ringlane_snapshot::{CoreSummary, SnapshotManifest};
 use ringlane_sys::snapshot_directory;
+use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
 /// The file that holds the checkpoint of the final snapshot, until the next process serves. Without it,
@@ -81,6 +82,8 @@ impl SnapshotWriter {
         if checkpoint.is_of_groups() && node.config.has_leader() {
             return if has_items { Err(Checkpoint::MISSING.into()) } else { Ok(()) };
         }
+        let used = node.loaded_databases.iter().fold(0, |all, core| all | core.load(SeqCst));
+        checkpoint.check_placement(&node.config, Databases::from_bits(used))?;
         let is_latest = match checkpoint.definitions {
             None if self.config.directory.join(UNLOGGED).exists() => false,
             None => node.config.journal.as_ref().is_some_and(|it| it.fsync == Fsync::Always),

@@ -392,6 +392,24 @@ fn the_last_replica_serves_only_the_reads_that_accept_that() {
 }
 
 #[test]
+fn a_busy_hash_tag_gets_half_of_the_backlog() {
+    let mut shape = Cluster::shape(5, 1);
+    shape.replicated_log.as_mut().unwrap().replica.backlog_bytes_max = 100_000;
+    let mut cluster = form(shape);
+    let write = format!("SET key {}", "x".repeat(1000));
+    (0..100).for_each(|_| _ = cluster.call(0, &write));
+    cluster.simulation.pass(SECOND);
+    let copies = cluster.each(|it| it.full_copies);
+    for absent in 1..5 {
+        cluster.simulation.inject(Fault::Partition, absent, 6 * SECOND);
+        cluster.simulation.pass(5 * SECOND);
+        (0..40).for_each(|_| _ = cluster.call(0, &write));
+        cluster.settle();
+    }
+    assert_eq!(cluster.each(|it| it.full_copies), copies);
+}
+
+#[test]
 fn a_write_logs_only_the_progress_of_its_own_group() {
     let mut shape = Cluster::shape(3, 1).with_disk();
     shape.config.cluster.as_mut().unwrap().points_per_weight = 150;

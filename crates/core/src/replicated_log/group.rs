@@ -24,16 +24,19 @@ use ringlane_config::ClusterConfig;
 use ringlane_replication::{
     Event, Limits, Message, NodeId, Position, Progress, Replica, Start, Term,
 };
-use ringlane_ring::{Arcs, RING_LENGTH};
+use ringlane_ring::Arcs;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
+mod backlog;
 mod inquiry;
 mod leading;
 mod learning;
 mod recent_changes;
 mod service;
 
+use backlog::RecentWrites;
+pub(super) use backlog::divide_backlog;
 use inquiry::Inquiry;
 use leading::Leading;
 pub(super) use learning::SpareMemory;
@@ -114,6 +117,7 @@ pub(super) struct Group {
     /// The epoch in which the leader has last allowed this node to exit, and the uptime at which that expires.
     released: Option<(u64, Duration)>,
     lag: Lag,
+    recent_writes: RecentWrites,
     lease: GrantedLease,
     /// The messages that wait for the end of a lease or of this leader, so that other groups need not.
     parked: VecDeque<(NodeId, Vec<u8>)>,
@@ -130,6 +134,7 @@ impl Group {
         Self {
             replica: None,
             promised: None,
+            recent_writes: RecentWrites::default(),
             least_term: 0,
             is_outdated: false,
             has_new_roster: true,
@@ -307,23 +312,19 @@ impl Group {
         let of_roster = self.succession.term().filter(|_| self.promised.is_none());
         let term = self.known_term(cx.ledger).max(of_roster.map_or(0, |term| term.number));
         let first_session = cx.view.now().as_millis() * SESSIONS_PER_MILLISECOND;
-        Replica::new(Start { node: cx.me, term, progress, first_session }, self.limits(cx))
-            .with_replica_reads(cx.grouping == Grouping::ByRing)
+        let limits = cx.cores.shared.limits.replica;
+        let backlog_bytes_max = (limits.backlog_bytes_max as f64 * self.share_of_keys()) as u64;
+        Replica::new(
+            Start { node: cx.me, term, progress, first_session },
+            Limits { backlog_bytes_max, ..limits },
+        )
+        .with_replica_reads(cx.grouping == Grouping::ByRing)
     }
 
     /// The highest term that the ended replicas have promised or stored.
     pub(super) fn known_term(&self, ledger: &Ledger) -> u64 {
         let progress = ledger.group(self.key()).progress;
         progress.keys().max(progress.bound).unwrap_or_default().term.max(self.promised.unwrap_or(0))
-    }
-
-    /// The group's part of the node's backlog, which is its part of the node's keys.
-    fn limits(&self, cx: &GroupContext<'_, '_>) -> Limits {
-        let nodes = self.succession.roster().map_or(0, |roster| roster.members().len());
-        let spread = (nodes as f64 / f64::from(cx.config().replication.replicas())).max(1.0);
-        let part = (self.arcs().len() as f64 / RING_LENGTH as f64 * spread).min(1.0);
-        let limits = cx.cores.shared.limits.replica;
-        Limits { backlog_bytes_max: (limits.backlog_bytes_max as f64 * part) as u64, ..limits }
     }
 
     /// Whether the store takes no more changes for now.

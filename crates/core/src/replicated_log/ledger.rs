@@ -4,15 +4,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
-use crate::checkpoint::{Checkpoint, GroupCheckpoint};
+use crate::checkpoint::{Checkpoint, GroupCheckpoint, key_points};
 use crate::node::SharedNode;
 use crate::shared_journal::SharedJournal;
 use crate::shared_replication::{GroupKey, REPLICATOR_CORE, SharedReplication};
-use ringlane_config::Config;
+
 use ringlane_config::Fsync;
 use ringlane_journal::{JournalLane, JournalRecord, JournalTurn};
 use ringlane_replication::Progress;
-use ringlane_ring::KeyPoints;
+
 use ringlane_types::time::Instant;
 
 /// With several groups, the whole checkpoint is repeated after this many times its size in other records. What follows
@@ -20,12 +20,6 @@ use ringlane_types::time::Instant;
 const WHOLE_EVERY: usize = 32;
 /// A disk that takes nothing for this many heartbeats is not merely slow.
 const STALL_HEARTBEATS: u32 = 4;
-
-/// How the cluster of a node with this `config` maps keys to points.
-pub(super) fn key_points(config: &Config) -> KeyPoints {
-    let cluster = config.cluster.as_ref().expect("only a cluster replicates");
-    KeyPoints { hash: cluster.ring().hash, pinned: config.databases_on_one_core() }
-}
 
 /// What the stores of all groups share.
 pub(super) struct Ledger {

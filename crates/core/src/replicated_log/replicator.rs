@@ -9,11 +9,11 @@ use super::checkpoints::Checkpoints;
 use super::cores::Cores;
 use super::counts::Counts;
 use super::full_members::FullMembers;
-use super::group::{Goal, Group, GroupContext, Service, SpareMemory};
+use super::group::{Goal, Group, GroupContext, Service, SpareMemory, divide_backlog};
 use super::group_state::{GroupState, put_header};
 use super::groups::Groups;
 use super::lease::GrantedLease;
-use super::ledger::{Ledger, key_points};
+use super::ledger::Ledger;
 use super::origin::Origin;
 use super::post::{Post, Topic};
 use super::review::Review;
@@ -22,6 +22,7 @@ use super::store::{Condition, Shards, Store};
 use super::streams::{Delivery, Streams, replicator_of};
 use super::verdicts::Verdicts;
 use crate::checkpoint::Checkpoint;
+use crate::checkpoint::key_points;
 use crate::context::CoreContext;
 use crate::links::LinkTable;
 use crate::manager_reports::ManagerReport;
@@ -154,6 +155,7 @@ impl Replicator {
         review.is_due = true;
         if single.is_none() {
             full_members.report_refusals(cx.node.clock.uptime(), &mut self.post);
+            divide_backlog(groups.iter_mut().into_slice(), shared.limits.replica.backlog_bytes_max);
         }
         single.iter_mut().for_each(SingleGroup::on_heartbeat);
         let lags_since = groups.iter_mut().filter_map(|it| it.on_heartbeat(cx.now)).min();
@@ -189,8 +191,9 @@ impl Replicator {
         // A leader's heartbeats can fall on either side of one of this node's. With several groups, the count
         // includes the current one.
         status.has_serving_leader = worst.unserved_for <= 1 + u32::from(single.is_none());
-        status.outage =
-            (worst.unserved_for > silent_max + FAILOVER_HEARTBEATS).then(|| awaited.collect());
+        let is_out = |group: &Group| group.unserved_for > silent_max + FAILOVER_HEARTBEATS;
+        status.outage = is_out(worst).then(|| awaited.collect());
+        status.has_served_group = !groups.iter().all(is_out);
         if single.is_none() && cx.node.is_leaving() {
             full_members.explain_departure();
             status.released_epoch = groups
@@ -332,9 +335,13 @@ impl Replicator {
                 .map(|it| it.last_condition)
                 .reduce(Condition::and)
                 .unwrap_or_default();
-            if std::mem::replace(&mut self.condition, condition) != condition {
+            if std::mem::replace(&mut self.condition, condition) != condition
+                || condition.is_copying
+            {
+                let copying = groups.iter().filter(|it| it.last_condition.is_copying);
                 let mut status = cores.shared.status();
                 (status.is_copying, status.is_empty) = (condition.is_copying, condition.is_empty);
+                status.copying_points = copying.map(|it| it.arcs().len()).sum();
             }
         }
         self.checkpoints.publish(groups, &self.ledger, cx, cores.shared);

@@ -109,6 +109,9 @@ fn judge(
 
 /// Why no node of a serving cluster should be stopped now: a status, and a reason.
 pub fn stop_hazard(view: &ClusterView, replication: Replication) -> Option<(&'static str, String)> {
+    if let Some(why) = &view.awaits {
+        return Some(("degraded", format!("some keys are unavailable: {why}")));
+    }
     if let Some(node) = view.ring_nodes.iter().find(|node| node.health != Health::Alive) {
         return Some(("degraded", format!("node {} is {}", node.id, health(node.health))));
     }

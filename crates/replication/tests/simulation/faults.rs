@@ -74,6 +74,13 @@ impl Run {
             19 if !self.world.events.is_empty() => {
                 self.world.handle_event(self.random.random_range(0..self.world.events.len()));
             }
+            19 => {
+                let bytes_max = 1 << self.random.random_range(4..18);
+                self.world.nodes[node]
+                    .replica
+                    .iter_mut()
+                    .for_each(|it| it.limit_backlog(bytes_max, u64::MAX));
+            }
             _ => {}
         }
     }

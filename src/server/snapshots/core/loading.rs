@@ -16,6 +16,7 @@ use ringlane_engine::{Engine, LoadingState};
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_shard::LoadOutcome;
 use ringlane_sys::prefault::Prefaulter;
+use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
 /// How long connections wait before they get replies that the node is loading.
@@ -52,7 +53,7 @@ impl CoreSnapshots {
         let begun = std::time::Instant::now();
         while engine.service() != LoadingState::Full && begun.elapsed() < PATIENCE {
             let now = loading_time(engine, node, node.clock.now());
-            if self.load_batch(engine, now) {
+            if self.load_batch(engine, node, now) {
                 prefaulter.record_used(engine.shard().touched_bytes(), now);
                 continue;
             }
@@ -83,11 +84,11 @@ impl CoreSnapshots {
             engine.set_service(LoadingState::Refusals);
         }
         let now = loading_time(engine, node, now);
-        self.load_batch(engine, now)
+        self.load_batch(engine, node, now)
     }
 
     /// Loads the next batch if it comes soon, or reports after the last one. False if nothing is being loaded.
-    fn load_batch(&mut self, engine: &mut Engine, now: Instant) -> bool {
+    fn load_batch(&mut self, engine: &mut Engine, node: &Node, now: Instant) -> bool {
         let Some(Load { batches, report, terms, tally }) = &mut self.load else { return false };
         match batches.recv_timeout(BATCH_PATIENCE) {
             Ok(batch) if terms.is_none() => {
@@ -105,12 +106,23 @@ impl CoreSnapshots {
                 tally.evicted = engine.shard_mut().end_loading(next_version, chosen);
                 tally.items = engine.shard().record_count() - engine.shard().tombstone_count();
                 terms.iter().for_each(|terms| engine.load_flushes(&terms.first_core, chosen));
+                let used = used_databases(engine, tally.items).to_bits();
+                node.loaded_databases[engine.config().core as usize].store(used, Relaxed);
                 let _ = report.send(*tally);
                 self.load = None;
             }
         }
         true
     }
+}
+
+/// The databases that may have any of a shard's `items`.
+fn used_databases(engine: &Engine, items: u64) -> Databases {
+    let counts = engine.shard().database_items();
+    // The counts leave out the items that have yet to be compared with a flush.
+    let are_complete = counts.iter().sum::<u64>() >= items;
+    let used = Databases::ALL.iter().filter(|it| !are_complete || counts[it.index()] > 0);
+    used.fold(Databases::NONE, Databases::with)
 }
 
 /// The time at which records are loaded. A replica holds its keys at the time of its log.

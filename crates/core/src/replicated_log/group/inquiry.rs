@@ -24,6 +24,10 @@ pub(super) struct Inquiry {
 }
 
 impl Inquiry {
+    pub(super) fn committed(&self) -> Position {
+        self.committed
+    }
+
     /// That of a part of this group.
     pub(super) fn split(&self) -> Self {
         Self { committed: self.committed, ..Self::default() }
