@@ -46,7 +46,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {instance: bad, severity: warning}
-            exp_annotations: {summary: "bad has held a hinted write for an unavailable replica for 11s."}
+            exp_annotations: {summary: "bad has had a replica behind it for 11s."}
 
   - interval: 1m
     input_series:

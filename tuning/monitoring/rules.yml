@@ -28,7 +28,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has held a hinted write for an unavailable replica for {{ $value | humanizeDuration }}."
+          summary: "{{ $labels.instance }} has had a replica behind it for {{ $value | humanizeDuration }}."
 
       # Below one call a second the slowest hundredth is a single call of an operator. Calls are counted
       # against the bucket that ends at 5.12 ms, since a percentile between two ends would be a guess.

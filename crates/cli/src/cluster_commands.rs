@@ -55,7 +55,7 @@ pub enum Inquiry {
     Drain(steering::NodeOrder),
     /// Remove a dead node from the membership now, rather than after --forget-after
     Forget(steering::NodeOrder),
-    /// Make a node the first replica of all its keys, until it restarts or another is promoted
+    /// Make a node the first replica and leader of its keys, until it restarts or another is promoted
     Promote(steering::NodeOrder),
     /// Change a node's share of the keys until it restarts
     Reweight {

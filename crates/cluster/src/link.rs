@@ -9,9 +9,9 @@ use core::net::IpAddr;
 use super::identity::{Boot, NodeKey};
 use ringlane_types::hash::core_of;
 
-/// The highest link version: that of the handshake, of frames and of all messages in them.
+/// The highest link version without groups: that of the handshake, of frames and of all messages in them.
 pub const VERSION: u16 = 18;
-/// The link version with which a strict cluster runs several groups instead of coordinators. Only tests speak it so far.
+/// The link version with which a strict cluster runs several groups instead of coordinators.
 pub const GROUPS_VERSION: u16 = 19;
 /// The lowest link version that this release speaks.
 pub const VERSION_MIN: u16 = 17;

@@ -208,8 +208,7 @@ impl ClusterManager {
         let flushed = self.freshness.recovery_metadata.as_ref().expect("it has data").flushed;
         self.flush(&flushed, effects);
         let text =
-            "keeping the loaded data: anti-entropy will bring it in sync with the other nodes"
-                .into();
+            "keeping the loaded data: it will be brought in sync with the other nodes".into();
         log(effects, false, self.identity().key.0, text);
     }
 

@@ -65,9 +65,10 @@ function transfers() {
   function show({ arriving_share: share, transfer_bytes_left: left, filled_bytes: filled, handed_bytes: handed }) {
     before = share === 0 ? filled : Math.min(before, filled);
     const done = filled - before;
-    const progress = `${percent(share)} of the ring is being copied to this node: about ${bytes(left)} are left, and ${bytes(done)} have arrived since you opened this view.`;
+    const rest = left > 0 ? `about ${bytes(left)} are left, and ` : "";
+    const progress = `${percent(share)} of the ring is being copied to this node: ${rest}${bytes(done)} have arrived since you opened this view.`;
     node.replaceChildren(
-      ...(share === 0 ? [el("p", {}, "Nothing is being copied to this node.")] : [el("p", {}, progress), meter(done / (done + left))]),
+      ...(share === 0 ? [el("p", {}, "Nothing is being copied to this node.")] : [el("p", {}, progress), ...(left > 0 ? [meter(done / (done + left))] : [])]),
       hint(`${bytes(filled)} received and ${bytes(handed)} handed over since the node started.`),
     );
   }

@@ -138,7 +138,7 @@ fn cluster(stats: &Stats) -> Vec<String> {
             "{filled} copied here, {handed} handed over, {arriving} of the ring still arriving."
         ),
     ];
-    lines.extend((!awaits.is_empty()).then(|| format!("No cluster yet: {awaits}.")));
+    lines.extend((!awaits.is_empty()).then(|| format!("Unavailable: {awaits}.")));
     lines
 }
 

@@ -99,7 +99,7 @@ pub(super) static ROWS: &[Setting] = &[
         })
         .part_of("replication"),
     setting("read-quorum", Replication, READ_QUORUM)
-        .help("Replicas that must reply to a read")
+        .help("Replicas that a read needs")
         .default("1")
         .live_with(|config, text| {
             let with = |old: quorum::Replication, read| old.with_quorums(old.write_quorum(), read);
@@ -122,7 +122,7 @@ pub(super) static ROWS: &[Setting] = &[
         .default("150")
         .part_of("ring"),
     setting("zone", Replication, field!(cluster?.zone, NAME))
-        .help("Failure domain, such as a rack. Replicas spread over zones; reads prefer their own")
+        .help("Failure domain, such as a rack. Replicas spread over zones; reads of one replica prefer their own")
         .redis(
             &["availability-zone"],
             |config| config.zone().unwrap_or_default().into(),
@@ -183,7 +183,7 @@ pub(super) static ROWS: &[Setting] = &[
             Some(format!("time out after {:?}", cluster(config)?.operation_timeout))
         }),
     setting("hint-memory", Replication, field!(cluster?.hint_bytes_max, SIZE))
-        .help("Memory for hinted handoff: writes kept for unreachable replicas")
+        .help("Memory for writes kept for unreachable replicas: hinted handoff, provisional writes")
         .default("64MiB")
         .line_with("hints", |config| {
             let it = cluster(config)?;
@@ -208,7 +208,7 @@ pub(super) static ROWS: &[Setting] = &[
         .default("128MiB")
         .line("operation mem"),
     setting("rebalance-rate", Links, field!(cluster?.rebalance_bytes_per_second, SIZE))
-        .help("Bytes per second that this node receives while rebalancing")
+        .help("Bytes per second that this node receives while rebalancing, or sends as a leader")
         .default("32MiB")
         .live()
         .line_with("rebalancing", |config| {

@@ -23,7 +23,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
     page.single(
         "cluster_replication_lag_seconds",
         Kind::Gauge,
-        "Age of the oldest hint that this node holds for an unavailable replica.",
+        "Age of the oldest hint on this node, or how long one of its followers has been behind.",
         Seconds(replication_lag(snapshot)),
     );
     for (name, bytes) in [("sent", view.gossip.sent), ("received", view.gossip.received)] {
