@@ -399,14 +399,15 @@ fn a_busy_hash_tag_gets_half_of_the_backlog() {
     let write = format!("SET key {}", "x".repeat(1000));
     (0..100).for_each(|_| _ = cluster.call(0, &write));
     cluster.simulation.pass(SECOND);
-    let copies = cluster.each(|it| it.full_copies);
+    let copied = |cluster: &Cluster| cluster.each(|it| it.copied_bytes).iter().sum::<u64>();
+    let before = copied(&cluster);
     for absent in 1..5 {
         cluster.simulation.inject(Fault::Partition, absent, 6 * SECOND);
         cluster.simulation.pass(5 * SECOND);
         (0..40).for_each(|_| _ = cluster.call(0, &write));
         cluster.settle();
     }
-    assert_eq!(cluster.each(|it| it.full_copies), copies);
+    assert!(copied(&cluster) - before < 1000, "the key has been copied");
 }
 
 #[test]
