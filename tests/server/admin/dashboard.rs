@@ -112,7 +112,7 @@ const PANELS: &[Panel] = &[
     (
         "Replication lag",
         "s",
-        "Age of the oldest hint that a node holds for an unavailable replica.",
+        "Age of the oldest hint on a node, or how long one of its followers has been behind.",
         &[("{{instance}}", "ringlane_cluster_replication_lag_seconds@")],
     ),
     (
