@@ -430,7 +430,10 @@ impl ClusterManager {
     /// Asks the voting members to add this node to the roster, or to remove it if it is leaving.
     fn request_own_membership(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let Identity { key, boot, .. } = *self.identity();
-        let change = if self.is_router() || self.awaits_writes(now) {
+        let change = if self.is_router() {
+            self.is_ahead_of_cluster(effects);
+            return;
+        } else if self.awaits_writes(now) {
             return;
         } else if self.leaving {
             RosterChange::Remove { key, boot }

@@ -101,6 +101,11 @@ pub trait ReplicaStore {
         false
     }
 
+    /// Whether it also has evicted a record, or would for the next one.
+    fn is_evicting(&self) -> bool {
+        false
+    }
+
     /// Whether a record with a value of this many bytes would certainly be stored.
     fn has_space_for(&self, _value_bytes: usize) -> bool {
         false

@@ -300,6 +300,10 @@ impl ReplicaStore for ShardStore<'_> {
         self.shard.evicts_any_key()
     }
 
+    fn is_evicting(&self) -> bool {
+        self.evicts_any_key() && (self.shard.counters().evictions > 0 || !self.has_capacity())
+    }
+
     fn has_space_for(&self, value_bytes: usize) -> bool {
         self.shard.can_store(1, value_bytes) && value_bytes <= self.shard.item_bytes_max()
     }

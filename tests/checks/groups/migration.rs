@@ -1,6 +1,7 @@
 //! Scripted cases of the migration from coordinators to several groups.
 
 use ringlane_protocol::resp::RedisReply::Number;
+use ringlane_shard::Eviction;
 use ringlane_simulation::{Connection, Fault, Shape, SimNode, Simulation, TICK};
 
 use super::cases::{KEYS, for_all};
@@ -68,7 +69,13 @@ fn a_migration_fails_no_request_and_copies_no_group() {
 
 #[test]
 fn a_replica_gets_the_writes_and_deletions_that_it_has_missed() {
-    let mut cluster = form(Cluster::shape(3, 2));
+    [Eviction::None, Eviction::default()].into_iter().for_each(repair_a_replica);
+}
+
+fn repair_a_replica(eviction: Eviction) {
+    let mut shape = Cluster::shape(3, 2);
+    shape.config.eviction = eviction;
+    let mut cluster = form(shape);
     let push = format!("RPUSH large {}", ["element"; 2000].join(" "));
     cluster.call_all(0, for_all("INCR #").chain(for_all("INCR gone#")).chain([push.clone()]));
     cluster.simulation.inject(Fault::Partition, 2, 5 * SECOND);
@@ -89,6 +96,17 @@ fn a_replica_gets_the_writes_and_deletions_that_it_has_missed() {
     cluster.settle();
     cluster.expect_all(2, "INCR #", 3);
     assert_eq!(cluster.call(2, "LLEN large"), Number(4000));
+}
+
+#[test]
+fn replicas_that_have_evicted_different_keys_migrate() {
+    let mut shape = Cluster::shape(4, 1);
+    (shape.config.eviction, shape.config.items_max) = (Eviction::default(), Some(100));
+    let mut cluster = form(shape);
+    cluster.call_all(0, (0..1000).map(|key| format!("SET old{key} value")));
+    assert_eq!(cluster.items(), [100; 4]);
+    cluster.finalize();
+    cluster.expect_all(0, "INCR #", 1);
 }
 
 #[test]

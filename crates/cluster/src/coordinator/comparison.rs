@@ -31,24 +31,39 @@ const PATIENCE: Duration = Duration::from_secs(5);
 struct KeyState {
     version: Version,
     is_live: bool,
+    /// Whether the replica has no record, and may have evicted it.
+    may_be_evicted: bool,
 }
 
 impl KeyState {
     fn of<S: ReplicaStore, O>(key: Key<'_>, turn: &mut Turn<'_, S, O>) -> Self {
+        let is_evicting = turn.store.is_evicting();
         let record = turn.store.read(key, turn.now);
+        let version = record.map_or(Version::NONE, |it| it.version);
         Self {
-            version: record.map_or(Version::NONE, |it| it.version),
+            version,
             is_live: record.is_some_and(|it| it.visible(turn.now).is_some()),
+            may_be_evicted: is_evicting && version == Version::NONE,
         }
     }
 
-    /// What all replicas have to agree on; `None` if a replica that `evicts` has no record.
-    fn visible(self, evicts: bool) -> Option<Version> {
-        (self.version != Version::NONE || !evicts).then_some(if self.is_live {
-            self.version
-        } else {
-            Version::NONE
+    fn write(self, out: &mut Vec<u8>) {
+        out.put_u64(self.version.0);
+        out.put_u8(self.is_live.into());
+        out.put_u8(self.may_be_evicted.into());
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        Ok(Self {
+            version: Version(reader.u64()?),
+            is_live: reader.u8()? != 0,
+            may_be_evicted: reader.u8()? != 0,
         })
+    }
+
+    /// What all replicas have to agree on; `None` if this one may lack the key.
+    fn visible(self) -> Option<Version> {
+        (!self.may_be_evicted).then_some(if self.is_live { self.version } else { Version::NONE })
     }
 }
 
@@ -182,19 +197,14 @@ impl Comparison {
                     None => differs = true,
                 }
             }
-            round.keys.push(ComparedKey {
-                key,
-                own,
-                agreed: own.visible(turn.store.evicts_any_key()),
-                differs,
-            });
+            round.keys.push(ComparedKey { key, own, agreed: own.visible(), differs });
         }
         self.ticket += 1;
         for (peer, positions) in &round.awaited {
             let mut entries = Vec::new();
             for ComparedKey { key, own, .. } in positions.iter().map(|at| &round.keys[*at]) {
                 entries.put_key(key.get());
-                entries.put_u64(own.version.0);
+                own.write(&mut entries);
             }
             send(
                 *peer,
@@ -224,12 +234,9 @@ impl Comparison {
         }
         let mut reader = Reader::new(states);
         for &at in round.awaited.get(&from).into_iter().flatten() {
-            let theirs = KeyState { version: Version(reader.u64()?), is_live: reader.u8()? != 0 };
+            let theirs = KeyState::read(&mut reader)?;
             let ComparedKey { key, own, agreed, differs } = &mut round.keys[at];
-            if theirs
-                .visible(turn.store.evicts_any_key())
-                .is_some_and(|it| *agreed.get_or_insert(it) != it)
-            {
+            if theirs.visible().is_some_and(|it| *agreed.get_or_insert(it) != it) {
                 *differs = true;
                 if own.version > theirs.version {
                     shared.send_record(from.node, key.get(), turn);
@@ -251,11 +258,10 @@ pub(super) fn reply_to_round<S: ReplicaStore, O: Effects>(
 ) -> Result<(), CodecError> {
     let (mut reader, mut states) = (Reader::new(entries), Vec::new());
     while reader.left() > 0 {
-        let (key, theirs) = (reader.key()?, Version(reader.u64()?));
+        let (key, theirs) = (reader.key()?, KeyState::read(&mut reader)?);
         let own = KeyState::of(key, turn);
-        states.put_u64(own.version.0);
-        states.put_u8(own.is_live.into());
-        if own.version > theirs && (theirs != Version::NONE || !turn.store.evicts_any_key()) {
+        own.write(&mut states);
+        if own.version > theirs.version && !theirs.may_be_evicted {
             shared.send_record(from.node, key, turn);
         }
     }

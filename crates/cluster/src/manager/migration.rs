@@ -160,8 +160,12 @@ impl ClusterManager {
     pub(super) fn is_ahead_of_cluster(&self, effects: &mut Vec<ManagerEffect>) -> bool {
         let is_ahead = self.has_groups && self.roster().is_some_and(|it| !it.spreads_log());
         if is_ahead {
-            let text = "not joining: this node's data is from after `cluster finalize`, and the cluster's is from \
-                before it; stop all nodes and start them together, or move this node's data away";
+            let text = if self.is_router() {
+                "not routing: the cluster has restarted with data from before `cluster finalize`; restart this router"
+            } else {
+                "not joining: this node's data is from after `cluster finalize`, and the cluster's is from \
+                before it; stop all nodes and start them together, or move this node's data away"
+            };
             log(effects, true, self.identity().key.0, text.into());
         }
         is_ahead

@@ -28,14 +28,15 @@ pub enum MigrationMessage<'b> {
     Compare {
         /// Returned in the reply.
         ticket: u64,
-        /// Each key, with the sender's version.
+        /// Each key, with the sender's state of it.
         entries: &'b [u8],
     },
     /// The reply to that.
     Held {
         /// That of the request.
         ticket: u64,
-        /// For each key, the version and whether it has a value. Empty if the sender has yet to begin.
+        /// For each key, its state: the version, whether it has a value, and whether it may be evicted.
+        /// Empty if the sender has yet to begin.
         states: &'b [u8],
     },
 }
