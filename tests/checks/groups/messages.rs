@@ -4,6 +4,7 @@ use ringlane_protocol::resp::RedisReply::{List, Number};
 use ringlane_simulation::{Connection, Fault, Shape, TICK};
 
 use super::cluster::{Cluster, SECOND};
+use crate::commands::error_of;
 
 const SCRIPT: &str = "EVAL redis.call('publish','news',redis.call('incr',KEYS[1])) 1 counter";
 
@@ -126,4 +127,22 @@ fn no_message_overtakes_a_long_one() {
         numbers.extend(received(&mut subscriber, &cluster));
     }
     assert_eq!(numbers, Vec::from_iter(1..=12));
+}
+
+#[test]
+fn a_node_that_has_yet_to_join_refuses_the_messages_that_a_leader_orders() {
+    let mut cluster = form();
+    assert!(cluster.simulation.inject(Fault::Crash, 1, SECOND));
+    while cluster.simulation.nodes[1].is_none() {
+        cluster.simulation.pass(TICK);
+    }
+    assert!(cluster.simulation.inject(Fault::Partition, 1, SECOND));
+    for commands in [&["PUBLISH {a}news 1"][..], &["MULTI", "PUBLISH {a}news 1", "EXEC"]] {
+        let replies = cluster.try_all(1, commands.iter().map(|it| it.to_string())).unwrap();
+        let error = replies.last().and_then(error_of);
+        assert!(error.is_some_and(|it| it.contains("yet to join")), "{replies:?}");
+    }
+    assert_eq!(cluster.call(1, "PUBLISH news 1"), Number(0));
+    cluster.settle();
+    assert_eq!(cluster.call(1, "PUBLISH {a}news 1"), Number(0));
 }

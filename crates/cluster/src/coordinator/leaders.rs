@@ -66,6 +66,12 @@ impl Coordinator {
         self.settings.may_have_groups
     }
 
+    /// Whether this node is starting, and only its first view will show if the cluster has groups.
+    #[inline]
+    pub fn is_unsure_of_groups(&self) -> bool {
+        self.may_have_groups() && self.view().is_none() && !self.has_groups()
+    }
+
     /// Whether the roster has this node lead the group of `key`.
     pub fn leads(&self, key: Key<'_>) -> bool {
         let leader = self.view().and_then(|view| view.leader_at(self.point_of(key)));

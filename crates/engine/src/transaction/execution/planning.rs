@@ -150,7 +150,7 @@ impl Planner<'_> {
                 *position += consumed;
                 let is_alone = execution.purpose == Purpose::MultiKey;
                 let has_subscribed = &mut execution.has_subscribed;
-                self.plan_on_channel(command, session, transaction, is_alone, has_subscribed);
+                self.plan_on_channel(command, session, transaction, is_alone, has_subscribed)?;
             }
             Step::Transaction {
                 consumed,
@@ -217,8 +217,14 @@ impl Planner<'_> {
         transaction: &mut Transaction,
         is_alone: bool,
         has_subscribed: &mut bool,
-    ) {
+    ) -> Result<(), &'static str> {
         match command {
+            // With groups, a message from this node could overtake those of the leader.
+            ChannelCommand::Publish { .. }
+                if self.coordinator.is_some_and(|it| it.is_unsure_of_groups()) =>
+            {
+                return Err("TRYAGAIN this node has yet to join its cluster, not performed");
+            }
             _ if *has_subscribed || self.coordinator.is_some_and(|it| !it.has_groups()) => {}
             ChannelCommand::Publish { kind, channel, message } => {
                 let publication = Publication::new(kind, channel, message);
@@ -232,6 +238,7 @@ impl Planner<'_> {
             ChannelCommand::Track(_) => {}
             _ => *has_subscribed = true,
         }
+        Ok(())
     }
 
     /// Whether the time in `request` depends on when its `command` is decoded.
