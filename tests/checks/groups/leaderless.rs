@@ -2,7 +2,7 @@
 
 use ringlane_config::ClusterConfig;
 use ringlane_protocol::resp::RedisReply::Number;
-use ringlane_simulation::{Fault, Shape};
+use ringlane_simulation::{Fault, Shape, TICK};
 
 use super::cluster::{Cluster, SECOND};
 use crate::commands::error_of;
@@ -155,4 +155,22 @@ fn a_flush_waits_for_the_successor_of_a_hung_leader() {
     cluster.call(1, "FLUSHALL");
     cluster.settle();
     cluster.expect_all(0, "INCR #", 1);
+}
+
+#[test]
+fn a_node_hands_over_although_it_has_left_the_roster_before_its_replicas_started() {
+    let mut shape = Cluster::shape(3, 1).with_disk();
+    shape.config.cluster.as_mut().unwrap().replication =
+        ClusterConfig::replication(2, 2, 1).unwrap();
+    let mut cluster = Cluster::form(ringlane_seeded::seed(), shape);
+    cluster.expect_all(0, "INCR #", 1);
+    assert!(cluster.simulation.inject(Fault::Crash, 2, SECOND));
+    while cluster.simulation.nodes[2].is_none() {
+        cluster.simulation.pass(TICK);
+    }
+    assert!(cluster.simulation.inject(Fault::Stall, 2, 3 * SECOND));
+    cluster.simulation.pass(2 * SECOND);
+    assert!(cluster.simulation.inject(Fault::Restart, 2, SECOND));
+    cluster.settle();
+    cluster.expect_all(0, "INCR #", 2);
 }

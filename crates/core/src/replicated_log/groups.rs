@@ -27,6 +27,8 @@ pub(super) struct Groups {
     /// The nodes of whose frames all groups know, since the last heartbeat or notice.
     heard: BTreeSet<NodeId>,
     /// The roster has admitted this boot. Earlier rosters may be older than the node's data.
+    was_admitted: bool,
+    /// The groups have begun this boot since then, even if the node has left the roster again.
     has_joined: bool,
     /// The groups have yet to be compared with the latest roster.
     has_new_roster: bool,
@@ -44,6 +46,7 @@ impl Groups {
             by_point,
             awake,
             heard,
+            was_admitted: false,
             has_joined,
             has_new_roster,
             needed_terms,
@@ -188,9 +191,12 @@ impl Groups {
         }
         match notice {
             ManagerNotice::ViewChanged(_) => {
+                self.was_admitted |= self.nodes().is_admitted();
                 (self.has_new_roster, self.needed_terms) = (true, Vec::new())
             }
-            ManagerNotice::Restarted { .. } => self.has_joined = false,
+            ManagerNotice::Restarted { .. } => {
+                (self.was_admitted, self.has_joined) = (false, false)
+            }
             _ => {}
         }
     }
@@ -200,7 +206,7 @@ impl Groups {
     pub(super) fn take_roster(&mut self, cx: &mut GroupContext<'_, '_>) -> bool {
         let mut has_changed = false;
         if !self.has_joined {
-            if !self.nodes().is_admitted() || !self.iter().all(Group::has_ended) {
+            if !self.was_admitted || !self.iter().all(Group::has_ended) {
                 return false;
             }
             self.join(cx);
