@@ -260,8 +260,10 @@ impl Succession {
             }
             _ => {}
         }
-        let nodes = self.term().map(Term::nodes).unwrap_or_default();
-        self.forgotten.retain(|node| nodes.contains(node));
+        // Arcs that are about to be regrouped have no term, and pass these nodes on to their successors.
+        if let Some(nodes) = self.term().map(Term::nodes) {
+            self.forgotten.retain(|node| nodes.contains(node));
+        }
     }
 
     /// Records a new link to this `boot` of a node, or with `None` the loss of the link.
@@ -693,6 +695,7 @@ fn node_of(member: &RosterMember) -> NodeId {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::message::ForgottenNode;
     use crate::roster::RosterChange;
     use crate::roster::tests::member;
     use ringlane_ring::{RingHash, RingParameters};
@@ -725,5 +728,15 @@ mod tests {
         };
         assert!(awaits_dead_beside(surplus.unwrap()));
         assert!(!awaits_dead_beside(NodeKey::of("leaving").into()));
+    }
+
+    #[test]
+    fn arcs_without_a_term_pass_a_forgotten_node_on() {
+        let replication = Replication::new(3, 2, 2).unwrap();
+        let mut succession =
+            Succession::new(NodeKey::of("a"), Boot(1), replication, Grouping::ByRing);
+        let forgotten = ForgottenNode { node: NodeKey::of("lost"), boot: Boot(1), epoch: 1 };
+        succession.on_notice(&ManagerNotice::Forgotten(forgotten));
+        assert!(succession.for_arcs(Arcs::whole()).forgotten.contains(&forgotten.node.into()));
     }
 }
