@@ -229,8 +229,9 @@ impl Coordinator {
             _ if consistency.is_configured() => None,
             Kind::AckCount => Some(AckCount::asked_by(task).replicas),
             _ if codec::reply_too_large(&task.response).is_some() => None,
+            // A write quorum that has just been raised applies only from the group's next term.
             _ => Some(replication.writes_for(consistency))
-                .filter(|it| *it > replication.write_quorum()),
+                .filter(|it| usize::from(*it) > replication.copies_at_least()),
         }
     }
 
