@@ -359,3 +359,15 @@ fn where_nothing_may_be_evicted_a_full_chain_refuses() {
     bench.set("key:082", "v");
     assert_eq!(bench.shard.counters().chain_evictions, 1);
 }
+
+#[test]
+fn loads_that_other_nodes_hand_out_do_not_hide_a_later_one() {
+    let mut bench = Bench::new();
+    bench.shard.back_keys(vec!["row:=through".parse().unwrap()]);
+    let lease = Operation::Call(Call::new(KeyCommand::Lease, Arguments::default()));
+    (0..1100).for_each(|number| _ = bench.run(&format!("row:{number}"), lease));
+    bench.now = Instant::from_millis(START + 1);
+    _ = bench.run("row:own", lease);
+    let mut search = || bench.shard.has_urgent_work(bench.now, |key, _| key == b"row:own");
+    assert_eq!([search(), search()], [false, true]);
+}

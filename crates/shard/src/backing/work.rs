@@ -96,6 +96,7 @@ impl Shard {
     ) -> Vec<(Load, Head)> {
         let Some(queue) = &mut self.observers.dirty else { return Vec::new() };
         let (mut found, mut ended, items) = (Vec::new(), Vec::new(), &self.items);
+        let mut skipped = Vec::new();
         for &load in queue.loads.range(..=(now, u64::MAX, u64::MAX)).take(count + SKIPPED_MAX) {
             let lease = item_of((load.1, load.2), items);
             match lease.filter(|head| is_lease(head, items) && items.is_alive(head, now)) {
@@ -104,7 +105,14 @@ impl Shard {
                 Some(head) if is_decided(head.key(items.memory()), load.2) => {
                     found.push((load, head))
                 }
-                Some(_) => {}
+                Some(_) => skipped.push(load),
+            }
+        }
+        if skipped.len() >= SKIPPED_MAX {
+            // The loads that other nodes hand out must not hide this node's own.
+            for load in skipped {
+                queue.loads.remove(&load);
+                queue.loads.insert((now.after(SKIPPED_FOR), load.1, load.2));
             }
         }
         ended.iter().for_each(|load| _ = queue.loads.remove(load));
