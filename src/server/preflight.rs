@@ -21,7 +21,7 @@ use super::unix_socket::{Occupant, occupant};
 use ringlane_config::describe::ranges;
 pub use ringlane_config::descriptors::{files_besides_connections, files_needed};
 use ringlane_config::size::Size;
-use ringlane_config::{Config, IoBackEnd, UnixSocket};
+use ringlane_config::{Config, IoBackEnd, ShardLayout, UnixSocket};
 use ringlane_sys::host::{self, HostFacts};
 
 /// Longest path of a unix socket in bytes: the kernel's 108 less the terminating NUL.
@@ -125,20 +125,24 @@ fn memory(config: &Config, host: &HostFacts) -> Option<Problem> {
 fn address_space(config: &Config) -> Option<Problem> {
     let bytes = config.memory_bytes_max.unwrap_or(config.memory_bytes);
     let flag = if config.memory_bytes_max.is_some() { "--memory-max" } else { "--memory" };
-    let layout = ringlane_config::ShardLayout {
-        is_pooled: false,
-        has_overdraft: super::node::may_run_log(config),
-    };
-    let reserved = config.shard_capacity_bytes(layout) * config.core_count() as u64;
-    let asked =
-        usize::try_from(reserved).ok().map(|bytes| Vec::<u8>::new().try_reserve_exact(bytes));
-    (!matches!(asked, Some(Ok(())))).then(|| {
+    (!can_reserve(config, ShardLayout { is_pooled: false, has_overdraft: false })).then(|| {
         Problem(format!(
             "{} of memory cannot be allocated on this host: run `ulimit -v unlimited`, set \
              vm.overcommit_memory to 0, or lower {flag}",
             Size(bytes)
         ))
     })
+}
+
+/// Whether the kernel grants the addresses for all shards in this `layout`.
+pub(super) fn can_reserve(config: &Config, layout: ShardLayout) -> bool {
+    let bytes = config.shard_capacity_bytes(layout) * config.core_count() as u64;
+    let mut reservation = Vec::<u8>::new();
+    let is_granted =
+        usize::try_from(bytes).is_ok_and(|it| reservation.try_reserve_exact(it).is_ok());
+    // The compiler may remove an allocation that nothing uses.
+    std::hint::black_box(reservation);
+    is_granted
 }
 
 /// Briefly binds every address, without SO_REUSEPORT, so that a second Ringlane is noticed instead

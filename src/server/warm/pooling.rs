@@ -4,6 +4,7 @@
 use super::holder::Holder;
 use super::{needed_bytes, space_bytes, terms};
 use crate::server::node::may_run_log;
+use crate::server::preflight::can_reserve;
 use ringlane_config::{Config, ShardLayout};
 use ringlane_sys::host::{counts_addresses, physical_bytes};
 use ringlane_sys::mapping::MemoryFile;
@@ -12,7 +13,8 @@ const COUNTED: &str = "`ulimit -v` or strict overcommit limits the address space
 
 /// The layout of shards on the heap.
 pub(super) fn on_heap(config: &Config) -> ShardLayout {
-    let has_overdraft = may_run_log(config);
+    let has_overdraft = may_run_log(config)
+        && can_reserve(config, ShardLayout { is_pooled: false, has_overdraft: true });
     let obstacle = match config.shard_capacity_bytes(ShardLayout { is_pooled: true, has_overdraft })
     {
         _ if counts_addresses() => Some(COUNTED),
