@@ -85,6 +85,12 @@ fn faults_of_several_groups() {
     );
 }
 
+#[test]
+fn rare_quorums_of_several_groups() {
+    cpu::take_slot();
+    run(&Simulated::RareQuorums, ["SET", "EXEC", "Crash", "Partition"]);
+}
+
 #[cfg(feature = "server")]
 #[test]
 fn one_real_node() {

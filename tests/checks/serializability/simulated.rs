@@ -24,7 +24,21 @@ pub enum Simulated {
     /// Like `Log` and `LogFaults`, with several groups.
     Groups,
     GroupFaults,
+    /// Like `GroupFaults`, with [`RARE_QUORUMS`].
+    RareQuorums,
 }
+
+const RARE_QUORUMS: [[u32; 3]; 9] = [
+    [2, 1, 2],
+    [2, 2, 2],
+    [3, 1, 3],
+    [3, 2, 3],
+    [3, 3, 2],
+    [3, 3, 3],
+    [4, 2, 3],
+    [4, 3, 2],
+    [5, 3, 3],
+];
 
 impl Simulated {
     fn has_log(self) -> bool {
@@ -32,11 +46,11 @@ impl Simulated {
     }
 
     fn has_groups(self) -> bool {
-        matches!(self, Self::Groups | Self::GroupFaults)
+        matches!(self, Self::Groups | Self::GroupFaults | Self::RareQuorums)
     }
 
     fn has_few_clients(self) -> bool {
-        matches!(self, Self::LogFaults | Self::GroupFaults)
+        matches!(self, Self::LogFaults | Self::GroupFaults | Self::RareQuorums)
     }
 
     fn planner(self, number: u64, nodes: usize, random: &mut Random) -> Planner {
@@ -83,6 +97,13 @@ pub struct Setup {
     has_disk: bool,
 }
 
+impl Setup {
+    /// Whether one node can hold the only copy of an acknowledged write.
+    fn needs_fsync(&self) -> bool {
+        self.quorums[1] == 1
+    }
+}
+
 impl Check for Simulated {
     type Setup = Setup;
     type Step = Step;
@@ -95,7 +116,7 @@ impl Check for Simulated {
         match self {
             Self::Node | Self::LogFaults | Self::GroupFaults => 60,
             Self::Cluster | Self::Log => 40,
-            Self::Groups => 20,
+            Self::Groups | Self::RareQuorums => 20,
         }
     }
 
@@ -127,6 +148,12 @@ impl Check for Simulated {
             (setup.nodes, setup.cores) =
                 (pick(&[3, 3, 3, 3, 4, 4, 5], random), pick(&[1, 1, 2], random));
         }
+        if *self == Self::RareQuorums {
+            setup.quorums = pick(&RARE_QUORUMS, random);
+            setup.nodes = setup.quorums[0].max(3) as usize + pick(&[0, 0, 1], random);
+            setup.cores = pick(&[1, 1, 2], random);
+            setup.has_disk |= setup.needs_fsync();
+        }
         let mut steps = self.planner(number, setup.nodes + setup.routers, random).plan(random);
         // Chance seldom deposes a leader that has uncommitted writes.
         if has_log
@@ -151,7 +178,7 @@ impl Check for Simulated {
         if let Some(cluster) = &mut shape.config.cluster {
             let [replicas, write, read] = setup.quorums;
             cluster.replication = ClusterConfig::replication(replicas, write, read).expect("valid");
-            if *self == Self::GroupFaults {
+            if self.has_groups() && self.has_few_clients() {
                 cluster.points_per_weight = 2;
             }
         }
@@ -167,7 +194,7 @@ impl Check for Simulated {
         }
         let shape = if self.has_groups() { shape.with_groups() } else { shape };
         let mut shape = if setup.has_disk { shape.with_disk() } else { shape };
-        if self.has_log() && setup.seed.is_multiple_of(3) {
+        if self.has_log() && setup.seed.is_multiple_of(3) && !setup.needs_fsync() {
             shape.config.journal.iter_mut().for_each(|it| it.fsync = Fsync::EverySecond);
         }
         let mut simulation = Simulation::form(setup.seed, shape, tracer()).unwrap();
