@@ -98,8 +98,8 @@ impl Default for Checkpoint {
 
 impl Checkpoint {
     /// Why a node refuses to start with keys that have no checkpoint.
-    pub const MISSING: &str = "the stored data was not written by the replicated log, which a cluster \
-        with a leader runs: start it with its former settings and snapshots, stop it with SIGTERM, and \
+    pub const MISSING: &str = "the stored data was not written by the replicated log of a cluster \
+        with a leader: start it with its former settings and snapshots, stop it with SIGTERM, and \
         remove its warm-restart memory; then use the snapshot of a standalone node as it is, or \
         combine those of a cluster with `ringlane snapshot merge`";
 
