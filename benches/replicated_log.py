@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """CPU per request of three nodes at 3-2-2, against a Valkey with two asynchronous replicas.
 
-    benches/replicated_log.py --binary target/release/ringlane --valkey DIRECTORY
+    benches/replicated_log.py --binary target/release/ringlane --previous BINARY --valkey DIRECTORY
 
+BINARY is release 0.2.0, whose strict clusters have coordinators.
 DIRECTORY has valkey-server, valkey-cli and valkey-benchmark. The rounds alternate between Valkey, the
 replicated log, and the coordinators with database 1 pinned. Requests go to that database, at the primary,
 the leader and the first replica, and then at another node.
@@ -10,13 +11,11 @@ The CPU is that of all three processes. Further arguments go to each node.
 
 With --jobs, the requests add BullMQ jobs instead. That needs node, with the package bullmq in NODE_PATH.
 
-With --spread, no database is pinned, and several groups are compared with the coordinators. Build the binary
-with `--config profile.release.package.ringlane.debug-assertions=true`, since only tests can run groups.
+With --spread, no database is pinned, and several groups are compared with the coordinators.
 """
 
 import argparse
 import contextlib
-import os
 import socket
 import statistics
 import subprocess
@@ -44,11 +43,6 @@ class System:
     port: int
     pids: list[int]
 
-    def link_version(self) -> int:
-        with socket.create_connection(("127.0.0.1", self.port), timeout=10) as connection:
-            connection.sendall(b"stats cluster\r\nquit\r\n")
-            return int(connection.makefile().read().split("STAT link_version ")[1].split()[0])
-
     def cpu_seconds(self) -> float:
         files = (path for pid in self.pids for path in Path(f"/proc/{pid}/task").glob("*/schedstat"))
         return sum(int(path.read_text().split()[0]) for path in files) / 1e9
@@ -71,12 +65,11 @@ def wait_until(holds: Callable[[], bool]) -> None:
 class Bench:
     """Starts the systems, and ends them when `stack` closes."""
 
-    binary: str
     valkey: Path
     stack: contextlib.ExitStack
 
-    def spawn(self, words: list[str], **variables: str) -> int:
-        process = subprocess.Popen(words, stdout=subprocess.DEVNULL, env=os.environ | variables)
+    def spawn(self, words: list[str]) -> int:
+        process = subprocess.Popen(words, stdout=subprocess.DEVNULL)
         self.stack.enter_context(process)
         self.stack.callback(process.kill)
         return process.pid
@@ -95,7 +88,7 @@ class Bench:
         wait_until(lambda: self.call(ports[0], "INFO replication").count("state=online") == 2)
         return System(ports[0], pids)
 
-    def start_ringlane(self, pinned: str | None, more: list[str], **variables: str) -> list[System]:
+    def start_ringlane(self, binary: str, pinned: str | None, more: list[str]) -> list[System]:
         """One cluster, as the clients of its first node see it, and as those of its second."""
         ports, pids = free_ports(9), []
         for node in range(3):
@@ -105,11 +98,11 @@ class Bench:
                 " --replicas 3 --write-quorum 2 --read-quorum 2"
             )
             flags += f" --pinned-databases {pinned}" if pinned else ""
-            pids.append(self.spawn([self.binary, *flags.split(), *more], **variables))
+            pids.append(self.spawn([binary, *flags.split(), *more]))
         # Groups follow the ring when its members have been the same for 10 s.
         time.sleep(5 if pinned else 15)
         if pinned:
-            promote = [self.binary, "cluster", "promote", "n0", "--yes", "--admin", f"127.0.0.1:{ports[3]}"]
+            promote = [binary, "cluster", "promote", "n0", "--yes", "--admin", f"127.0.0.1:{ports[3]}"]
             subprocess.run(promote, check=True, stdout=subprocess.DEVNULL)
         wait_until(lambda: self.call(ports[0], "SET ready 1") == "OK")
         return [System(port, pids) for port in ports[:2]]
@@ -130,22 +123,21 @@ class Bench:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, allow_abbrev=False)
     parser.add_argument("--binary", required=True)
+    parser.add_argument("--previous", required=True)
     parser.add_argument("--valkey", required=True, type=Path)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--jobs", action="store_true")
     parser.add_argument("--spread", action="store_true")
     options, flags = parser.parse_known_args()
     with contextlib.ExitStack() as stack:
-        bench = Bench(options.binary, options.valkey, stack)
+        bench = Bench(options.valkey, stack)
         if options.spread:
-            groups = bench.start_ringlane(None, flags, RINGLANE_TEST_GROUPS="1")[0]
-            if groups.link_version() < 19:
-                raise SystemExit("the binary does not run several groups")
-            systems = [bench.start_valkey(), groups, bench.start_ringlane(None, flags)[0]]
+            groups = bench.start_ringlane(options.binary, None, flags)[0]
+            systems = [bench.start_valkey(), groups, bench.start_ringlane(options.previous, None, flags)[0]]
             print("| Command | Pipeline | Valkey, µs | Groups, x Valkey | Coordinators |")
         else:
-            log = bench.start_ringlane("all", flags)
-            systems = [bench.start_valkey(), *log, *bench.start_ringlane("1", flags)]
+            log = bench.start_ringlane(options.binary, "all", flags)
+            systems = [bench.start_valkey(), *log, *bench.start_ringlane(options.previous, "1", flags)]
             print("| Command | Pipeline | Valkey, µs | Leader, x Valkey | Follower | First replica | Other replica |")
         for depth in (5,) if options.jobs else (1, 16):
             for command in [ADD_JOB] if options.jobs else COMMANDS:

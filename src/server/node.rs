@@ -22,16 +22,16 @@ use ringlane_sys::doorbell::Doorbell;
 use ringlane_sys::host::HostFacts;
 use ringlane_tls::Tls;
 
-/// Makes the strict clusters of a debug build run the replicated log with several groups.
+/// The value 0 keeps a debug build at link version 18, so that tests can form a cluster that is not migrated.
 const GROUPS_VARIABLE: &str = "RINGLANE_TEST_GROUPS";
 const BACKLOG_BYTES_MIN: u64 = 4 << 20;
 
 /// Whether the node runs the replicated log, at once or after a migration.
 pub(super) fn may_run_log(config: &Config) -> bool {
-    config.has_leader()
-        || cfg!(debug_assertions)
-            && std::env::var_os(GROUPS_VARIABLE).is_some_and(|it| it == "1")
-            && config.cluster.as_ref().is_some_and(|cluster| cluster.replication.is_strict())
+    let keeps_coordinators =
+        cfg!(debug_assertions) && std::env::var_os(GROUPS_VARIABLE).is_some_and(|it| it == "0");
+    let is_strict = config.cluster.as_ref().is_some_and(|cluster| cluster.replication.is_strict());
+    config.has_leader() || is_strict && !keeps_coordinators
 }
 
 /// The backlog always fills up, so it gets at most a quarter of the memory that the items leave on the `host`.

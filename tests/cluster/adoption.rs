@@ -4,7 +4,7 @@
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ringlane_harness::cluster::{COORDINATORS, Cluster, Node, SEVERAL_GROUPS};
+use ringlane_harness::cluster::{COORDINATORS, Cluster, Node};
 use ringlane_harness::{Server, loopback, wait_for};
 
 use crate::admin::ringlane;
@@ -188,7 +188,7 @@ fn a_merge_applies_the_flushes_that_a_node_has_missed_and_warns_of_lost_tombston
 fn a_merge_takes_each_group_from_its_most_advanced_snapshot() {
     let disks = Disks::in_memory("adopt-groups");
     let flags = ["--snapshot-dir", "--leave-timeout", "0s", "--tombstone-memory", "256KiB"];
-    let mut cluster = disks.cluster_by(&SEVERAL_GROUPS, 4, &strict(&flags));
+    let mut cluster = disks.cluster(4, &strict(&flags));
     assert_eq!(cluster.nodes[3].client().ask("SAVE"), "+OK");
     change(&cluster.nodes[0]);
     assert_eq!(cluster.nodes[0].client().ask(&format!("FUNCTION LOAD {LIBRARY}")), "$1");
@@ -205,15 +205,15 @@ fn stored_keys_are_refused_under_settings_that_place_them_elsewhere() {
     for storage in ["--log-dir", "--memory-dir"] {
         let (disks, hosts) = (Disks::in_memory("placement"), [(); 3].map(|()| loopback()));
         let node = |at: usize, more: &[&str]| {
-            let flags = strict(
-                &[&[storage, "-t", "1", "-m", "10", "--leave-timeout", "0s"], more].concat(),
-            );
-            disks.node_by(&SEVERAL_GROUPS, &format!("n{at}"), hosts[at], &hosts, &flags)
+            let flags = strict(&[&[storage, "-m", "10", "--leave-timeout", "0s"], more].concat());
+            disks.node(&format!("n{at}"), hosts[at], &hosts, &flags)
         };
         let form = |more| Cluster::of((0..hosts.len()).map(|at| node(at, more)).collect());
         let mut cluster = form(&[]);
         set(&cluster.nodes[0], 0..KEYS, "old");
-        assert_eq!(cluster.nodes[0].client().ask("MOVE key:0 1"), ":1");
+        let mut client = cluster.nodes[0].client();
+        assert_eq!([client.ask("MOVE key:0 1"), client.ask("WAIT 2 0")], [":1", ":2"]);
+        drop(client);
         stop_all(&mut cluster);
         assert_refused(&mut node(0, &["--ring-hash", "xxh3"]), "--ring-hash md5");
         if storage == "--log-dir" {

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use ringlane_harness::cluster::{CLUSTER_PORT, COORDINATORS, Cluster, Node, SEVERAL_GROUPS};
+use ringlane_harness::cluster::{CLUSTER_PORT, COORDINATORS, Cluster, Node};
 use ringlane_harness::{Server, loopback, require, wait_for};
 
 use crate::THREE_COPIES;
@@ -530,9 +530,8 @@ fn the_first_node_rejoins_although_its_snapshot_is_from_before_the_others_joined
 #[test]
 fn the_memory_holds_a_checkpoint_with_thousands_of_arcs() {
     let (memory, hosts) = (Disks::in_memory("arcs"), [(); 5].map(|()| loopback()));
-    let flags = strict(&["--memory-dir", "-t", "1", "--vnodes", "1000", "--leave-timeout", "0s"]);
-    let node =
-        |at: usize| memory.node_by(&SEVERAL_GROUPS, &format!("n{at}"), hosts[at], &hosts, &flags);
+    let flags = strict(&["--memory-dir", "--vnodes", "1000", "--leave-timeout", "0s"]);
+    let node = |at: usize| memory.node(&format!("n{at}"), hosts[at], &hosts, &flags);
     let mut cluster = Cluster::of((0..hosts.len()).map(node).collect());
     set(&cluster.nodes[0], 0..KEYS, "old");
     let file = std::fs::File::open(memory.0.join("n4/memory")).expect("it is ours");
@@ -549,7 +548,7 @@ fn the_memory_holds_a_checkpoint_with_thousands_of_arcs() {
 
 #[test]
 fn the_log_extends_a_ttl_that_has_run_out_in_the_snapshot() {
-    for protocol in [&[][..], &SEVERAL_GROUPS] {
+    for protocol in [&[][..], &COORDINATORS] {
         let (disks, hosts) = (Disks::new("extended"), [(); 3].map(|()| loopback()));
         let flags = strict(&["--log-dir", "--fsync", "always", "-t", "1"]);
         let node =

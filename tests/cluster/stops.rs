@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
-use ringlane_harness::cluster::{Cluster, Node, SEVERAL_GROUPS};
-use ringlane_harness::{Client, http, loopback, ringlane, wait_for};
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::{Client, http, ringlane, wait_for};
 
 use crate::THREE_COPIES;
 use crate::admin::shown;
@@ -157,8 +157,7 @@ fn clients_that_reconnect_to_a_stopping_node_get_no_error() {
 #[test]
 fn a_replacement_gets_ready_while_its_dead_predecessor_is_still_a_member() {
     let flags = [&THREE_COPIES[..], &["-t", "1", "-m", "16", "--replace-after", "9m"]].concat();
-    let node =
-        |id: &str, join: Option<&Node>| Node::new_at(loopback(), &SEVERAL_GROUPS, id, join, &flags);
+    let node = |id: &str, join: Option<&Node>| Node::new(id, join, &flags);
     let first = node("n0", None);
     let [second, third, mut replacement] = ["n1", "n2", "n3"].map(|id| node(id, Some(&first)));
     let mut cluster = Cluster::of(vec![first, second, third]);
@@ -175,7 +174,7 @@ fn a_replacement_gets_ready_while_its_dead_predecessor_is_still_a_member() {
 #[test]
 fn nodes_stay_ready_while_only_some_keys_lack_a_quorum() {
     let disks = Disks::new("partial");
-    let mut cluster = disks.cluster_by(&SEVERAL_GROUPS, 5, &THREE_COPIES);
+    let mut cluster = disks.cluster(5, &THREE_COPIES);
     cluster.nodes[3..].iter_mut().for_each(Node::kill);
     for node in cluster.up() {
         wait_for("the outage", || {
@@ -189,8 +188,8 @@ fn nodes_stay_ready_while_only_some_keys_lack_a_quorum() {
 #[test]
 fn writes_without_a_quorum_reach_the_log_before_their_node_stops() {
     let flags = ["-t", "1", "-m", "64", "--replicas", "2", "--write-quorum", "2"];
-    let first = Node::new_at(loopback(), &SEVERAL_GROUPS, "n0", None, &flags);
-    let second = Node::new_at(loopback(), &SEVERAL_GROUPS, "n1", Some(&first), &flags);
+    let first = Node::new("n0", None, &flags);
+    let second = Node::new("n1", Some(&first), &flags);
     let mut cluster = Cluster::of(vec![first, second]);
     cluster.nodes[1].kill();
     cluster.wait_state(1, "dead");

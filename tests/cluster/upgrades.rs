@@ -1,7 +1,7 @@
 //! Tests rolling upgrades from the previous release and back, and `ringlane cluster finalize`.
 //!
-//! `RINGLANE_PREVIOUS` names the binary of that release; `.ci/run upgrade` builds it. The tests of
-//! `finalize` need 0.1.0, whose link version is older. The tests follow `docs/upgrade.md`. Clients
+//! `RINGLANE_PREVIOUS` names the binary of that release; `.ci/run upgrade` builds it. The test of
+//! routers needs 0.1.0, which has none. The tests follow `docs/upgrade.md`. Clients
 //! leave a node before it is stopped, as behind a load balancer.
 
 use std::net::SocketAddr;
@@ -71,6 +71,8 @@ impl Drop for SharedMemory {
 struct Deployment {
     cluster: Cluster,
     previous: String,
+    /// The link version of the previous release.
+    previous_link: String,
     outcome: Outcome,
     loads: usize,
     rounds: u64,
@@ -92,7 +94,7 @@ impl Deployment {
             let mut flags = vec!["-t", "1", "-m", "10", "--join", &join];
             flags.extend(THREE_COPIES.into_iter().chain(storage.split_whitespace()));
             let mut node = Node::new_at(*ip, &[], &format!("n{at}"), None, &flags);
-            (node.release, node.knows_groups) = (Some(previous.clone()), Some(false));
+            node.release = Some(previous.clone());
             node
         });
         let nodes = nodes.collect();
@@ -100,7 +102,18 @@ impl Deployment {
         let cluster = Cluster::of(nodes);
         let create = "XGROUP CREATE stream group 0 MKSTREAM";
         assert_eq!(call(&mut cluster.nodes[0].client(), create), "+OK");
-        Self { cluster, previous, outcome: Outcome::default(), loads: 0, rounds: 0, _memory }
+        // 0.1.0 does not report it.
+        let previous_link =
+            cluster.nodes[0].view().remove("link_version").unwrap_or_else(|| "17".into());
+        Self {
+            cluster,
+            previous,
+            previous_link,
+            outcome: Outcome::default(),
+            loads: 0,
+            rounds: 0,
+            _memory,
+        }
     }
 
     /// Runs `change` under a load through the nodes `through`, of which no request may fail.
@@ -182,12 +195,14 @@ impl Deployment {
     }
 
     fn assert_finalized(&self, is_finalized: bool) {
-        let (line, reply) = match is_finalized {
-            true => ("link version 18: upgrade finalized", ":1"),
-            false => ("link version 17: upgrade not finalized", "-TRYAGAIN"),
+        let (version, state) = match is_finalized {
+            true => ("19", "finalized"),
+            false => (&*self.previous_link, "not finalized"),
         };
+        let line = format!("link version {version}: upgrade {state}");
+        let reply = if version == "17" { "-TRYAGAIN" } else { ":1" };
         for node in &self.cluster.nodes {
-            wait_for(line, || shown(node, &["status"]).contains(line));
+            wait_for(&line, || shown(node, &["status"]).contains(&line));
             let found = call(&mut node.client(), NEW_COMMAND);
             assert!(found.starts_with(reply), "{found}");
         }
@@ -202,21 +217,16 @@ impl Deployment {
     }
 }
 
-/// Upgrades, rolls back, upgrades again, and finalizes if the link version has changed. The log of
+/// Upgrades, rolls back, upgrades again, and finalizes. The log of
 /// each new process must show `upgraded` or, with the previous release, `rolled_back`.
 fn there_and_back(name: &str, storage: &str, [upgraded, rolled_back]: [&str; 2]) {
     let Some(previous) = previous() else { return };
     let mut deployment = Deployment::start(name, previous, storage);
-    let view = deployment.cluster.nodes[0].view();
-    let has_same_links = view.get("link_version").is_some_and(|version| version == "18");
     deployment.roll(true, upgraded);
-    deployment.assert_finalized(has_same_links);
+    deployment.assert_finalized(false);
     deployment.roll(false, rolled_back);
     deployment.roll(true, upgraded);
-    match has_same_links {
-        true => deployment.assert_finalized(true),
-        false => deployment.finalize(),
-    }
+    deployment.finalize();
     println!("{name}: {} requests", deployment.outcome.replied + 8 * deployment.rounds);
 }
 
@@ -269,7 +279,7 @@ fn only_an_upgraded_cluster_is_finalized_and_then_refuses_old_nodes() {
     let status = shown(node, &["status"]);
     let rows = status.lines().filter(|line| line.contains(" alive  "));
     let versions = Vec::from_iter(rows.filter_map(|row| row.split_whitespace().nth(6)));
-    assert_eq!(versions, ["18", "18", "17"], "{status}");
+    assert_eq!(versions, ["19", "19", &deployment.previous_link], "{status}");
     assert!(refused(node, &FINALIZE).contains("n2 runs an older release"));
     deployment.replace(2, true);
     assert!(refused(&deployment.cluster.nodes[0], &["finalize"]).contains("--yes"));
@@ -321,24 +331,30 @@ fn the_fd_store_keeps_the_items_of_the_previous_release() {
 
 #[test]
 fn a_new_cluster_starts_finalized() {
-    let cluster = Cluster::form(2, &[]);
-    let status = shown(&cluster.nodes[1], &["status"]);
-    assert!(status.contains("link version 18: upgrade finalized"), "{status}");
-    assert_eq!(cluster.nodes[1].stat("member:n0:link_version"), 18);
-    assert!(shown(&cluster.nodes[1], &FINALIZE).contains("already finalized"));
+    for (flags, version) in [(&[][..], 18), (&THREE_COPIES, 19)] {
+        let cluster = Cluster::form(2, flags);
+        let status = shown(&cluster.nodes[1], &["status"]);
+        assert!(status.contains(&format!("link version {version}: upgrade finalized")), "{status}");
+        assert_eq!(cluster.nodes[1].stat("member:n0:link_version"), version);
+        assert!(shown(&cluster.nodes[1], &FINALIZE).contains("already finalized"));
+    }
+}
+
+#[test]
+fn a_node_starts_without_addresses_for_an_overdraft() {
+    let flags = [&THREE_COPIES[..], &["-t", "1", "-m", "4GiB"]].concat();
+    let mut node = Node::new_at(loopback(), &["prlimit", "--as=5300000000"], "n0", None, &flags);
+    node.start();
+    assert_eq!(call(&mut node.client(), "PING"), "+PONG");
 }
 
 /// Moves a loaded cluster to several groups, from the previous release or else from this one, and restarts its nodes.
 fn migrate(name: &str, storage: &str, evidence: &str) {
     let previous = std::env::var("RINGLANE_PREVIOUS").unwrap_or_else(|_| binary());
     let mut deployment = Deployment::start(name, previous, storage);
-    deployment.cluster.nodes.iter_mut().for_each(|node| node.knows_groups = Some(true));
+
     deployment.roll(true, evidence);
-    deployment.under_load([0, 2], |cluster| {
-        assert!(shown(&cluster.nodes[1], &FINALIZE).starts_with("the upgrade is finalized"));
-        cluster.wait_ready();
-    });
-    assert!(deployment.cluster.up().all(|node| node.view()["link_version"] == "19"));
+    deployment.finalize();
     let log = deployment.replace(1, true);
     assert!(log.contains(evidence) && !log.contains("discarding"), "{log}");
     deployment.crash(true);

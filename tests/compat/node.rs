@@ -33,22 +33,13 @@ pub struct Node {
 impl Node {
     /// Starts a server, and waits until it serves its data.
     pub fn start(clock: &ShiftedClock, cores: usize, flags: &str) -> Self {
-        let node = Self::spawn(&[], clock, cores, flags);
+        let node = Self::spawn(clock, cores, flags);
         node.wait_until_ready();
         node
     }
 
     /// Starts the nodes [`IDS`] with one core each, and waits until they form a settled cluster.
     pub fn cluster(clock: &ShiftedClock, flags: impl Fn(&str) -> String) -> Vec<Self> {
-        Self::cluster_by(&[], clock, flags)
-    }
-
-    /// Like [`Self::cluster`], started by the command `prefix`.
-    pub fn cluster_by(
-        prefix: &[&str],
-        clock: &ShiftedClock,
-        flags: impl Fn(&str) -> String,
-    ) -> Vec<Self> {
         // Nodes with stored data send each other all of it, which takes a test build seconds to
         // encrypt. A part that is a second late is requested again, so starved nodes may never
         // finish. They are therefore unpinned, and one cluster starts at a time.
@@ -57,12 +48,7 @@ impl Node {
         let spawn = |(id, address)| {
             let (join, flags) = (addresses.join(","), flags(id));
             let cluster = format!("--node-id {id} --cluster-listen {address} --join {join}");
-            Self::spawn(
-                prefix,
-                clock,
-                1,
-                &format!("{cluster} --probe-period 200ms --pin off {flags}"),
-            )
+            Self::spawn(clock, 1, &format!("{cluster} --probe-period 200ms --pin off {flags}"))
         };
         let nodes: Vec<_> = IDS.into_iter().zip(&addresses).map(spawn).collect();
         for node in &nodes {
@@ -91,10 +77,9 @@ impl Node {
 
     /// All cores share one CPU, so one CPU is enough. `flags` are separated by spaces, and their
     /// relative paths start at the repository.
-    fn spawn(prefix: &[&str], clock: &ShiftedClock, cores: usize, flags: &str) -> Self {
+    fn spawn(clock: &ShiftedClock, cores: usize, flags: &str) -> Self {
         let (port, admin) = (free_port(), format!("127.0.0.1:{}", free_port()));
-        let mut command =
-            ringlane_by(&[prefix, &clock.prefix().each_ref().map(String::as_str)].concat());
+        let mut command = ringlane_by(&clock.prefix());
         command.current_dir(repository());
         command.args(["--listen", "127.0.0.1", "--port", &port.to_string(), "--admin", &admin]);
         command.args(["--cpus", &vec![first_cpu(); cores].join(","), "--busy-poll", "0"]);

@@ -9,7 +9,6 @@ use crate::inventory;
 use crate::node::{IDS, Node, RECORDED_AT, ShiftedClock, scratch, word};
 use crate::release::{Facts, Release, assert_subset, write_new};
 use crate::script::{call, execute, try_call};
-use ringlane_harness::cluster::SEVERAL_GROUPS;
 
 const FIVE_MINUTES: u64 = 300;
 const TEN_YEARS: u64 = 3653 * 86_400;
@@ -119,11 +118,8 @@ impl Fixture {
         write_new(&key, release.text("input/cluster.key").as_bytes());
         let leader = if self.has_leader() { LEADER_FLAGS } else { "" };
         let cluster = format!("--cluster-key-file {} --leave-timeout 0 {leader}", word(&key));
-        let prefix =
-            if self.name.starts_with("cluster-groups") { &SEVERAL_GROUPS[..] } else { &[] };
-        let nodes = Node::cluster_by(prefix, &clock, |id| {
-            format!("-m 10 --memory-max 10 {cluster} {flags}/{id}")
-        });
+        let nodes =
+            Node::cluster(&clock, |id| format!("-m 10 --memory-max 10 {cluster} {flags}/{id}"));
         // This data uses link version 18, but is older than the field that records it.
         if release.name == "snapshot-3" {
             Node::finalize(&nodes, &clock, &key);

@@ -23,8 +23,8 @@ This page lists the commands of [Redis](#redis-commands), [memcached](#memcached
 [compact protocol](#compact-protocol-commands). [Permissions](../security.md#users) refer to the
 categories in the last column.
 
-In a cluster, a read needs a read quorum. Most writes depend on the current value, so they read a
-quorum before they write one. These commands skip the read, unless an option makes them conditional:
+Most writes depend on the current value. In a cluster that is not strict, they read a quorum before
+they write one. These commands skip the read, unless an option makes them conditional:
 ";
 
 const REDIS_INTRODUCTION: &str = "

@@ -67,7 +67,7 @@ pub enum Inquiry {
     },
     /// Switch all nodes to the key that is now in their key files, without a restart
     RotateKey(rotation::Rotation),
-    /// End a rolling upgrade: enable the new features and formats, and give up the rollback
+    /// End a rolling upgrade: enable the new features and formats, and give up the rollback. A strict cluster first compares its replicas, and pauses briefly
     Finalize(steering::Order),
 }
 

@@ -23,11 +23,9 @@ const CLIENT_PORT: u16 = 11311;
 const ADMIN_PORT: u16 = 9310;
 /// Where every node takes other nodes.
 pub const CLUSTER_PORT: u16 = 7100;
-/// The prefix of a node that runs the replicated log, if its cluster is strict.
+/// The prefix of a node whose cluster has one leader, if it is strict.
 pub const REPLICATED_LOG: [&str; 2] = ["env", "RINGLANE_PINNED_DATABASES=all"];
-/// The prefix of a node that runs several groups, if its cluster is strict and its build is a debug build.
-pub const SEVERAL_GROUPS: [&str; 2] = ["env", "RINGLANE_TEST_GROUPS=1"];
-/// The prefix for a test of what only coordinators do, even if all other tests run several groups.
+/// The prefix of a node that keeps coordinators, as before `cluster finalize`. It needs a debug build.
 pub const COORDINATORS: [&str; 2] = ["env", "RINGLANE_TEST_GROUPS=0"];
 /// The setting that shortens the waits of tests.
 const FAST_PROBES: [&str; 2] = ["--probe-period", "250ms"];
@@ -36,10 +34,9 @@ const FAST_PROBES: [&str; 2] = ["--probe-period", "250ms"];
 pub struct Node {
     /// Its id.
     pub id: String,
-    /// The binary of another release, which the next start runs without a prefix.
+    /// The binary of an earlier release, which the next start runs instead. A debug build of this
+    /// release can stand in for it, since the prefix is [`COORDINATORS`].
     pub release: Option<String>,
-    /// Whether the next start of a debug build can run several groups. With `None`, the environment decides.
-    pub knows_groups: Option<bool>,
     ip: Ipv4Addr,
     prefix: Vec<String>,
     flags: Vec<String>,
@@ -84,7 +81,7 @@ impl Node {
         Self {
             id: id.into(),
             release: None,
-            knows_groups: None,
+
             ip,
             prefix,
             flags,
@@ -111,11 +108,14 @@ impl Node {
             wait_for("the port of the last process to close", is_closed);
         }
         let (mut command, thread_flags) = match &self.release {
-            Some(binary) => (Command::new(binary), &[][..]),
+            Some(binary) => {
+                let mut command = Command::new(COORDINATORS[0]);
+                command.args([COORDINATORS[1], binary]);
+                (command, &[][..])
+            }
             None => (ringlane_by(&self.prefix), crate::cpu::thread_flags(&self.flags)),
         };
         command
-            .envs(self.knows_groups.map(|it| ("RINGLANE_TEST_GROUPS", if it { "1" } else { "0" })))
             .args(["-l", &self.ip.to_string(), "-p", &CLIENT_PORT.to_string()])
             .args(["--allow-anonymous", "--node-id", &self.id])
             .args(["--admin", &self.admin_address()])

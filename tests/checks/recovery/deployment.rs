@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node, REPLICATED_LOG, SEVERAL_GROUPS};
+use ringlane_harness::cluster::{CLUSTER_PORT, COORDINATORS, Cluster, Node, REPLICATED_LOG};
 use ringlane_harness::{Client, Server, binary, loopback, repository, scratch_dir, wait_for};
 
 use super::modes::Mode;
@@ -98,9 +98,9 @@ impl Deployment {
             let prefix = if self.mode.has_leader {
                 &REPLICATED_LOG[..]
             } else if self.mode.has_groups {
-                &SEVERAL_GROUPS[..]
-            } else {
                 &[]
+            } else {
+                &COORDINATORS[..]
             };
             let node =
                 |at| Node::new_at(self.hosts[at], prefix, &format!("n{at}"), None, &flags(at));

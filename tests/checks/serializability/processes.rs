@@ -7,8 +7,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use ringlane_harness::cluster::{Cluster, Node, REPLICATED_LOG, SEVERAL_GROUPS};
-use ringlane_harness::{Server, scratch_dir, wait_for};
+use ringlane_harness::cluster::{COORDINATORS, Cluster, Node, REPLICATED_LOG};
+use ringlane_harness::{Server, loopback, scratch_dir, wait_for};
 use ringlane_simulation::Fault;
 
 use super::plan::{Disturbance, Planner, Step};
@@ -138,9 +138,12 @@ impl<'h> Processes<'h> {
         let (id, mut flags) = (format!("n{}", nodes.len()), self.flags(nodes.len()));
         flags += " --replicas 3 --write-quorum 2 --read-quorum 2 --cpus {cpu},{cpu}";
         match self.kind {
-            Real::Log(hosts) => hosts.node(nodes.len(), REPLICATED_LOG, &id, &flags),
-            Real::Groups(hosts) => hosts.node(nodes.len(), SEVERAL_GROUPS, &id, &flags),
-            _ => Node::new(&id, nodes.first(), &Vec::from_iter(flags.split(' '))),
+            Real::Log(hosts) => hosts.node(nodes.len(), &REPLICATED_LOG, &id, &flags),
+            Real::Groups(hosts) => hosts.node(nodes.len(), &[], &id, &flags),
+            _ => {
+                let flags = Vec::from_iter(flags.split(' '));
+                Node::new_at(loopback(), &COORDINATORS, &id, nodes.first(), &flags)
+            }
         }
     }
 

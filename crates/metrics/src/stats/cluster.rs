@@ -65,7 +65,7 @@ pub struct ClusterView {
     pub hot_keys: KeyRates,
     /// The usage of each live node, a few seconds old.
     pub usage: BTreeMap<NodeKey, NodeUsage>,
-    /// Why there is no cluster yet. With an epoch above 0, why a cluster with a leader is unavailable.
+    /// Why there is no cluster yet. With an epoch above 0, why the replicated log is unavailable.
     pub awaits: Option<String>,
     /// Whether this node is a member, and the rebalancing that its join caused has finished.
     pub is_filled: bool,

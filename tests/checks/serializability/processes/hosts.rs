@@ -41,9 +41,10 @@ impl Hosts {
     }
 
     /// A node that is not started yet, with the prefix that chooses its `protocol`.
-    pub fn node(&self, host: usize, protocol: [&str; 2], id: &str, flags: &str) -> Node {
+    pub fn node(&self, host: usize, protocol: &[&str], id: &str, flags: &str) -> Node {
         let prefix = [self.network.inside(host), self.clocks[host].prefix().into()].concat();
-        let prefix = Vec::from_iter(prefix.iter().map(String::as_str).chain(protocol));
+        let prefix =
+            Vec::from_iter(prefix.iter().map(String::as_str).chain(protocol.iter().copied()));
         let join = [0, 1, 2].map(|it| format!("--join={}:{CLUSTER_PORT}", Network::address(it)));
         let flags = format!("{flags} {FLAGS} {} {}", self.key_flag, join.join(" "));
         Node::new_at(Network::address(host), &prefix, id, None, &Vec::from_iter(flags.split(' ')))

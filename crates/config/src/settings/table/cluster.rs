@@ -246,7 +246,7 @@ pub(super) static ROWS: &[Setting] = &[
         .live()
         .part_of("hot keys"),
     setting("hot-key-lease", HotKeys, field!(cluster?.hot_keys.lease, DURATION))
-        .help("Read lease on a hot key in a strict cluster, up to 1s; 0 disables leases")
+        .help("Read lease on a hot key in a strict cluster, up to 1s, of which groups use at most 14ms; 0 disables leases")
         .default("40ms"),
     setting("hot-key-replicas", HotKeys, field!(cluster?.hot_keys.replicas, UNSIGNED))
         .value_name("COUNT")
