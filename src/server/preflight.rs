@@ -125,7 +125,9 @@ fn memory(config: &Config, host: &HostFacts) -> Option<Problem> {
 fn address_space(config: &Config) -> Option<Problem> {
     let bytes = config.memory_bytes_max.unwrap_or(config.memory_bytes);
     let flag = if config.memory_bytes_max.is_some() { "--memory-max" } else { "--memory" };
-    (!can_reserve(config, ShardLayout { is_pooled: false, has_overdraft: false })).then(|| {
+    // Every other layout can do without its overdraft.
+    let has_overdraft = config.warm.is_some() && config.has_leader();
+    (!can_reserve(config, ShardLayout { is_pooled: false, has_overdraft })).then(|| {
         Problem(format!(
             "{} of memory cannot be allocated on this host: run `ulimit -v unlimited`, set \
              vm.overcommit_memory to 0, or lower {flag}",

@@ -346,13 +346,13 @@ fn a_node_starts_without_addresses_for_an_overdraft() {
     let mut node = Node::new_at(loopback(), &["prlimit", "--as=5300000000"], "n0", None, &flags);
     node.start();
     assert_eq!(call(&mut node.client(), "PING"), "+PONG");
+    wait_for("the warning", || node.log().contains("a full replica has no overdraft"));
 }
 
 /// Moves a loaded cluster to several groups, from the previous release or else from this one, and restarts its nodes.
 fn migrate(name: &str, storage: &str, evidence: &str) {
     let previous = std::env::var("RINGLANE_PREVIOUS").unwrap_or_else(|_| binary());
     let mut deployment = Deployment::start(name, previous, storage);
-
     deployment.roll(true, evidence);
     deployment.finalize();
     let log = deployment.replace(1, true);

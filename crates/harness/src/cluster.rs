@@ -81,7 +81,6 @@ impl Node {
         Self {
             id: id.into(),
             release: None,
-
             ip,
             prefix,
             flags,

@@ -15,6 +15,11 @@ const COUNTED: &str = "`ulimit -v` or strict overcommit limits the address space
 pub(super) fn on_heap(config: &Config) -> ShardLayout {
     let has_overdraft = may_run_log(config)
         && can_reserve(config, ShardLayout { is_pooled: false, has_overdraft: true });
+    if may_run_log(config) && !has_overdraft {
+        log::warn!(kind = "memory";
+            "a full replica has no overdraft and can drop out of its quorums: the kernel refuses the address space"
+        );
+    }
     let obstacle = match config.shard_capacity_bytes(ShardLayout { is_pooled: true, has_overdraft })
     {
         _ if counts_addresses() => Some(COUNTED),
