@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::cluster::{BOTH_PROTOCOLS, Cluster, Node};
 use ringlane_harness::{Client, resp, wait_for};
 
 use crate::restarts::{Disks, strict};
@@ -172,38 +172,40 @@ fn work(client: &mut Client, first: usize, is_over: &AtomicBool) -> (VecDeque<St
 #[test]
 fn a_busy_queue_moves_to_new_nodes_and_outlives_all_that_had_it() {
     const LENGTH: usize = 10_000;
-    let mut cluster = Cluster::form(3, &THREE_COPIES);
-    let (mut client, is_over) = (cluster.nodes[0].client(), AtomicBool::new(false));
-    fill(&mut client, "q", 0..LENGTH);
-    let others = contents(&mut client, "q").split_off(1);
-    let (held, unknown_pops) = std::thread::scope(|scope| {
-        let working = scope.spawn(|| work(&mut client, LENGTH, &is_over));
-        let end = Ending(&is_over);
-        for at in [1, 2] {
-            cluster.nodes[at].kill();
-            cluster.nodes[at].start();
+    for protocol in BOTH_PROTOCOLS {
+        let mut cluster = Cluster::form_by(protocol, 3, &THREE_COPIES);
+        let (mut client, is_over) = (cluster.nodes[0].client(), AtomicBool::new(false));
+        fill(&mut client, "q", 0..LENGTH);
+        let others = contents(&mut client, "q").split_off(1);
+        let (held, unknown_pops) = std::thread::scope(|scope| {
+            let working = scope.spawn(|| work(&mut client, LENGTH, &is_over));
+            let end = Ending(&is_over);
+            for at in [1, 2] {
+                cluster.nodes[at].kill();
+                cluster.nodes[at].start();
+                cluster.wait_ready();
+                let node = &cluster.nodes[at];
+                assert!(if node.has_groups() {
+                    node.log().contains("copying all keys")
+                } else {
+                    node.stat("collections_copied") >= 4
+                });
+            }
+            cluster.grow();
             cluster.wait_ready();
-            let node = &cluster.nodes[at];
-            assert!(if node.has_groups() {
-                node.log().contains("copying all keys")
-            } else {
-                node.stat("collections_copied") >= 4
-            });
-        }
-        cluster.grow();
-        cluster.wait_ready();
-        drop(end);
-        working.join().expect("it has not failed")
-    });
-    cluster.nodes[0].kill();
-    cluster.wait_state(0, "dead");
-    let mut client = cluster.nodes[3].client();
-    wait_for("a quorum", || contents(&mut client, "q")[1..] == others);
-    let mut list = ask(&mut client, "LRANGE {q}list 0 -1");
-    let known: std::collections::HashSet<_> = held.iter().collect();
-    list.retain(|element| known.contains(element));
-    assert!(held.len() - list.len() <= unknown_pops, "{} of {}", list.len(), held.len());
-    assert!(held.iter().skip(held.len() - list.len()).eq(&list));
+            drop(end);
+            working.join().expect("it has not failed")
+        });
+        cluster.nodes[0].kill();
+        cluster.wait_state(0, "dead");
+        let mut client = cluster.nodes[3].client();
+        wait_for("a quorum", || contents(&mut client, "q")[1..] == others);
+        let mut list = ask(&mut client, "LRANGE {q}list 0 -1");
+        let known: std::collections::HashSet<_> = held.iter().collect();
+        list.retain(|element| known.contains(element));
+        assert!(held.len() - list.len() <= unknown_pops, "{} of {}", list.len(), held.len());
+        assert!(held.iter().skip(held.len() - list.len()).eq(&list));
+    }
 }
 
 #[test]

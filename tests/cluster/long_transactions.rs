@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::cluster::{BOTH_PROTOCOLS, Cluster, Node};
 use ringlane_harness::{Client, wait_for};
 
 use crate::scripting::run;
@@ -124,18 +124,20 @@ fn other_tags_are_served_while_a_script_runs() {
 
 #[test]
 fn a_script_that_never_settles_on_its_keys_times_out_where_one_replica_is_a_read_quorum() {
-    let flags = "--replicas 2 --write-quorum 2 --read-quorum 1 --scripts on --operation-timeout 3s";
-    let cluster = Cluster::form(2, &Vec::from_iter(flags.split(' ')));
-    let client = &mut cluster.nodes[0].client();
-    let members = Vec::from_iter((0..100).map(|it| it.to_string())).join(" ");
-    wait_for("the set", || ask(client, &format!("SADD {{r}} {members}")).starts_with(':'));
-    let script =
-        "return redis.call('incr', '{r}' .. table.concat(redis.call('srandmember', KEYS[1], -9)))";
-    // A leader has all keys, and runs the script only once.
-    let (reply, keys) = if cluster.nodes[0].has_groups() { (":1", ":2") } else { ("-", ":1") };
-    assert!(run(client, "EVAL", script, "1 {r}")[0].starts_with(reply));
-    for node in &cluster.nodes {
-        assert_eq!(ask(&mut node.client(), "DBSIZE"), keys);
+    for protocol in BOTH_PROTOCOLS {
+        let flags =
+            "--replicas 2 --write-quorum 2 --read-quorum 1 --scripts on --operation-timeout 3s";
+        let cluster = Cluster::form_by(protocol, 2, &Vec::from_iter(flags.split(' ')));
+        let client = &mut cluster.nodes[0].client();
+        let members = Vec::from_iter((0..100).map(|it| it.to_string())).join(" ");
+        wait_for("the set", || ask(client, &format!("SADD {{r}} {members}")).starts_with(':'));
+        let script = "return redis.call('incr', '{r}' .. table.concat(redis.call('srandmember', KEYS[1], -9)))";
+        // A leader has all keys, and runs the script only once.
+        let (reply, keys) = if cluster.nodes[0].has_groups() { (":1", ":2") } else { ("-", ":1") };
+        assert!(run(client, "EVAL", script, "1 {r}")[0].starts_with(reply));
+        for node in &cluster.nodes {
+            assert_eq!(ask(&mut node.client(), "DBSIZE"), keys);
+        }
     }
 }
 
@@ -155,21 +157,28 @@ fn a_collection_that_expires_under_a_step_is_no_lack_of_memory() {
 
 #[test]
 fn what_needs_too_many_keys_or_too_much_memory_is_undone() {
-    let cluster = form(&[&THREE_COPIES[..], &["--link-queue", "1m", "-I", "1m"]].concat());
-    let client = &mut cluster.nodes[0].client();
-    run(client, "EVAL", "for i = 1, 2000 do redis.call('rpush', KEYS[1], i) end", "1 {u}");
-    // An entry of the log need not fit into the queue of a link.
-    let limits = if cluster.nodes[0].has_groups() { 1 } else { 2 };
-    for rest in [
-        "for i = 1, 20000 do redis.call('get', KEYS[1] .. i) end",
-        "for i = 1, 20 do redis.call('set', KEYS[1] .. i, string.rep('x', 100000)) end",
-    ]
-    .into_iter()
-    .take(limits)
-    {
-        let reported =
-            run(client, "EVAL", &format!("redis.call('ltrim', KEYS[1], 5, 9) {rest}"), "1 {u}");
-        assert!(reported[0].contains("too much: nothing was performed"), "{reported:?}");
-        assert_eq!([ask(client, "LLEN {u}"), ask(client, "EXISTS {u}1")], [":2000", ":0"]);
+    for protocol in BOTH_PROTOCOLS {
+        let cluster = Cluster::form_by(
+            protocol,
+            3,
+            &[&THREE_COPIES[..], &["--link-queue", "1m", "-I", "1m"], &FLAGS, &LONG_TIMEOUTS]
+                .concat(),
+        );
+        let client = &mut cluster.nodes[0].client();
+        run(client, "EVAL", "for i = 1, 2000 do redis.call('rpush', KEYS[1], i) end", "1 {u}");
+        // An entry of the log need not fit into the queue of a link.
+        let limits = if cluster.nodes[0].has_groups() { 1 } else { 2 };
+        for rest in [
+            "for i = 1, 20000 do redis.call('get', KEYS[1] .. i) end",
+            "for i = 1, 20 do redis.call('set', KEYS[1] .. i, string.rep('x', 100000)) end",
+        ]
+        .into_iter()
+        .take(limits)
+        {
+            let reported =
+                run(client, "EVAL", &format!("redis.call('ltrim', KEYS[1], 5, 9) {rest}"), "1 {u}");
+            assert!(reported[0].contains("too much: nothing was performed"), "{reported:?}");
+            assert_eq!([ask(client, "LLEN {u}"), ask(client, "EXISTS {u}1")], [":2000", ":0"]);
+        }
     }
 }

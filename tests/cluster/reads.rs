@@ -3,7 +3,7 @@
 use crate::THREE_COPIES;
 use crate::admin::shown;
 use crate::topology::hello;
-use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::cluster::{BOTH_PROTOCOLS, Cluster, Node};
 use ringlane_harness::{Client, http, resp, wait_for};
 use ringlane_protocol::compact::Topology;
 
@@ -50,14 +50,16 @@ fn replicas_are_in_different_zones_and_reads_stay_in_their_own() {
 
 #[test]
 fn reads_through_a_node_without_a_copy_are_spread_over_the_replicas() {
-    let cluster = Cluster::form(4, &THREE_COPIES);
-    let holders = replicas(&cluster.nodes[0], "key");
-    let other = cluster.nodes.iter().position(|node| !holders.contains(&node.id)).expect("one");
-    cluster.nodes[other].client().store("key", b"x");
-    let served = served(&cluster, other, "key");
-    // A leader confirms a read by its lease, while any other replica would have to ask a second one.
-    let expected = if cluster.nodes[0].has_groups() { 1 } else { 3 };
-    assert_eq!(served.iter().filter(|count| **count >= 50).count(), expected, "{served:?}");
+    for protocol in BOTH_PROTOCOLS {
+        let cluster = Cluster::form_by(protocol, 4, &THREE_COPIES);
+        let holders = replicas(&cluster.nodes[0], "key");
+        let other = cluster.nodes.iter().position(|node| !holders.contains(&node.id)).expect("one");
+        cluster.nodes[other].client().store("key", b"x");
+        let served = served(&cluster, other, "key");
+        // A leader confirms a read by its lease, while any other replica would have to ask a second one.
+        let expected = if cluster.nodes[0].has_groups() { 1 } else { 3 };
+        assert_eq!(served.iter().filter(|count| **count >= 50).count(), expected, "{served:?}");
+    }
 }
 
 /// Reads `key` a thousand times in one go, and demands `value`.

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use ringlane_harness::cluster::{CLUSTER_PORT, COORDINATORS, Cluster, Node};
+use ringlane_harness::cluster::{BOTH_PROTOCOLS, CLUSTER_PORT, COORDINATORS, Cluster, Node};
 use ringlane_harness::{Server, loopback, require, wait_for};
 
 use crate::THREE_COPIES;
@@ -211,27 +211,33 @@ fn outlive_last_node(cluster: &mut Cluster) {
 
 #[test]
 fn a_rejected_log_is_set_aside_without_the_record_that_clears_it() {
-    let disks = Disks::new("rejected-log");
-    let mut cluster = disks.cluster(3, &strict(&["--log-dir", "--tombstone-memory", "256KiB"]));
-    outlive_last_node(&mut cluster);
-    expect_changed(&cluster);
-    // No data is too old for the log.
-    if !cluster.nodes[0].has_groups() {
-        assert_eq!(disks.open_set_aside("n2").connect().fetch("key:0").unwrap(), b"old");
+    for protocol in BOTH_PROTOCOLS {
+        let disks = Disks::new("rejected-log");
+        let mut cluster =
+            disks.cluster_by(protocol, 3, &strict(&["--log-dir", "--tombstone-memory", "256KiB"]));
+        outlive_last_node(&mut cluster);
+        expect_changed(&cluster);
+        // No data is too old for the log.
+        if !cluster.nodes[0].has_groups() {
+            assert_eq!(disks.open_set_aside("n2").connect().fetch("key:0").unwrap(), b"old");
+        }
     }
 }
 
 #[test]
 fn rejected_memory_stops_a_node_that_does_not_evict() {
-    let memory = Disks::in_memory("rejected");
-    let flags = strict(&["--memory-dir", "--eviction", "none", "--tombstone-memory", "256KiB"]);
-    let mut cluster = memory.cluster(3, &flags);
-    outlive_last_node(&mut cluster);
-    if cluster.nodes[0].has_groups() {
-        return expect_changed(&cluster);
+    for protocol in BOTH_PROTOCOLS {
+        let memory = Disks::in_memory("rejected");
+        let flags = strict(&["--memory-dir", "--eviction", "none", "--tombstone-memory", "256KiB"]);
+        let mut cluster = memory.cluster_by(protocol, 3, &flags);
+        outlive_last_node(&mut cluster);
+        if cluster.nodes[0].has_groups() {
+            expect_changed(&cluster);
+            continue;
+        }
+        wait_for("its exit", || cluster.nodes[2].exit_code() == Some(1));
+        wait_until_said(&cluster.nodes[2], "remove that memory to join without data");
     }
-    wait_for("its exit", || cluster.nodes[2].exit_code() == Some(1));
-    wait_until_said(&cluster.nodes[2], "remove that memory to join without data");
 }
 
 #[test]
@@ -360,23 +366,25 @@ fn only_the_core_that_was_caught_loses_the_only_copies() {
 #[test]
 fn a_core_that_was_caught_is_filled_before_it_answers_and_the_others_are_compared() {
     require!(several_cores() != "1", "two CPUs");
-    let memory = Disks::in_memory("filled");
-    let mut cluster = memory.cluster(3, &strict(&["--memory-dir", "-t", "2"]));
-    // The log has one checkpoint for all shards.
-    let has_groups = cluster.nodes[0].has_groups();
-    if !has_groups {
-        wait_for_recovery_metadata(&memory, "n2");
+    for protocol in BOTH_PROTOCOLS {
+        let memory = Disks::in_memory("filled");
+        let mut cluster = memory.cluster_by(protocol, 3, &strict(&["--memory-dir", "-t", "2"]));
+        // The log has one checkpoint for all shards.
+        let has_groups = cluster.nodes[0].has_groups();
+        if !has_groups {
+            wait_for_recovery_metadata(&memory, "n2");
+        }
+        stop(&mut cluster, 2);
+        memory.catch("n2");
+        change(&cluster.nodes[0]);
+        cluster.nodes[2].start();
+        assert_eq!([0..100, 100..KEYS].map(|keys| hits(&cluster.nodes[2], keys)), [0, 500]);
+        expect_changed(&cluster);
+        wait_until_said(
+            &cluster.nodes[2],
+            if has_groups { "in the middle of a write" } else { "from 1 of 2 shards" },
+        );
     }
-    stop(&mut cluster, 2);
-    memory.catch("n2");
-    change(&cluster.nodes[0]);
-    cluster.nodes[2].start();
-    assert_eq!([0..100, 100..KEYS].map(|keys| hits(&cluster.nodes[2], keys)), [0, 500]);
-    expect_changed(&cluster);
-    wait_until_said(
-        &cluster.nodes[2],
-        if has_groups { "in the middle of a write" } else { "from 1 of 2 shards" },
-    );
 }
 
 #[test]
@@ -548,7 +556,7 @@ fn the_memory_holds_a_checkpoint_with_thousands_of_arcs() {
 
 #[test]
 fn the_log_extends_a_ttl_that_has_run_out_in_the_snapshot() {
-    for protocol in [&[][..], &COORDINATORS] {
+    for protocol in BOTH_PROTOCOLS {
         let (disks, hosts) = (Disks::new("extended"), [(); 3].map(|()| loopback()));
         let flags = strict(&["--log-dir", "--fsync", "always", "-t", "1"]);
         let node =

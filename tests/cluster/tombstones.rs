@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use ringlane_harness::cluster::Cluster;
+use ringlane_harness::cluster::{BOTH_PROTOCOLS, Cluster};
 use ringlane_harness::{Client, wait_for};
 
 use crate::THREE_COPIES;
@@ -44,27 +44,29 @@ fn deletions_evict_nothing_and_are_no_items() {
 
 #[test]
 fn a_node_that_has_missed_more_deletions_than_are_kept_restores_no_key() {
-    let little = ["--tombstone-memory", "256KiB", "--hint-memory", "1KiB"];
-    let mut cluster = Cluster::form(3, &[&THREE_COPIES[..], &little].concat());
-    let mut client = cluster.nodes[0].client();
-    client.ask("consistency all");
-    each(&mut client, 400, |key| format!("set key:{key} 0 0 1\r\nx\r\n"), "STORED\r\n");
-    client.ask("consistency default");
-    cluster.nodes[2].freeze();
-    cluster.wait_state(2, "dead");
-    each(&mut client, 200, |key| format!("delete key:{key}\r\n"), "DELETED\r\n");
-    churn(&mut client, 6000);
-    // The log needs no tombstones.
-    let has_groups = cluster.nodes[0].has_groups();
-    wait_for("it to be forgotten", || {
-        has_groups || cluster.up().all(|node| node.view()["member:n2:roster"] == "none")
-    });
-    cluster.nodes[2].resume();
-    cluster.wait_ready();
-    assert_eq!(cluster.nodes[2].log().contains("rejoining without data"), !has_groups);
-    client.ask("consistency all");
-    each(&mut client, 200, |key| format!("mg key:{key}\r\n"), "EN\r\n");
-    each(&mut client, 200, |key| format!("mg key:{}\r\n", key + 200), "HD\r\n");
+    for protocol in BOTH_PROTOCOLS {
+        let little = ["--tombstone-memory", "256KiB", "--hint-memory", "1KiB"];
+        let mut cluster = Cluster::form_by(protocol, 3, &[&THREE_COPIES[..], &little].concat());
+        let mut client = cluster.nodes[0].client();
+        client.ask("consistency all");
+        each(&mut client, 400, |key| format!("set key:{key} 0 0 1\r\nx\r\n"), "STORED\r\n");
+        client.ask("consistency default");
+        cluster.nodes[2].freeze();
+        cluster.wait_state(2, "dead");
+        each(&mut client, 200, |key| format!("delete key:{key}\r\n"), "DELETED\r\n");
+        churn(&mut client, 6000);
+        // The log needs no tombstones.
+        let has_groups = cluster.nodes[0].has_groups();
+        wait_for("it to be forgotten", || {
+            has_groups || cluster.up().all(|node| node.view()["member:n2:roster"] == "none")
+        });
+        cluster.nodes[2].resume();
+        cluster.wait_ready();
+        assert_eq!(cluster.nodes[2].log().contains("rejoining without data"), !has_groups);
+        client.ask("consistency all");
+        each(&mut client, 200, |key| format!("mg key:{key}\r\n"), "EN\r\n");
+        each(&mut client, 200, |key| format!("mg key:{}\r\n", key + 200), "HD\r\n");
+    }
 }
 
 #[test]

@@ -27,6 +27,8 @@ pub const CLUSTER_PORT: u16 = 7100;
 pub const REPLICATED_LOG: [&str; 2] = ["env", "RINGLANE_PINNED_DATABASES=all"];
 /// The prefix of a node that keeps coordinators, as before `cluster finalize`. It needs a debug build.
 pub const COORDINATORS: [&str; 2] = ["env", "RINGLANE_TEST_GROUPS=0"];
+/// The prefixes for a test in which groups and coordinators differ.
+pub const BOTH_PROTOCOLS: [&[&str]; 2] = [&[], &COORDINATORS];
 /// The setting that shortens the waits of tests.
 const FAST_PROBES: [&str; 2] = ["--probe-period", "250ms"];
 
@@ -263,7 +265,8 @@ impl Cluster {
         Self::form_by(&REPLICATED_LOG, count, &[&quorums, flags].concat())
     }
 
-    fn form_by(prefix: &'static [&'static str], count: usize, flags: &[&str]) -> Self {
+    /// Like [`Self::form`], started by the command `prefix`.
+    pub fn form_by(prefix: &'static [&'static str], count: usize, flags: &[&str]) -> Self {
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
         let mut cluster = Self { nodes: Vec::new(), prefix, flags };
         for _ in 0..count {
