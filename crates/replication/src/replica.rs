@@ -228,7 +228,8 @@ impl Replica {
     /// barriers before this replica is [deposed](Self::is_deposed_by).
     pub fn may_execute(&self) -> bool {
         self.serving().is_some_and(|leader| {
-            self.log.backlog().bytes_after(leader.committed()) < self.uncommitted_bytes_max
+            self.log.backlog().bytes_after(self.source.released(leader))
+                < self.uncommitted_bytes_max
         })
     }
 
@@ -583,7 +584,7 @@ impl Replica {
     pub fn limit_backlog(&mut self, bytes_max: u64, committed: u64) {
         self.log.backlog_bytes_max = bytes_max;
         let index = match &self.role {
-            Role::Leading(leader) => leader.committed(),
+            Role::Leading(leader) => self.source.released(leader),
             Role::Following(_) if self.intake.as_ref().is_some_and(|it| !it.is_requested()) => {
                 committed.min(self.log.end().index)
             }
@@ -599,7 +600,7 @@ impl Replica {
         if before == 0 && leader.committed() > 0 && !leader.is_settled() {
             effects.report(Event::CanSettle { term: self.promised });
         }
-        self.log.trim(leader.committed(), self.source.demand());
+        self.log.trim(self.source.released(leader), self.source.demand());
         self.feed(effects);
     }
 

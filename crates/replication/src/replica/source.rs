@@ -67,6 +67,18 @@ impl Source {
         })
     }
 
+    /// The index up to which the backlog of the `leader` may drop entries.
+    ///
+    /// With W = 1, that is not the commit, but what the fastest follower has stored. Otherwise all followers
+    /// could fall behind, and give up their data for a copy at once.
+    pub(super) fn released(&self, leader: &Leader) -> u64 {
+        if leader.term().members.write_quorum() > 1 {
+            return leader.committed();
+        }
+        let following = leader.acknowledged().filter(|it| self.has_sent(it.node, 0));
+        following.map(|it| it.stored).max().unwrap_or(leader.committed())
+    }
+
     /// Whether the subscriber's store has failed in this term, and it is not following again yet.
     pub(super) fn has_failed(&self, subscriber: NodeId) -> bool {
         self.failed.contains(&subscriber) && !self.has_sent(subscriber, 0)
