@@ -94,6 +94,12 @@ impl Replication {
         Self { writes, reads: read.clamp(self.read_quorum, self.replicas), ..self }
     }
 
+    /// The quorums that the node has started with.
+    #[must_use]
+    pub fn configured(self) -> Self {
+        self.with_quorums(0, 0)
+    }
+
     /// Applies the agreed quorums.
     #[must_use]
     pub fn as_agreed(self, agreed: AgreedQuorums) -> Self {

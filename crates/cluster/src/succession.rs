@@ -109,6 +109,8 @@ pub struct OwnState<'s> {
     pub replica: &'s Replica,
     /// The nodes that may hold entries of earlier processes, by this node's stored data.
     pub holders: &'s [NodeId],
+    /// The fewest of them that may hold a committed entry, if the data says so.
+    pub write_quorum: Option<u8>,
     /// Whether the cores may be executing requests.
     pub is_executing: bool,
 }
@@ -465,10 +467,10 @@ impl Succession {
 
         let holders = roster.members().iter().map(node_of).chain(own.holders.iter().copied());
         let holders = Vec::from_iter(BTreeSet::from_iter(holders));
-        let least = self.replication.with_quorums(0, 0);
+        let least = self.replication.configured();
         // A node that this one has never heard of may have filled each vacancy.
         let vacancies = usize::from(least.replicas()).saturating_sub(holders.len());
-        let [write, read] = [least.write_quorum(), least.read_quorum()]
+        let [write, read] = [own.write_quorum.unwrap_or(least.write_quorum()), least.read_quorum()]
             .map(|quorum| usize::from(quorum).saturating_sub(vacancies).max(1));
         // Stored holders can be outdated, so no node that is present may be passed over.
         let absent = holders.len() - roster.members().len();
@@ -646,7 +648,7 @@ impl Succession {
     fn members_of(&self, nodes: Vec<NodeId>) -> Option<Members> {
         let agreed = self.replication.as_agreed(self.roster()?.quorums);
         let may_be_short = self.grouping == Grouping::ByRing
-            && agreed.write_quorum() == self.replication.with_quorums(0, 0).write_quorum()
+            && agreed.write_quorum() == self.replication.configured().write_quorum()
             && nodes.len() >= self.members().len();
         let write = usize::from(agreed.write_quorum()).min(if may_be_short {
             nodes.len()

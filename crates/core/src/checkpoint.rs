@@ -21,6 +21,7 @@ pub(crate) const ADOPTED: Position = Position { term: 0, index: 1 };
 const HAS_DEFINITIONS: u8 = 1;
 const HAS_SEVERAL_GROUPS: u8 = 2;
 const HAS_POINTS: u8 = 4;
+const HAS_WRITE_QUORUM: u8 = 8;
 
 /// How the cluster of a node with this `config` maps keys to points.
 pub(crate) fn key_points(config: &Config) -> KeyPoints {
@@ -37,6 +38,9 @@ pub struct Checkpoint {
     pub(crate) groups: Vec<GroupCheckpoint>,
     /// Which keys those arcs have; `None` in a cluster with a leader.
     pub(crate) points: Option<KeyPoints>,
+    /// The fewest nodes that may hold a committed entry. After a restart with a higher `--write-quorum`, this
+    /// is the former one until all groups have settled.
+    pub(crate) write_quorum: Option<u8>,
     /// The time of the log. Loading must expire no key that was alive then.
     pub time: Instant,
     /// `None` in the write-ahead log, which has records for these.
@@ -89,6 +93,7 @@ impl Default for Checkpoint {
             lineage,
             groups: vec![GroupCheckpoint::whole(Progress::LOST)],
             points: None,
+            write_quorum: None,
             time,
             definitions,
             metadata,
@@ -117,6 +122,7 @@ impl Checkpoint {
                 ..Progress::LOST
             })],
             points: None,
+            write_quorum: None,
             time: metadata.current_until,
             definitions: Some(Definitions { layout, next_version, library_digest: 0 }),
             metadata: Some(metadata),
@@ -236,7 +242,8 @@ impl Checkpoint {
         out.put_u8(
             definitions.map_or(0, |_| HAS_DEFINITIONS)
                 | several
-                | self.points.map_or(0, |_| HAS_POINTS),
+                | self.points.map_or(0, |_| HAS_POINTS)
+                | self.write_quorum.map_or(0, |_| HAS_WRITE_QUORUM),
         );
         if !others.is_empty() {
             first.arcs.write(out);
@@ -247,6 +254,7 @@ impl Checkpoint {
             group.write_with(&mut put_progress, out);
         }
         self.points.into_iter().for_each(|points| points.write(out));
+        out.extend(self.write_quorum);
         definitions.into_iter().for_each(|definitions| definitions.write(out));
         self.metadata.iter().for_each(|metadata| metadata.write(out));
         time_offset
@@ -271,6 +279,7 @@ impl Checkpoint {
             groups,
             time,
             points: (parts & HAS_POINTS != 0).then(|| KeyPoints::read(reader)).transpose()?,
+            write_quorum: (parts & HAS_WRITE_QUORUM != 0).then(|| reader.u8()).transpose()?,
             definitions: (parts & HAS_DEFINITIONS != 0)
                 .then(|| Definitions::read(reader))
                 .transpose()?,

@@ -654,3 +654,27 @@ fn many_keys_are_counted_without_a_walk() {
     assert_eq!(cluster.call(1, "DBSIZE"), Number(300 * KEYS as i64));
     assert!(cluster.simulation.link_bytes() - before < 3000);
 }
+
+#[test]
+fn a_restart_with_a_higher_write_quorum_waits_once_for_the_holders_of_the_former() {
+    let set_quorums = |shape: &mut Shape, write, read| {
+        shape.config.cluster.as_mut().unwrap().replication =
+            ClusterConfig::replication(3, write, read).unwrap();
+    };
+    let mut shape = Cluster::shape(3, 1).with_disk();
+    set_quorums(&mut shape, 1, 3);
+    let mut cluster = Cluster::led_by_first(shape);
+    assert!(cluster.simulation.inject(Fault::Partition, 0, SECOND));
+    assert_eq!(cluster.call(0, "INCR count"), Number(1));
+    set_quorums(&mut cluster.simulation.shape, 2, 2);
+    for waits in [true, false] {
+        (0..3).for_each(|node| cluster.simulation.crash(node));
+        (1..3).for_each(|node| cluster.simulation.start(node));
+        cluster.simulation.pass(30 * SECOND);
+        let reply = cluster.try_all(1, ["EXISTS count".to_owned()]).unwrap().remove(0);
+        assert!(if waits { error_of(&reply).is_some() } else { reply == Number(1) }, "{reply:?}");
+        cluster.simulation.start(0);
+        cluster.settle();
+        assert_eq!(cluster.call(1, "EXISTS count"), Number(1));
+    }
+}

@@ -218,9 +218,22 @@ impl Groups {
             if self.awake().any(|it| it.succession.is_regrouped()) {
                 self.regroup(cx);
             }
+            self.record_write_quorum(cx);
             (self.has_new_roster, has_changed) = (false, true);
         }
         self.awake_mut().fold(has_changed, |any, group| group.take_roster(cx) | any)
+    }
+
+    /// Stores the configured write quorum, once that many members of each group have its log.
+    fn record_write_quorum(&self, cx: &mut GroupContext<'_, '_>) {
+        let configured = Some(cx.config().replication.configured().write_quorum());
+        let groups = self.roster().expect("it has admitted this node").groups();
+        if cx.ledger.checkpoint().write_quorum != configured
+            && !groups.is_empty()
+            && groups.iter().all(|it| it.term.former.is_none())
+        {
+            cx.ledger.change(|it| it.write_quorum = configured);
+        }
     }
 
     /// Begins a boot. Keys of another cluster are worth nothing.

@@ -89,8 +89,11 @@ impl Ledger {
             shared: shared.clone(),
             written: None,
         };
+        let configured =
+            node.config.cluster.iter().map(|it| it.replication.configured().write_quorum());
         Self {
             checkpoint: Checkpoint {
+                write_quorum: configured.chain(checkpoint.write_quorum).min(),
                 points: (!node.config.has_leader()).then(|| key_points(&node.config)),
                 ..checkpoint
             },

@@ -239,7 +239,8 @@ impl Group {
             return Some(unmerged.renumbered(self.least_term, cx.view.now()));
         }
         let (holders, is_executing) = (&cx.ledger.group(self.key()).holders, self.is_executing());
-        let own = OwnState { replica: self.replica.as_ref()?, holders, is_executing };
+        let write_quorum = cx.ledger.checkpoint().write_quorum;
+        let own = OwnState { replica: self.replica.as_ref()?, holders, write_quorum, is_executing };
         self.succession.propose(own, cx.view.now())
     }
 }
