@@ -476,7 +476,7 @@ impl Coordinator {
             return;
         };
         let (id, bytes) = (operation.task.id, operation.task.request.len());
-        let is_chained = self.has_groups() || self.is_unsure_of_groups();
+        let is_chained = self.expects_groups();
         operation.task.is_batchable = !is_chained && self.is_batchable(request, bytes, consistency);
         // Half, so that the message around the request need not be measured.
         let may_be_overtaken =

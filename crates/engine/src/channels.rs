@@ -61,10 +61,7 @@ impl Engine {
         let now = context.now;
         if let ChannelCommand::Publish { channel, message, .. } = command {
             let is_transaction = match self.coordinator() {
-                Some(coordinator) => {
-                    (coordinator.has_groups() || coordinator.is_unsure_of_groups())
-                        && has_hash_tag(channel)
-                }
+                Some(coordinator) => coordinator.expects_groups() && has_hash_tag(channel),
                 None => self.router.orders_events || self.router.message_order.has_publishers(),
             };
             if let (true, ReplyForm::Resp(form)) = (is_transaction, reply_context.form) {

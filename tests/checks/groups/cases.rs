@@ -45,6 +45,13 @@ impl Cluster {
         self.call_all(node, [command.to_owned()]).remove(0)
     }
 
+    /// Returns as soon as the next process of the node runs.
+    pub(super) fn crash_and_start(&mut self, node: usize) {
+        self.simulation.crash(node);
+        self.simulation.pass(SECOND);
+        self.simulation.start(node);
+    }
+
     pub(super) fn cut_power(&mut self) {
         (0..self.simulation.nodes.len())
             .for_each(|node| _ = self.simulation.inject(Fault::Crash, node, SECOND));

@@ -2,7 +2,7 @@
 
 use ringlane_config::ClusterConfig;
 use ringlane_protocol::resp::RedisReply::Number;
-use ringlane_simulation::{Fault, Shape, TICK};
+use ringlane_simulation::{Fault, Shape};
 
 use super::cluster::{Cluster, SECOND};
 use crate::commands::error_of;
@@ -164,10 +164,7 @@ fn a_node_hands_over_although_it_has_left_the_roster_before_its_replicas_started
         ClusterConfig::replication(2, 2, 1).unwrap();
     let mut cluster = Cluster::form(ringlane_seeded::seed(), shape);
     cluster.expect_all(0, "INCR #", 1);
-    assert!(cluster.simulation.inject(Fault::Crash, 2, SECOND));
-    while cluster.simulation.nodes[2].is_none() {
-        cluster.simulation.pass(TICK);
-    }
+    cluster.crash_and_start(2);
     assert!(cluster.simulation.inject(Fault::Stall, 2, 3 * SECOND));
     cluster.simulation.pass(2 * SECOND);
     assert!(cluster.simulation.inject(Fault::Restart, 2, SECOND));

@@ -132,10 +132,7 @@ fn no_message_overtakes_a_long_one() {
 #[test]
 fn a_node_that_has_yet_to_join_refuses_the_messages_that_a_leader_orders() {
     let mut cluster = form();
-    assert!(cluster.simulation.inject(Fault::Crash, 1, SECOND));
-    while cluster.simulation.nodes[1].is_none() {
-        cluster.simulation.pass(TICK);
-    }
+    cluster.crash_and_start(1);
     assert!(cluster.simulation.inject(Fault::Partition, 1, SECOND));
     for commands in [&["PUBLISH {a}news 1"][..], &["MULTI", "PUBLISH {a}news 1", "EXEC"]] {
         let replies = cluster.try_all(1, commands.iter().map(|it| it.to_string())).unwrap();

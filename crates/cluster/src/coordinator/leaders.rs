@@ -72,6 +72,12 @@ impl Coordinator {
         self.may_have_groups() && self.view().is_none() && !self.has_groups()
     }
 
+    /// Whether requests have to keep the order that groups give them.
+    #[inline]
+    pub fn expects_groups(&self) -> bool {
+        self.has_groups() || self.is_unsure_of_groups()
+    }
+
     /// Whether the roster has this node lead the group of `key`.
     pub fn leads(&self, key: Key<'_>) -> bool {
         let leader = self.view().and_then(|view| view.leader_at(self.point_of(key)));

@@ -26,19 +26,28 @@ pub(super) struct Groups {
     awake: Vec<usize>,
     /// The nodes of whose frames all groups know, since the last heartbeat or notice.
     heard: BTreeSet<NodeId>,
-    /// The roster has admitted this boot. Earlier rosters may be older than the node's data.
-    was_admitted: bool,
-    /// The groups have begun this boot since then, even if the node has left the roster again.
-    has_joined: bool,
+    admission: Admission,
     /// The groups have yet to be compared with the latest roster.
     has_new_roster: bool,
     /// The terms without which this node cannot take part in some groups.
     needed_terms: Vec<GroupTerm>,
 }
 
+/// How far this boot has come. It stays there if the node leaves the roster again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Admission {
+    /// The rosters so far may be older than the node's data.
+    #[default]
+    Pending,
+    /// A roster has listed this boot.
+    Listed,
+    /// The groups have begun it.
+    Joined,
+}
+
 impl Groups {
     pub(super) fn new(all: Vec<Group>) -> Self {
-        let (by_digest, by_point, awake, heard, has_joined, has_new_roster, needed_terms) =
+        let (by_digest, by_point, awake, heard, admission, has_new_roster, needed_terms) =
             Default::default();
         let mut groups = Self {
             all,
@@ -46,8 +55,7 @@ impl Groups {
             by_point,
             awake,
             heard,
-            was_admitted: false,
-            has_joined,
+            admission,
             has_new_roster,
             needed_terms,
         };
@@ -57,7 +65,7 @@ impl Groups {
 
     /// Replaces the only group, which has never run, with those of the first `checkpoint`.
     pub(super) fn divide_as(&mut self, checkpoint: &Checkpoint, uptime: std::time::Duration) {
-        assert!(!self.has_joined && self.all.len() == 1, "the log has yet to start");
+        assert!(!self.has_joined() && self.all.len() == 1, "the log has yet to start");
         self.all = checkpoint
             .groups
             .iter()
@@ -168,7 +176,7 @@ impl Groups {
     }
 
     pub(super) fn has_joined(&self) -> bool {
-        self.has_joined
+        self.admission == Admission::Joined
     }
 
     pub(super) fn needed_terms(&self) -> &[GroupTerm] {
@@ -191,12 +199,12 @@ impl Groups {
         }
         match notice {
             ManagerNotice::ViewChanged(_) => {
-                self.was_admitted |= self.nodes().is_admitted();
+                if self.admission == Admission::Pending && self.nodes().is_admitted() {
+                    self.admission = Admission::Listed;
+                }
                 (self.has_new_roster, self.needed_terms) = (true, Vec::new())
             }
-            ManagerNotice::Restarted { .. } => {
-                (self.was_admitted, self.has_joined) = (false, false)
-            }
+            ManagerNotice::Restarted { .. } => self.admission = Admission::Pending,
             _ => {}
         }
     }
@@ -205,8 +213,8 @@ impl Groups {
     /// anything has changed.
     pub(super) fn take_roster(&mut self, cx: &mut GroupContext<'_, '_>) -> bool {
         let mut has_changed = false;
-        if !self.has_joined {
-            if !self.was_admitted || !self.iter().all(Group::has_ended) {
+        if !self.has_joined() {
+            if self.admission == Admission::Pending || !self.iter().all(Group::has_ended) {
                 return false;
             }
             self.join(cx);
@@ -253,7 +261,7 @@ impl Groups {
         }
         let lease = GrantedLease::new(cx.cores.shared.limits.lease, cx.uptime);
         self.iter_mut().for_each(|group| group.begin_boot(lease));
-        (cx.post.lineage, self.has_joined) = (lineage, true);
+        (cx.post.lineage, self.admission) = (lineage, Admission::Joined);
     }
 
     /// Replaces the groups that the roster no longer has, and stores the result as one checkpoint.
