@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What faults and maintenance cost in a cluster with a leader: three nodes at 3-2-2, with write-ahead logs.
+"""What faults and maintenance cost in a strict cluster: three nodes at 3-2-2, with write-ahead logs.
 
     benches/failover.py --binary target/release/ringlane
 
@@ -7,11 +7,14 @@ The cluster holds a million keys of 100 bytes. During each event, every node tha
 client that repeats GET and one that repeats INCR, and reconnects after a failure. The gap is the longest
 time between two of a client's successes. Each round has all events, and a cell is the median of the rounds,
 with the smallest and the largest. It needs `ss`. Further arguments go to each node.
+
+The cluster has one leader. With --spread it runs several groups, so every node is a leader.
 """
 
 import argparse
 import contextlib
 import http.client
+import itertools
 import json
 import re
 import signal
@@ -32,11 +35,11 @@ VALUE = b"x" * 100
 
 
 class Client(threading.Thread):
-    """Repeats a command whose reply is one line."""
+    """Repeats a command whose reply is one line, on enough keys to reach every group."""
 
     def __init__(self, port: int, command: bytes) -> None:
         super().__init__(daemon=True)
-        self.port, self.command = port, command
+        self.port, self.commands = port, itertools.cycle(b"%s:%d\r\n" % (command, key) for key in range(32))
         self.failures, self.gap, self.is_wanted = 0, 0.0, True
         self.start()
 
@@ -44,7 +47,7 @@ class Client(threading.Thread):
         last = time.monotonic()
         while self.is_wanted:
             with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.port), 20) as link:
-                while link.send(self.command) and link.recv(4096)[:1] in (b":", b"$"):
+                while link.send(next(self.commands)) and link.recv(4096)[:1] in (b":", b"$"):
                     self.gap, last = max(self.gap, time.monotonic() - last), time.monotonic()
                     if not self.is_wanted:
                         return
@@ -70,7 +73,7 @@ class Cluster:
         flags = (
             f"-l 127.0.0.1 -p {self.ports[node]} --admin 127.0.0.1:{self.ports[4 + node]} --node-id n{node} -m 1024"
             f" --cluster-listen 127.0.0.1:{self.ports[8 + node]} --join {seeds} --log error"
-            " --replicas 3 --write-quorum 2 --read-quorum 2 --pinned-databases all"
+            " --replicas 3 --write-quorum 2 --read-quorum 2"
         )
         words = [self.binary, *flags.split(), "--log-dir", self.directories[node], *self.flags]
         self.processes[node] = self.stack.enter_context(subprocess.Popen(words))
@@ -92,7 +95,8 @@ class Cluster:
         wait_until(lambda: all(self.page(node, "/safe-to-stop") is not None for node in self.processes))
 
     def node_of(self, role: str) -> int:
-        leader = int(json.loads(self.page(min(self.processes), "/cluster/status") or b"")["leader"][1:])
+        name = json.loads(self.page(min(self.processes), "/cluster/status") or b"").get("leader")
+        leader = int(name[1:]) if name else min(self.processes)
         return leader if role == "leader" else min(set(self.processes) - {leader})
 
     def write(self, count: int) -> int:
@@ -117,7 +121,7 @@ class Cluster:
     def observed(self, event: str, node: int) -> Iterator[None]:
         """Records what the clients of the other nodes see of an event at `node`."""
         ports = [self.ports[other] for other in self.processes if other != node]
-        readers, writers = ([Client(port, it) for port in ports] for it in (b"GET none\r\n", b"INCR count\r\n"))
+        readers, writers = ([Client(port, it) for port in ports] for it in (b"GET none", b"INCR count"))
         time.sleep(0.3)
         yield
         time.sleep(1)
@@ -175,12 +179,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, allow_abbrev=False)
     parser.add_argument("--binary", required=True)
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--spread", action="store_true")
     options, flags = parser.parse_known_args()
     with contextlib.ExitStack() as stack:
-        cluster = Cluster(options.binary, flags, stack)
+        cluster = Cluster(options.binary, flags if options.spread else ["--pinned-databases", "all", *flags], stack)
         cluster.write(KEYS)
         for _ in range(options.rounds):
-            for role in ("leader", "follower"):
+            # Groups follow the ring when its members have been the same for 10 s.
+            time.sleep(12 if options.spread else 0)
+            for role in ("leader",) if options.spread else ("leader", "follower"):
                 restart(cluster, role, signal.SIGTERM)
                 restart(cluster, role, signal.SIGKILL)
                 hang(cluster, role)

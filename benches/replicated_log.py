@@ -1,17 +1,17 @@
 #!/usr/bin/env python3
 """CPU per request of three nodes at 3-2-2, against a Valkey with two asynchronous replicas.
 
-    benches/replicated_log.py --binary target/release/ringlane --previous BINARY --valkey DIRECTORY
+    benches/replicated_log.py --binary target/release/ringlane --valkey DIRECTORY
 
-BINARY is release 0.2.0, whose strict clusters have coordinators.
-DIRECTORY has valkey-server, valkey-cli and valkey-benchmark. The rounds alternate between Valkey, the
-replicated log, and the coordinators with database 1 pinned. Requests go to that database, at the primary,
-the leader and the first replica, and then at another node.
+DIRECTORY has valkey-server, valkey-cli and valkey-benchmark. The rounds alternate between Valkey's primary,
+the leader of a cluster with all databases pinned, and a follower. Requests go to database 1.
 The CPU is that of all three processes. Further arguments go to each node.
 
 With --jobs, the requests add BullMQ jobs instead. That needs node, with the package bullmq in NODE_PATH.
 
-With --spread, no database is pinned, and several groups are compared with the coordinators.
+With --spread, no database is pinned, so the cluster runs several groups.
+
+--previous names a binary of 0.2.0, and adds columns for its coordinators. Without --spread, they pin database 1.
 """
 
 import argparse
@@ -123,7 +123,7 @@ class Bench:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, allow_abbrev=False)
     parser.add_argument("--binary", required=True)
-    parser.add_argument("--previous", required=True)
+    parser.add_argument("--previous")
     parser.add_argument("--valkey", required=True, type=Path)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--jobs", action="store_true")
@@ -131,14 +131,13 @@ def main() -> None:
     options, flags = parser.parse_known_args()
     with contextlib.ExitStack() as stack:
         bench = Bench(options.valkey, stack)
-        if options.spread:
-            groups = bench.start_ringlane(options.binary, None, flags)[0]
-            systems = [bench.start_valkey(), groups, bench.start_ringlane(options.previous, None, flags)[0]]
-            print("| Command | Pipeline | Valkey, µs | Groups, x Valkey | Coordinators |")
-        else:
-            log = bench.start_ringlane(options.binary, "all", flags)
-            systems = [bench.start_valkey(), *log, *bench.start_ringlane(options.previous, "1", flags)]
-            print("| Command | Pipeline | Valkey, µs | Leader, x Valkey | Follower | First replica | Other replica |")
+        names = ["Groups"] if options.spread else ["Leader", "Follower"]
+        log = bench.start_ringlane(options.binary, None if options.spread else "all", flags)
+        systems = [bench.start_valkey(), *log[: len(names)]]
+        if options.previous:
+            systems += bench.start_ringlane(options.previous, None if options.spread else "1", flags)[: len(names)]
+            names += ["Coordinators"] if options.spread else ["First replica", "Other replica"]
+        print("| Command | Pipeline | Valkey, µs |", *(f"{name}, x Valkey |" for name in names))
         for depth in (5,) if options.jobs else (1, 16):
             for command in [ADD_JOB] if options.jobs else COMMANDS:
                 rounds = [[bench.micros_per_request(it, command, depth) for it in systems] for _ in range(options.rounds)]
