@@ -10,6 +10,7 @@ mod messages;
 mod migration;
 mod provisional;
 mod size;
+mod uncommitted;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

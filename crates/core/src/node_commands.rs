@@ -48,6 +48,7 @@ pub(crate) mod client_queries;
 pub(crate) mod cluster_flush;
 mod cluster_scan;
 pub(crate) mod command_plan;
+pub(crate) mod held_slices;
 pub(crate) mod keys;
 #[cfg(test)]
 mod later;
@@ -88,6 +89,8 @@ pub(crate) struct NodeCommands {
     /// Queries of walks to other nodes, until the end of the turn.
     unsent: Vec<(u32, Peer, CoreQuery)>,
     pub(crate) sentinel: sentinel::Sentinel,
+    /// Slices of this core, for the walks of any core.
+    pub(crate) held_slices: held_slices::HeldSlices,
     /// WAITAOF commands that wait for the write-ahead log, one per connection.
     syncs: Vec<(ReplyTo, command_plan::AwaitedSync)>,
     /// Commands that wait for a reload of the TLS files, one per connection.

@@ -486,9 +486,8 @@ impl Core {
             CoreMessage::Moved(moved) => self.core.take_over(*moved),
             CoreMessage::Query(number, query) => {
                 self.core.begin_rare_part();
-                let reply = self.core.reply_to_query(query);
+                self.core.on_query(from, number, query, &mut self.mesh);
                 self.core.end_part(StallCause::NodeCommand);
-                self.mesh.send(from, CoreMessage::Reply(number, reply));
             }
             CoreMessage::Reply(number, reply) => {
                 self.core.begin_rare_part();

@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use super::leading::{GroupQuorums, Waiter};
+use super::listers::ListingOutcome;
 use super::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use super::phase::{Commit, Phase};
 use super::repeating::ServiceStart;
@@ -122,6 +123,11 @@ impl Coordinator {
                     self.confirm_provisional(holder, ticket, turn.effects)
                 }
                 Waiter::Flush => self.barriers.on_commit(&mut self.timers),
+                Waiter::Listing(ticket) => self
+                    .topology
+                    .leading
+                    .listings
+                    .push(ListingOutcome { ticket, is_confirmed: true }),
             }
         }
         self.begin_queued(turn);
@@ -137,6 +143,11 @@ impl Coordinator {
                     self.resume_commit(id, turn, |_, _, _| Step::End(Ending::Uncertain))
                 }
                 Waiter::Read(id) => self.resume_commit(id, turn, |_, _, _| Step::Route),
+                Waiter::Listing(ticket) => self
+                    .topology
+                    .leading
+                    .listings
+                    .push(ListingOutcome { ticket, is_confirmed: false }),
                 Waiter::Grant(_) | Waiter::Provisional { .. } | Waiter::Flush => {}
             }
         }

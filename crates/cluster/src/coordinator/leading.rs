@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::listers::ListingOutcome;
 use super::repeating::ServiceStart;
 use crate::link::Peer;
 use crate::message::OperationId;
@@ -35,6 +36,8 @@ pub(super) enum Waiter {
     Grant(Box<HeldGrant>),
     /// The flushes that the shard has executed so far.
     Flush,
+    /// A listing of keys, by its ticket.
+    Listing(usize),
 }
 
 #[derive(Debug)]
@@ -118,7 +121,8 @@ impl LedGroup {
     pub(super) fn take_committed(&mut self, committed: u64, uptime: Duration) -> Option<Waiter> {
         let is_leased = uptime < self.lease_until;
         let is_due = |it: &&Waiting| {
-            it.turn <= committed || is_leased && matches!(it.waiter, Waiter::Read(_))
+            it.turn <= committed
+                || is_leased && matches!(it.waiter, Waiter::Read(_) | Waiter::Listing(_))
         };
         self.waiting.front().filter(is_due)?;
         self.waiting.pop_front().map(|it| it.waiter)
@@ -134,6 +138,8 @@ pub(super) struct Leading {
     pub(super) readable: ArcIndex,
     /// Until then, a repeated write may be from before a member's restart.
     pub(super) doubtful_until: Instant,
+    /// The outcomes that the core has yet to take in this turn.
+    pub(super) listings: Vec<ListingOutcome>,
 }
 
 impl Leading {

@@ -4,7 +4,10 @@
 //! The client's core picks the *listers*: the members that are reachable and have their data. A key
 //! is listed by the first lister in its preference list, or by [that of its group](Listers::of_group).
 
+use std::time::Duration;
+
 use super::Coordinator;
+use super::leading::{GroupQuorums, Waiter};
 use super::topology::Topology;
 use crate::roster::GroupTerm;
 use crate::view::View;
@@ -36,7 +39,38 @@ impl Listers {
     }
 }
 
+/// What one group has decided about a listing.
+#[derive(Clone, Copy, Debug)]
+pub struct ListingOutcome {
+    /// The caller's number for the listing.
+    pub ticket: usize,
+    /// Whether the keys were current, and have been committed.
+    pub is_confirmed: bool,
+}
+
 impl Coordinator {
+    /// Has the groups that this core serves confirm the keys that it has just listed. Returns how many cannot do
+    /// that at once. Each of those yields an [outcome](Self::next_listing_outcome).
+    pub fn confirm_listing(&mut self, ticket: usize, uptime: Duration) -> usize {
+        // With R = 1, any member lists its keys while nothing can be committed.
+        let must_confirm = |GroupQuorums { replication, storing, .. }| {
+            replication.read_quorum() > 1 || storing >= replication.write_quorum()
+        };
+        let mut awaited = 0;
+        for group in self.topology.leading.iter_mut() {
+            if group.quorums.is_some_and(must_confirm) && !group.confirms_reads(|| uptime) {
+                group.push(Some(group.arcs.first()), Waiter::Listing(ticket));
+                awaited += 1;
+            }
+        }
+        awaited
+    }
+
+    /// Takes an outcome of [`Self::confirm_listing`].
+    pub fn next_listing_outcome(&mut self) -> Option<ListingOutcome> {
+        self.topology.leading.listings.pop()
+    }
+
     /// Whether this core shares the view of `listers`, and holds every key that it has to list.
     pub fn can_list(&self, listers: &Listers) -> bool {
         let topology = &self.topology;

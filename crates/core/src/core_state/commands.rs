@@ -12,6 +12,7 @@ use crate::mesh::Mesh;
 use crate::node_commands::client_queries::visit_clients;
 use crate::node_commands::cluster_flush::{flush_up_to, next_version};
 use crate::node_commands::command_plan::CommandPlan;
+use crate::node_commands::held_slices::Walker;
 use crate::node_commands::keys::list_keys;
 use crate::node_commands::listings::{list_connections, list_items};
 use crate::node_commands::plan::plan_command;
@@ -140,8 +141,22 @@ impl CoreState {
         self.node_commands.deliver_bytes(cx, to, reply);
     }
 
+    /// Replies to query `number` of a `core`, at once or after a commit.
+    pub(crate) fn on_query(&mut self, core: u32, number: u32, query: CoreQuery, mesh: &mut Mesh) {
+        let lists_keys = matches!(query, CoreQuery::Keys(_));
+        let reply = match self.reply_to_query(query) {
+            CoreReply::Slice(slice) if lists_keys => {
+                let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+                let to = Walker::Core { core, number };
+                self.node_commands.held_slices.hold(cx, to, slice).map(CoreReply::Slice)
+            }
+            reply => Some(reply),
+        };
+        reply.into_iter().for_each(|reply| mesh.send(core, CoreMessage::Reply(number, reply)));
+    }
+
     /// Responds to a query about this core.
-    pub(crate) fn reply_to_query(&mut self, query: CoreQuery) -> CoreReply {
+    fn reply_to_query(&mut self, query: CoreQuery) -> CoreReply {
         // After a settings change, a core's reply guarantees that the change is in effect on that
         // core.
         self.view.poll_settings(&mut self.engine);

@@ -168,7 +168,10 @@ impl CoreState {
         for event in events {
             match event {
                 QueryEvent::Received(ticket, body) => {
-                    reply_to_peer(links, ticket, &peer_queries::execute(cx, &body));
+                    let held = &mut self.node_commands.held_slices;
+                    if let Some(reply) = peer_queries::execute(cx, ticket, &body, held) {
+                        reply_to_peer(links, ticket, &reply);
+                    }
                 }
                 QueryEvent::Ended(peer_queries::OF_WALK, number, reply) => {
                     let slice = reply.and_then(|body| peer_queries::read_slice(&body));
@@ -179,6 +182,7 @@ impl CoreState {
                 }
             }
         }
+        self.node_commands.held_slices.release(cx, links, mesh);
         has_events | scripts.share(cx, links) | self.node_commands.send_queries(cx, links)
     }
 

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use super::held_slices::{HeldSlices, Walker};
 use super::{NodeCommands, channel_queries, keys};
 use crate::context::CoreContext;
 use crate::core_message::{ChannelsQuery, CoreQuery, KeySlots, KeysQuery, Slice};
@@ -80,17 +81,27 @@ fn write_query(query: &CoreQuery) -> Vec<u8> {
     out
 }
 
-/// Executes a query of another node, and returns the encoded reply.
-pub(crate) fn execute(cx: &mut CoreContext<'_>, query: &[u8]) -> Vec<u8> {
+/// Executes a query of another node. Returns the encoded reply, unless that is `held`.
+pub(crate) fn execute(
+    cx: &mut CoreContext<'_>,
+    from: PeerTicket,
+    query: &[u8],
+    held: &mut HeldSlices,
+) -> Option<Vec<u8>> {
     if let [SCRIPTS, changes @ ..] = query {
-        return cx
-            .node
-            .scripts
-            .as_ref()
-            .map_or_else(Vec::new, |it| it.merge(changes, cx.now.as_millis()));
+        let scripts = cx.node.scripts.as_ref();
+        return Some(scripts.map_or_else(Vec::new, |it| it.merge(changes, cx.now.as_millis())));
     }
+    Some(write_slice(match slice_for(cx, &mut Reader::new(query)) {
+        Ok(Some(slice)) if query[0] == KEYS => Some(held.hold(cx, Walker::Peer(from), slice)?),
+        other => other.unwrap_or(None),
+    }))
+}
+
+/// Encodes the reply to a walk's query.
+pub(super) fn write_slice(slice: Option<Slice>) -> Vec<u8> {
     let mut out = Vec::new();
-    if let Ok(Some(slice)) = slice_for(cx, &mut Reader::new(query)) {
+    if let Some(slice) = slice {
         out.put_u64(slice.count as u64);
         out.put_u64(slice.next.map_or(0, |next| next + 1));
         out.put(&slice.bytes);

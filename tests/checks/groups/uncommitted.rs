@@ -1,0 +1,59 @@
+//! What clients see of the writes that a leader has not committed.
+
+use ringlane_protocol::resp::RedisReply::Number;
+use ringlane_simulation::{Fault, Shape};
+
+use super::cluster::{Cluster, SECOND};
+use crate::commands::error_of;
+
+fn form() -> Cluster {
+    let mut shape = Shape { routers: 1, ..Cluster::shape(3, 2) };
+    shape.config.notifications.keyspace_events = "EA".parse().unwrap();
+    let mut cluster = Cluster::led_by_first(shape);
+    assert_eq!(cluster.call(0, "INCR key"), Number(1));
+    cluster
+}
+
+#[test]
+fn a_listing_waits_for_the_commit() {
+    for pause in [SECOND / 4, SECOND * 3 / 4] {
+        let mut cluster = form();
+        (1..3).for_each(|node| assert!(cluster.simulation.inject(Fault::Pause, node, pause)));
+        let _writer = cluster.send(0, &["DEL key"]);
+        cluster.simulation.pass(SECOND / 50);
+        let mut listers = [0, 3].map(|node| cluster.send(node, &["DBSIZE"]));
+        cluster.simulation.pass(pause - SECOND / 10);
+        assert!(listers.iter_mut().all(|it| it.receive(&cluster.simulation).unwrap().is_empty()));
+        cluster.simulation.pass(SECOND / 2);
+        for mut lister in listers {
+            assert_eq!(lister.receive(&cluster.simulation).unwrap(), [Number(0)]);
+        }
+    }
+}
+
+#[test]
+fn no_listing_shows_a_deletion_that_a_failover_takes_back() {
+    let mut cluster = form();
+    assert!(cluster.simulation.inject(Fault::Partition, 0, 15 * SECOND));
+    let _writer = cluster.send(0, &["DEL key"]);
+    cluster.simulation.pass(SECOND / 50);
+    let mut lister = cluster.send(0, &["KEYS *"]);
+    cluster.simulation.pass(12 * SECOND);
+    let replies = lister.receive(&cluster.simulation).unwrap();
+    assert!(replies.first().and_then(error_of).is_some(), "{replies:?}");
+    cluster.settle();
+    assert_eq!(cluster.call(0, "DBSIZE"), Number(1));
+}
+
+#[test]
+fn a_leader_that_was_replaced_during_a_pause_lists_no_old_keys() {
+    let mut cluster = form();
+    let mut lister = cluster.send(0, &[]);
+    cluster.simulation.pass(SECOND / 10);
+    assert!(cluster.simulation.inject(Fault::Pause, 0, 4 * SECOND));
+    assert!(cluster.simulation.inject(Fault::Partition, 0, 5 * SECOND));
+    cluster.simulation.pass(3 * SECOND);
+    assert_eq!(cluster.call(1, "INCR other"), Number(1));
+    let reply = lister.call(&mut cluster.simulation, &[vec!["DBSIZE"]]).unwrap().remove(0);
+    assert!(reply == Number(2) || error_of(&reply).is_some(), "{reply:?}");
+}
