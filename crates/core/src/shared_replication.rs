@@ -162,6 +162,8 @@ pub(crate) struct Leader {
 pub(crate) enum Order {
     /// The first checkpoint has replaced the recovery metadata of the coordinators.
     DropMetadata,
+    /// A replica copies keys that it has had. Its keyspace notifications may have announced lost writes, or miss some.
+    DoubtEvents,
     /// An instruction about a group that this node leads.
     Lead(GroupKey, LeaderOrder),
     /// With several groups, stale reads may use the keys of these.

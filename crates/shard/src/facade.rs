@@ -35,6 +35,11 @@ use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::{Budget, MemoryPressure, ValueType};
 
 impl Shard {
+    /// Reports to the consumer of the changes that those so far are wrong or incomplete.
+    pub fn record_unknown_changes(&mut self) {
+        self.observers.record_unknown_changes();
+    }
+
     /// Starts or stops recording changes. The caller must take the changes after each call or turn.
     pub fn track_changes(&mut self, follow: bool) {
         self.observers.enable_feed(follow);

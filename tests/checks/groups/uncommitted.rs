@@ -57,3 +57,20 @@ fn a_leader_that_was_replaced_during_a_pause_lists_no_old_keys() {
     let reply = lister.call(&mut cluster.simulation, &[vec!["DBSIZE"]]).unwrap().remove(0);
     assert!(reply == Number(2) || error_of(&reply).is_some(), "{reply:?}");
 }
+
+#[test]
+fn only_the_node_that_takes_an_announced_write_back_disconnects_its_subscribers() {
+    let mut cluster = form();
+    let mut subscribers = [0, 1].map(|node| cluster.send(node, &["SUBSCRIBE __keyevent@0__:del"]));
+    cluster.simulation.pass(SECOND / 10);
+    assert!(cluster.simulation.inject(Fault::Partition, 0, 8 * SECOND));
+    let _writer = cluster.send(0, &["DEL key"]);
+    cluster.simulation.pass(SECOND / 10);
+    let mut counts = |cluster: &Cluster| {
+        subscribers.each_mut().map(|it| Some(it.receive(&cluster.simulation)?.len()))
+    };
+    assert_eq!(counts(&cluster), [Some(2), Some(1)]);
+    cluster.settle();
+    assert_eq!(cluster.call(0, "EXISTS key"), Number(1));
+    assert_eq!(counts(&cluster), [None, Some(0)]);
+}

@@ -124,6 +124,9 @@ impl LogCore {
         cores: &mut Cores<'_>,
     ) {
         match order {
+            // In a cluster with a leader, only that node has subscribers.
+            Order::DoubtEvents if self.single().is_some() => {}
+            Order::DoubtEvents => cx.engine.shard_mut().record_unknown_changes(),
             Order::ReviewMemory => review_memory(cx.engine, cx.node, &cx.node.settings()),
             Order::Apply { group, records, is_copying } => {
                 self.instruct(cx.engine, cores.shared);

@@ -14,7 +14,7 @@ use super::cores::Cores;
 use super::group_state::{GroupState, put_header};
 use super::ledger::Ledger;
 use crate::checkpoint::Definitions;
-use crate::shared_replication::{GroupKey, Order, SharedReplication};
+use crate::shared_replication::{GroupKey, Order, REPLICATOR_CORE, SharedReplication};
 use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
 use ringlane_replication::{Change, NotStored, Progress};
 use ringlane_ring::{Arcs, KeyPoints, KeySet};
@@ -230,6 +230,9 @@ impl Store {
 
     /// Adds a change to the next round. Every record of another node enters here.
     pub(super) fn add(&mut self, change: Change<'_>, progress: Progress) -> Result<(), NotStored> {
+        if matches!(change, Change::Clear | Change::Remove([_, ..])) && !self.has_no_keys {
+            self.orders.push((REPLICATOR_CORE, Order::DoubtEvents));
+        }
         let (mut clearing, layout, mut has_libraries) =
             (Vec::new(), self.state.layout.shown, false);
         let records = match change {
