@@ -15,6 +15,7 @@ use super::stale::{accepts_stale, is_impatient, looks_further, read_stale};
 use super::{CHECK_EVERY, Coordinator, Effects, Members, Timer, Turn};
 use crate::manager_notice::ManagerNotice;
 use crate::message::{Forward, Route};
+use crate::roster::GroupTerm;
 use crate::store::ReplicaStore;
 use ringlane_types::key::Key;
 use ringlane_types::request::Consistency;
@@ -136,13 +137,17 @@ impl Coordinator {
         else {
             return self.route_elsewhere(operation, turn);
         };
-        if !may_go(task, None, &self.operations) || self.barriers.pauses_requests(turn.now) {
+        let shortfall = quorums.shortfall(task);
+        if !may_go(task, None, &self.operations)
+            || self.barriers.pauses_requests(turn.now)
+            || shortfall.is_some() && self.awaits_growth(task, turn.now)
+        {
             return Step::Wait;
         }
         let of_minority = self.topology.minority.write_refusal.filter(|_| !task.is_read_only());
         if let Some(ending) = start
             .refusal(task, turn.now < self.topology.leading.doubtful_until)
-            .or(quorums.shortfall(task))
+            .or(shortfall)
             .or(of_minority)
         {
             return Step::End(ending);
@@ -158,6 +163,21 @@ impl Coordinator {
             Kind::AckCount => self.await_commit(operation, turn),
             _ => self.execute_write(operation, &Members::from_iter([me]), turn),
         }
+    }
+
+    /// Whether a `task` can wait for a group that has begun with fewer than W members, and is taking in nodes
+    /// that have joined. The cluster already reports those as its members.
+    #[cold]
+    fn awaits_growth(&self, task: &Task, now: Instant) -> bool {
+        let (point, needed) = (task.asked.point, self.settings.quorums().write_quorum().into());
+        let Some(view) = self.view() else { return false };
+        let is_short = |GroupTerm { term, .. }: &GroupTerm| {
+            term.former.iter().chain([&term.members]).any(|it| it.nodes().len() < needed)
+        };
+        // A refusal at the deadline would reach the client's node too late.
+        now.after(self.settings.retention.operation / 2) < task.asked.until
+            && view.group_at(point).is_some_and(is_short)
+            && view.ring().replicas(point).len() >= needed
     }
 
     #[inline]
@@ -228,7 +248,10 @@ impl Coordinator {
         let is_grouped = self.view().is_some_and(|view| !view.roster().groups().is_empty());
         let quorums = GroupQuorums { replication, reachable: present, storing: present };
         let arrived = task.asked.until.before(self.settings.retention.operation);
-        match (quorums.shortfall(task).filter(|_| is_grouped), task.asked.origin) {
+        match (
+            quorums.shortfall(task).filter(|_| is_grouped && !self.awaits_growth(task, turn.now)),
+            task.asked.origin,
+        ) {
             _ if task.chain.predecessor.is_some() => Step::Wait,
             (Some(_), _) if accepts_stale(task, &self.settings) => {
                 self.read_any_replica(operation, turn)
