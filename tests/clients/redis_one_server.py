@@ -2,6 +2,7 @@
 
 import os
 import signal
+import socket
 import threading
 from unittest.mock import patch
 
@@ -46,8 +47,23 @@ def scanned(clients, cursor=0):
     raise AssertionError("the scan does not end")
 
 
+def epoch_of(client):
+    with socket.create_connection(("127.0.0.1", client.get_connection_kwargs()["port"]), 30) as link:
+        link.sendall(b"stats cluster\r\nquit\r\n")
+        return next(line for line in link.makefile() if line.startswith("STAT epoch "))
+
+
 def assert_lists(clients, keys):
-    assert sorted(scanned(clients)) == keys
+    def is_scanned_once():
+        epochs = {epoch_of(client) for client in clients}
+        found = sorted(scanned(clients))
+        assert sorted(set(found)) == keys
+        if found != keys:
+            # New groups restart a scan. The nodes publish their epochs a little later.
+            until(lambda: len(epochs | {epoch_of(clients[0])}) > 1, 2, "a cause for the repeated keys")
+        return found == keys
+
+    until(is_scanned_once, 60, "a scan within one epoch")
     for client in clients:
         assert sorted(client.keys()) == keys and client.dbsize() == len(keys) and client.randomkey() in keys
 
