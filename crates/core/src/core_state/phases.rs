@@ -190,6 +190,7 @@ impl CoreState {
     #[inline]
     pub(crate) fn announce(&mut self) -> bool {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
+        self.node_commands.sentinel.watch(cx);
         self.maintenance.announce(cx)
     }
 

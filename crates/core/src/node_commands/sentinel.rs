@@ -33,9 +33,24 @@ struct Instance {
 pub(crate) struct Sentinel {
     /// The last master that the subscribers could know of.
     master: Option<SocketAddr>,
+    /// The number of patterns in the last turn. Matching them in each would take too long.
+    patterns: usize,
 }
 
 impl Sentinel {
+    /// Records the master in the turn of the first subscription, since it can change before the next heartbeat.
+    #[inline]
+    pub(crate) fn watch(&mut self, cx: &mut CoreContext<'_>) {
+        let pubsub = cx.engine.pubsub();
+        let patterns = pubsub.name_count(ChannelKind::Pattern);
+        let may_be_wanted = std::mem::replace(&mut self.patterns, patterns) < patterns
+            || pubsub.name_count(ChannelKind::Channel) > 0
+                && pubsub.subscriber_count(ChannelKind::Channel, SWITCH_CHANNEL) > 0;
+        if may_be_wanted && self.master.is_none() {
+            self.announce_switch(cx);
+        }
+    }
+
     /// Publishes `+switch-master` to this core's subscribers if the master has changed.
     pub(crate) fn announce_switch(&mut self, cx: &mut CoreContext<'_>) {
         if cx.engine.pubsub().receiver_count(ChannelKind::Channel, SWITCH_CHANNEL) == 0 {
