@@ -34,6 +34,8 @@ pub(crate) struct Feed {
     keys: Vec<u8>,
     stage: Stage,
     copy: CopyScope,
+    /// The index at which the log ended when the session began.
+    begun_at: u64,
     /// The index of the last entry that the subscriber has, or has been sent.
     sent: u64,
     /// The bytes of the parts since the subscriber last had all entries and whole keys, and its link
@@ -72,6 +74,7 @@ impl Feed {
             keys,
             stage,
             copy,
+            begun_at: 0,
             sent,
             awaited_bytes: 0,
         })
@@ -109,6 +112,11 @@ impl Feed {
         self.copy != CopyScope::Nothing
     }
 
+    /// Whether a subscriber that has acknowledged the index `stored` has yet to complete its copy.
+    pub(crate) fn lacks_data(&self, stored: u64) -> bool {
+        self.is_copying() || self.is_copy() && stored < self.begun_at
+    }
+
     /// What the subscriber would have to copy if the session began now.
     pub(crate) fn needs(&self, backlog: &Backlog) -> CopyScope {
         match self.from.filter(|from| backlog.last_within(*from) == Some(*from)) {
@@ -123,7 +131,7 @@ impl Feed {
         assert!(self.is_waiting(), "a session begins once");
         let (end, copy) = (backlog.end(), self.needs(backlog));
         self.sent = self.from.filter(|_| copy != CopyScope::All).unwrap_or(end).index;
-        self.copy = copy;
+        (self.copy, self.begun_at) = (copy, end.index);
         self.stage = if self.is_copy() {
             Stage::Copying { cursor: 0, number: 0, is_amid_key: false }
         } else {

@@ -3,7 +3,8 @@
 //! A replica gives up its data for a copy, and that data may be one of only W copies of a committed
 //! entry. So no copy begins before W members have entered the term, unless they can only with it.
 //! Those copies go one at a time, to the member with the least advanced log first: the others have
-//! every committed entry that it has.
+//! every committed entry that it has. With W = 1, members always copy one at a time, so that old keys
+//! outlast the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -107,9 +108,18 @@ impl Source {
         if !is_committed && !self.is_copy_needed(leader, effects) {
             return;
         }
+        let takes_turns = leader.term().members.write_quorum() == 1;
+        let mut is_taken = takes_turns
+            && leader
+                .acknowledged()
+                .any(|it| self.feeds.get(&it.node).is_some_and(|feed| feed.lacks_data(it.stored)));
         let waiting = self.feeds.iter_mut().filter(|(_, feed)| feed.is_waiting());
         if is_committed {
-            waiting.for_each(|(_, feed)| feed.start(backlog, effects));
+            for (_, feed) in waiting {
+                if feed.held().is_none() || !std::mem::replace(&mut is_taken, takes_turns) {
+                    feed.start(backlog, effects);
+                }
+            }
         } else if let Some((_, feed)) = waiting
             .filter(|(node, _)| leader.term().learner != Some(**node))
             .min_by_key(|(node, feed)| (self.failed.contains(node), feed.held()))

@@ -75,14 +75,28 @@ fn a_leader_that_is_cut_off_confirms_no_read_and_stops_at_its_limit() {
 #[test]
 fn with_a_write_quorum_of_one_the_leader_does_not_outrun_all_followers() {
     let mut world = group(1, 3, Limits { backlog_bytes_max: 0, uncommitted_bytes_max: 40_000 });
-    let mut executed = 0;
+    let (copies, mut executed) = (world.history.count_of("copy of all keys"), 0);
     while executed < 200 && world.request(0, &[Write::Add("l0", executed)]) {
         world.sync(0, usize::MAX);
         executed += 1;
     }
     assert!((5..200).contains(&executed) && world.waiting_requests() == 0, "{executed}");
     world.assert_whole();
-    assert_eq!(world.history.count_of("copy of all keys"), 0);
+    assert_eq!(world.history.count_of("copy of all keys"), copies);
+}
+
+#[test]
+fn with_a_write_quorum_of_one_followers_copy_one_at_a_time() {
+    let mut world = group(1, 3, Limits { backlog_bytes_max: 0, ..AMPLE });
+    let copies = world.history.count_of("copy of all keys");
+    world.isolate(0);
+    write_and_run(&mut world, &[Write::Delete("n0")]);
+    world.network.cuts.clear();
+    while world.step() {
+        assert!([1, 2].iter().any(|node| progress(&world, *node).data.is_some()));
+    }
+    world.assert_whole();
+    assert_eq!(world.history.count_of("copy of all keys"), copies + 2);
 }
 
 #[test]
