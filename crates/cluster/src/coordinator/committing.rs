@@ -10,8 +10,7 @@
 
 use std::time::Duration;
 
-use super::leading::{GroupQuorums, Waiter};
-use super::listers::ListingOutcome;
+use super::leading::{GroupQuorums, ListingOutcome, Waiter};
 use super::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use super::phase::{Commit, Phase};
 use super::repeating::ServiceStart;

@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::listers::ListingOutcome;
 use super::repeating::ServiceStart;
 use crate::link::Peer;
 use crate::message::OperationId;
@@ -21,6 +20,15 @@ pub struct GroupQuorums {
     pub reachable: u8,
     /// Those of them that store its log.
     pub storing: u8,
+}
+
+/// What one group has decided about a listing.
+#[derive(Clone, Copy, Debug)]
+pub struct ListingOutcome {
+    /// The caller's number for the listing.
+    pub ticket: usize,
+    /// Whether the keys were current, and have been committed.
+    pub is_confirmed: bool,
 }
 
 /// What has to wait until its turn is committed.

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::Coordinator;
-use super::leading::{GroupQuorums, Waiter};
+use super::leading::{GroupQuorums, ListingOutcome, Waiter};
 use super::topology::Topology;
 use crate::roster::GroupTerm;
 use crate::view::View;
@@ -37,15 +37,6 @@ impl Listers {
             .filter(|it| self.nodes.contains(it))
             .or_else(|| nodes.filter(can_list).min_by_key(has_restarted))
     }
-}
-
-/// What one group has decided about a listing.
-#[derive(Clone, Copy, Debug)]
-pub struct ListingOutcome {
-    /// The caller's number for the listing.
-    pub ticket: usize,
-    /// Whether the keys were current, and have been committed.
-    pub is_confirmed: bool,
 }
 
 impl Coordinator {

@@ -13,6 +13,7 @@ use crate::limits::idle::close_idle;
 use crate::links::LinkTable;
 use crate::mesh::Mesh;
 use crate::node_commands::acl::count_admin_refusals;
+use crate::node_commands::held_slices::Walker;
 use crate::node_commands::peer_queries::{self, reply_to_peer};
 use crate::outbound::Outbound;
 use crate::pubsub::release_publishers;
@@ -169,7 +170,10 @@ impl CoreState {
             match event {
                 QueryEvent::Received(ticket, body) => {
                     let held = &mut self.node_commands.held_slices;
-                    if let Some(reply) = peer_queries::execute(cx, ticket, &body, held) {
+                    let hold = |cx: &mut CoreContext<'_>, slice| {
+                        held.hold(cx, Walker::Peer(ticket), slice)
+                    };
+                    if let Some(reply) = peer_queries::execute(cx, &body, hold) {
                         reply_to_peer(links, ticket, &reply);
                     }
                 }

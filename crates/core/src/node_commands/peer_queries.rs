@@ -8,7 +8,6 @@
 
 use std::sync::Arc;
 
-use super::held_slices::{HeldSlices, Walker};
 use super::{NodeCommands, channel_queries, keys};
 use crate::context::CoreContext;
 use crate::core_message::{ChannelsQuery, CoreQuery, KeySlots, KeysQuery, Slice};
@@ -81,19 +80,18 @@ fn write_query(query: &CoreQuery) -> Vec<u8> {
     out
 }
 
-/// Executes a query of another node. Returns the encoded reply, unless that is `held`.
+/// Executes a query of another node. Returns the encoded reply, unless `hold` keeps its slice of keys.
 pub(crate) fn execute(
     cx: &mut CoreContext<'_>,
-    from: PeerTicket,
     query: &[u8],
-    held: &mut HeldSlices,
+    hold: impl FnOnce(&mut CoreContext<'_>, Slice) -> Option<Slice>,
 ) -> Option<Vec<u8>> {
     if let [SCRIPTS, changes @ ..] = query {
         let scripts = cx.node.scripts.as_ref();
         return Some(scripts.map_or_else(Vec::new, |it| it.merge(changes, cx.now.as_millis())));
     }
     Some(write_slice(match slice_for(cx, &mut Reader::new(query)) {
-        Ok(Some(slice)) if query[0] == KEYS => Some(held.hold(cx, Walker::Peer(from), slice)?),
+        Ok(Some(slice)) if query[0] == KEYS => Some(hold(cx, slice)?),
         other => other.unwrap_or(None),
     }))
 }
