@@ -367,6 +367,13 @@ impl Succession {
         self.members().iter().copied().filter(|node| are_enough && !stays(node)).collect()
     }
 
+    /// Whether the group has its quorums only with members that have left the roster. Those cannot exit yet.
+    pub fn detains_members(&self) -> bool {
+        let Some((roster, quorums)) = self.roster().zip(self.replication()) else { return false };
+        let staying = self.members().iter().filter(|it| roster.member((**it).into()).is_some());
+        staying.count() < quorums.larger_quorum().into()
+    }
+
     /// Whether the log is where the ring places it, as far as this node is concerned.
     pub fn is_settled(&self, replica: &Replica) -> bool {
         let Some((roster, term)) = self.roster().zip(self.term()) else {

@@ -80,6 +80,12 @@ impl Copies {
     }
 
     pub(super) fn set_pace(&mut self, uptime: Duration, rate: Option<u64>) {
+        if let Some((old, new)) = self.rate.zip(rate).filter(|(old, new)| old < new)
+            && let Some(pause) = self.resume_at.checked_sub(uptime)
+        {
+            // The pause of a small share must not outlast that share.
+            self.resume_at = uptime + pause.mul_f64(old as f64 / new as f64);
+        }
         (self.uptime, self.rate) = (uptime, rate);
     }
 

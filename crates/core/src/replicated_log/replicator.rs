@@ -39,6 +39,8 @@ use ringlane_types::time::Instant;
 
 /// The heartbeats that a failover may take, beyond its detection, before it is reported as an outage.
 const FAILOVER_HEARTBEATS: u32 = 6;
+/// A copy for which a stopping node waits gets this many shares of `--rebalance-rate`, and any other gets one.
+const URGENT_COPY_SHARES: u64 = 16;
 
 /// The part of a node that runs its replicas.
 pub(crate) struct Replicator {
@@ -537,8 +539,14 @@ impl Work {
     }
 
     fn store_changes(&mut self, cx: &mut GroupContext<'_, '_>) {
-        let copying = self.groups.awake().filter(|group| !group.around.copies.is_empty()).count();
-        let rate = cx.config().rebalance_bytes_per_second.div_ceil(copying.max(1) as u64);
+        let is_copying = |group: &Group| !group.around.copies.is_empty();
+        let shares_of =
+            |group: &Group| match is_copying(group) && group.succession.detains_members() {
+                true => URGENT_COPY_SHARES,
+                false => 1,
+            };
+        let shares: u64 = self.groups.awake().filter(|it| is_copying(it)).map(shares_of).sum();
+        let rate = cx.config().rebalance_bytes_per_second.div_ceil(shares.max(1));
         let has_learners = self.groups.awake().any(|group| group.is_learning(cx));
         let spare = if has_learners {
             SpareMemory::of(self.groups.iter(), cx)
@@ -551,7 +559,7 @@ impl Work {
         for group in self.groups.awake_mut() {
             group.limit_to(spare, cx);
             // Clients wait for a copy without which no quorum exists.
-            group.store_changes(group.is_open().then_some(rate), cx);
+            group.store_changes(group.is_open().then(|| rate.saturating_mul(shares_of(group))), cx);
         }
     }
 }
