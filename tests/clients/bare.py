@@ -50,6 +50,10 @@ class BareCluster:
             self.nodes.append(BareServer(self.binary, *flags, *self.flags))
         until(self.is_ready, 60, "a cluster of all nodes")
 
+    def is_settled(self) -> bool:
+        facts = [fact for node in self.nodes for fact in node.stats("cluster").items()]
+        return len({value for name, value in facts if name == "epoch" or name.endswith(":settled")}) == 1
+
     def is_ready(self) -> bool:
         ports = [port for port, node in zip(self.cluster_ports, self.nodes) if node.process.poll() is None]
         with contextlib.suppress(ConnectionRefusedError):
@@ -63,6 +67,8 @@ def cluster(binary: str, count: int, *flags: str) -> Iterator[BareCluster]:
     nodes = BareCluster(binary, *flags)
     try:
         nodes.grow(count)
+        # Until then, the death of a node is a second fault.
+        until(nodes.is_settled, 60, "the end of the joins")
         yield nodes
     finally:
         for node in nodes.nodes:

@@ -165,7 +165,12 @@ def caching(running):
     keeper = redis.Redis(port=running.port, protocol=3, cache_config=cache.CacheConfig(), decode_responses=True)
     other = pymemcache.Client(("127.0.0.1", running.port), default_noreply=False)
     other.set("kept", "1")
-    assert keeper.get("kept") == "1" and keeper.get_cache().size == 1
+    assert keeper.get("kept") == "1"
+    if running.is_clustered:
+        # The replica that the write has not waited for invalidates the key once more.
+        until(lambda: keeper.get("kept") == "1" and keeper.get_cache().size == 1, 20, "a cached copy")
+    else:
+        assert keeper.get_cache().size == 1
     assert keeper.info()["tracking_clients"] >= 1
     for change in (
         lambda: other.set("kept", "2"),

@@ -263,10 +263,12 @@ fn a_crash_of_all_nodes_neither_finalizes_an_upgrade_nor_reverts_that() {
     deployment.finalize();
     deployment.crash(true);
     deployment.assert_finalized(true);
+    // The first segment that the release cannot read. 0.1.0 meets those of link version 18 first.
+    let format = if deployment.previous_link == "17" { "format 2" } else { "format 3" };
     let node = &mut deployment.cluster.nodes[2];
     node.kill();
     node.release = Some(deployment.previous.clone());
-    assert!(!node.spawn().wait().success() && node.log().contains("format 2"), "{}", node.log());
+    assert!(!node.spawn().wait().success() && node.log().contains(format), "{}", node.log());
 }
 
 #[test]
