@@ -229,6 +229,18 @@ fn who_has_just_left_takes_no_job_and_keeps_no_slot() {
 }
 
 #[test]
+fn the_pipelined_pops_of_a_client_that_has_left_take_no_job() {
+    let server = Server::start(&["-t", "1", "-m", "64"]);
+    let mut producer = server.connect();
+    let mut client = waiter(&server, &["BLPOP", "other", "0"]);
+    client.send(&command(&["BLPOP", "jobs", "0"]).repeat(3));
+    ask(&mut producer, &["RPUSH", "jobs", "job"]);
+    drop(client);
+    server.wait_for("its slot", |server| server.stat("curr_connections") == 2);
+    assert_eq!(ask(&mut producer, &["LLEN", "jobs"]), [":1"]);
+}
+
+#[test]
 fn long_elements_stay_in_their_list_until_their_clients_have_room() {
     let server = Server::start(&["-t", "2", "-m", "512", "--connection-memory", "4MiB"]);
     let (mut producer, element) = (server.connect(), "e".repeat(200_000));

@@ -58,6 +58,9 @@ const WRONG_TYPE: &[u8] = b"-WRONGTYPE Operation against a key holding the wrong
 /// This core's blocked clients, and the clients blocked on this core's keys.
 #[derive(Default)]
 pub(crate) struct BlockedPops {
+    /// For each slot, the last connection that has closed while it was blocked. The pops that it has pipelined
+    /// behind that wait would take elements that arrive after it has gone.
+    departed: BTreeMap<u32, ringlane_io::Token>,
     /// A client is due at its timeout, or when it must renew its wait queue entries.
     waiters: WaitQueue<u64, BlockedClient>,
     /// The last wait id issued.
@@ -141,7 +144,9 @@ impl BlockedPops {
         };
         client.announce(cx.engine, true);
         self.waiters.insert(id, client);
-        self.attempt(cx, id, 0, mesh);
+        let has_departed = self.departed.get(&to.token.index) == Some(&to.token)
+            && cx.clients.at(to.token.index).life > Life::Open;
+        if has_departed { self.end_wait(cx, id, None, mesh) } else { self.attempt(cx, id, 0, mesh) }
     }
 
     /// Ends a round that found no element: registers the client, or renews its queue entries.
@@ -257,7 +262,11 @@ impl BlockedPops {
         reply: Option<&[u8]>,
         mesh: &mut Mesh,
     ) {
-        let is_error = self.waiters.at(id).is_unblocked == Some(true);
+        let client = self.waiters.at(id);
+        if client.has_left(cx.clients) && cx.clients.named(client.to.token).is_some() {
+            self.departed.insert(client.to.token.index, client.to.token);
+        }
+        let is_error = client.is_unblocked == Some(true);
         let reply = reply.or(is_error.then_some(UNBLOCKED));
         let response = reply.map(|data| Response::Data(EncodedResp(data)));
         self.end_wait_with(cx, id, response.as_ref(), mesh);
