@@ -1,6 +1,7 @@
 """redis-py with its default settings follows what a node announces before it leaves."""
 
 import subprocess
+import time
 
 from harness import binary_from_arguments, require
 from nodes import cluster, until
@@ -36,11 +37,14 @@ def drain(node):
 binary = binary_from_arguments()
 with cluster(binary, 2, 2, 1) as nodes:
     leaving, staying = nodes[0], nodes[1:]
-    plain, aware, deaf = listener(leaving.port), listener(staying[0].redis_port), listener(leaving.port)
+    plain, deaf = listener(leaving.port), listener(leaving.port)
     deaf.send_command("CLIENT", "MAINT_NOTIFICATIONS", "OFF")
     assert deaf.read_response() == b"OK"
     blocked = listener(leaving.port)
     blocked.send_command("BLPOP", "nothing", 0)
+    # A node announces the slots of the last join at its next heartbeat.
+    time.sleep(1.5)
+    aware = listener(staying[0].redis_port)
     unwanted = []
     deaf._parser.set_node_moving_push_handler(unwanted.append)
     client = redis.RedisCluster(host="127.0.0.1", port=staying[0].redis_port)
