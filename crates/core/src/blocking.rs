@@ -55,6 +55,9 @@ const NO_MEMORY: &[u8] = b"-OOM clients wait for too many keys: raise --connecti
 const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 const WRONG_TYPE: &[u8] = b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n";
 
+/// A half-closed client's wait with no more than this left counts as timed out, so its pipeline goes on as usual.
+const BRIEF_WAIT: Duration = Duration::from_millis(100);
+
 /// This core's blocked clients, and the clients blocked on this core's keys.
 #[derive(Default)]
 pub(crate) struct BlockedPops {
@@ -263,7 +266,8 @@ impl BlockedPops {
         mesh: &mut Mesh,
     ) {
         let client = self.waiters.at(id);
-        if client.has_left(cx.clients) && cx.clients.named(client.to.token).is_some() {
+        let is_abandoned = client.has_left(cx.clients) && !client.is_over(cx.now.after(BRIEF_WAIT));
+        if is_abandoned && cx.clients.named(client.to.token).is_some() {
             self.departed.insert(client.to.token.index, client.to.token);
         }
         let is_error = client.is_unblocked == Some(true);
