@@ -2,7 +2,6 @@
 
 import os
 import signal
-import socket
 import threading
 from unittest.mock import patch
 
@@ -47,20 +46,20 @@ def scanned(clients, cursor=0):
     raise AssertionError("the scan does not end")
 
 
-def epoch_of(client):
-    with socket.create_connection(("127.0.0.1", client.get_connection_kwargs()["port"]), 30) as link:
-        link.sendall(b"stats cluster\r\nquit\r\n")
-        return next(line for line in link.makefile() if line.startswith("STAT epoch "))
+def epoch_of(node):
+    return node.stats("cluster")["epoch"]
 
 
-def assert_lists(clients, keys):
+def assert_lists(nodes, keys):
+    clients = clients_of(nodes)
+
     def is_scanned_once():
-        epochs = {epoch_of(client) for client in clients}
+        epochs = {epoch_of(node) for node in nodes.nodes}
         found = sorted(scanned(clients))
         assert sorted(set(found)) == keys
         if found != keys:
             # New groups restart a scan. The nodes publish their epochs a little later.
-            until(lambda: len(epochs | {epoch_of(clients[0])}) > 1, 2, "a cause for the repeated keys")
+            until(lambda: len(epochs | {epoch_of(nodes.nodes[0])}) > 1, 2, "a cause for the repeated keys")
         return found == keys
 
     until(is_scanned_once, 60, "a scan within one epoch")
@@ -77,7 +76,7 @@ def filled(client, count):
 def one_copy_is_listed_whole_or_not_at_all():
     with cluster(BINARY, 3, "--dead-after", "60s") as nodes:
         clients = clients_of(nodes)
-        assert_lists(clients, filled(clients[0], 300))
+        assert_lists(nodes, filled(clients[0], 300))
         assert sum(redis.Redis(port=port).dbsize() for port in nodes.cluster_ports) == 300
         stop(nodes.nodes[2])
         try:
@@ -90,7 +89,7 @@ def three_copies_are_listed_once_while_nodes_join_and_die():
     with cluster(BINARY, 3, *THREE_COPIES, "--cores", "1") as nodes:
         keys = filled(clients_of(nodes)[0], 2000)
         until(lambda: all(client.dbsize() == 2000 for client in clients_of(nodes)), 10, "the third copies")
-        assert_lists(clients_of(nodes), keys)
+        assert_lists(nodes, keys)
         nodes.grow()
         clients = clients_of(nodes)
         assert sorted(clients[3].keys()) == keys and clients[0].dbsize() == 2000
