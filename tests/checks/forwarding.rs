@@ -43,6 +43,13 @@ enum Step {
     Promote(usize),
 }
 
+impl Step {
+    fn may_block(&self) -> bool {
+        let (Self::Send(request) | Self::Cut(request, _)) = self else { return false };
+        request.0.windows(5).any(|word| word == b"BLPOP" || word == b"BLOCK")
+    }
+}
+
 impl Check for Forwarding {
     type Setup = Setup;
     type Step = Step;
@@ -100,7 +107,8 @@ impl Check for Forwarding {
 fn converse(simulation: &mut Simulation, steps: &[Step], report: &mut Report) -> Vec<u8> {
     let (socket, mut received) = (simulation.connect_to_core(0, 0).unwrap(), Vec::new());
     let mut leaders = simulation.leaders();
-    for step in steps {
+    let last_wait = steps.iter().rposition(Step::may_block);
+    for (at, step) in steps.iter().enumerate() {
         match step {
             Step::Send(request) => simulation.net.write(&socket, &request.0),
             Step::Cut(request, percent) => {
@@ -112,6 +120,10 @@ fn converse(simulation: &mut Simulation, steps: &[Step], report: &mut Report) ->
             Step::Pass(time) => _ = receive(simulation, &socket, *time, &mut received),
             Step::Promote(node) if simulation.shape.is_cluster() => simulation.promote(*node),
             Step::Promote(_) => {}
+        }
+        // A client that closes while it is blocked loses the rest of its pipeline.
+        if Some(at) == last_wait {
+            receive(simulation, &socket, Duration::from_secs(3), &mut received);
         }
         if std::mem::replace(&mut leaders, simulation.leaders()) != leaders {
             report.count(&format!("handover to {leaders:?}"));

@@ -234,6 +234,7 @@ fn the_pipelined_pops_of_a_client_that_has_left_take_no_job() {
     let mut producer = server.connect();
     let mut client = waiter(&server, &["BLPOP", "other", "0"]);
     client.send(&command(&["BLPOP", "jobs", "0"]).repeat(3));
+    client.send(&command(&["LPOP", "jobs"]));
     ask(&mut producer, &["RPUSH", "jobs", "job"]);
     drop(client);
     server.wait_for("its slot", |server| server.stat("curr_connections") == 2);

@@ -55,15 +55,9 @@ const NO_MEMORY: &[u8] = b"-OOM clients wait for too many keys: raise --connecti
 const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 const WRONG_TYPE: &[u8] = b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n";
 
-/// A half-closed client's wait with no more than this left counts as timed out, so its pipeline goes on as usual.
-const BRIEF_WAIT: Duration = Duration::from_millis(100);
-
 /// This core's blocked clients, and the clients blocked on this core's keys.
 #[derive(Default)]
 pub(crate) struct BlockedPops {
-    /// For each slot, the last connection that has closed while it was blocked. The pops that it has pipelined
-    /// behind that wait would take elements that arrive after it has gone.
-    departed: BTreeMap<u32, ringlane_io::Token>,
     /// A client is due at its timeout, or when it must renew its wait queue entries.
     waiters: WaitQueue<u64, BlockedClient>,
     /// The last wait id issued.
@@ -147,9 +141,7 @@ impl BlockedPops {
         };
         client.announce(cx.engine, true);
         self.waiters.insert(id, client);
-        let has_departed = self.departed.get(&to.token.index) == Some(&to.token)
-            && cx.clients.at(to.token.index).life > Life::Open;
-        if has_departed { self.end_wait(cx, id, None, mesh) } else { self.attempt(cx, id, 0, mesh) }
+        self.attempt(cx, id, 0, mesh);
     }
 
     /// Ends a round that found no element: registers the client, or renews its queue entries.
@@ -266,9 +258,13 @@ impl BlockedPops {
         mesh: &mut Mesh,
     ) {
         let client = self.waiters.at(id);
-        let is_abandoned = client.has_left(cx.clients) && !client.is_over(cx.now.after(BRIEF_WAIT));
-        if is_abandoned && cx.clients.named(client.to.token).is_some() {
-            self.departed.insert(client.to.token.index, client.to.token);
+        // As in Redis, a client that closes while it is blocked loses the rest of its pipeline. Those
+        // commands would take elements that have arrived since.
+        if let Some(connection) = cx.clients.named(client.to.token)
+            && reply.is_none()
+            && connection.life > Life::Open
+        {
+            connection.life.advance(Life::Draining);
         }
         let is_error = client.is_unblocked == Some(true);
         let reply = reply.or(is_error.then_some(UNBLOCKED));

@@ -148,11 +148,20 @@ fn a_client_waits_for_a_leader_in_each_outage_and_is_not_idle_meanwhile() {
 }
 
 #[test]
-fn a_client_that_sends_no_more_gets_the_replies_behind_a_blocking_command() {
+fn a_client_that_closes_while_it_is_blocked_loses_the_rest_of_its_pipeline() {
     let mut group = form();
-    let socket = group.simulation.connect_client(1).unwrap();
-    group.simulation.net.write(&socket, b"BLPOP none 0\r\nINCR count\r\n");
-    group.simulation.net.end_writing(&socket);
-    group.simulation.pass(SECOND);
-    assert_eq!(group.text(&socket, ""), "*-1\r\n:1\r\n");
+    let mut producer = group.client(0, "RPUSH jobs job");
+    for (node, timeout) in [(0, "0"), (0, "0.05"), (1, "0"), (1, "0.05")] {
+        let (socket, mut replies) = (group.simulation.connect_client(node).unwrap(), Vec::new());
+        let pipeline =
+            format!("INCR count\r\nBLPOP none {timeout}\r\nBLPOP jobs 0\r\nLPOP jobs\r\n");
+        group.simulation.net.write(&socket, pipeline.as_bytes());
+        group.simulation.net.end_writing(&socket);
+        assert!(
+            !super::receive(&mut group.simulation, &socket, 2 * SECOND, &mut replies),
+            "it closes"
+        );
+        assert_eq!(replies.escape_ascii().to_string(), r":1\r\n*-1\r\n", "{node}, {timeout}");
+        assert_eq!(group.ask(&mut producer, "DEL count; LLEN jobs"), Number(1));
+    }
 }
