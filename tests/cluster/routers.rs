@@ -346,6 +346,37 @@ fn clusterscan_lists_the_keys_of_all_members_through_any_node() {
 }
 
 #[test]
+fn a_redis_cluster_port_lists_its_slots_only_from_their_leaders() {
+    let flags = [&THREE_COPIES[..], &["--redis-port", "6314", "--redis-cluster"]].concat();
+    let mut cluster = form(3, &flags);
+    let connect =
+        |node: &Node| Client::new(TcpStream::connect((node.address().ip(), 6314)).expect("Redis"));
+    let mut clients = Vec::from_iter(cluster.nodes.iter().map(connect));
+    let keys = Vec::from_iter((100..200).map(|it| it.to_string()));
+    for key in &keys {
+        assert_eq!(say(&mut clients[0], &[&format!("SET {key} 1")]), ["+OK"]);
+    }
+    for is_promoted in [false, true] {
+        if is_promoted {
+            shown(&cluster.nodes[0], &["promote", &cluster.nodes[0].id]);
+        }
+        wait_for("each key once", || {
+            let mut listed = Vec::from_iter(clients.iter_mut().flat_map(|it| say(it, &["KEYS *"])));
+            listed.sort();
+            listed == keys
+        });
+    }
+    // The last node still has all keys, but cannot know that they are current.
+    cluster.nodes[..2].iter_mut().for_each(Node::kill);
+    wait_for("its slots", || {
+        !say(&mut clients[2], &["CLUSTER SLOTS"])
+            .contains(&cluster.nodes[0].address().ip().to_string())
+    });
+    let reply = say(&mut clients[2], &["SCAN 0"]);
+    assert!(reply[0].starts_with("-TRYAGAIN"), "{reply:?}");
+}
+
+#[test]
 fn settings_without_sense_on_a_router_are_refused() {
     let router = "--cluster-listen 127.0.0.1:7000 --role router";
     for (flags, error) in [

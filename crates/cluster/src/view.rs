@@ -20,7 +20,9 @@ use arrayvec::ArrayVec;
 use super::identity::{Boot, NodeKey};
 use super::quorum::Replication;
 use super::roster::{GroupTerm, Roster, RosterChange, RosterMember};
-use ringlane_ring::{ArcIndex, NodeIndex, Point, REPLICAS_MAX, Ring, RingError, RingParameters};
+use ringlane_ring::{
+    ArcIndex, Arcs, NodeIndex, Point, REPLICAS_MAX, Ring, RingError, RingParameters,
+};
 
 mod departures;
 
@@ -90,6 +92,12 @@ impl View {
     #[inline]
     pub fn group_at(&self, point: Point) -> Option<&GroupTerm> {
         Some(&self.roster.groups()[self.groups.find(point)?])
+    }
+
+    /// The groups that have any point of `arcs`.
+    #[doc(hidden)]
+    pub fn groups_in(&self, arcs: &Arcs) -> impl Iterator<Item = &GroupTerm> {
+        self.groups.overlapping(arcs).map(|at| &self.roster.groups()[at])
     }
 
     /// The groups of which the ring places any key on `node`. It need not be a member of them yet.

@@ -1,12 +1,12 @@
 //! Sets of intervals of the ring, which name the keys of a replica group.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{NodeIndex, Point, Ring, RingHash};
+use super::{NodeIndex, Point, Ring, RingHash, slot_point};
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
@@ -26,6 +26,14 @@ impl Arcs {
     /// The points of any of the `sets`.
     pub fn union<'a>(sets: impl IntoIterator<Item = &'a Self>) -> Self {
         Self::of_ranges(sets.into_iter().flat_map(Self::ranges).collect())
+    }
+
+    /// The points of these ranges of Redis Cluster slots.
+    pub fn of_slots(slots: impl IntoIterator<Item = RangeInclusive<u16>>) -> Self {
+        let point = |slot: &u16| u64::from(slot_point(*slot).0);
+        Self::of_ranges(
+            slots.into_iter().map(|it| point(it.start())..point(it.end()) + 1).collect(),
+        )
     }
 
     fn of_ranges(mut ranges: Vec<Range<u64>>) -> Self {

@@ -3,14 +3,12 @@
 //! Keys are not stored by slot, so a scan of one slot looks at all keys. The client's node filters
 //! them, because the queries between nodes name no slot.
 
-use super::keys::KeysWalk;
+use super::keys::{KeysWalk, keep_slots};
 use super::route::Route;
 use super::walks::{Collected, Frame, Walk};
 use crate::context::encoded;
 use crate::core_message::{CoreQuery, KeySlots, Slice};
 use ringlane_protocol::resp::Scan;
-use ringlane_ring::slot_of;
-use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
 use ringlane_types::key::Database;
 use ringlane_types::scan_cursor::{ClusterCursor, KeyCursor};
 use ringlane_types::transaction::MIXED_VERSIONS;
@@ -52,17 +50,7 @@ impl Walk for ClusterScanWalk {
 
     fn record(&mut self, slice: &mut Slice) {
         self.keys.record(slice);
-        let Some(slot) = self.slot else { return };
-        let listed = std::mem::take(&mut slice.bytes);
-        slice.count = 0;
-        for item in EncodedResp(&listed) {
-            if let DataItem::Bytes(key) = item
-                && slot_of(key) == slot
-            {
-                DataWriter(&mut slice.bytes).bytes(key);
-                slice.count += 1;
-            }
-        }
+        keep_slots(slice, &self.slot.map_or(KeySlots::All, KeySlots::One));
     }
 
     fn has_enough(&self) -> bool {
@@ -86,6 +74,7 @@ impl Walk for ClusterScanWalk {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringlane_types::data::{DataItem, EncodedResp};
 
     #[test]
     fn a_scan_of_a_slot_keeps_its_keys_and_ends_with_the_plain_cursor() {

@@ -37,6 +37,8 @@ pub(super) struct KeysWalk {
     left: Option<u32>,
     /// The cursor and the count of SCAN.
     scan: Option<(KeyCursor, u32)>,
+    /// Whether the slices come from a cluster's listers, whose queries name no slots.
+    has_listers: bool,
 }
 
 impl KeysWalk {
@@ -44,7 +46,12 @@ impl KeysWalk {
     pub(super) fn some(database: Database, scan: Scan<'_>, slots: KeySlots) -> Self {
         let (pattern, value_type) = (scan.pattern.map(<[u8]>::to_vec), scan.value_type);
         let query = KeysQuery { pattern, value_type, slots, ..KeysQuery::all(database) };
-        Self { query, left: None, scan: Some((KeyCursor::of(scan.cursor), scan.count)) }
+        Self {
+            query,
+            left: None,
+            scan: Some((KeyCursor::of(scan.cursor), scan.count)),
+            has_listers: false,
+        }
     }
 
     /// KEYS.
@@ -54,6 +61,7 @@ impl KeysWalk {
             query: KeysQuery { pattern, slots, ..KeysQuery::all(database) },
             left: None,
             scan: None,
+            has_listers: false,
         }
     }
 
@@ -72,6 +80,7 @@ impl Walk for KeysWalk {
         self.query.position =
             self.cursor().filter(|_| route.is_resumed).map_or(0, |it| it.position);
         self.left = self.scan.map(|(_, count)| count);
+        self.has_listers = route.listers.is_some();
     }
 
     fn query(&self, bytes_max: usize) -> CoreQuery {
@@ -83,6 +92,9 @@ impl Walk for KeysWalk {
         self.query.position = slice.next.unwrap_or(0);
         if let (Some(left), Some(_)) = (&mut self.left, slice.next) {
             *left = left.saturating_sub(RECORDS_AT_ONCE);
+        }
+        if self.has_listers {
+            keep_slots(slice, &self.query.slots);
         }
     }
 
@@ -102,6 +114,23 @@ impl Walk for KeysWalk {
         }
         reply.list(collected.count);
         Frame::Around(head, b"")
+    }
+}
+
+/// Removes the keys of other slots from a `slice`.
+pub(super) fn keep_slots(slice: &mut Slice, slots: &KeySlots) {
+    if matches!(slots, KeySlots::All) {
+        return;
+    }
+    let listed = std::mem::take(&mut slice.bytes);
+    slice.count = 0;
+    for item in EncodedResp(&listed) {
+        if let DataItem::Bytes(key) = item
+            && slots.include(key)
+        {
+            DataWriter(&mut slice.bytes).bytes(key);
+            slice.count += 1;
+        }
     }
 }
 

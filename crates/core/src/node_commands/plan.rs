@@ -19,7 +19,7 @@ use super::command_plan::{CommandPlan, Job};
 use super::keys::{KeysWalk, RandomKeyWalk};
 use super::moves::plan_move;
 use super::pages::plan_page;
-use super::redis_cluster::{plan_cluster_query, shown_slots};
+use super::redis_cluster::{plan_cluster_query, scope_of_slots, shown_slots};
 use super::reloads::plan_reload;
 use super::saves::plan_save;
 use super::users_file::plan_users_file;
@@ -286,9 +286,11 @@ fn plan_key_walk(
     let slots = shown_slots(node, connection);
     match query {
         RespQuery::Scan(database, scan) => {
+            let scope = scope_of_slots(node, &slots, database).unwrap_or(scope);
             CommandPlan::walk(KeysWalk::some(database, scan, slots), scope)
         }
         RespQuery::Keys(database, pattern) => {
+            let scope = scope_of_slots(node, &slots, database).unwrap_or(scope);
             CommandPlan::walk(KeysWalk::all(database, pattern, slots), scope)
         }
         RespQuery::RandomKey(database) => {

@@ -14,6 +14,7 @@ use ringlane_metrics::stats::slot_map::{SlotMap, redis_id, redis_shard_id};
 use ringlane_protocol::admin_command::AdminReply;
 use ringlane_protocol::resp::ClusterQuery;
 use ringlane_types::data::DataWriter;
+use ringlane_types::key::Database;
 
 /// Plans a query of a connection.
 pub(super) fn plan_cluster_query(
@@ -69,6 +70,18 @@ pub(super) fn shown_slots(node: &SharedNode, connection: &Connection) -> KeySlot
         true => KeySlots::Own(slot_map(node, connection)),
         false => KeySlots::All,
     }
+}
+
+/// With several groups, the leaders list a node's own `slots`: its replicas could be outdated.
+pub(super) fn scope_of_slots(
+    node: &SharedNode,
+    slots: &KeySlots,
+    database: Database,
+) -> Option<Scope> {
+    let KeySlots::Own(map) = slots else { return None };
+    let arcs = Some(map.own_arcs()).filter(|arcs| node.has_groups() && !arcs.is_empty())?;
+    // Any other database may be pinned, and is then not placed by slot.
+    Some(if database == Database::FIRST { Scope::KeysIn(arcs) } else { Scope::Keys })
 }
 
 /// Whether other masters have some of the keys.

@@ -11,13 +11,14 @@ use crate::context::CoreContext;
 use ringlane_cluster::coordinator::{Listers, ReachableMember};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::view::View;
+use ringlane_ring::Arcs;
 use ringlane_types::scan_cursor::KeyCursor;
 
 /// The values of the `node` field of a cursor.
 const NODE_FIELD: u32 = 1 << 16;
 
 /// What a walk covers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     /// The cores of this node.
     Node,
@@ -25,6 +26,8 @@ pub(crate) enum Scope {
     Members,
     /// Each key of the cluster, once.
     Keys,
+    /// The same, but only the listers of the groups that have any of these points.
+    KeysIn(Arcs),
 }
 
 /// The cores that a walk queries, and its progress among them.
@@ -47,7 +50,7 @@ pub(crate) struct Route {
 impl Route {
     /// Plans a route that starts at `cursor`, if that is still valid. `None` if some keys have no
     /// reachable replica.
-    pub(super) fn plan(cx: &CoreContext<'_>, scope: Scope, cursor: KeyCursor) -> Option<Self> {
+    pub(super) fn plan(cx: &CoreContext<'_>, scope: &Scope, cursor: KeyCursor) -> Option<Self> {
         let cores = cx.engine.config().core_count;
         let node = |member: &ReachableMember| match member.remote {
             Some((key, cores)) => (Some(key), cores.into()),
@@ -64,15 +67,15 @@ impl Route {
             copies: Some(1),
             is_resumed: start == cursor,
         };
-        let Some(coordinator) = cx.engine.coordinator().filter(|_| scope != Scope::Node) else {
+        let Some(coordinator) = cx.engine.coordinator().filter(|_| *scope != Scope::Node) else {
             return Some(route);
         };
         // A cluster with members of link version 17 keeps that version's per-node replies.
         let Some((members, view)) = coordinator.reachable_members(cx.now).zip(coordinator.view())
         else {
-            return (scope == Scope::Members || coordinator.view().is_some()).then_some(route);
+            return (*scope == Scope::Members || coordinator.view().is_some()).then_some(route);
         };
-        if scope == Scope::Members {
+        if *scope == Scope::Members {
             let others = members.iter().filter_map(|member| member.remote);
             let others = others.chain(coordinator.reachable_outsiders(cx.now));
             route.nodes.extend(others.map(|(key, cores)| (Some(key), cores.into())));
@@ -81,7 +84,7 @@ impl Route {
         let has_groups = cx.node.has_groups();
         let (mut members, holders, copies) = match has_groups {
             true => (
-                group_listers(view, members)?,
+                group_listers(view, scope, members)?,
                 view.roster().members().len(),
                 copies_of_groups(view),
             ),
@@ -146,10 +149,15 @@ fn copies_of_groups(view: &View) -> usize {
     if are_steady { copies } else { 0 }
 }
 
-/// Selects the listers of the groups among the reachable `members`; `None` unless each group has one.
-fn group_listers(view: &View, mut members: Vec<ReachableMember>) -> Option<Vec<ReachableMember>> {
+/// Selects the listers of the groups in `scope` among the reachable `members`; `None` unless each has one.
+fn group_listers(
+    view: &View,
+    scope: &Scope,
+    mut members: Vec<ReachableMember>,
+) -> Option<Vec<ReachableMember>> {
     let all = Listers { stamp: view.stamp(), nodes: members.iter().map(|it| it.index).collect() };
-    let chosen = view.roster().groups().iter().map(|group| all.of_group(group, view));
+    let arcs = if let Scope::KeysIn(arcs) = scope { arcs } else { &Arcs::whole() };
+    let chosen = view.groups_in(arcs).map(|group| all.of_group(group, view));
     let chosen: std::collections::BTreeSet<_> = chosen.collect::<Option<_>>()?;
     members.retain(|it| chosen.contains(&it.index));
     (!members.is_empty()).then_some(members)

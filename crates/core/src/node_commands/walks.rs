@@ -144,7 +144,7 @@ impl NodeCommands {
 
     fn route_walk(&mut self, cx: &mut CoreContext<'_>, number: u32, mesh: &mut Mesh) {
         let WalkInProgress { walk, scope, route, collected, .. } = self.walk(number);
-        *route = Route::plan(cx, *scope, walk.cursor().unwrap_or_default());
+        *route = Route::plan(cx, scope, walk.cursor().unwrap_or_default());
         let Some(route) = route else { return self.fail_walk(cx, number) };
         *collected = Collected::default();
         walk.begin(route);

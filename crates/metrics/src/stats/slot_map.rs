@@ -21,7 +21,7 @@ use super::{ClusterView, RingNodeView, announcements};
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::membership::Health;
 use ringlane_protocol::resp::{RespCommand, RespForm, encode_data};
-use ringlane_ring::{Ring, SLOTS, slot_point};
+use ringlane_ring::{Arcs, Ring, SLOTS, slot_point};
 use ringlane_types::data::{DataWriter, EncodedResp};
 
 /// A node as Redis' clients see it.
@@ -224,6 +224,12 @@ impl SlotMap {
     /// Whether clients are sent to this node for keys of `slot`.
     pub fn is_own(&self, slot: u16) -> bool {
         range_of(&self.own, slot).is_some()
+    }
+
+    /// The points of those slots.
+    #[doc(hidden)]
+    pub fn own_arcs(&self) -> Arcs {
+        Arcs::of_slots(self.own.iter().map(|range| range.first..=range.last))
     }
 
     /// Whether there is a node with this id.
