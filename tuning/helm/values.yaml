@@ -1,6 +1,6 @@
 image:
-  # No image is published. Build one with `tuning/package image` and push it to your registry.
-  repository: ringlane
+  # Required: no image is published. Build one with `tuning/package image` and push it to your registry.
+  repository: ""
   # The default is the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
@@ -70,7 +70,10 @@ disruptionBudget:
   enabled: true
   maxUnavailable: 1
 
-# Above the time to hand over data (up to --forget-after) plus the time to save a snapshot.
+# How long a pod serves on after it has left the Service, so that proxies learn of that first. It needs
+# Kubernetes 1.30, and 0 turns it off.
+preStopSeconds: 5
+# Above that pause plus the time to hand over data (up to --forget-after) and to save a snapshot.
 terminationGracePeriodSeconds: 900
 # The pause of a rolling update after each node has become ready.
 minReadySeconds: 5
