@@ -37,7 +37,7 @@ pub(super) fn start(
 ) -> io::Result<JoinHandle<()>> {
     let bell = Async::new(File::from(node.control_bell().eventfd().try_clone_to_owned()?))?;
     let admin = admin.map(|socket| TcpListener::new(socket.into())).transpose()?;
-    let etcd = node.config.cluster.as_ref().map_or(Ok(None), Etcd::start)?;
+    let etcd = Etcd::start(&node.config)?;
     let run = move || {
         tasks::run(run(node, (lanes, bell), admin, others, etcd.clone(), hash_seed));
         etcd.inspect(Etcd::stop);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use ringlane_config::ClusterConfig;
+use ringlane_config::Config;
 use ringlane_etcd::{Client, Election, Watch};
 
 mod agent;
@@ -35,13 +35,15 @@ impl Etcd {
     ///
     /// # Errors
     /// If a file has become unusable, or a thread cannot be started.
-    pub(super) fn start(config: &ClusterConfig) -> io::Result<Option<Self>> {
+    pub(super) fn start(node: &Config) -> io::Result<Option<Self>> {
+        let Some(config) = &node.cluster else { return Ok(None) };
         let Some(client) = ringlane_cli::etcd::client(config).map_err(io::Error::other)? else {
             return Ok(None);
         };
         let shared = Arc::<Shared>::default();
         let election = Election::start(client.clone(), &config.node_id)?;
-        let agent = agent::Agent::new(client.clone(), election, shared.clone());
+        let agent =
+            agent::Agent::new(client.clone(), election, shared.clone(), node.is_persistent());
         thread::Builder::new().name("etcd".into()).spawn(|| agent.run())?;
         let watched = shared.clone();
         thread::Builder::new().name("etcd-watch".into()).spawn(move || watch(client, &watched))?;

@@ -8,7 +8,9 @@ use ringlane_etcd::LEASE_TTL;
 use ringlane_harness::authority::Authority;
 use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
 use ringlane_harness::etcd::Etcd;
-use ringlane_harness::{free_port, judges, loopback, private_file, require, ringlane, wait_for};
+use ringlane_harness::{
+    free_port, judges, loopback, private_file, require, ringlane, scratch_dir, wait_for,
+};
 use serde_json::{Value, json};
 
 use crate::THREE_COPIES;
@@ -240,6 +242,72 @@ fn a_wiped_etcd_causes_no_second_bootstrap_and_no_lower_version() {
     assert_eq!((&after["cluster_id"], bootstraps(&cluster)), (&before["cluster_id"], 1));
     assert!(after["version"].as_u64() > before["version"].as_u64(), "{after}");
     wait_for("all registrations", || etcd.keys("/cache/nodes/").len() == 3);
+}
+
+#[test]
+fn after_a_wipe_new_nodes_wait_for_a_member_that_cannot_register() {
+    let mut etcd = require!(Etcd::start(), "etcd");
+    let directories = ["a", "b"].map(|id| scratch_dir(&format!("etcd-wiped-{id}")));
+    let [of_a, of_b] = directories.each_ref().map(|it| ["--snapshot-dir", it.to_str().unwrap()]);
+    let mut cluster = quick_cluster(&etcd, &["a"], &of_a);
+    cluster.nodes[0].client().store("key", b"written");
+    map_of(&etcd, "/cache/config", &["a"]);
+    cluster.nodes[0].freeze();
+
+    // One node has seen the cluster in etcd. Another, which is persistent, finds it empty.
+    let mut witness = node(&etcd, "witness", &[]);
+    witness.start();
+    wait_for("the witness", || !etcd.get("/cache/nodes/witness").is_empty());
+    etcd.wipe();
+    wait_until_awaiting(&witness, "etcd has lost its data: waiting for a at");
+    cluster.nodes.extend([node(&etcd, "b", &of_b), witness]);
+    cluster.nodes[1].start();
+    wait_until_awaiting(&cluster.nodes[1], "waiting 30s for other nodes");
+    cluster.nodes[1].freeze();
+    assert_eq!(bootstraps(&cluster), 1);
+
+    [0, 1].into_iter().for_each(|at| cluster.nodes[at].resume());
+    cluster.wait_ready();
+    assert_eq!(bootstraps(&cluster), 1);
+    for node in &cluster.nodes {
+        assert_eq!(node.client().fetch("key").as_deref(), Some(&b"written"[..]));
+    }
+}
+
+#[test]
+fn a_gateway_that_is_off_is_named() {
+    let etcd = require!(Etcd::start_with(&["--enable-grpc-gateway=false"]), "etcd");
+    node(&etcd, "a", &[]).spawn().wait_for_log("set `enable-grpc-gateway: true`");
+}
+
+#[test]
+fn a_certificate_without_the_usage_for_clients_is_named() {
+    let authority = Authority::new();
+    let (ca, for_server) = (authority.file(), authority.issue_for_server("server"));
+    let etcd = require!(Etcd::start_with_certificate(&authority, &for_server), "etcd");
+    for (cert, cause) in [
+        (
+            &authority.issue("node"),
+            "etcd's own certificate needs the extended key usage clientAuth",
+        ),
+        (&for_server, "another --etcd-cert: one of its trusted CA, with the extended key usage"),
+    ] {
+        node(&etcd, "a", &["--etcd-ca", &ca, "--etcd-cert", cert]).spawn().wait_for_log(cause);
+    }
+}
+
+#[test]
+fn a_wrong_password_is_sent_less_and_less_often() {
+    let mut etcd = require!(Etcd::start(), "etcd");
+    etcd.require_login("cache", "right", "/cache/");
+    let login = private_file("etcd-wrong-login", "cache:wrong\n");
+    let mut node = node(&etcd, "a", &["--etcd-login-file", login.to_str().unwrap()]);
+    let begun = Instant::now();
+    node.spawn().wait_for_log("correct --etcd-login-file");
+    // Two threads can make the first attempt together, so four need pauses of 1 s and 2 s.
+    let attempts = || etcd.log().lines().filter(|it| it.contains("invalid password")).count();
+    wait_for("four attempts", || attempts() >= 4);
+    assert!(begun.elapsed() >= Duration::from_secs(3), "{}", etcd.log());
 }
 
 #[test]

@@ -35,3 +35,10 @@ impl WarmConfig {
         format!("in {place}, for {} s", self.age_max.as_secs())
     }
 }
+
+impl crate::Config {
+    /// Whether the items outlive the process: in snapshots, a write-ahead log or warm-restart memory.
+    pub fn is_persistent(&self) -> bool {
+        self.snapshots.is_some() || self.warm.is_some()
+    }
+}

@@ -113,7 +113,7 @@ pub fn manager(node: &SharedNode, advertised: SocketAddr) -> ClusterManager {
         replace_after: (!config.replace_after.is_zero()).then_some(config.replace_after),
         // The replicated log needs no tombstones, so stored data is never too old for it.
         hint_age: if config.has_leader() { Duration::MAX } else { config.hint_age_max },
-        keeps_data: node.config.snapshots.is_some() || node.config.warm.is_some(),
+        keeps_data: node.config.is_persistent(),
         weight: config.weight,
         zone: config.zone.as_str().into(),
         core_count: node.config.core_count(),

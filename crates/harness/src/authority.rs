@@ -77,6 +77,15 @@ impl Authority {
         self.write(name, &(certificate.pem() + &key.serialize_pem()))
     }
 
+    /// The same as [`Self::issue`], with the extended key usage `serverAuth` only.
+    pub fn issue_for_server(&self, name: &str) -> String {
+        let mut facts = CertificateParams::new([name.into(), "127.0.0.1".into()]).unwrap();
+        facts.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth];
+        let key = KeyPair::generate().unwrap();
+        let certificate = facts.signed_by(&key, &self.issuer).unwrap();
+        self.write(name, &(certificate.pem() + &key.serialize_pem()))
+    }
+
     /// The file with its revocation list, which has the certificates of these names.
     pub fn revoke(&self, names: &[&str]) -> String {
         let revoked = |name: &&str| RevokedCertParams {

@@ -26,20 +26,30 @@ impl Etcd {
     /// Starts an instance. Returns an error for [`require!`](crate::require) if etcd is not
     /// installed.
     pub fn start() -> Result<Self, String> {
-        Self::launch("http", Vec::new(), Vec::new())
+        Self::start_with(&[])
+    }
+
+    /// Starts an instance with further flags.
+    pub fn start_with(flags: &[&str]) -> Result<Self, String> {
+        Self::launch("http", flags.iter().map(|&flag| flag.into()).collect(), Vec::new())
     }
 
     /// Starts an instance that speaks TLS and demands a client certificate of `authority`.
     pub fn start_with_tls(authority: &Authority) -> Result<Self, String> {
-        let (ca, own) = (authority.file(), authority.issue("etcd"));
-        let flags = |names: [&str; 3]| {
+        Self::start_with_certificate(authority, &authority.issue("etcd"))
+    }
+
+    /// Like [`Self::start_with_tls`], with the certificate and key in the file `own`.
+    pub fn start_with_certificate(authority: &Authority, own: &str) -> Result<Self, String> {
+        let (ca, client) = (authority.file(), authority.issue("etcdctl"));
+        let flags = |names: [&str; 3], own: &str| {
             Vec::from_iter(
-                names.iter().zip([&ca, &own, &own]).map(|(it, to)| format!("--{it}={to}")),
+                names.iter().zip([&*ca, own, own]).map(|(it, to)| format!("--{it}={to}")),
             )
         };
-        let mut server = flags(["trusted-ca-file", "cert-file", "key-file"]);
+        let mut server = flags(["trusted-ca-file", "cert-file", "key-file"], own);
         server.push("--client-cert-auth".into());
-        Self::launch("https", server, flags(["cacert", "cert", "key"]))
+        Self::launch("https", server, flags(["cacert", "cert", "key"], &client))
     }
 
     fn launch(

@@ -2,7 +2,8 @@
 //!
 //! An empty etcd looks the same before a cluster's first start and after the loss of etcd's data.
 //! Running nodes register again within a renewal period, so a node may bootstrap only after it has
-//! been registered without interruption for a whole lease, and no member has appeared.
+//! been registered without interruption for a whole lease, and no member has appeared. A node that has
+//! seen a cluster before the loss does not bootstrap at all.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,6 +19,9 @@ const ROUND_PERIOD: Duration = Duration::from_millis(500);
 const WARNING_PERIOD: Duration = Duration::from_secs(60);
 /// Shortest interval between the warnings about two different problems.
 const WARNING_PAUSE: Duration = Duration::from_secs(5);
+/// How much longer a persistent node waits in an etcd without a map, as it does for silent seed
+/// nodes. Two persistent clusters never merge.
+const PERSISTENT_WAIT: Duration = Duration::from_secs(20);
 
 pub(super) struct Agent {
     client: Client,
@@ -31,6 +35,9 @@ pub(super) struct Agent {
     registered: Vec<Registration>,
     /// The data nodes of the stored map.
     mapped: Vec<NodeRecord>,
+    /// The members that etcd showed before it lost its data, until it shows them or a cluster again.
+    lost: Vec<NodeRecord>,
+    is_persistent: bool,
     /// The newest map seen, which outlives a loss of etcd's data.
     newest: Published,
     /// The inputs for which the stored map is known to be current.
@@ -43,7 +50,12 @@ pub(super) struct Agent {
 type MapInputs = (u64, Vec<NodeRecord>, Option<i64>);
 
 impl Agent {
-    pub(super) fn new(client: Client, election: Election, shared: Arc<Shared>) -> Self {
+    pub(super) fn new(
+        client: Client,
+        election: Election,
+        shared: Arc<Shared>,
+        is_persistent: bool,
+    ) -> Self {
         Self {
             client,
             election,
@@ -53,6 +65,8 @@ impl Agent {
             entries: Arc::default(),
             registered: Vec::new(),
             mapped: Vec::new(),
+            lost: Vec::new(),
+            is_persistent,
             newest: Published::default(),
             current: None,
             warned: None,
@@ -70,9 +84,11 @@ impl Agent {
                 Some(error.to_string())
             });
             self.log(problem.as_deref());
-            let seeds = registry::seeds(&self.registered, &self.mapped);
-            let obstacle = problem.or_else(|| {
-                obstacle(&self.registered, self.registered_since.map(|(_, at)| at), begun)
+            let seeds = registry::seeds(&self.registered, &[&self.mapped[..], &self.lost].concat());
+            let obstacle = problem.or_else(|| self.loss()).or_else(|| {
+                let is_cautious = self.is_persistent && self.mapped.is_empty();
+                let wait = if is_cautious { LEASE_TTL + PERSISTENT_WAIT } else { LEASE_TTL };
+                obstacle(&self.registered, self.registered_since.map(|(_, at)| at), begun, wait)
             });
             self.shared.state().discovered = Arc::new(Discovered { seeds, obstacle });
         }
@@ -90,7 +106,7 @@ impl Agent {
             None => Arc::new(self.client.list("")?.0),
             Some(_) => self.shared.state().watched.clone(),
         };
-        self.read(entries);
+        self.read(entries, local);
         let problem = self.register(local)?;
         let version = self.newest.next_version(local, &self.registered);
         let leads = self.election.term(PUBLISHER).is_some();
@@ -104,14 +120,38 @@ impl Agent {
             .or_else(|| self.foreign_cluster(local)))
     }
 
-    fn read(&mut self, entries: Arc<Entries>) {
+    fn read(&mut self, entries: Arc<Entries>, local: &LocalView) {
         if Arc::ptr_eq(&entries, &self.entries) {
             return;
         }
+        let before = self.members();
         let stored = entries.get(MAP).map(|it| Published::parse(&it.value)).unwrap_or_default();
         (self.registered, self.mapped) = (registry::registrations(&entries), stored.nodes.clone());
         self.newest.remember(stored);
         self.entries = entries;
+        if !self.members().is_empty() {
+            self.lost.clear();
+        } else if !before.is_empty() && !self.entries.contains_key(&local.registration().0) {
+            // An operator who gives up a cluster deletes its map, but not this node's key too.
+            self.lost = before;
+        }
+        let is_back = |id| self.registered.iter().any(|it| it.node.id == id);
+        self.lost.retain(|node| node.id != local.own.id && !is_back(node.id.clone()));
+    }
+
+    /// The data nodes that belong to a cluster, according to etcd.
+    fn members(&self) -> Vec<NodeRecord> {
+        let registered = self.registered.iter().filter(|it| it.cluster_id.is_some());
+        registered.map(|it| &it.node).chain(&self.mapped).cloned().collect()
+    }
+
+    /// A sentence if etcd has forgotten a cluster that may still run.
+    fn loss(&self) -> Option<String> {
+        let NodeRecord { id, cluster_address, .. } = self.lost.first()?;
+        Some(format!(
+            "etcd has lost its data: waiting for {id} at {cluster_address}, a member before that; \
+             if that cluster is gone for good, restart this node"
+        ))
     }
 
     /// Keeps the node's key current. Returns a sentence if another process holds it.
@@ -192,7 +232,8 @@ impl Agent {
         let own = local.cluster_id()?;
         let is_foreign = |it: &&Registration| it.cluster_id.as_ref().is_some_and(|id| *id != own);
         let id = &self.registered.iter().find(is_foreign)?.node.id;
-        Some(format!("{id} is registered in etcd with another cluster: check --etcd-prefix"))
+        let fix = "check --etcd-prefix, or see docs/etcd.md if etcd has lost its data";
+        Some(format!("{id} is registered in etcd with another cluster: {fix}"))
     }
 
     fn log(&mut self, problem: Option<&str>) {
@@ -218,13 +259,14 @@ fn obstacle(
     registered: &[Registration],
     registered_since: Option<Instant>,
     read_at: Instant,
+    wait: Duration,
 ) -> Option<String> {
     if let Some(member) = registered.iter().find(|it| it.cluster_id.is_some()) {
         let NodeRecord { id, cluster_address, .. } = &member.node;
         return Some(format!("waiting for {id} at {cluster_address}, a member according to etcd"));
     }
-    let has_waited = registered_since.is_some_and(|since| read_at >= since + LEASE_TTL);
-    (!has_waited).then(|| format!("waiting {LEASE_TTL:?} for other nodes to register in etcd"))
+    let has_waited = registered_since.is_some_and(|since| read_at >= since + wait);
+    (!has_waited).then(|| format!("waiting {wait:?} for other nodes to register in etcd"))
 }
 
 #[cfg(test)]
@@ -234,8 +276,8 @@ mod tests {
     #[test]
     fn only_a_read_after_a_whole_lease_allows_a_bootstrap() {
         let since = Instant::now();
-        assert!(obstacle(&[], Some(since), since + LEASE_TTL - ROUND_PERIOD).is_some());
-        assert!(obstacle(&[], None, since + LEASE_TTL).is_some());
-        assert_eq!(obstacle(&[], Some(since), since + LEASE_TTL), None);
+        assert!(obstacle(&[], Some(since), since + LEASE_TTL - ROUND_PERIOD, LEASE_TTL).is_some());
+        assert!(obstacle(&[], None, since + LEASE_TTL, LEASE_TTL).is_some());
+        assert_eq!(obstacle(&[], Some(since), since + LEASE_TTL, LEASE_TTL), None);
     }
 }
