@@ -90,6 +90,23 @@ fn a_node_waits_for_others_as_long_as_it_is_told_to_and_not_after_a_second_signa
 }
 
 #[test]
+fn a_persistent_node_says_that_the_items_which_nobody_has_copied_are_in_its_files() {
+    let directories = ["n0", "n1"].map(|id| ringlane_harness::scratch_dir(&format!("saved-{id}")));
+    let flags = |at: usize| {
+        let slow = ["--leave-timeout", "200ms", "--rebalance-rate", "1MiB"];
+        [&slow[..], &["--snapshot-dir", directories[at].to_str().unwrap()]].concat()
+    };
+    let first = Node::new("n0", None, &flags(0));
+    let second = Node::new("n1", Some(&first), &flags(1));
+    let mut cluster = Cluster::of(vec![first, second]);
+    let mut client = cluster.nodes[0].client();
+    (0..200).for_each(|number| client.store(&format!("large-{number}"), &[b'v'; 100_000]));
+    assert!(cluster.nodes[1].leave().0.success());
+    let said = cluster.nodes[1].log();
+    assert!(said.contains("stay only in this node's saved data"), "{said}");
+}
+
+#[test]
 fn nodes_that_name_only_each_other_form_a_cluster() {
     let places = [loopback(), loopback(), loopback()];
     let node = |own: usize| {

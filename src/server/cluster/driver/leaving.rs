@@ -86,7 +86,8 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
     if is_needed(&driver) {
         log::warn!(kind = "stop"; "stopping before the other replicas are in sync: keys may be unreadable until this node restarts");
     }
-    let (warning, text) = account(config, driver.handed_over.get(), before, now);
+    let is_persistent = driver.node.config.is_persistent();
+    let (warning, text) = account(config, is_persistent, driver.handed_over.get(), before, now);
     let level = if warning { log::Level::Warn } else { log::Level::Info };
     log::log!(level, kind = "stop"; "{text}, after {:.1} s", begun.elapsed().as_secs_f64());
     stop_when_shown(&driver).await;
@@ -179,6 +180,7 @@ fn copied(before: Holdings, now: Holdings) -> String {
 /// lost; this node cannot know which peer has copied a key.
 fn account(
     config: &ClusterConfig,
+    is_persistent: bool,
     complete: bool,
     before: Holdings,
     now: Holdings,
@@ -192,9 +194,15 @@ fn account(
     }
     let left = now.items.saturating_sub(now.handed_records - before.handed_records);
     let bytes = now.item_bytes.checked_div(now.items).unwrap_or(0) * left;
-    let text =
-        format!("{text}; about {left} items, {}, are lost (see --leave-timeout)", mebibytes(bytes));
-    (left > 0, text)
+    let fate = match is_persistent {
+        true => {
+            "stay only in this node's saved data: they return if the whole cluster is stopping, and \
+             are lost if the other nodes keep running"
+        }
+        false => "are lost",
+    };
+    let size = mebibytes(bytes);
+    (left > 0, format!("{text}; about {left} items, {size}, {fate} (see --leave-timeout)"))
 }
 
 fn mebibytes(bytes: u64) -> String {
@@ -221,12 +229,12 @@ mod tests {
         };
         let now = Holdings { handed_records: 800, handed_bytes: 4096 + (6 << 20), ..before };
         assert_eq!(
-            account(&alone, true, before, now),
+            account(&alone, false, true, before, now),
             (false, "other nodes copied 750 items, 6.0 MiB: everything they needed".into())
         );
-        let (warning, text) = account(&alone, false, before, now);
+        let (warning, text) = account(&alone, false, false, before, now);
         assert!(warning && text.contains("about 250 items, ") && text.contains("--leave-timeout"));
-        let (warning, text) = account(&three, false, before, now);
+        let (warning, text) = account(&three, false, false, before, now);
         assert!(!warning && !text.contains("lost"), "{text}");
     }
 }
