@@ -132,6 +132,24 @@ fn a_watch_goes_on_until_nobody_looks() {
 }
 
 #[test]
+fn a_watch_in_json_prints_an_object_for_each_interval_and_for_each_error() {
+    let mut cluster = Cluster::form(1, &[]);
+    let admin = cluster.nodes[0].admin_address();
+    let mut watch = ringlane_harness::ringlane();
+    watch.args(["cluster", "watch", "--json", "--every", "100ms", "--admin", &admin]);
+    let mut watch = watch.stdout(Stdio::piped()).spawn().expect("it starts");
+    let lines = BufReader::new(watch.stdout.take().expect("it is piped")).lines();
+    let mut objects =
+        lines.map(|line| serde_json::from_str::<serde_json::Value>(&line.unwrap()).unwrap());
+    let [first, second] = [(); 2].map(|()| objects.next().expect("a line"));
+    assert!(first["nodes"][0]["id"] == "n0" && first["per_second"].is_null(), "{first}");
+    assert!(second["per_second"]["forwarded"].is_number(), "{second}");
+    cluster.nodes[0].kill();
+    assert!(objects.take(100).any(|it| it["error"].is_string()));
+    assert!(watch.wait().expect("a child can be waited for").success());
+}
+
+#[test]
 fn a_drained_node_takes_the_time_that_its_items_need() {
     let flags = ["--rebalance-rate", "1MiB", "--leave-timeout", "1s"];
     let mut cluster = Cluster::form(2, &flags);
