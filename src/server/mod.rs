@@ -45,6 +45,7 @@ mod process_stats;
 pub mod program;
 mod recovered;
 mod reloading;
+mod running_node;
 #[cfg(test)]
 mod scratch;
 mod scripts;

@@ -17,6 +17,7 @@ use socket2::{Domain, Socket, Type};
 use super::back_end;
 pub use super::back_end::MEMLOCK_BYTES_MIN;
 use super::pid_file::{self, PidFileError};
+use super::running_node::RunningNode;
 use super::unix_socket::{Occupant, occupant};
 use ringlane_config::describe::ranges;
 pub use ringlane_config::descriptors::{files_besides_connections, files_needed};
@@ -46,6 +47,15 @@ impl fmt::Display for Problem {
 /// Finds everything on this host that prevents `config` from running, and raises the soft limits of
 /// open files and locked memory as needed. Empty if the server can start.
 pub fn run(config: &Config, host: &HostFacts) -> Vec<Problem> {
+    run_beside(config, host, None)
+}
+
+/// Like [`run`], but what the `running` node holds counts as free.
+pub(super) fn run_beside(
+    config: &Config,
+    host: &HostFacts,
+    running: Option<&RunningNode>,
+) -> Vec<Problem> {
     let mut problems = Vec::new();
     if config.io == IoBackEnd::Uring {
         problems.extend(back_end::uring_obstacle(config).map(Problem));
@@ -55,9 +65,13 @@ pub fn run(config: &Config, host: &HostFacts) -> Vec<Problem> {
     problems.extend(cpus(config, host));
     problems.extend(memory(config, host).or_else(|| address_space(config)));
     let until = Instant::now() + TAKEN_MAX;
-    problems.extend(addresses(config, until));
-    problems.extend(config.unix_socket.as_ref().and_then(|socket| unix_socket(socket, until)));
-    problems.extend(config.pid_file.as_deref().and_then(|path| pid_file(path, until)));
+    problems.extend(addresses(config, running, until));
+    let socket = config.unix_socket.as_ref();
+    let socket = socket.filter(|it| !running.is_some_and(|node| node.holds_socket(&it.path)));
+    problems.extend(socket.and_then(|socket| unix_socket(socket, until)));
+    let path = config.pid_file.as_deref();
+    let path = path.filter(|it| !running.is_some_and(|node| it.is_file() && node.holds_path(it)));
+    problems.extend(path.and_then(|path| pid_file(path, until)));
     problems
 }
 
@@ -149,7 +163,7 @@ pub(super) fn can_reserve(config: &Config, layout: ShardLayout) -> bool {
 
 /// Briefly binds every address, without SO_REUSEPORT, so that a second Ringlane is noticed instead
 /// of sharing the first one's connections. Waits for addresses in use, all together until `until`.
-fn addresses(config: &Config, until: Instant) -> Vec<Problem> {
+fn addresses(config: &Config, running: Option<&RunningNode>, until: Instant) -> Vec<Problem> {
     let clients = config.client_addresses().into_iter().chain(config.admin);
     let clients = clients.map(|address| (address, Type::STREAM));
     let cluster = config.cluster.iter().flat_map(|cluster| {
@@ -158,7 +172,12 @@ fn addresses(config: &Config, until: Instant) -> Vec<Problem> {
     let mut problems: Vec<Problem> = clients
         .chain(cluster)
         .filter_map(|(address, transport)| {
-            bind_problem(address, &bind_when_free(address, transport, until))
+            let outcome = match running.is_some_and(|node| node.holds_address(address)) {
+                // The node may listen on all addresses, and this one may not be the host's.
+                true => bind(SocketAddr::new(address.ip(), 0), transport),
+                false => bind_when_free(address, transport, until),
+            };
+            bind_problem(address, &outcome)
         })
         .collect();
     // TCP and UDP report the same.
@@ -385,14 +404,14 @@ mod tests {
         let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = taken.local_addr().expect("its address");
         let config = Config { listen: vec![], admin: Some(address), ..Config::default() };
-        assert_eq!(addresses(&config, Instant::now()).len(), 1);
+        assert_eq!(addresses(&config, None, Instant::now()).len(), 1);
         let config = Config {
             listen: vec![address.ip()],
             port: 1,
             shard_ports: Some(address.port()),
             ..Config::default()
         };
-        let found = addresses(&config, Instant::now());
+        let found = addresses(&config, None, Instant::now());
         assert!(found.iter().any(|p| p.to_string().contains(&address.to_string())), "{found:?}");
     }
 

@@ -3,6 +3,7 @@
 
 use std::error::Error;
 use std::io::{IsTerminal, Write};
+use std::path::Path;
 use std::process::ExitCode;
 
 use ringlane_config::describe::describe;
@@ -12,10 +13,11 @@ use ringlane_config::{Config, LogFormat, LogLevel};
 use ringlane_sys::host::HostFacts;
 use ringlane_sys::log_directory::JournalDirectory;
 use ringlane_sys::process;
-use ringlane_sys::snapshot_directory::{SnapshotDirectory, rdb_advice};
+use ringlane_sys::snapshot_directory::{SnapshotDirectory, generations, rdb_advice};
 use ringlane_tls::Tls;
 
 use super::log_writer::{self, LogWriter};
+use super::running_node::RunningNode;
 use super::signals::Signals;
 use super::{ServerError, back_end, preflight};
 
@@ -58,7 +60,7 @@ fn run(
     log: &LogWriter,
 ) -> Result<(), Box<dyn Error>> {
     let unchanged = drop_privileges(&config)?;
-    fit(&config, &HostFacts::gather())?;
+    fit(&config, &HostFacts::gather(), None)?;
     notes.iter().chain(&unchanged).for_each(|note| log::warn!(kind = "start"; "{note}"));
     Ok(super::run(config, signals, log)?)
 }
@@ -66,9 +68,12 @@ fn run(
 /// Prints the settings that a node would run with.
 ///
 /// # Errors
-/// If a node with these settings could not start on this host.
+/// If a node with these settings could not start on this host, even in place of the node that runs
+/// with their ports and directories.
 pub fn check(config: &Config, notes: &[String], host: &HostFacts) -> Result<(), Box<dyn Error>> {
     print(&format!("ringlane {} would run with\n", env!("CARGO_PKG_VERSION")));
+    // Before the privileges go: root sees more of other processes.
+    let running = RunningNode::find(config);
     let unchanged = drop_privileges(config)?;
     let config = &mut config.clone();
     let fallback = back_end::choose(config);
@@ -80,8 +85,12 @@ pub fn check(config: &Config, notes: &[String], host: &HostFacts) -> Result<(), 
     if let Some(tls) = &config.tls {
         print(&format!("TLS certificates are valid until {}\n", Tls::load(tls)?.expiry()));
     }
-    fit(config, host)?;
-    check_storage(config)?;
+    if let Some(RunningNode { pid, .. }) = running {
+        let advice = "stop it before you start one with these settings";
+        print(&format!("note: a running node (process {pid}) holds ports or files: {advice}\n"));
+    }
+    fit(config, host, running.as_ref())?;
+    check_storage(config, running.as_ref())?;
     print(&format!("kernel {} provides everything required\n", host.kernel));
     Ok(())
 }
@@ -102,17 +111,23 @@ fn drop_privileges(config: &Config) -> Result<Option<String>, String> {
 }
 
 /// Finds what would keep a starting node from using its directories, and changes nothing in them.
-fn check_storage(config: &Config) -> Result<(), String> {
-    config.journal.iter().try_for_each(|it| JournalDirectory::probe(&it.directory))?;
+fn check_storage(config: &Config, running: Option<&RunningNode>) -> Result<(), String> {
+    let is_held = |path: &Path| path.is_dir() && running.is_some_and(|node| node.holds_path(path));
+    if let Some(journal) = config.journal.as_ref().filter(|it| !is_held(&it.directory)) {
+        JournalDirectory::probe(&journal.directory)?;
+    }
     if let Some(snapshots) = &config.snapshots {
-        let newest = SnapshotDirectory::probe(&snapshots.directory)?;
+        let newest = match is_held(&snapshots.directory) {
+            true => generations(&snapshots.directory)?.pop(),
+            false => SnapshotDirectory::probe(&snapshots.directory)?,
+        };
         if let Some(newest) =
             newest.filter(|it| it.has_other_format() && !config.allows_partial_load)
         {
             newest.manifest()?;
         }
     }
-    super::warm::probe(config)
+    super::warm::probe(config, running)
 }
 
 /// Prints to stdout; a closed pipe, as in `ringlane check | head`, is no error.
@@ -121,8 +136,12 @@ pub fn print(text: &str) {
 }
 
 /// Fails with everything this host lacks, one sentence per line.
-fn fit(config: &Config, host: &HostFacts) -> Result<(), Box<dyn Error>> {
-    let problems = preflight::run(config, host);
+fn fit(
+    config: &Config,
+    host: &HostFacts,
+    running: Option<&RunningNode>,
+) -> Result<(), Box<dyn Error>> {
+    let problems = preflight::run_beside(config, host, running);
     if problems.is_empty() {
         return Ok(());
     }

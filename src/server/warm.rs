@@ -19,7 +19,7 @@ use std::vec::IntoIter;
 
 use super::linux;
 use ringlane_cluster::recovery_metadata::RecoveryMetadata;
-use ringlane_config::{Config, WarmConfig};
+use ringlane_config::{Config, MemoryPlace, WarmConfig};
 use ringlane_core::Checkpoint;
 use ringlane_shard::{
     DatabaseNotes, MEMORY_FORMAT, MemoryLoss, PersistentMemory, Region, memory_layout,
@@ -43,6 +43,7 @@ mod unusable;
 pub(super) use self::core::{CoreMemory, WarmMemory};
 use self::core::{State, Trial};
 use super::node::may_run_log;
+use super::running_node::RunningNode;
 use holder::Holder;
 use reinserting::{ReadOutcome, Reinsertion};
 use ringlane_config::ShardLayout;
@@ -161,9 +162,15 @@ pub(super) fn begin(
 }
 
 /// Finds what would keep [`begin`] from using the place of the memory.
-pub(super) fn probe(config: &Config) -> Result<(), String> {
+pub(super) fn probe(config: &Config, running: Option<&RunningNode>) -> Result<(), String> {
     let Some(warm) = &config.warm else { return Ok(()) };
-    let holder = Holder::probe(&warm.place)?;
+    let is_held = match (&warm.place, running) {
+        (_, None) => false,
+        (MemoryPlace::Directory(path), Some(node)) => node.holds_path(path),
+        // Only the service has access to systemd's store, and this process is not the service.
+        (MemoryPlace::FdStore, Some(_)) => return Ok(()),
+    };
+    let holder = Holder::probe(&warm.place, is_held)?;
     let old = holder.open().map_err(|error| failure(&holder, &error))?;
     check_capacity(config, &holder, old.as_ref())
 }

@@ -50,11 +50,11 @@ impl Holder {
     }
 
     /// Fails as [`Self::take`] would, but creates no directory. The returned holder serves only to
-    /// query the free space.
-    pub(super) fn probe(place: &MemoryPlace) -> Result<Self, String> {
+    /// query the free space. A directory that `is_held` by a running node is not locked.
+    pub(super) fn probe(place: &MemoryPlace, is_held: bool) -> Result<Self, String> {
         let MemoryPlace::Directory(path) = place else { return Self::take(place) };
         let existing = nearest_writable(path).map_err(|error| unusable(path, &error))?;
-        let directory = match existing == path {
+        let directory = match existing == path && !is_held {
             true => lock(path)?,
             false => File::open(existing).map_err(|error| unusable(path, &error))?,
         };

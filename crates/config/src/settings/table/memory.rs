@@ -51,7 +51,14 @@ pub(super) static ROWS: &[Setting] = &[
             |config| config.value_bytes_max().to_string(),
             Set::Assignment(|text| Ok((redis::LONGEST_VALUE, redis::bytes(text)?.to_string()))),
         )
-        .line("max item size"),
+        .line_with("max item size", |config| {
+            let sizes = [config.item_bytes_max, config.value_bytes_max()];
+            let [item, redis] = sizes.map(|bytes| crate::size::Size(bytes.into()));
+            Some(match sizes[0] == sizes[1] {
+                true => item.to_string(),
+                false => format!("{item}, but {redis} in the Redis protocol"),
+            })
+        }),
     setting("eviction", Memory, field!(eviction, EVICTION))
         .aliases(&["maxmemory-policy"])
         .help(
