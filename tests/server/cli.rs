@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use ringlane_harness::{Client, Process, Server, binary, free_port, require, wait_for};
 
+mod configuration;
 mod node_commands;
 mod top;
 

@@ -17,6 +17,7 @@ use ringlane_types::key::{Databases, Key, MEMCACHED_KEY_BYTES_MAX};
 use super::CliError;
 use super::client::Port;
 use super::dialling::Dialling;
+use super::local_node::CLIENT_DEFAULT;
 use ringlane_config::values::{UnitDuration, complaint, printable};
 
 mod all_nodes;
@@ -75,8 +76,9 @@ pub enum Inquiry {
 #[derive(Args, Debug)]
 pub struct Target {
     /// Client address of a node of the cluster
-    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:11211")]
-    address: String,
+    /// [default: that of --config, or 127.0.0.1:11211]
+    #[arg(long, value_name = "ADDR:PORT")]
+    address: Option<String>,
     /// Use the node's admin port instead; `distribution` and `hotkeys` need the comma-separated
     /// admin addresses of all nodes
     #[arg(long, value_name = "ADDR:PORT")]
@@ -92,13 +94,35 @@ impl Target {
     fn port(&self) -> Port<'_> {
         match &self.admin {
             Some(admin) => Port::Admin(admin, &self.dialling),
-            None => Port::Client(&self.address, &self.dialling),
+            None => Port::Client(self.address.as_deref().unwrap_or(CLIENT_DEFAULT), &self.dialling),
+        }
+    }
+}
+
+impl Inquiry {
+    /// Takes what the flags omit from the node's configuration file.
+    fn complete(&mut self) -> Result<(), CliError> {
+        match self {
+            Self::Status(target)
+            | Self::Distribution(target)
+            | Self::Hotkeys(target)
+            | Self::Ring { target, .. }
+            | Self::Watch { target, .. } => {
+                target.dialling.complete_either(&mut target.address, &mut target.admin)
+            }
+            Self::Drain(order)
+            | Self::Forget(order)
+            | Self::Promote(order)
+            | Self::Reweight { order, .. } => order.common.complete(),
+            Self::Finalize(order) => order.complete(),
+            Self::RotateKey(rotation) => rotation.complete(),
         }
     }
 }
 
 /// Queries the node and returns the text to print.
-pub fn inquire(inquiry: Inquiry) -> Result<String, CliError> {
+pub fn inquire(mut inquiry: Inquiry) -> Result<String, CliError> {
+    inquiry.complete()?;
     match inquiry {
         Inquiry::Status(target) => {
             let cluster = Cluster::ask(target.port())?;

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +19,9 @@ use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use zeroize::Zeroizing;
 
+use super::CliError;
+use super::local_node::{LocalNode, PortKind};
+
 /// The reply timeout; a healthy node replies within milliseconds.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -31,11 +35,15 @@ impl<T: Read + Write> Stream for T {}
 /// What connecting takes besides an address.
 #[derive(Args, Debug)]
 pub(super) struct Dialling {
+    /// The node's configuration file, which supplies its address, TLS and login [default without an
+    /// address: $RINGLANE_CONFIG, or /etc/ringlane/ringlane.toml]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
     /// Use TLS, and trust the CAs in this PEM file
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
     /// PEM file with a client certificate, if the node requires one
-    #[arg(long, value_name = "FILE", requires = "tls_ca")]
+    #[arg(long, value_name = "FILE")]
     tls_cert: Option<PathBuf>,
     /// PEM file with its private key [default: the certificate's file]
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
@@ -43,6 +51,9 @@ pub(super) struct Dialling {
     /// File with a line USER:PASSWORD, if the node requires a login
     #[arg(long, value_name = "FILE")]
     login_file: Option<PathBuf>,
+    /// The login beside the configuration file.
+    #[arg(skip)]
+    node_login_file: Option<PathBuf>,
 }
 
 impl Dialling {
@@ -53,7 +64,37 @@ impl Dialling {
         tls_key: Option<PathBuf>,
         login_file: Option<PathBuf>,
     ) -> Self {
-        Self { tls_ca, tls_cert, tls_key, login_file }
+        Self { config: None, tls_ca, tls_cert, tls_key, login_file, node_login_file: None }
+    }
+
+    /// Takes what the flags omit, including the `address`, from the node's configuration file.
+    /// Returns the file of the cluster key, if that is known.
+    pub(super) fn complete(
+        &mut self,
+        kind: PortKind,
+        address: &mut Option<String>,
+    ) -> Result<Option<PathBuf>, CliError> {
+        let node = LocalNode::find(self.config.as_deref(), kind, address.as_deref())?;
+        *address = address.take().or(node.address);
+        self.tls_ca = self.tls_ca.take().or(node.ca);
+        self.node_login_file = node.login_file;
+        if self.tls_cert.is_some() && self.tls_ca.is_none() {
+            return Err(CliError("--tls-cert needs TLS: give --tls-ca FILE".into()));
+        }
+        Ok(node.cluster_key_file)
+    }
+
+    /// The same for a command that asks the `admin` port if one is named, and otherwise a client port.
+    pub(super) fn complete_either(
+        &mut self,
+        address: &mut Option<String>,
+        admin: &mut Option<String>,
+    ) -> Result<(), CliError> {
+        match admin {
+            Some(_) => self.complete(PortKind::Admin, admin),
+            None => self.complete(PortKind::Client, address),
+        }
+        .map(drop)
     }
 
     /// Whether `error` may mean that the server misses or rejects the client's certificate. In TLS 1.3
@@ -65,9 +106,19 @@ impl Dialling {
 
     /// `USER:PASSWORD`, if a login was given.
     pub(super) fn login(&self) -> io::Result<Option<Zeroizing<Vec<u8>>>> {
-        let Some(path) = &self.login_file else { return Ok(None) };
-        let unusable = |why| io::Error::other(format!("--login-file {} {why}", path.display()));
-        let login = secret_file::read(path, LOGIN_BYTES_MAX).map_err(unusable)?;
+        let (name, path) = match (&self.login_file, &self.node_login_file) {
+            (Some(path), _) => ("--login-file", path),
+            (None, Some(path)) => ("the login file", path),
+            (None, None) => return Ok(None),
+        };
+        // root may use the private login of the node's user.
+        let is_private = || path.metadata().is_ok_and(|it| it.mode() & 0o077 == 0);
+        let login = match self.login_file.is_none() && is_private() {
+            true => secret_file::read_public(path, LOGIN_BYTES_MAX),
+            false => secret_file::read(path, LOGIN_BYTES_MAX),
+        };
+        let unusable = |why| io::Error::other(format!("{name} {} {why}", path.display()));
+        let login = login.map_err(unusable)?;
         let line = login.split(|byte| b"\r\n".contains(byte)).next().unwrap_or_default();
         Ok(Some(line.to_vec().into()))
     }

@@ -1,7 +1,8 @@
 //! Reads settings from `RINGLANE_*` environment variables: `RINGLANE_MAX_CONNECTIONS` stands for
-//! `--max-connections`.
+//! `--max-connections`, and `RINGLANE_MAXCLIENTS` for its alias.
 
-use std::ffi::OsString;
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use ringlane_config::settings::{Setting, ValueForm};
@@ -9,15 +10,23 @@ use ringlane_config::values::printable;
 use ringlane_sys::secret_file;
 use ringlane_types::users::PASSWORD_BYTES_MAX;
 
-use super::CliError;
-use super::settings::Settings;
+use super::settings::{Settings, row};
+use super::{CliError, redis};
+
+const PREFIX: &str = "RINGLANE_";
+/// The variables of the systemd units, the sidecar, the clients, the build and the tests, without
+/// the prefix. A final underscore stands for all names that begin so.
+const OF_TOOLS: &str = "FLAGS STORE_ URL BUILD_COMMIT \
+    ATTACK ATTACK_ BINARY CALLGRIND_OUTPUT CHECK_ CLIENTS CONSERVATION_SECONDS EMBEDDED_PORT \
+    FAULT_SECONDS FIGURES FUNCTION INSTRUCTIONS KILLS PREVIOUS RECORD RENEW REQUIRE SCALE SEED SIM_ \
+    TEST_ TRANSCRIPT TRANSCRIPT_ TURN_MICROS VALKEY";
 
 /// Looks up a variable.
 pub(crate) type Variables<'v> = &'v dyn Fn(&str) -> Option<OsString>;
 
 /// The variable of a setting.
 fn variable_of(name: &str) -> String {
-    format!("RINGLANE_{}", name.replace('-', "_").to_uppercase())
+    format!("{PREFIX}{}", name.replace('-', "_").to_uppercase())
 }
 
 /// The configuration file that the environment names.
@@ -25,32 +34,73 @@ pub(crate) fn config_file(variables: Variables<'_>) -> Option<PathBuf> {
     variables(&variable_of("config")).filter(|it| !it.is_empty()).map(PathBuf::from)
 }
 
-/// The settings that the environment gives. An empty variable counts as unset, unless it is a
-/// password. That can also come from the file that its variable names with `_FILE` appended.
+/// The variables of a setting: that of its name, and then those of its aliases.
+fn variables_of(setting: &Setting) -> impl Iterator<Item = String> {
+    let of_redis = (setting.name == "memory").then_some(redis::MAXMEMORY);
+    [setting.name]
+        .into_iter()
+        .chain(setting.aliases.iter().copied())
+        .chain(of_redis)
+        .map(variable_of)
+}
+
+/// Whether a variable is one of those that Kubernetes sets for a Service whose name begins with
+/// `ringlane`. Some have the name of a setting, such as `RINGLANE_REDIS_PORT=tcp://10.0.0.1:6379`.
+fn is_of_service(name: &str, value: &OsStr) -> bool {
+    const PROTOCOLS: [&str; 3] = ["TCP", "UDP", "SCTP"];
+    let scheme = value.to_str().and_then(|it| it.split_once("://")).map(|it| it.0.to_uppercase());
+    let is_url = name.ends_with("_PORT") && scheme.is_some_and(|it| PROTOCOLS.contains(&&*it));
+    let words = Vec::from_iter(name.split('_'));
+    is_url
+        || words.windows(2).any(|it| matches!(it, ["SERVICE", "HOST" | "PORT"]))
+        || words.windows(3).any(|it| it[0] == "PORT" && PROTOCOLS.contains(&it[2]))
+}
+
+/// The first variable that is set for a setting, with its value. An empty variable counts as unset,
+/// unless it is a password.
+fn given(setting: &Setting, variables: Variables<'_>) -> Option<(String, OsString)> {
+    variables_of(setting).find_map(|name| {
+        let value = variables(&name).filter(|value| !is_of_service(&name, value))?;
+        (setting.form() == ValueForm::Password || !value.is_empty()).then_some((name, value))
+    })
+}
+
+/// A variable that sets one of these settings.
+pub(crate) fn variable_for_any(settings: &[&str], variables: Variables<'_>) -> Option<String> {
+    settings.iter().find_map(|name| given(row(name), variables)).map(|(name, _)| name)
+}
+
+/// The variable that names a file with the value of a setting, if that is a password.
+fn file_variable_of(setting: &Setting) -> Option<String> {
+    (setting.form() == ValueForm::Password).then(|| variable_of(setting.name) + "_FILE")
+}
+
+/// The settings that the environment gives.
 pub(crate) fn read(variables: Variables<'_>) -> Result<Settings, CliError> {
     let mut settings = Settings::default();
     for setting in Setting::all() {
-        let name = variable_of(setting.name);
-        let is_secret = setting.form() == ValueForm::Password;
-        let given = |name: &str| variables(name).filter(|it| is_secret || !it.is_empty());
-        let text = match (given(&name), is_secret.then(|| given(&format!("{name}_FILE"))).flatten())
-        {
+        let file = file_variable_of(setting).and_then(|name| variables(&name));
+        let (name, text) = match (given(setting, variables), file) {
             (None, None) => continue,
-            (Some(value), None) => value.into_string().map_err(|_| "is not valid UTF-8".into()),
-            (None, Some(path)) => password_in(path.as_ref()),
-            (Some(_), Some(_)) => Err(format!("contradicts {name}_FILE: unset one of them")),
+            (Some((name, value)), None) => {
+                (name, value.into_string().map_err(|_| "is not valid UTF-8".into()))
+            }
+            (None, Some(path)) => (variable_of(setting.name), password_in(path.as_ref())),
+            (Some((name, _)), Some(_)) => {
+                return Err(CliError(format!("{name} contradicts {name}_FILE: unset one of them")));
+            }
         };
         let text = text.map_err(|reason| CliError(format!("{name} {reason}")))?;
-        // Kubernetes sets RINGLANE_PORT to such a URL if a service is called ringlane.
-        if setting.name == "port" && text.starts_with("tcp://") {
-            continue;
-        }
-        let value = match (setting.form(), &text[..]) {
-            (ValueForm::Switch, "1" | "yes" | "on") => "true",
-            (ValueForm::Switch, "0" | "no" | "off") => "false",
-            (_, text) => text,
+        let outcome = match (setting.form(), &text[..]) {
+            _ if name == variable_of(redis::MAXMEMORY) => {
+                redis::set_maxmemory(&mut settings, &text)
+            }
+            (ValueForm::Switch, "1" | "yes" | "on") => settings.set(setting, "true"),
+            (ValueForm::Switch, "0" | "no" | "off") => settings.set(setting, "false"),
+            (_, text) => settings.set(setting, text),
         };
-        settings.set(setting, value).map_err(|reason| {
+        outcome.map_err(|reason| {
+            let is_secret = setting.form() == ValueForm::Password;
             let shown = if is_secret { "...".into() } else { printable(&text) };
             CliError(format!("{name}={shown} {reason}"))
         })?;
@@ -58,19 +108,47 @@ pub(crate) fn read(variables: Variables<'_>) -> Result<Settings, CliError> {
     Ok(settings)
 }
 
-/// Warns of each variable that differs from a setting's by one letter or by underscores. Other
-/// names with the prefix may belong to Kubernetes or to a script.
-pub(crate) fn misspellings(names: impl Iterator<Item = OsString>) -> Vec<String> {
-    let known: Vec<_> = Setting::all().map(|setting| variable_of(setting.name)).collect();
-    let letters = |name: &str| name.replace('_', "");
-    let unknown = names.filter_map(|name| name.into_string().ok());
-    let unknown = unknown.filter(|name| name.starts_with("RINGLANE_") && !known.contains(name));
-    let warning = |name: String| {
-        let is_near = |it: &&String| strsim::osa_distance(&letters(it), &letters(&name)) <= 1;
-        let meant = known.iter().find(is_near)?;
-        Some(format!("{} has no effect: did you mean {meant}?", printable(&name)))
+/// A warning for each variable with the prefix that has no effect. None shows a value, which may be
+/// a password.
+pub(crate) fn warnings(all: impl Iterator<Item = (OsString, OsString)>) -> Vec<String> {
+    let all = all.map(|(name, value)| (name.to_string_lossy().into_owned(), value));
+    let all = BTreeMap::from_iter(all.filter(|(name, _)| name.starts_with(PREFIX)));
+    let warning = |(name, value): (&String, &OsString)| {
+        if value.is_empty() || is_of_service(name, value) {
+            return None;
+        }
+        let why = match Setting::all().find(|it| variables_of(it).any(|it| it == *name)) {
+            Some(setting) => {
+                let (winner, _) = given(setting, &|name| all.get(name).cloned())?;
+                (winner != *name).then(|| format!("{winner} overrides it"))?
+            }
+            None => advice(name)?,
+        };
+        Some(format!("{} has no effect: {why}", printable(name)))
     };
-    unknown.filter_map(warning).collect()
+    all.iter().filter_map(warning).collect()
+}
+
+/// What to do about a variable that is no setting's; `None` if it has another use.
+fn advice(name: &str) -> Option<String> {
+    let others = Setting::all().filter_map(file_variable_of).chain([variable_of("config")]);
+    let known = Vec::from_iter(Setting::all().flat_map(variables_of).chain(others));
+    let rest = &name[PREFIX.len()..];
+    let is_of_tool = |tool: &str| rest == tool || tool.ends_with('_') && rest.starts_with(tool);
+    if known.iter().any(|it| it == name) || OF_TOOLS.split_whitespace().any(is_of_tool) {
+        return None;
+    }
+    let letters = |name: &str| name.replace('_', "");
+    let is_near = |it: &&String| strsim::osa_distance(&letters(it), &letters(name)) <= 1;
+    let meant = known.iter().find(is_near).cloned();
+    let meant = meant.or_else(|| (rest == "PASSWORD").then(|| variable_of("requirepass")));
+    let of_redis = redis::advice(&rest.replace('_', "-").to_lowercase());
+    Some(match meant {
+        Some(meant) => format!("did you mean {meant}?"),
+        None => {
+            of_redis.unwrap_or("variables are named after the flags of `ringlane --help`").into()
+        }
+    })
 }
 
 fn password_in(path: &Path) -> Result<String, String> {
@@ -117,9 +195,10 @@ mod tests {
     #[test]
     fn a_misspelt_variable_gets_a_warning() {
         let names = ["REQUIRE_PASS", "MEMROY", "MEMORY", "FLAGS", "SERVICE_HOST", "REQUIRE"];
-        let warnings = misspellings(names.into_iter().map(|it| format!("RINGLANE_{it}").into()));
+        let all = names.into_iter().map(|it| (format!("RINGLANE_{it}").into(), "1".into()));
+        let warnings = warnings(all);
         assert_eq!(warnings.len(), 2, "{warnings:?}");
-        assert!(warnings[1].ends_with("did you mean RINGLANE_MEMORY?"));
+        assert!(warnings[0].ends_with("did you mean RINGLANE_MEMORY?"));
     }
 
     #[test]

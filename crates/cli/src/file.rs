@@ -12,25 +12,37 @@ use super::{CliError, redis};
 
 /// Reads settings from the file at `path`. An unknown key is an error that names it.
 pub fn read(path: &Path) -> Result<Settings, CliError> {
+    let mut settings = Settings::default();
+    for_each_setting(path, |setting, text| settings.set(setting, text))?;
+    Ok(settings)
+}
+
+/// Passes each setting of the file to `accept`, with its value as it would follow the flag.
+pub(crate) fn for_each_setting(
+    path: &Path,
+    accept: impl FnMut(&Setting, &str) -> Result<(), String>,
+) -> Result<(), CliError> {
     let shown = path.display();
     let text = fs::read_to_string(path).map_err(|error| {
         CliError(format!(
             "cannot read the configuration file {shown} ({error}): give a readable TOML file"
         ))
     })?;
-    parse(&text).map_err(|complaint| CliError(format!("{shown}{complaint}")))
+    visit(&text, accept).map_err(|complaint| CliError(format!("{shown}{complaint}")))
 }
 
 /// Reads settings from the text of a file. An error starts with the line's number. It quotes only
 /// a value that is known not to be a secret.
-fn parse(text: &str) -> Result<Settings, String> {
+fn visit(
+    text: &str,
+    mut accept: impl FnMut(&Setting, &str) -> Result<(), String>,
+) -> Result<(), String> {
     let line = |offset: usize| text[..offset].matches('\n').count() + 1;
     let foreign = |error: String| foreign_format(text).map_or(error, |what| format!(" {what}"));
     let table = DeTable::parse(text).map_err(|error| {
         let place = error.span().map(|span| format!(" line {}", line(span.start)));
         foreign(format!("{} {}", place.unwrap_or_default(), predicate(error.message())))
     })?;
-    let mut settings = Settings::default();
     for (key, value) in table.get_ref() {
         let (name, number) = (printable(key.get_ref()), line(key.span().start));
         let Some(setting) = Setting::named(&name) else {
@@ -38,13 +50,13 @@ fn parse(text: &str) -> Result<Settings, String> {
             return Err(foreign(format!(" line {number} has the unknown key `{name}`: {fix}")));
         };
         let outcome = flag_value(setting.form(), value.get_ref());
-        outcome.and_then(|text| settings.set(setting, &text)).map_err(|reason| {
+        outcome.and_then(|text| accept(setting, &text)).map_err(|reason| {
             let is_secret = setting.form() == ValueForm::Password || value.get_ref().is_table();
             let shown = if is_secret { "..." } else { &text[value.span()] };
             format!(" line {number}: `{name} = {}` {}", printable(shown), predicate(&reason))
         })?;
     }
-    Ok(settings)
+    Ok(())
 }
 
 fn unknown_key_advice(key: &str) -> String {
@@ -121,6 +133,11 @@ mod tests {
     use super::*;
     use ringlane_config::settings::{SettingDefault, SettingValue};
     use std::os::unix::fs::PermissionsExt;
+
+    fn parse(text: &str) -> Result<Settings, String> {
+        let mut settings = Settings::default();
+        visit(text, |setting, text| settings.set(setting, text)).map(|()| settings)
+    }
 
     const EVERYTHING: &str = r#"
             listen = ["127.0.0.1:11300", "[::1]:11300"]

@@ -5,6 +5,7 @@ use clap::{Args, ValueEnum};
 use super::CliError;
 use super::client::{NodeClient, Port};
 use super::dialling::Dialling;
+use super::local_node::{HEALTH_DEFAULT, PortKind};
 
 /// A route of the admin port (`docs/monitoring.md`).
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -22,17 +23,18 @@ pub(crate) struct HealthArguments {
     /// What to check
     #[arg(value_enum, default_value = "ready")]
     check: Check,
-    /// The node's admin port
+    /// The node's admin port [default: that of --config, or 127.0.0.1:9150]
     #[arg(long, value_name = "ADDR:PORT", env = "RINGLANE_ADMIN", hide_env_values = true)]
-    #[arg(default_value = "127.0.0.1:9150")]
-    admin: String,
+    admin: Option<String>,
     #[command(flatten)]
     dialling: Dialling,
 }
 
 /// The line to print if the node passes the check.
-pub(crate) fn check(arguments: &HealthArguments) -> Result<String, CliError> {
-    let mut node = NodeClient::new(Port::Admin(&arguments.admin, &arguments.dialling), 0);
+pub(crate) fn check(mut arguments: HealthArguments) -> Result<String, CliError> {
+    arguments.dialling.complete(PortKind::Health, &mut arguments.admin)?;
+    let admin = arguments.admin.as_deref().unwrap_or(HEALTH_DEFAULT);
+    let mut node = NodeClient::new(Port::Admin(admin, &arguments.dialling), 0);
     let route = match arguments.check {
         Check::Live => "/live",
         Check::Ready => "/ready",

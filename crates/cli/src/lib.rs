@@ -26,6 +26,7 @@ mod file;
 mod hash_password;
 mod health;
 mod key_file;
+mod local_node;
 mod man_pages;
 mod memcached;
 mod node_commands;
@@ -157,14 +158,14 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
         }
         Some(CliCommand::Operate(operation)) => return operation.execute().map(Command::Exit),
         Some(CliCommand::Completions { shell }) => return Ok(Command::Print(completions(shell))),
-        Some(CliCommand::Health(probe)) => return health::check(&probe).map(Command::Print),
+        Some(CliCommand::Health(probe)) => return health::check(probe).map(Command::Print),
         Some(CliCommand::Man { directory }) => {
             let written = man_pages::write(Cli::command(), &directory);
             return written.map(|()| Command::Exit(ExitCode::SUCCESS));
         }
-        Some(CliCommand::Snapshot(command)) => return snapshots::run(&command).map(Command::Print),
+        Some(CliCommand::Snapshot(command)) => return snapshots::run(command).map(Command::Print),
         Some(CliCommand::Warm(arguments)) => {
-            return transfer::warming::warm(&arguments).map(Command::Print).map_err(CliError);
+            return transfer::warming::warm(*arguments).map(Command::Print).map_err(CliError);
         }
         Some(CliCommand::Cluster(inquiry)) => {
             return cluster_commands::inquire(inquiry).map(Command::Print);
@@ -174,7 +175,7 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
     let (settings, note, file) = merged(flags, &|name| std::env::var_os(name))?;
     let mut resolution = resolve::resolve(settings, &host)?;
     resolution.notes.extend(note);
-    resolution.notes.extend(environment::misspellings(std::env::vars_os().map(|it| it.0)));
+    resolution.notes.extend(environment::warnings(std::env::vars_os()));
     Ok(if checking { Command::Check(resolution, host) } else { Command::Serve(resolution, file) })
 }
 

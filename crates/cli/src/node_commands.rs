@@ -13,6 +13,7 @@ use serde_json::Value;
 use super::CliError;
 use super::client::{NodeClient, Port};
 use super::dialling::Dialling;
+use super::local_node::CLIENT_DEFAULT;
 use table::Table;
 
 mod configuring;
@@ -54,7 +55,7 @@ pub enum NodeOperation {
     Delete(items::KeyArguments),
     /// Print the TTL of a key in seconds; exit code 2 if the key does not exist.
     Ttl(items::KeyArguments),
-    /// List the keys that a node holds.
+    /// List keys; on the main port of a cluster node, those of the whole cluster.
     Keys(items::ListArguments),
     /// Show or change the settings of a running node.
     #[command(subcommand)]
@@ -65,8 +66,9 @@ pub enum NodeOperation {
 #[derive(Args, Debug)]
 pub struct NodeArguments {
     /// Client address of the node, or the path of its unix socket
-    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:11211")]
-    address: String,
+    /// [default: that of --config, or 127.0.0.1:11211]
+    #[arg(long, value_name = "ADDR:PORT")]
+    address: Option<String>,
     /// Use the node's admin port instead
     #[arg(long, value_name = "ADDR:PORT", conflicts_with = "address")]
     admin: Option<String>,
@@ -78,10 +80,15 @@ pub struct NodeArguments {
 }
 
 impl NodeArguments {
+    /// Takes what the flags omit from the node's configuration file.
+    pub(super) fn complete(&mut self) -> Result<(), CliError> {
+        self.dialling.complete_either(&mut self.address, &mut self.admin)
+    }
+
     pub(super) fn port(&self) -> Port<'_> {
         match &self.admin {
             Some(admin) => Port::Admin(admin, &self.dialling),
-            None => Port::Client(&self.address, &self.dialling),
+            None => Port::Client(self.address.as_deref().unwrap_or(CLIENT_DEFAULT), &self.dialling),
         }
     }
 
@@ -131,8 +138,25 @@ impl From<CliError> for Stop {
 type Outcome = Result<(), Stop>;
 
 impl NodeOperation {
+    fn node(&mut self) -> &mut NodeArguments {
+        use configuring::ConfigOperation::{Get, Set};
+        match self {
+            Self::Stats { node, .. }
+            | Self::Slowlog(node)
+            | Self::Bigkeys(node)
+            | Self::Hotkeys(node)
+            | Self::Config(Get { node, .. } | Set { node, .. }) => node,
+            Self::Top(arguments) => &mut arguments.node,
+            Self::Monitor(arguments) => &mut arguments.node,
+            Self::Get(key) | Self::Delete(key) | Self::Ttl(key) => &mut key.node,
+            Self::Set(arguments) => &mut arguments.key.node,
+            Self::Keys(arguments) => &mut arguments.node,
+        }
+    }
+
     /// Asks the node and prints what it says.
-    pub fn execute(self) -> Result<ExitCode, CliError> {
+    pub fn execute(mut self) -> Result<ExitCode, CliError> {
+        self.node().complete()?;
         let table = |node: NodeArguments, report: reports::Report| {
             node.print_table(report(&mut node.node_client())?)
         };

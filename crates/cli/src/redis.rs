@@ -8,6 +8,9 @@ use ringlane_config::settings::redis_bytes;
 
 use super::settings::{Settings, row};
 
+/// The name of Redis' flag for `--memory`.
+pub const MAXMEMORY: &str = "maxmemory";
+
 /// Flags accepted for compatibility with Redis.
 #[derive(Args, Debug)]
 pub struct RedisFlags {
@@ -25,12 +28,16 @@ impl RedisFlags {
 
 fn maxmemory(text: &str) -> Result<Settings, String> {
     let mut settings = Settings::default();
+    set_maxmemory(&mut settings, text).map(|()| settings)
+}
+
+/// Sets `memory` from a value in Redis' units.
+pub fn set_maxmemory(settings: &mut Settings, text: &str) -> Result<(), String> {
     match redis_bytes(text) {
         Ok(0) => Err("is not supported: memory always has a limit; give --memory a size".into()),
         Ok(bytes) => settings.set(row("memory"), &format!("{bytes}B")),
         Err(_) => settings.set(row("memory"), text),
     }
-    .map(|()| settings)
 }
 
 /// Redis' directives, with what to use instead.

@@ -54,13 +54,7 @@ fn complete(
 ) -> Result<Resolution, CliError> {
     let inputs = settings.inputs();
     let mut config = as_given(settings, &inputs);
-    (config.listen, config.port, config.further_addresses) =
-        addresses(&inputs, &config, &mut notes)?;
-    let mode = inputs.unix_mode.unwrap_or(0o700);
-    config.unix_socket = inputs.unix_socket.clone().map(|path| UnixSocket { path, mode });
-    if config.unix_socket.is_some() && mode & 0o002 != 0 {
-        notes.push(format!("--unix-mode {mode:o} is octal, and lets every local user connect"));
-    }
+    complete_addresses(&inputs, &mut config, &mut notes)?;
     if !settings.has("memory") {
         config.memory_bytes = MEMORY_BYTES.min(host.memory_bytes / 4) >> 20 << 20;
     }
@@ -95,6 +89,28 @@ fn complete(
     notes.extend(config.cluster.as_ref().and_then(cluster::note));
     notes.extend(open_to_all(&config, inputs.allow_anonymous)?);
     Ok(Resolution { config, notes })
+}
+
+/// A configuration in which only the addresses and the switches of TLS are complete.
+pub(crate) fn listeners(settings: &Settings) -> Result<Config, CliError> {
+    let inputs = settings.inputs();
+    let mut config = as_given(settings, &inputs);
+    complete_addresses(&inputs, &mut config, &mut Vec::new())?;
+    Ok(config)
+}
+
+fn complete_addresses(
+    inputs: &SettingInputs,
+    config: &mut Config,
+    notes: &mut Vec<String>,
+) -> Result<(), CliError> {
+    (config.listen, config.port, config.further_addresses) = addresses(inputs, config, notes)?;
+    let mode = inputs.unix_mode.unwrap_or(0o700);
+    config.unix_socket = inputs.unix_socket.clone().map(|path| UnixSocket { path, mode });
+    if config.unix_socket.is_some() && mode & 0o002 != 0 {
+        notes.push(format!("--unix-mode {mode:o} is octal, and lets every local user connect"));
+    }
+    Ok(())
 }
 
 /// Derives the budgets outside `--memory`, and the limits that follow from them.

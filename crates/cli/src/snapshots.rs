@@ -79,8 +79,11 @@ pub(super) enum SnapshotCommand {
 }
 
 /// What a command prints.
-pub(super) fn run(command: &SnapshotCommand) -> Result<String, CliError> {
-    match command {
+pub(super) fn run(mut command: SnapshotCommand) -> Result<String, CliError> {
+    if let SnapshotCommand::Save(node) = &mut command {
+        node.complete()?;
+    }
+    match &command {
         SnapshotCommand::Save(node) => {
             NodeClient::save(node.port())?;
             Ok(if node.wants_json() { "{\"saved\":true}\n" } else { "saved\n" }.into())

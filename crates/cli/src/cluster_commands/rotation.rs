@@ -15,6 +15,7 @@ use crate::CliError;
 use crate::client::Port;
 use crate::dialling::Dialling;
 use crate::key_file::KeyFile;
+use crate::local_node::PortKind;
 
 /// Which nodes change their key, and from which to which.
 #[derive(Args, Debug)]
@@ -30,6 +31,13 @@ pub struct Rotation {
     /// File with the new key, which must already be in every node's key file
     #[arg(long, value_name = "FILE")]
     cluster_key_file: KeyFile,
+}
+
+impl Rotation {
+    /// Takes the CA from the file of `--config`.
+    pub(super) fn complete(&mut self) -> Result<(), CliError> {
+        self.dialling.complete(PortKind::Admin, &mut Some(self.admin.clone())).map(drop)
+    }
 }
 
 pub(super) fn rotate(rotation: &Rotation) -> Result<String, CliError> {

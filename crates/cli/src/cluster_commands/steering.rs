@@ -13,7 +13,8 @@ use super::Cluster;
 use crate::CliError;
 use crate::client::Port;
 use crate::dialling::Dialling;
-use crate::key_file::KeyFile;
+use crate::key_file::{KeyFile, read_key_of_node};
+use crate::local_node::PortKind;
 
 /// Pause between two looks at a node that is drained. It shows for longer that it is.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -25,7 +26,7 @@ pub struct NodeOrder {
     #[arg(value_name = "NODE")]
     node: String,
     #[command(flatten)]
-    common: Order,
+    pub(super) common: Order,
     /// Proceed even if items may be lost or requests may fail
     #[arg(long)]
     force: bool,
@@ -35,11 +36,12 @@ pub struct NodeOrder {
 #[derive(Args, Debug)]
 pub struct Order {
     /// Admin address of the node; for `forget` and `finalize`, of any live member
+    /// [default: that of --config]
     #[arg(long, value_name = "ADDR:PORT")]
-    admin: String,
+    admin: Option<String>,
     #[command(flatten)]
     dialling: Dialling,
-    /// File with the cluster key; required if the cluster has one
+    /// File with the cluster key, if the cluster has one [default: that of --config]
     #[arg(long, value_name = "FILE")]
     cluster_key_file: Option<KeyFile>,
     /// Do not ask for confirmation
@@ -58,8 +60,23 @@ impl NodeOrder {
 }
 
 impl Order {
+    /// Takes what the flags omit from the node's configuration file.
+    pub(super) fn complete(&mut self) -> Result<(), CliError> {
+        let key_file = self.dialling.complete(PortKind::Admin, &mut self.admin)?;
+        if self.admin.is_none() {
+            let fix = "give it, or a configuration file with an admin port as --config";
+            return Err(CliError(format!("--admin <ADDR:PORT> is missing: {fix}")));
+        }
+        if let Some(path) = key_file.filter(|_| self.cluster_key_file.is_none()) {
+            let unusable = |why| CliError(format!("the cluster key {} {why}", path.display()));
+            let key = read_key_of_node(&path).map_err(unusable)?;
+            self.cluster_key_file = Some(KeyFile { key });
+        }
+        Ok(())
+    }
+
     fn port(&self) -> Port<'_> {
-        Port::Admin(&self.admin, &self.dialling)
+        Port::Admin(self.admin.as_deref().expect("`complete` requires it"), &self.dialling)
     }
 
     /// Gives the command about `node`, or else about the node that is asked. Returns its reply.

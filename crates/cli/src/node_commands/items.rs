@@ -34,14 +34,14 @@ pub struct KeyArguments {
     #[arg(long, value_name = "NUMBER", default_value = "0", value_parser = database)]
     db: u8,
     #[command(flatten)]
-    node: NodeArguments,
+    pub(super) node: NodeArguments,
 }
 
 /// An item to be stored.
 #[derive(Args, Debug)]
 pub struct SetArguments {
     #[command(flatten)]
-    key: KeyArguments,
+    pub(super) key: KeyArguments,
     /// The value [default: all of standard input]
     #[arg(allow_negative_numbers = true)]
     value: Option<OsString>,
@@ -63,7 +63,7 @@ pub struct ListArguments {
     #[arg(long, value_name = "NUMBER", default_value = "0", value_parser = database)]
     db: u8,
     #[command(flatten)]
-    node: NodeArguments,
+    pub(super) node: NodeArguments,
 }
 
 fn database(text: &str) -> Result<u8, &'static str> {

@@ -28,7 +28,7 @@ pub struct MonitorArguments {
     #[arg(long, value_name = "NUMBER", value_parser = super::count)]
     count: Option<usize>,
     #[command(flatten)]
-    node: NodeArguments,
+    pub(super) node: NodeArguments,
 }
 
 /// What can stand in a line of the text protocol.

@@ -45,7 +45,7 @@ pub struct TopArguments {
     #[arg(long, value_name = "NUMBER", value_parser = super::count, requires = "json")]
     count: Option<usize>,
     #[command(flatten)]
-    node: NodeArguments,
+    pub(super) node: NodeArguments,
 }
 
 /// What the screen has to react to.

@@ -7,6 +7,7 @@ use super::node::Node;
 use super::{SourceArguments, following};
 use crate::client::{Port, RedisReply, resp};
 use crate::dialling::Dialling;
+use crate::local_node::{CLIENT_DEFAULT, PortKind};
 use ringlane_types::key::Database;
 
 /// Keys in a second, unless another rate is given.
@@ -16,8 +17,9 @@ const RATE: u32 = 10_000;
 #[derive(Args, Debug)]
 pub(crate) struct WarmArguments {
     /// Client address of the node, or the path of its unix socket
-    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:11211")]
-    address: String,
+    /// [default: that of --config, or 127.0.0.1:11211]
+    #[arg(long, value_name = "ADDR:PORT")]
+    address: Option<String>,
     /// Replicate from one --peer, a Redis or Valkey, into an empty node until interrupted
     #[arg(long, conflicts_with_all = ["memcached", "rdb", "keys", "ttl"])]
     follow: bool,
@@ -28,8 +30,10 @@ pub(crate) struct WarmArguments {
 }
 
 /// Runs the command and returns its output.
-pub(crate) fn warm(arguments: &WarmArguments) -> Result<String, String> {
-    let port = Port::Client(&arguments.address, &arguments.dialling);
+pub(crate) fn warm(mut arguments: WarmArguments) -> Result<String, String> {
+    arguments.dialling.complete(PortKind::Client, &mut arguments.address).map_err(|it| it.0)?;
+    let address = arguments.address.as_deref().unwrap_or(CLIENT_DEFAULT);
+    let port = Port::Client(address, &arguments.dialling);
     let mut node = Node::new(port);
     // Better found out before the source is troubled.
     if let RedisReply::Error(why) = node.with(Database::FIRST, |it| resp::ask(it, &[b"PING"]))?
