@@ -10,17 +10,21 @@ use toml::de::{DeTable, DeValue};
 use super::settings::Settings;
 use super::{CliError, redis};
 
+/// The one key that is no flag. Relative paths start at the working directory unless it is true.
+const PATHS_RELATIVE_TO_FILE: &str = "paths-relative-to-file";
+
 /// Reads settings from the file at `path`. An unknown key is an error that names it.
 pub fn read(path: &Path) -> Result<Settings, CliError> {
     let mut settings = Settings::default();
-    for_each_setting(path, |setting, text| settings.set(setting, text))?;
+    for_each_setting(path, |base, setting, text| settings.set_in(base, setting, text))?;
     Ok(settings)
 }
 
-/// Passes each setting of the file to `accept`, with its value as it would follow the flag.
+/// Passes each setting of the file to `accept`, with the start of relative paths, and its value as
+/// it would follow the flag.
 pub(crate) fn for_each_setting(
     path: &Path,
-    accept: impl FnMut(&Setting, &str) -> Result<(), String>,
+    accept: impl FnMut(&Path, &Setting, &str) -> Result<(), String>,
 ) -> Result<(), CliError> {
     let shown = path.display();
     let text = fs::read_to_string(path).map_err(|error| {
@@ -28,21 +32,36 @@ pub(crate) fn for_each_setting(
             "cannot read the configuration file {shown} ({error}): give a readable TOML file"
         ))
     })?;
-    visit(&text, accept).map_err(|complaint| CliError(format!("{shown}{complaint}")))
+    let directory = path.parent().unwrap_or(Path::new(""));
+    visit(directory, &text, accept).map_err(|complaint| CliError(format!("{shown}{complaint}")))
 }
 
 /// Reads settings from the text of a file. An error starts with the line's number. It quotes only
 /// a value that is known not to be a secret.
 fn visit(
+    directory: &Path,
     text: &str,
-    mut accept: impl FnMut(&Setting, &str) -> Result<(), String>,
+    mut accept: impl FnMut(&Path, &Setting, &str) -> Result<(), String>,
 ) -> Result<(), String> {
     let line = |offset: usize| text[..offset].matches('\n').count() + 1;
     let foreign = |error: String| foreign_format(text).map_or(error, |what| format!(" {what}"));
-    let table = DeTable::parse(text).map_err(|error| {
+    let mut table = DeTable::parse(text).map_err(|error| {
         let place = error.span().map(|span| format!(" line {}", line(span.start)));
         foreign(format!("{} {}", place.unwrap_or_default(), predicate(error.message())))
     })?;
+    let base = match table.get_mut().remove(PATHS_RELATIVE_TO_FILE) {
+        None => Path::new(""),
+        Some(value) => match value.get_ref() {
+            DeValue::Boolean(true) => directory,
+            DeValue::Boolean(false) => Path::new(""),
+            _ => {
+                let number = line(value.span().start);
+                return Err(format!(
+                    " line {number}: give `{PATHS_RELATIVE_TO_FILE}` true or false"
+                ));
+            }
+        },
+    };
     for (key, value) in table.get_ref() {
         let (name, number) = (printable(key.get_ref()), line(key.span().start));
         let Some(setting) = Setting::named(&name) else {
@@ -50,7 +69,7 @@ fn visit(
             return Err(foreign(format!(" line {number} has the unknown key `{name}`: {fix}")));
         };
         let outcome = flag_value(setting.form(), value.get_ref());
-        outcome.and_then(|text| accept(setting, &text)).map_err(|reason| {
+        outcome.and_then(|text| accept(base, setting, &text)).map_err(|reason| {
             let is_secret = setting.form() == ValueForm::Password || value.get_ref().is_table();
             let shown = if is_secret { "..." } else { &text[value.span()] };
             format!(" line {number}: `{name} = {}` {}", printable(shown), predicate(&reason))
@@ -136,7 +155,10 @@ mod tests {
 
     fn parse(text: &str) -> Result<Settings, String> {
         let mut settings = Settings::default();
-        visit(text, |setting, text| settings.set(setting, text)).map(|()| settings)
+        visit(Path::new("/etc/ringlane"), text, |base, setting, text| {
+            settings.set_in(base, setting, text)
+        })
+        .map(|()| settings)
     }
 
     const EVERYTHING: &str = r#"

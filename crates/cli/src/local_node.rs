@@ -111,7 +111,7 @@ impl LocalNode {
     fn read(path: &Path, kind: PortKind, named: Option<&str>) -> Result<Self, CliError> {
         let (mut settings, mut files) = (Settings::default(), NodeFiles::default());
         // Other settings are not parsed: some name files that only the node may read.
-        file::for_each_setting(path, |setting, text| {
+        file::for_each_setting(path, |_, setting, text| {
             let file = || Some(locate(path, text));
             match setting.name {
                 "listen" | "port" | "unix-socket" | "admin" | "tls" | "admin-tls" => {

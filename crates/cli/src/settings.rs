@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
+use std::path::Path;
 
 use clap::builder::{BoolValueParser, PathBufValueParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgMatches, ValueHint};
@@ -30,11 +31,32 @@ impl Settings {
     /// # Errors
     /// The rest of a sentence that begins with the setting and the value.
     pub fn set(&mut self, setting: &Setting, text: &str) -> Result<(), String> {
+        self.set_in(Path::new(""), setting, text)
+    }
+
+    /// Like [`Self::set`], with `directory` as the start of a relative path.
+    ///
+    /// # Errors
+    /// As [`Self::set`].
+    pub fn set_in(
+        &mut self,
+        directory: &Path,
+        setting: &Setting,
+        text: &str,
+    ) -> Result<(), String> {
+        // The users and the cluster key are read while they are parsed, and have another form.
+        let is_path = matches!(setting.form(), ValueForm::Path | ValueForm::PathList)
+            || setting.value_name == "FILE";
+        let parse = |text: &str| match directory.join(text).to_str() {
+            _ if !is_path || text.is_empty() => setting.parse(text, &HOST),
+            Some(path) => setting.parse(path, &HOST),
+            None => Err("is in a directory whose name is not UTF-8: give an absolute path".into()),
+        };
         let values = match setting.form() {
             ValueForm::List | ValueForm::PathList => {
-                text.split(',').map(|it| setting.parse(it, &HOST)).collect::<Result<_, _>>()?
+                text.split(',').map(parse).collect::<Result<_, _>>()?
             }
-            _ => vec![setting.parse(text, &HOST)?],
+            _ => vec![parse(text)?],
         };
         self.insert(setting, values);
         Ok(())
