@@ -19,12 +19,14 @@ use ringlane_sys::host::HostFacts;
 
 mod client;
 mod cluster_commands;
+mod demo;
 mod dialling;
 mod environment;
 pub mod etcd;
 mod file;
 mod hash_password;
 mod health;
+mod init;
 mod key_file;
 mod local_node;
 mod man_pages;
@@ -117,6 +119,11 @@ enum CliCommand {
     Operate(node_commands::NodeOperation),
     /// Check a running node through its admin port; exit code 1 if the check fails.
     Health(health::HealthArguments),
+    /// Write the configuration, secrets and certificates of a node or a cluster.
+    #[command(subcommand)]
+    Init(init::InitCommand),
+    /// Run three local nodes under a light load, to kill one and watch.
+    Demo(demo::DemoArguments),
     /// Write the manual pages into a directory.
     Man {
         /// The directory, such as /usr/local/share/man/man1
@@ -153,6 +160,8 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
         None => (cli.flags, false),
         Some(CliCommand::Serve(flags)) => (flags, false),
         Some(CliCommand::Check(flags)) => (flags, true),
+        Some(CliCommand::Init(command)) => return init::run(command).map(Command::Print),
+        Some(CliCommand::Demo(arguments)) => return demo::run(&arguments).map(Command::Exit),
         Some(CliCommand::HashPassword) => {
             return hash_password::hash_of_input().map(Command::Print);
         }

@@ -4,7 +4,7 @@ pub const TEXT: &str = "\
 Ringlane is a distributed in-memory cache for Redis and memcached clients.
 
 Usage: ringlane [FLAGS]      run a server, which speaks both protocols on one port
-       ringlane COMMAND      check, stats, top, get, set, cluster, snapshot and more
+       ringlane COMMAND      init, demo, check, top, get, set, cluster and more
 
   -p, --port PORT            Port for clients [default: 11211]
   -l, --listen ADDR          Addresses to listen on [default: 127.0.0.1]
