@@ -1,12 +1,13 @@
 """Runs the examples of the README and the manual as written, except for ports and directories.
 
-- In a `sh` block, a line that ends with `&` or begins with `cargo run` starts a server.
+- In a `sh` block, a line that ends with `&` starts a server. `ringlane init` and `export REDISCLI_AUTH` run too.
 - In a `console` block, each `$` line must print the lines below it; `...` matches any text.
 - Consecutive `python` blocks form one program, whose output is in its `# prints` comments.
 - A `toml` block that begins with `# NAME.toml` is written to that file.
 """
 
 import itertools
+import os
 import re
 import shlex
 import shutil
@@ -59,6 +60,7 @@ class Page:
         self.ports = {}
         self.servers = []
         self.checks = 0
+        self.environment = {**os.environ, "HOME": directory}
 
     def localise(self, text):
         text = text.replace("/var/lib/ringlane", self.directory)
@@ -70,7 +72,12 @@ class Page:
 
     def run(self, command):
         done = subprocess.run(
-            command, cwd=self.directory, capture_output=True, timeout=60, check=False
+            command,
+            cwd=self.directory,
+            env=self.environment,
+            capture_output=True,
+            timeout=60,
+            check=False,
         )
         assert done.returncode == 0, done
         self.checks += 1
@@ -79,20 +86,39 @@ class Page:
     def running(self):
         return [server for server in self.servers if server.poll() is None]
 
+    def start(self, flags):
+        command = ["sh", "-c", f"exec {BINARY} {flags}"]
+        self.servers.append(subprocess.Popen(command, cwd=self.directory, env=self.environment))
+
+    def is_safe_to_stop(self, config):
+        """Whether the cluster of a file that `ringlane init` has written is complete."""
+        path = Path(self.directory, config.replace("~", self.directory))
+        admin = re.search(r'^admin = "(.*)"', path.read_text(), re.MULTILINE)[1]
+        flags = ["health", "cluster", "--admin", admin, "--tls-ca", path.with_name("ca.pem")]
+        done = subprocess.run([*shlex.split(BINARY), *flags], capture_output=True, check=False)
+        return done.returncode == 0
+
     def sh(self, text):
-        ports = []
-        for line in text.replace("cargo run --release --", "ringlane &").splitlines():
+        ports, configs = [], []
+        for line in text.splitlines():
+            flags = line.removeprefix("ringlane").replace("&", "")
             if re.match(r"etcd .*&", line):
                 command = shlex.split(self.localise(line.removesuffix("&")))
                 self.servers.append(subprocess.Popen(command, cwd=self.directory))
-            if not re.match(r"ringlane .*&", line):
-                continue
-            flags = line.removeprefix("ringlane").replace("&", "")
-            flags = self.localise(flags if "--port " in flags else f"{flags} --port 11211")
-            ports.append(int(re.search(r"--port (\d+)", flags)[1]))
-            command = ["sh", "-c", f"exec {BINARY} {flags}"]
-            self.servers.append(subprocess.Popen(command, cwd=self.directory))
+            elif line.startswith("ringlane init "):
+                own_ports = self.localise("--port 11211 --admin-port 9150 --cluster-port 7000")
+                self.run(["sh", "-c", f"{BINARY} {flags} {own_ports}"])
+            elif found := re.match(r"export (REDISCLI_AUTH)=", line):
+                self.environment[found[1]] = self.run(["sh", "-c", f"{line}; printenv {found[1]}"])
+            elif found := re.match(r"ringlane --config (\S+/ringlane.toml) .*&", line):
+                configs.append(found[1])
+                self.start(flags)
+            elif re.match(r"ringlane .*&", line):
+                flags = self.localise(flags if "--port " in flags else f"{flags} --port 11211")
+                ports.append(int(re.search(r"--port (\d+)", flags)[1]))
+                self.start(flags)
         wait_until(lambda: all(map(serves_reads, ports)), f"ports {ports} serve reads")
+        wait_until(lambda: all(map(self.is_safe_to_stop, configs)), f"{configs} form a cluster")
 
     def console(self, text):
         for part in re.split(r"^\$ ", text, flags=re.MULTILINE)[1:]:
