@@ -442,6 +442,8 @@ fn announce(node: &Node) {
         .main_addresses()
         .map(|address| address.to_string())
         .chain(config.redis_port.iter().map(|port| format!("port {port} for Redis clients")))
+        .chain(config.sentinel_port().map(|port| format!("port {port} as a Sentinel")))
+        .chain(config.replica_port().map(|port| format!("port {port} as a replica")))
         .chain(config.http_port.iter().map(|port| format!("port {port} for HTTP")))
         .chain(config.tls_port().map(|port| format!("port {port} with TLS")))
         .chain(config.unix_socket.iter().map(|unix| unix.path.display().to_string()))

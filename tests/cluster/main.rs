@@ -46,6 +46,7 @@ mod restarts;
 mod rollback;
 mod routers;
 mod scripting;
+mod sentinel;
 mod settings;
 mod stand_ins;
 mod stops;

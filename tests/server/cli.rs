@@ -94,6 +94,9 @@ fn every_invalid_value_ends_with_one_sentence_that_names_it() {
         ("-c 4000000000", "4000000000 connections"),
         ("--redis-connections 5", "give one"),
         ("--redis-cluster", "give one"),
+        ("--sentinel-port 6379 --redis-port 6379", "Sentinel port 6379 is in use"),
+        ("--sentinel-port 26379 --replica-port 26379", "Sentinel port 26379 is in use"),
+        ("--replica-port 6380", "add --sentinel-port"),
         (
             "--redis-port 6379 --redis-cluster --cluster-listen 127.0.0.1:7000 --ring-hash md5",
             "needs --ring-hash slots on all nodes, not md5",

@@ -259,6 +259,7 @@ fn addresses(
     let unix_only = inputs.unix_socket.is_some()
         && inputs.listen.is_none()
         && config.redis_port.is_none()
+        && config.sentinel_port().is_none()
         && config.http_port.is_none()
         && config.tls_port().is_none()
         && config.shard_ports.is_none();

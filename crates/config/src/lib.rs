@@ -35,6 +35,7 @@ mod redis_limits;
 #[doc(hidden)]
 pub mod reload;
 mod scripts;
+mod sentinel;
 #[doc(hidden)]
 pub mod settings;
 pub mod size;
@@ -159,7 +160,9 @@ pub struct Config {
     pub item_bytes_max: u32,
     /// Higher size limits for the Redis protocol.
     pub redis_limits: RedisLimits,
-    /// The service names under which the node replies to Redis Sentinel's queries.
+    /// The service names under which the node replies to Redis Sentinel's queries. Assigning to
+    /// it also removes the [Sentinel port](Config::sentinel_port) and the [replica
+    /// port](Config::replica_port), which [`Config::set_service_names`] keeps.
     pub sentinel_names: Vec<String>,
     /// Which item is evicted when memory is full.
     pub eviction: Eviction,

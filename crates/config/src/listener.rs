@@ -94,6 +94,8 @@ impl Config {
         let ports = [
             Some((self.port, ListenerReach::Node, ListenerKind::PLAIN)),
             self.redis_port.map(|port| (port, ListenerReach::Node, ListenerKind::REDIS)),
+            self.sentinel_port().map(|port| (port, ListenerReach::Node, ListenerKind::REDIS)),
+            self.replica_port().map(|port| (port, ListenerReach::Node, ListenerKind::REDIS)),
             self.http_port.map(|port| (port, ListenerReach::Node, ListenerKind::HTTP)),
             self.tls_port().map(|port| (port, ListenerReach::Node, ListenerKind::TLS)),
             self.shard_port(core).map(|port| (port, ListenerReach::Core, ListenerKind::PLAIN)),
@@ -111,7 +113,7 @@ impl Config {
         })
     }
 
-    /// Whether a listener of this kind shows Redis' cluster mode.
+    /// Whether a listener of this kind shows Redis' cluster mode, unless it is for Sentinel's clients.
     pub fn shows_redis_cluster(&self, kind: ListenerKind) -> bool {
         self.redis_cluster && kind.protocols == Protocols::Redis
     }
@@ -138,8 +140,9 @@ impl Config {
 
 impl Config {
     /// The client ports that reach the whole node, except the HTTP port.
-    fn other_ports(&self) -> impl Iterator<Item = u16> {
-        [Some(self.port), self.redis_port, self.tls_port()].into_iter().flatten()
+    pub(super) fn other_ports(&self) -> impl Iterator<Item = u16> {
+        let for_redis = [self.redis_port, self.sentinel_port(), self.replica_port()];
+        [Some(self.port), self.tls_port()].into_iter().chain(for_redis).flatten()
     }
 
     fn check_http_port(&self) -> Result<(), ConfigError> {
@@ -183,6 +186,7 @@ impl Config {
                 )
             })?;
         }
+        self.check_sentinel_ports()?;
         self.check_http_port()?;
         require(!self.redis_cluster || self.redis_port.is_some(), || {
             "Redis' cluster mode is that of the Redis port, but there is none: give one".into()

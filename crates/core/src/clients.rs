@@ -18,6 +18,8 @@ use ringlane_config::{Config, ListenerKind};
 use ringlane_engine::{Engine, Session};
 use ringlane_io::{Host, IoQueue, IoRequest, SendBuffer, Token, loans};
 use ringlane_metrics::stats::ConnectionCounters;
+use ringlane_protocol::Protocols;
+use ringlane_protocol::resp::PortRole;
 use ringlane_shard::Shard;
 use ringlane_types::time::Instant;
 
@@ -76,7 +78,13 @@ impl Clients {
         let connection = self
             .table
             .open(|token| Connection::new(socket, kind, host, layers, token, memory, now));
-        connection.session.is_per_node = node.config.shows_redis_cluster(kind);
+        let role = port_role(&node.config, connection);
+        connection.session.set_port_role(role);
+        connection.session.is_per_node = match role {
+            PortRole::Master => node.config.shows_redis_cluster(kind),
+            PortRole::Replica => node.config.has_cluster_replicas(),
+            PortRole::Sentinel => false,
+        };
         connection
     }
 
@@ -319,5 +327,20 @@ pub(crate) fn assert_item_free(engine: &Engine, session: &Session) {
             let start = engine.shard().memory().as_ptr().wrapping_add(span.offset as usize);
             loans::assert_free(start, span.bytes as usize, "a value's item is used");
         }
+    }
+}
+
+/// The role of the port that has accepted `connection`. All ports for Redis have one kind of listener.
+fn port_role(config: &Config, connection: &Connection) -> PortRole {
+    let (sentinel, replica) = (config.sentinel_port(), config.replica_port());
+    if connection.listener.protocols != Protocols::Redis || sentinel.or(replica).is_none() {
+        return PortRole::Master;
+    }
+    match connection.local_tcp_address().map(|address| address.port()) {
+        // An unknown port gets the role that can do the least.
+        None => PortRole::Sentinel,
+        port if port == sentinel => PortRole::Sentinel,
+        port if port == replica => PortRole::Replica,
+        Some(_) => PortRole::Master,
     }
 }

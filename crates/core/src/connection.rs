@@ -127,6 +127,11 @@ impl Connection {
         self.socket.as_ref().map_or(Self::NO_SOCKET, AsRawFd::as_raw_fd)
     }
 
+    /// Whether the client is connected to a port of this node that is in Redis' cluster mode.
+    pub(super) fn shows_redis_cluster(&self) -> bool {
+        self.session.is_per_node && !self.is_remote()
+    }
+
     /// Whether the client is connected to another node, which forwards its commands.
     #[inline]
     pub(super) fn is_remote(&self) -> bool {

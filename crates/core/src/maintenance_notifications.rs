@@ -83,9 +83,8 @@ impl MaintenanceNotifications {
 
     /// Handles a client that has just enabled notifications: queues one if this node is already
     /// leaving.
-    pub(crate) fn record_listener(&mut self, clients: &mut Clients, node: &SharedNode, index: u32) {
-        let listener = clients.at(index).listener;
-        if self.successors.is_some() && !node.config.shows_redis_cluster(listener) {
+    pub(crate) fn record_listener(&mut self, clients: &mut Clients, index: u32) {
+        if self.successors.is_some() && !clients.at(index).shows_redis_cluster() {
             self.late.insert(index);
         }
     }
@@ -113,7 +112,7 @@ impl MaintenanceNotifications {
         let end = cx.clients.table().slots().min(from + SLOTS_PER_TURN);
         let (mut index, mut bytes) = (from, 0);
         while index < end && bytes < BYTES_PER_TURN {
-            if self.is_concerned(cx.clients, cx.node, index) {
+            if self.is_concerned(cx.clients, index) {
                 match self.announce_to(cx, index) {
                     Some(sent) => bytes += sent,
                     None => _ = self.late.insert(index),
@@ -130,9 +129,9 @@ impl MaintenanceNotifications {
         self.next.is_some()
     }
 
-    fn is_concerned(&self, clients: &Clients, node: &SharedNode, index: u32) -> bool {
+    fn is_concerned(&self, clients: &Clients, index: u32) -> bool {
         clients.table().get(index).is_some_and(|connection| {
-            match node.config.shows_redis_cluster(connection.listener) {
+            match connection.shows_redis_cluster() {
                 _ if matches!(connection.session.decoder, Decoder::Compact(_)) => {
                     self.is_for_compact
                 }
@@ -166,7 +165,7 @@ impl MaintenanceNotifications {
             _ => return None,
         };
         let (wanted, config) = (decoder.moving_endpoint()?, &node.config);
-        if config.shows_redis_cluster(connection.listener) {
+        if connection.shows_redis_cluster() {
             let migrated = self.migrated.as_ref();
             return migrated.filter(|_| decoder.bears_migrations()).map(|(_, push)| push.clone());
         }

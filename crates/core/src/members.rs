@@ -176,7 +176,26 @@ fn slot_map(
         let leader = ring.roster().term()?.term.leader.into();
         return Some(SlotMap::of_leader(view, leader, &config.node_id, alive >= needed, former));
     }
-    Some(SlotMap::of_cluster(view, ring.ring(), &config.node_id, alive >= needed, former))
+    let replica_port = |member: &RingNodeView| port_at(node, view, member, settings.replica_port());
+    let (ring, has_quorum) = (ring.ring(), alive >= needed);
+    Some(SlotMap::with_replicas(view, ring, &config.node_id, has_quorum, former, replica_port))
+}
+
+/// The port of `member` that corresponds to the Sentinel port or replica port `own` of `node`.
+///
+/// The handshake of link version 18 has no field for these ports, so they are taken to be as far from
+/// the main port as here. A member with a lower link version runs a release that has neither.
+pub(crate) fn port_at(
+    node: &SharedNode,
+    view: &ClusterView,
+    member: &RingNodeView,
+    own: Option<u16>,
+) -> Option<u16> {
+    let distance = i32::from(own?) - i32::from(node.config.port);
+    let status = view.members.binary_search_by(|it| it.id.cmp(&member.id)).ok()?;
+    view.members[status].link_version.filter(|version| *version >= node.link_version())?;
+    let main = view.clients_of(member).filter(|it| it.port > 0)?.port;
+    u16::try_from(i32::from(main) + distance).ok().filter(|port| *port > 0)
 }
 
 /// Adds the router `me` as a node without slots, because clients look for `myself` in CLUSTER NODES.

@@ -60,10 +60,11 @@ pub(crate) mod plan;
 mod redis_cluster;
 mod reloads;
 mod resp_queries;
+mod roles;
 mod route;
 mod saves;
 pub(crate) mod script_facts;
-mod sentinel;
+pub(crate) mod sentinel;
 pub(crate) mod users;
 mod users_file;
 mod walks;
@@ -88,7 +89,6 @@ pub(crate) struct NodeCommands {
     awaiting_route: Vec<u32>,
     /// Queries of walks to other nodes, until the end of the turn.
     unsent: Vec<(u32, Peer, CoreQuery)>,
-    pub(crate) sentinel: sentinel::Sentinel,
     /// Slices of this core, for the walks of any core.
     pub(crate) held_slices: held_slices::HeldSlices,
     /// WAITAOF commands that wait for the write-ahead log, one per connection.
@@ -128,8 +128,11 @@ pub(crate) enum Gather {
     /// A flush of a standalone node, which begins unless a core has dirty records.
     GuardedFlush(Databases),
     Stats(Topic),
-    /// INFO with these sections, in Redis' cluster mode or not.
-    Info(Vec<u8>, bool),
+    Info {
+        sections: Vec<u8>,
+        redis_cluster: bool,
+        appearance: info::Appearance,
+    },
     /// LATENCY HISTOGRAM of the commands with these names.
     Histograms(Vec<u8>),
     /// A report that this function writes from the statistics.
@@ -159,7 +162,7 @@ impl Gather {
         matches!(
             self,
             Gather::Stats(_)
-                | Gather::Info(..)
+                | Gather::Info { .. }
                 | Gather::Histograms(_)
                 | Gather::Report(_)
                 | Gather::Crawl { .. }
@@ -327,11 +330,11 @@ fn complete_command(cx: &mut CoreContext<'_>, command: PendingCommand, mesh: &mu
             return cx.finish(to, &|context, mut out| encode_stats_text(context, &dump, &mut out));
         }
         Gather::Stats(topic) => return reply_to_stats(cx, to, topic, &cores),
-        Gather::Info(sections, redis_cluster) => {
+        Gather::Info { sections, redis_cluster, appearance } => {
             let mut reply = Vec::new();
             with_snapshot(cx.node, cx.now, &cores, |snapshot| {
                 let snapshot = &Snapshot { redis_cluster, ..*snapshot };
-                let text = info::render(Arguments(&sections), snapshot);
+                let text = info::render_as(&appearance, Arguments(&sections), snapshot);
                 DataWriter(&mut reply).bytes(text.as_bytes());
             });
             return cx.reply_data(to, &reply);

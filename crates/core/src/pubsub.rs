@@ -16,6 +16,7 @@ use crate::connection::{Life, List};
 use crate::context::{CoreContext, encoded};
 use crate::core_message::ReplyTo;
 use crate::mesh::Mesh;
+use crate::node_commands::sentinel::SentinelEvents;
 use crate::tracking::KeyChanges;
 use crate::tracking::redirects::send_redirected;
 use ringlane_engine::{Engine, MESSAGES_PER_REQUEST};
@@ -106,6 +107,7 @@ impl Publications {
         &mut self,
         cx: &mut CoreContext<'_>,
         changes: &mut KeyChanges,
+        sentinel: &mut SentinelEvents,
         mesh: &mut Mesh,
     ) -> bool {
         for (publication, ticket) in cx.engine.take_publications() {
@@ -113,6 +115,9 @@ impl Publications {
         }
         if cx.engine.pubsub().is_idle() && !self.has_due(cx.engine) && changes.is_empty() {
             return false;
+        }
+        if cx.engine.pubsub_mut().take_sentinel_subscription() {
+            sentinel.on_subscription(cx);
         }
         self.carry_messages(cx, changes, mesh)
     }

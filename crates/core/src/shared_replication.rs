@@ -74,6 +74,8 @@ pub struct LogStatus {
     /// The leader of the latest term that the node knows. With several groups, that of the one that has
     /// been unserved for longest.
     pub leader: Option<NodeKey>,
+    /// In a cluster with a leader, the last leader that was replaced while unreachable, and when.
+    pub lost_leader: Option<(NodeKey, Instant)>,
     /// Whether this node executes requests.
     pub is_serving: bool,
     /// The number of points of the ring for which it does.

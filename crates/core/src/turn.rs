@@ -16,6 +16,7 @@ use crate::limits::unauthenticated::UnauthenticatedClients;
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
 use crate::node_commands::acl::audit_denials;
+use crate::node_commands::sentinel::SentinelEvents;
 use crate::outbound::{Neighbours, Outbound};
 use crate::pubsub::{Publications, record_interests};
 use crate::sending::Sending;
@@ -70,6 +71,7 @@ pub struct Core {
     /// The core's end of the write-ahead log, if there is one.
     journal: Option<journaling::CoreJournal>,
     publications: Publications,
+    sentinel: SentinelEvents,
     key_changes: KeyChanges,
     unauthenticated: UnauthenticatedClients,
     slow_clients: SlowClientTracker,
@@ -128,6 +130,7 @@ impl Core {
             replicating,
             journal,
             publications: Publications::default(),
+            sentinel: SentinelEvents::default(),
             key_changes: KeyChanges::default(),
             unauthenticated: UnauthenticatedClients::default(),
             slow_clients: SlowClientTracker::default(),
@@ -318,7 +321,8 @@ impl Core {
         self.core.end_part(StallCause::Maintenance);
         more |= self.core.notify_changes(outbound(&mut self.mesh, &mut self.cluster));
         let cx = &mut self.core.context();
-        more |= self.publications.deliver_messages(cx, &mut self.key_changes, &mut self.mesh);
+        let (changes, sentinel) = (&mut self.key_changes, &mut self.sentinel);
+        more |= self.publications.deliver_messages(cx, changes, sentinel, &mut self.mesh);
         self.cluster.iter_mut().for_each(|it| self.publications.send_counts(cx, &mut it.links));
         self.core.end_part(StallCause::Notifications);
         more |= self.send_all();

@@ -11,7 +11,7 @@ use crate::placement::{Place, changes_listening, is_report, place_of};
 use crate::{Batch, BoundedOutput, Engine, Outbox, ParsedRequest, Session, WORK_WEIGHT, quantum};
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::{
-    DISCARDED_BECAUSE, OUT_OF_MEMORY, RespCommand, RespDecoder, TransactionCommand,
+    DISCARDED_BECAUSE, OUT_OF_MEMORY, PortRole, RespCommand, RespDecoder, TransactionCommand,
 };
 use ringlane_protocol::{
     AdminReply, Decoder, ImmediateReply, ReplyContext, ReplyForm, Step, encode_admin,
@@ -254,7 +254,9 @@ impl Admission {
         step: &mut Step<'_>,
     ) -> Option<Refusal> {
         let redis = session.redis_decoder();
-        if self.is_loading_for(step, redis) {
+        // A Sentinel port has no data, so it replies while the node loads or a script is busy.
+        let has_data = session.port_role() != PortRole::Sentinel;
+        if has_data && self.is_loading_for(step, redis) {
             return Some(Refusal::Loading);
         }
         if self.leadership == Leadership::Following
@@ -267,7 +269,7 @@ impl Admission {
         if let Some(refusal) = self.check_quorum(|it| it.needed_by_step(session, step)) {
             return Some(refusal);
         }
-        if self.busy_cores != 0 {
+        if has_data && self.busy_cores != 0 {
             // A transaction's keys are not known yet, so it is refused only if all cores are busy.
             let holds_all = (0..core_count).all(|core| self.is_busy(core));
             if is_ping(step, redis) || runs_script(step) || holds_all && is_in_multi(step, redis) {

@@ -16,11 +16,11 @@ use ringlane_cluster::coordinator::ClientRef;
 use ringlane_protocol::compact::push::encode_invalidation;
 use ringlane_protocol::pipeline::{Allowed, Order};
 use ringlane_protocol::resp::{
-    ChannelCommand, RespForm, Tracking, TrackingMode, encode_confirmation, encode_push,
+    ChannelCommand, PortRole, RespForm, Tracking, TrackingMode, encode_confirmation, encode_push,
     encode_receivers,
 };
 use ringlane_protocol::{Context, Decoder, Output, ReplyContext, ReplyForm};
-use ringlane_pubsub::{Refused, slot_of};
+use ringlane_pubsub::{Refused, SubscriberId, slot_of};
 use ringlane_types::channel::{ChannelKind, Publication};
 use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::key::{KEY_BYTES_MAX, hash_tag};
@@ -145,8 +145,7 @@ impl Engine {
                 return true;
             }
             ChannelCommand::Subscribe(kind, name) => {
-                let connection = outbox.requester(0).connection;
-                let id = *session.subscriber.get_or_insert_with(|| self.pubsub.join(connection));
+                let id = self.subscriber_of(session, outbox.requester(0).connection);
                 self.pubsub.set_per_node(id, session.is_per_node);
                 match self.pubsub.subscribe(id, kind, name) {
                     Ok(()) => self.confirm(session, form, kind, Some(name), out),
@@ -214,6 +213,15 @@ impl Engine {
             self.confirm(session, form, kind, None, out);
         }
         true
+    }
+
+    /// Returns the pub/sub ID of the session in slot `connection`, which gets one if it has none.
+    fn subscriber_of(&mut self, session: &mut Session, connection: u32) -> SubscriberId {
+        let role = session.port_role();
+        *session.subscriber.get_or_insert_with(|| match role {
+            PortRole::Sentinel => self.pubsub.join_sentinel(connection),
+            PortRole::Master | PortRole::Replica => self.pubsub.join(connection),
+        })
     }
 
     /// Ends the subscriptions of a connection.
@@ -391,7 +399,7 @@ impl Engine {
         let Decoder::Resp(decoder) = &session.decoder else { return };
         let version3 = decoder.is_version3();
         if version3 || self.subscriptions(session) != [0; 3] {
-            let id = *session.subscriber.get_or_insert_with(|| self.pubsub.join(connection));
+            let id = self.subscriber_of(session, connection);
             self.pubsub.queue_redirected(id, push, version3);
         }
     }
@@ -404,7 +412,7 @@ impl Engine {
         client: ClientRef,
     ) -> &'static [u8] {
         if tracking.mode != TrackingMode::Off {
-            let id = *session.subscriber.get_or_insert_with(|| self.pubsub.join(client.connection));
+            let id = self.subscriber_of(session, client.connection);
             for prefix in tracking.prefixes {
                 if self.pubsub.track_prefix(id, prefix).is_err() {
                     return b"-ERR too many prefixes, or one is too long\r\n";
@@ -426,7 +434,7 @@ impl Engine {
 
     /// Turns tracking on for the compact connection in slot `connection`.
     pub fn begin_tracking(&mut self, session: &mut Session, connection: u32) {
-        let id = *session.subscriber.get_or_insert_with(|| self.pubsub.join(connection));
+        let id = self.subscriber_of(session, connection);
         self.pubsub.start_tracking(id, 0);
         self.record_adjustments();
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::Session;
+use ringlane_protocol::resp::{PortRole, RespDecoder};
 use ringlane_protocol::{Decoder, Protocols, ReplyForm};
 use ringlane_types::users::{Rights, User};
 
@@ -10,6 +11,19 @@ impl Session {
     /// Creates a session for these protocols. A `guarded` session must authenticate.
     pub fn speaking(protocols: Protocols, guarded: bool) -> Self {
         Self { decoder: Decoder::of(protocols, guarded), ..Self::default() }
+    }
+
+    /// The role of the client's port.
+    pub fn port_role(&self) -> PortRole {
+        self.redis_decoder().map_or(PortRole::Master, RespDecoder::port_role)
+    }
+
+    /// Sets the role of the client's port. Only a port for the Redis protocol has another than master.
+    pub fn set_port_role(&mut self, role: PortRole) {
+        match &mut self.decoder {
+            Decoder::Resp(decoder) => decoder.set_port_role(role),
+            _ => assert_eq!(role, PortRole::Master, "other protocols have no roles"),
+        }
     }
 
     /// Logs the client in as `user`. `form` is the reply form of the login command.
@@ -21,7 +35,9 @@ impl Session {
     /// Logs in a client that authenticated before its first request, such as by certificate.
     pub fn begin_as(&mut self, user: Arc<User>, protocols: Protocols) {
         assert!(self.user.is_none() && self.pipeline.is_empty(), "nothing has been asked yet");
+        let role = self.port_role();
         self.decoder = Decoder::of_user(protocols, user.clone());
+        self.set_port_role(role);
         self.user = Some(user);
     }
 

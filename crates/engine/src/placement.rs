@@ -1,7 +1,7 @@
 //! Decides which node executes a command that a follower has received.
 
 use ringlane_protocol::resp::{
-    ChannelCommand, ClusterQuery, RespCommand, RespQuery, TransactionCommand,
+    ChannelCommand, ClusterQuery, PortRole, RespCommand, RespQuery, TransactionCommand,
 };
 use ringlane_protocol::{AdminCommand, Decoder, Step};
 
@@ -44,6 +44,7 @@ pub(crate) fn place_of(step: &Step<'_>, session: &Session) -> Place {
         // Only the leader has events, and it passes the setting on.
         Step::Admin { command: AdminCommand::Resp(query), .. } if names_only_events(query) => true,
         Step::Admin { command, .. } => uses_leader(command),
+        Step::Channel { .. } if session.port_role() == PortRole::Sentinel => false,
         Step::Channel { command, .. } => match command {
             ChannelCommand::Forget => false,
             ChannelCommand::Publish { .. } | ChannelCommand::Track(_) => true,

@@ -112,7 +112,7 @@ fn needed_for(query: &RespQuery<'_>) -> Categories {
             ADMIN.and(Categories::CONNECTION)
         }
         RespQuery::Config(_) | RespQuery::SetConfig(_) => ADMIN,
-        RespQuery::Monitor(_) => ADMIN,
+        RespQuery::Monitor(_) | RespQuery::Role => ADMIN,
         RespQuery::Shutdown { .. } => ADMIN,
         RespQuery::Sentinel(_) | RespQuery::AwaitLog { .. } => Categories::SLOW,
         RespQuery::Acl(super::resp::AclQuery::WhoAmI | super::resp::AclQuery::Password(_)) => {

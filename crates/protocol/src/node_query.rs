@@ -38,6 +38,8 @@ pub enum RespQuery<'b> {
         /// Whether the client has given SAVE or NOSAVE.
         saves: Option<bool>,
     },
+    /// ROLE, on a port whose [role](crate::resp::PortRole) is not master.
+    Role,
     /// SENTINEL.
     Sentinel(SentinelQuery<'b>),
     /// CLIENT TRACKING with REDIRECT, whose target connection must exist.

@@ -27,6 +27,7 @@ mod interest;
 mod listeners;
 mod parted_map;
 mod redirects;
+mod sentinel;
 mod soft_limit;
 mod table;
 #[cfg(test)]
@@ -40,6 +41,7 @@ pub use interest::{
 };
 pub use redirects::Redirected;
 use redirects::Redirects;
+pub use sentinel::SWITCH_MASTER;
 pub use soft_limit::SoftLimit;
 pub use table::Refused;
 use table::{Names, Table};
@@ -122,6 +124,10 @@ pub struct PubSub {
     /// The backlog of the [`SoftLimit`] that was last enforced.
     soft_bytes: usize,
     table: Table,
+    /// The subscriptions of the Sentinel port.
+    sentinel_table: Table,
+    /// See [`PubSub::take_sentinel_subscription`].
+    has_sentinel_subscription: bool,
     /// The keys that tracking clients have read, and the tracked prefixes.
     tracked: Table,
     /// The number of subscribers that have tracking enabled.
@@ -156,6 +162,8 @@ struct Subscriber {
     hears_of_keys: bool,
     /// Whether the subscriber expects keyspace notifications only for the slots of this node.
     is_per_node: bool,
+    /// Whether the subscriber is a client of the Sentinel port.
+    is_sentinel: bool,
     /// A client whose changes are not reported to this subscriber (NOLOOP); 0 for none.
     silent_for: u64,
     /// The id of the connection that receives the invalidations instead; 0 for none.
@@ -201,6 +209,8 @@ impl PubSub {
             limits,
             soft_bytes: usize::MAX,
             table: Table::default(),
+            sentinel_table: Table::private(),
+            has_sentinel_subscription: false,
             tracked: Table::private(),
             trackers: 0,
             redirects: Redirects::default(),
@@ -224,6 +234,7 @@ impl PubSub {
             is_tracking: false,
             hears_of_keys: false,
             is_per_node: false,
+            is_sentinel: false,
             silent_for: 0,
             redirect: 0,
             waiting: VecDeque::new(),
@@ -241,10 +252,13 @@ impl PubSub {
         kind: ChannelKind,
         name: &[u8],
     ) -> Result<(), Refused> {
-        let names = &mut self.subscribers[id.slot() as usize].names;
-        let added = self.table.add((id.slot(), names), (kind, name), &self.limits);
+        let Subscriber { names, is_sentinel, .. } = &mut self.subscribers[id.slot() as usize];
+        let table = if *is_sentinel { &mut self.sentinel_table } else { &mut self.table };
+        let added = table.add((id.slot(), names), (kind, name), &self.limits);
         self.counters.subscriptions_refused += u64::from(added.is_err());
-        if added.is_ok() {
+        self.has_sentinel_subscription |=
+            *is_sentinel || kind == ChannelKind::Pattern || name == SWITCH_MASTER.as_bytes();
+        if added.is_ok() && !*is_sentinel {
             self.record_listener(id, kind, name);
         }
         added
@@ -252,7 +266,9 @@ impl PubSub {
 
     /// Ends a subscription. Harmless if there is none.
     pub fn unsubscribe(&mut self, id: SubscriberId, kind: ChannelKind, name: &[u8]) {
-        self.table.remove((id.slot(), &mut self.subscribers[id.slot() as usize].names), kind, name);
+        let Subscriber { names, is_sentinel, .. } = &mut self.subscribers[id.slot() as usize];
+        let table = if *is_sentinel { &mut self.sentinel_table } else { &mut self.table };
+        table.remove((id.slot(), names), kind, name);
     }
 
     /// The number of the subscriber's subscriptions of this kind.
@@ -262,8 +278,9 @@ impl PubSub {
 
     /// Returns any one name of this kind to which the subscriber has subscribed.
     pub fn any_name(&self, id: SubscriberId, kind: ChannelKind) -> Option<Arc<[u8]>> {
-        let channel = self.subscribers[id.slot() as usize].names.of(kind).last()?;
-        Some(self.table.name(*channel).clone())
+        let Subscriber { names, is_sentinel, .. } = &self.subscribers[id.slot() as usize];
+        let table = if *is_sentinel { &self.sentinel_table } else { &self.table };
+        Some(table.name(*names.of(kind).last()?).clone())
     }
 
     /// Removes a subscriber. Its id is reused later.
@@ -281,8 +298,9 @@ impl PubSub {
         self.drop_messages();
         let mut left = REMOVED_AT_ONCE;
         while let Some(&id) = self.leaving.last() {
-            let Subscriber { names, tracked, .. } = &mut self.subscribers[id as usize];
-            for (table, names) in [(&mut self.table, names), (&mut self.tracked, tracked)] {
+            let Subscriber { names, tracked, is_sentinel, .. } = &mut self.subscribers[id as usize];
+            let table = if *is_sentinel { &mut self.sentinel_table } else { &mut self.table };
+            for (table, names) in [(table, names), (&mut self.tracked, tracked)] {
                 while let Some(channel) = names.last() {
                     if left == 0 {
                         return true;
@@ -475,6 +493,7 @@ impl PubSub {
     pub fn is_idle(&self) -> bool {
         self.due.is_empty()
             && self.ended.is_empty()
+            && !self.has_sentinel_subscription
             && self.redirects.is_empty()
             && self.leaving.is_empty()
             && self.dropped.is_empty()
@@ -554,7 +573,7 @@ impl PubSub {
 
     /// Bytes of the table, and of the messages that wait.
     pub fn bytes_held(&self) -> (usize, usize) {
-        (self.table.bytes(), self.waiting_bytes)
+        (self.table.bytes() + self.sentinel_table.bytes(), self.waiting_bytes)
     }
 
     /// Number of connections that have subscribed to something.

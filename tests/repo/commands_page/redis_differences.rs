@@ -79,7 +79,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         Sentinel => "See [Failover](../cluster.md#failover-with-sentinel-clients).",
         Shutdown => "`SAVE` and `NOSAVE` must agree with `--snapshot-dir`.",
         WaitAof => "Counts no replicas. A cluster needs `--fsync always`.",
-        Role => "Lists no replicas.",
+        Role => "A master lists no replicas.",
         Wait => "Covers [recent writes](../consistency.md#waiting-for-replicas).",
         ClientMaintenance => "From Redis Enterprise; pushes `MOVING` and `SMIGRATED`.",
         Cluster => {

@@ -97,7 +97,7 @@ impl CoreState {
                 cx.reply_admin(to, reply);
             }
             CommandPlan::Maintenance => {
-                self.maintenance.record_listener(cx.clients, cx.node, index);
+                self.maintenance.record_listener(cx.clients, index);
                 cx.reply_admin(to, AdminReply::Done);
             }
             CommandPlan::Move(core) => {

@@ -194,7 +194,6 @@ impl CoreState {
     #[inline]
     pub(crate) fn announce(&mut self) -> bool {
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
-        self.node_commands.sentinel.watch(cx);
         self.maintenance.announce(cx)
     }
 
@@ -269,7 +268,6 @@ impl CoreState {
         self.replica_waits.review(cx, mesh);
         self.maintenance.look_for_news(cx);
         self.node_commands.retry_walks(cx, mesh);
-        self.node_commands.sentinel.announce_switch(cx);
         release_publishers(cx);
     }
 }

@@ -21,6 +21,8 @@ use super::moves::plan_move;
 use super::pages::plan_page;
 use super::redis_cluster::{plan_cluster_query, scope_of_slots, shown_slots};
 use super::reloads::plan_reload;
+use super::resp_queries::reply_to_hello;
+use super::roles::{appearance, plan_role};
 use super::saves::plan_save;
 use super::users_file::plan_users_file;
 use super::{Gather, resp_queries};
@@ -210,15 +212,12 @@ fn plan_query(
     cx.clients.number(index, cx.node);
     let id = cx.clients.table().id_of(index);
     let connection = cx.clients.at(index);
-    let redis_cluster = cx.node.config.shows_redis_cluster(connection.listener);
+    let redis_cluster = connection.shows_redis_cluster();
     let version3 = matches!(form, ReplyForm::Resp(form) if form.version3);
     let scope = |wide| if redis_cluster { Scope::Node } else { wide };
     match query {
-        RespQuery::Hello => {
-            let settings = cx.node.settings();
-            let zone = settings.zone();
-            CommandPlan::Data(resp_queries::reply_to_hello(id, zone, version3, redis_cluster))
-        }
+        RespQuery::Hello => CommandPlan::Data(reply_to_hello(cx.node, connection, id, version3)),
+        RespQuery::Role => plan_role(cx, index),
         RespQuery::Redirect(tracking) => {
             let (redirect, recipient) = Redirect::new(tracking, cx.clients, index);
             CommandPlan::ask(Gather::Redirect(redirect), CoreQuery::HasClient(recipient))
@@ -253,7 +252,8 @@ fn plan_query(
             .map_or_else(CommandPlan::Data, CommandPlan::AwaitReplicas),
         RespQuery::Maintenance => CommandPlan::Maintenance,
         RespQuery::Info(sections) => {
-            CommandPlan::ask(Gather::Info(sections.0.to_vec(), redis_cluster), CoreQuery::Stats)
+            let (sections, appearance) = (sections.0.to_vec(), appearance(cx, index));
+            CommandPlan::ask(Gather::Info { sections, redis_cluster, appearance }, CoreQuery::Stats)
         }
         RespQuery::Histograms(names) => {
             CommandPlan::ask(Gather::Histograms(names.0.to_vec()), CoreQuery::Stats)

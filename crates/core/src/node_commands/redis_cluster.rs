@@ -12,7 +12,7 @@ use crate::core_message::KeySlots;
 use crate::node::SharedNode;
 use ringlane_metrics::stats::slot_map::{SlotMap, redis_id, redis_shard_id};
 use ringlane_protocol::admin_command::AdminReply;
-use ringlane_protocol::resp::ClusterQuery;
+use ringlane_protocol::resp::{ClusterQuery, PortRole};
 use ringlane_types::data::DataWriter;
 use ringlane_types::key::Database;
 
@@ -30,9 +30,13 @@ pub(super) fn plan_cluster_query(
         return CommandPlan::Data(data);
     }
     let shared = |text| CommandPlan::Job(Job::Shared(text));
+    let is_replica = connection.session.port_role() == PortRole::Replica;
     match query {
         ClusterQuery::Slots => return shared(slot_map(node, connection).slots.text(version3)),
         ClusterQuery::Shards => return shared(slot_map(node, connection).shards.text(version3)),
+        ClusterQuery::Nodes if is_replica => {
+            return shared(slot_map(node, connection).nodes_for_replica_port().text(version3));
+        }
         ClusterQuery::Nodes => return shared(slot_map(node, connection).nodes.text(version3)),
 
         ClusterQuery::KeyCount(..) | ClusterQuery::Keys(..) | ClusterQuery::Scan(..)
@@ -52,7 +56,10 @@ pub(super) fn plan_cluster_query(
             return CommandPlan::walk(walk, Scope::Keys);
         }
         ClusterQuery::Info => reply.bytes(slot_map(node, connection).info().as_bytes()),
-        ClusterQuery::NodeId => reply.bytes(redis_id(&node_id(node)).as_bytes()),
+        ClusterQuery::NodeId => {
+            let (map, id) = (slot_map(node, connection), redis_id(&node_id(node)));
+            reply.bytes(map.id_of_replica_port().filter(|_| is_replica).unwrap_or(&id).as_bytes());
+        }
         ClusterQuery::ShardId => reply.bytes(redis_shard_id(&node_id(node)).as_bytes()),
         ClusterQuery::Failures(id) if slot_map(node, connection).knows(id) => reply.integer(0),
         ClusterQuery::Failures(id) => {
@@ -89,7 +96,7 @@ fn is_one_of_many(node: &SharedNode) -> bool {
     node.config.cluster.is_some() && !node.config.has_leader()
 }
 
-fn slot_map(node: &SharedNode, connection: &Connection) -> Arc<SlotMap> {
+pub(super) fn slot_map(node: &SharedNode, connection: &Connection) -> Arc<SlotMap> {
     if node.config.cluster.is_none() {
         let address = address_for(node, connection);
         return Arc::new(SlotMap::alone(&node_id(node), address));

@@ -1,34 +1,43 @@
 //! Builds the replies to Redis commands about the node and the connection, such as HELLO, SLOWLOG
 //! and CONFIG.
 
+use crate::connection::Connection;
 use crate::node::SharedNode;
 use ringlane_config::live::redis;
 use ringlane_metrics::latency::STALL_MICROS;
 use ringlane_metrics::latency::SlowLog;
 use ringlane_metrics::stats::info::{REDIS_VERSION, mode_name};
 use ringlane_metrics::stats::slow_log;
-use ringlane_protocol::resp::SlowLogQuery;
+use ringlane_protocol::resp::{PortRole, SlowLogQuery};
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 use ringlane_types::glob::Pattern;
 
 /// HELLO.
 pub(super) fn reply_to_hello(
+    node: &SharedNode,
+    connection: &Connection,
     id: i64,
-    zone: Option<&str>,
     version3: bool,
-    redis_cluster: bool,
 ) -> Vec<u8> {
+    let settings = node.settings();
+    let zone = settings.zone();
+    let mode = mode_name(connection.shows_redis_cluster());
+    let mode_and_role: &[&str] = match connection.session.port_role() {
+        PortRole::Master => &["mode", mode, "role", "master"],
+        PortRole::Replica => &["mode", mode, "role", "replica"],
+        PortRole::Sentinel => &["mode", "sentinel"],
+    };
     let mut bytes = Vec::new();
     let mut reply = DataWriter(&mut bytes);
-    reply.map(7 + usize::from(zone.is_some()));
+    reply.map(5 + mode_and_role.len() / 2 + usize::from(zone.is_some()));
     for word in ["server", "redis", "version", REDIS_VERSION, "proto"] {
         reply.bytes(word.as_bytes());
     }
     reply.integer(if version3 { 3 } else { 2 });
     reply.bytes(b"id");
     reply.integer(id);
-    for word in ["mode", mode_name(redis_cluster), "role", "master"] {
+    for word in mode_and_role {
         reply.bytes(word.as_bytes());
     }
     reply.bytes(b"modules");

@@ -1,9 +1,14 @@
-//! Redis Sentinel's queries and its `+switch-master` message, so that a client configured for
-//! Sentinel finds another node when its node dies.
+//! Redis Sentinel's queries, so that a client configured for Sentinel finds another node when its
+//! node dies. `events` notifies subscribers of changes.
 //!
 //! Every node serves every key, so the *master* is only a recommendation: the healthy member that
-//! has run the longest. A node that returns is the youngest, and so causes no second switch. With
+//! has run the longest. A node that restarts is the youngest, and so causes no second switch. With
 //! the replicated log, the master is the leader.
+//!
+//! Clients check the role of each address that they are given. A Sentinel port therefore names a
+//! main port as the master, replica ports as replicas, and Sentinel ports as sentinels. Rejected
+//! alternative: one port whose role changes. Its plain clients would refuse to write, and nodes
+//! that notice a failure at different times would contradict each other.
 
 use ringlane_metrics::stats::RingNodeView;
 use std::net::SocketAddr;
@@ -11,73 +16,114 @@ use std::net::SocketAddr;
 use super::command_plan::CommandPlan;
 use super::redis_cluster::address_for;
 use crate::context::CoreContext;
+use crate::members::port_at;
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::membership::Health;
 use ringlane_metrics::stats::health::alive_and_needed;
 use ringlane_metrics::stats::slot_map::redis_id;
-use ringlane_protocol::resp::SentinelQuery;
-use ringlane_types::channel::ChannelKind;
+use ringlane_protocol::resp::{PortRole, SentinelQuery};
 use ringlane_types::data::DataWriter;
 
-const SWITCH_CHANNEL: &[u8] = b"+switch-master";
+mod events;
 
-/// A node as Sentinel describes it.
+pub(crate) use events::SentinelEvents;
+
+/// A member that can serve clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Member {
+    id: String,
+    is_this: bool,
+    main: SocketAddr,
+    replica_port: Option<u16>,
+    sentinel_port: Option<u16>,
+}
+
+/// One port of a member, as Sentinel describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Instance {
     id: String,
     address: SocketAddr,
 }
 
-/// A core's knowledge of the master, for its subscribers.
-#[derive(Default)]
-pub(crate) struct Sentinel {
-    /// The last master that the subscribers could know of.
-    master: Option<SocketAddr>,
-    /// The number of patterns in the last turn. Matching them in each would take too long.
-    patterns: usize,
+/// What a sentinel knows of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Service {
+    master: Instance,
+    replicas: Vec<Instance>,
+    /// The sentinels besides this one.
+    sentinels: Vec<Instance>,
 }
 
-impl Sentinel {
-    /// Records the master in the turn of the first subscription, since it can change before the next heartbeat.
-    #[inline]
-    pub(crate) fn watch(&mut self, cx: &mut CoreContext<'_>) {
-        let pubsub = cx.engine.pubsub();
-        let patterns = pubsub.name_count(ChannelKind::Pattern);
-        let may_be_wanted = std::mem::replace(&mut self.patterns, patterns) < patterns
-            || pubsub.name_count(ChannelKind::Channel) > 0
-                && pubsub.subscriber_count(ChannelKind::Channel, SWITCH_CHANNEL) > 0;
-        if may_be_wanted && self.master.is_none() {
-            self.announce_switch(cx);
-        }
-    }
-
-    /// Publishes `+switch-master` to this core's subscribers if the master has changed.
-    pub(crate) fn announce_switch(&mut self, cx: &mut CoreContext<'_>) {
-        if cx.engine.pubsub().receiver_count(ChannelKind::Channel, SWITCH_CHANNEL) == 0 {
-            return self.master = None;
-        }
-        let Some(new) = healthy_members(cx).first().map(|it| it.address) else { return };
-        let Some(old) = self.master.replace(new).filter(|old| *old != new) else { return };
-        for name in &cx.node.config.sentinel_names {
-            let message = format!("{name} {} {} {} {}", old.ip(), old.port(), new.ip(), new.port());
-            cx.engine.pubsub_mut().publish(
-                ChannelKind::Channel,
-                SWITCH_CHANNEL,
-                message.as_bytes(),
-            );
-        }
+impl Member {
+    fn at(&self, port: u16) -> Instance {
+        Instance { id: self.id.clone(), address: SocketAddr::new(self.main.ip(), port) }
     }
 }
 
-/// The members that can serve clients, with their main ports and the oldest first. Empty if this
-/// node sees too few of them, so that the client asks another node.
-fn healthy_members(cx: &CoreContext<'_>) -> Vec<Instance> {
+impl Service {
+    /// The service as the connection in slot `index` sees it; `None` if this node knows no master.
+    pub(super) fn for_client(cx: &mut CoreContext<'_>, index: u32) -> Option<Self> {
+        let (config, connection) = (&cx.node.config, cx.clients.at(index));
+        let role = connection.session.port_role();
+        let port = connection.local_tcp_address().map_or(config.port, |it| it.port());
+        let main = SocketAddr::new(address_for(cx.node, connection).ip(), config.port);
+        let members = match config.cluster {
+            Some(_) => healthy_members(cx),
+            None => {
+                let id = redis_id(&cx.node.boot.0.to_string());
+                vec![Member { id, is_this: true, main, replica_port: None, sentinel_port: None }]
+            }
+        };
+        match role {
+            PortRole::Master => Self::on_one_port(&members, (port != config.port).then_some(port)),
+            PortRole::Replica | PortRole::Sentinel => Self::by_roles(&members),
+        }
+    }
+
+    /// The service with the port that has each role.
+    fn by_roles(members: &[Member]) -> Option<Self> {
+        let (master, others) = members.split_first()?;
+        let peers = members.iter().filter(|it| !it.is_this);
+        Some(Self {
+            master: master.at(master.main.port()),
+            replicas: others.iter().filter_map(|it| Some(it.at(it.replica_port?))).collect(),
+            sentinels: peers.filter_map(|it| Some(it.at(it.sentinel_port?))).collect(),
+        })
+    }
+
+    /// The service for a client that uses one `port`, or else the main ports, in all roles.
+    fn on_one_port(members: &[Member], port: Option<u16>) -> Option<Self> {
+        let (master, others) = members.split_first()?;
+        let instance = |member: &Member| member.at(port.unwrap_or(member.main.port()));
+        Some(Self {
+            master: instance(master),
+            replicas: others.iter().map(instance).collect(),
+            sentinels: members.iter().filter(|it| !it.is_this).map(instance).collect(),
+        })
+    }
+
+    pub(super) fn master_address(&self) -> SocketAddr {
+        self.master.address
+    }
+
+    /// The line of INFO about the service, without its number.
+    pub(super) fn summary(&self, name: &str) -> String {
+        let (address, replicas) = (self.master.address, self.replicas.len());
+        let sentinels = self.sentinels.len() + 1;
+        format!("name={name},status=ok,address={address},slaves={replicas},sentinels={sentinels}")
+    }
+}
+
+/// The members that can serve clients, with the master first. Empty if this node sees too few of
+/// them, so that the client asks another node.
+fn healthy_members(cx: &CoreContext<'_>) -> Vec<Member> {
     let Some((config, view)) = cx.node.config.cluster.as_ref().zip(cx.node.members()) else {
         return Vec::new();
     };
     let (alive, needed) = alive_and_needed(&view, config.replication);
+    let is_this = |node: &RingNodeView| *node.id == *config.node_id;
     // The links report a dead process sooner than gossip does.
-    let is_serving = |node: &RingNodeView| match *node.id == *config.node_id {
+    let is_serving = |node: &RingNodeView| match is_this(node) {
         true => !cx.node.is_leaving(),
         false => {
             cx.engine.coordinator().is_none_or(|it| it.is_linked(NodeKey::of(&node.id), node.boot))
@@ -86,21 +132,34 @@ fn healthy_members(cx: &CoreContext<'_>) -> Vec<Instance> {
     let mut nodes: Vec<_> = view.ring_nodes.iter().collect();
     nodes.retain(|node| alive >= needed && node.health != Health::Dead && is_serving(node));
     nodes.sort_by_key(|node| (node.boot, &node.id));
-    if let Some(leader) = cx.node.replication.as_ref().map(|it| it.status().leader)
-        && cx.node.config.has_leader()
-    {
+    if let Some(log) = cx.node.replication.as_ref().filter(|_| cx.node.config.has_leader()) {
+        let status = log.status();
+        let (leader, lost_leader) = (status.leader, status.lost_leader);
+        drop(status);
+        // An election is over before gossip finds the old leader dead. It is no replica meanwhile.
+        if let Some((lost, since)) = lost_leader
+            && Some(lost) != leader
+            && cx.now < since.after(config.dead_after)
+        {
+            nodes.retain(|node| NodeKey::of(&node.id) != lost);
+        }
         let place = nodes.iter().position(|node| Some(NodeKey::of(&node.id)) == leader);
         let Some(place) = place else { return Vec::new() };
         nodes.swap(0, place);
     }
-    let instances = nodes.into_iter().filter_map(|node| {
+    let own = &cx.node.config;
+    let replica_port = own.replica_port().filter(|_| !own.has_cluster_replicas());
+    let members = nodes.into_iter().filter_map(|node| {
         let clients = view.clients_of(node).filter(|it| it.port > 0)?;
-        Some(Instance {
+        Some(Member {
             id: redis_id(&node.id),
-            address: SocketAddr::new(clients.ip?, clients.port),
+            is_this: is_this(node),
+            main: SocketAddr::new(clients.ip?, clients.port),
+            replica_port: port_at(cx.node, &view, node, replica_port),
+            sentinel_port: port_at(cx.node, &view, node, own.sentinel_port()),
         })
     });
-    instances.collect()
+    members.collect()
 }
 
 /// Plans a subcommand of SENTINEL for the connection in slot `index`.
@@ -109,64 +168,51 @@ pub(super) fn plan_sentinel(
     index: u32,
     query: SentinelQuery<'_>,
 ) -> CommandPlan {
-    let (config, connection) = (&cx.node.config, cx.clients.at(index));
-    let port = connection.local_tcp_address().map_or(config.port, |it| it.port());
-    let here = SocketAddr::new(address_for(cx.node, connection).ip(), port);
-    let mut nodes = match config.cluster {
-        Some(_) => healthy_members(cx),
-        None => vec![Instance { id: redis_id(&cx.node.boot.0.to_string()), address: here }],
-    };
-    // Only the main port of another node is known; other ports are assumed to match.
-    if port != config.port {
-        nodes.iter_mut().for_each(|node| node.address.set_port(port));
-    }
-    CommandPlan::data(|reply| write_reply(query, &config.sentinel_names, (&nodes, here), reply))
-}
-
-fn write_reply(
-    query: SentinelQuery<'_>,
-    names: &[String],
-    (nodes, here): (&[Instance], SocketAddr),
-    reply: &mut DataWriter<'_>,
-) {
     use SentinelQuery::*;
-    let known = |name: &[u8]| names.iter().find(|it| it.as_bytes() == name);
-    let others = nodes.len().saturating_sub(1).to_string();
-    let write_master = |name: &str, master: &Instance, reply: &mut DataWriter<'_>| {
-        let counts = [("num-slaves", &*others), ("num-other-sentinels", &others), ("quorum", "1")];
-        describe(name, master, "master", &counts, reply);
-    };
-    match (query, nodes.first()) {
+    let service = Service::for_client(cx, index);
+    let is_sentinel = cx.clients.at(index).session.port_role() == PortRole::Sentinel;
+    let names = Vec::from_iter(cx.node.config.service_names());
+    let is_known = |name: &[u8]| names.iter().any(|it| it.as_bytes() == name);
+    CommandPlan::data(|reply| match (query, &service) {
         (Masters, None) => reply.list(0),
-        (Masters, Some(master)) => {
+        (Masters, Some(service)) => {
             reply.list(names.len());
-            names.iter().for_each(|name| write_master(name, master, reply));
+            names.iter().for_each(|name| write_master(name, service, reply));
         }
-        (Address(name), Some(master)) if known(name).is_some() => {
+        (Address(name), _) if !is_known(name) => reply.null(),
+        (Master(name) | Replicas(name) | Sentinels(name), _) if !is_known(name) => {
+            reply.error("ERR No such master with that name: see --sentinel-names");
+        }
+        // Predis asks the next sentinel only after this code.
+        (_, None) if is_sentinel => reply.error("IDONTKNOW this node knows no master: ask another"),
+        (Address(_), None) => reply.null(),
+        (_, None) => reply.error("ERR this node reaches too few members: ask another node"),
+        (Address(_), Some(Service { master, .. })) => {
             reply.list(2);
             reply.bytes(master.address.ip().to_string().as_bytes());
             reply.bytes(master.address.port().to_string().as_bytes());
         }
-        (Address(_), _) => reply.null(),
-        (Master(name) | Replicas(name) | Sentinels(name), _) if known(name).is_none() => {
-            reply.error("ERR No such master with that name: see --sentinel-names");
-        }
-        (_, None) => reply.error("ERR this node reaches too few members: ask another node"),
-        (Master(name), Some(master)) => write_master(&String::from_utf8_lossy(name), master, reply),
-        (Replicas(_), Some(master)) => {
+        (Master(name), Some(it)) => write_master(&String::from_utf8_lossy(name), it, reply),
+        (Replicas(_), Some(Service { master, replicas, .. })) => {
             let (ip, port) = (master.address.ip().to_string(), master.address.port().to_string());
             let link = [("master-link-status", "ok"), ("master-host", &ip), ("master-port", &port)];
-            reply.list(nodes.len() - 1);
-            nodes[1..]
-                .iter()
-                .for_each(|it| describe(&it.address.to_string(), it, "slave", &link, reply));
+            reply.list(replicas.len());
+            for replica in replicas {
+                describe(&replica.address.to_string(), replica, "slave", &link, reply);
+            }
         }
-        (Sentinels(_), _) => {
-            let others = nodes.iter().filter(|node| node.address != here);
-            reply.list(others.clone().count());
-            others.for_each(|node| describe(&node.id, node, "sentinel", &[], reply));
+        (Sentinels(_), Some(Service { sentinels, .. })) => {
+            reply.list(sentinels.len());
+            sentinels.iter().for_each(|it| describe(&it.id, it, "sentinel", &[], reply));
         }
-    }
+    })
+}
+
+fn write_master(name: &str, service: &Service, reply: &mut DataWriter<'_>) {
+    let [replicas, sentinels] =
+        [&service.replicas, &service.sentinels].map(|it| it.len().to_string());
+    let counts = [("num-slaves", &*replicas), ("num-other-sentinels", &sentinels), ("quorum", "1")];
+    describe(name, &service.master, "master", &counts, reply);
 }
 
 fn describe(

@@ -20,6 +20,7 @@ use crate::shared_replication::{
 use ringlane_engine::{Engine, Leadership};
 use ringlane_io::IoQueue;
 use ringlane_journal::{JournalRecord, JournalReplay};
+use ringlane_protocol::resp::PortRole;
 use ringlane_ring::Point;
 use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
@@ -196,7 +197,9 @@ impl SingleCore {
         for index in 0..cx.clients.table().slots() {
             cx.clients.get_mut(index).into_iter().for_each(|it| it.session.decoder.lose_watches());
         }
-        cx.clients.close_all(false, |it| !it.session.has_subscribed());
+        cx.clients.close_all(false, |it| {
+            !it.session.has_subscribed() || it.session.port_role() == PortRole::Sentinel
+        });
     }
 
     fn commit(&mut self, turn: u64, index: u64, shared: &SharedReplication) {

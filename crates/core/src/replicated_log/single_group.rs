@@ -16,6 +16,8 @@ use ringlane_replication::NodeId;
 pub(super) struct SingleGroup {
     /// Where the cores forward to.
     leader: Option<Leader>,
+    /// The leader of the latest term, whether reachable or not.
+    elected: Option<NodeId>,
     /// What the cores require of a command.
     quorums: Option<Quorums>,
     reads: ReplicaReads,
@@ -28,6 +30,7 @@ impl SingleGroup {
         let (leader, quorums, reads, event_setting) = Default::default();
         Self {
             leader,
+            elected: None,
             quorums,
             reads,
             event_setting,
@@ -100,7 +103,15 @@ impl SingleGroup {
     /// Passes a change of the leader or of its quorums on to the cores.
     pub(super) fn review(&mut self, group: &Group, cx: &mut GroupContext<'_, '_>) {
         let mut status = cx.cores.shared.status();
-        status.leader = group.succession.term().map(|term| term.leader.into());
+        let elected = group.succession.term().map(|term| term.leader);
+        status.leader = elected.map(NodeKey::from);
+        if let Some(former) = std::mem::replace(&mut self.elected, elected)
+            && Some(former) != elected
+            && former != cx.me
+            && (self.leader.is_none() || group.succession.seems_hung(former))
+        {
+            status.lost_leader = Some((former.into(), cx.view.now()));
+        }
         status.position = cx.ledger.group(group.key()).progress.data;
         drop(status);
         let term = group.succession.reachable_term().filter(|_| !group.is_executing());

@@ -60,6 +60,7 @@ impl Core {
             cluster.report_keys(self.core.engine(), self.core.view(), &mut self.mesh);
             self.core.review_cluster_clients(&mut self.mesh);
         }
+        self.sentinel.announce_changes(&mut self.core.context());
         let event_loop = self.core.event_loop();
         self.mesh.take_queue_times(&mut event_loop.current().turns.timer().report.mesh_queue);
         self.core.end_part(StallCause::Maintenance);

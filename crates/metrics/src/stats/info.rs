@@ -7,6 +7,7 @@
 use ringlane_config::IoBackEnd;
 use ringlane_types::channel::ChannelKind;
 use std::fmt::Write;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 #[doc(inline)]
@@ -38,8 +39,38 @@ const SECTIONS: &[(&str, Section)] = &[
     ("Keyspace", keyspace),
 ];
 
+/// What the node is to the client that asks.
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum Appearance {
+    /// A master.
+    Master,
+    /// A replica.
+    Replica {
+        /// The address of its master.
+        master: SocketAddr,
+        /// Whether that master is available.
+        is_linked: bool,
+    },
+    /// A Redis Sentinel.
+    Sentinel {
+        /// A line for each service that has a master.
+        services: Vec<String>,
+    },
+}
+
 /// The text of the sections with these names, or of all.
 pub fn render<'n>(names: impl Iterator<Item = &'n [u8]>, snapshot: &Snapshot<'_>) -> String {
+    render_as(&Appearance::Master, names, snapshot)
+}
+
+/// Like [`render`], on any port.
+#[doc(hidden)]
+pub fn render_as<'n>(
+    appearance: &Appearance,
+    names: impl Iterator<Item = &'n [u8]>,
+    snapshot: &Snapshot<'_>,
+) -> String {
     let names: Vec<_> = names.collect();
     let is_general = |name: &&[u8]| {
         ["all", "default", "everything"].iter().any(|all| name.eq_ignore_ascii_case(all.as_bytes()))
@@ -49,9 +80,9 @@ pub fn render<'n>(names: impl Iterator<Item = &'n [u8]>, snapshot: &Snapshot<'_>
         ["all", "everything"].iter().any(|all| name.eq_ignore_ascii_case(all.as_bytes()))
     });
     let mut text = String::new();
-    for (name, section) in SECTIONS {
+    let mut write = |name: &str, section: &dyn Fn(&mut String)| {
         // As in Redis, the default sections omit the long ones.
-        let is_usual = !["Commandstats", "Latencystats"].contains(name);
+        let is_usual = !["Commandstats", "Latencystats"].contains(&name);
         if all && (is_usual || everything)
             || names.iter().any(|wanted| wanted.eq_ignore_ascii_case(name.as_bytes()))
         {
@@ -59,7 +90,23 @@ pub fn render<'n>(names: impl Iterator<Item = &'n [u8]>, snapshot: &Snapshot<'_>
                 text += "\r\n";
             }
             let _ = write!(text, "# {name}\r\n");
-            section(snapshot, &mut text);
+            section(&mut text);
+        }
+    };
+    if let Appearance::Sentinel { services } = appearance {
+        let port = snapshot.config.sentinel_port().unwrap_or_default();
+        write("Server", &|text| server_in_mode(snapshot, "sentinel", port, text));
+        write("Clients", &|text| clients(snapshot, text));
+        write("CPU", &|text| cpu(snapshot, text));
+        write("Sentinel", &|text| sentinel(services, text));
+        return text;
+    }
+    for &(name, section) in SECTIONS {
+        match *appearance {
+            Appearance::Replica { master, is_linked } if name == "Replication" => {
+                write(name, &|text| replica(master, is_linked, text));
+            }
+            _ => write(name, &|text| section(snapshot, text)),
         }
     }
     text
@@ -78,17 +125,21 @@ pub fn mode_name(redis_cluster: bool) -> &'static str {
 }
 
 fn server(snapshot: &Snapshot<'_>, text: &mut String) {
+    server_in_mode(snapshot, mode_name(snapshot.redis_cluster), snapshot.config.port, text);
+}
+
+fn server_in_mode(snapshot: &Snapshot<'_>, mode: &str, port: u16, text: &mut String) {
     let uptime = snapshot.process.uptime.as_secs();
     lines! { text:
         redis_version = REDIS_VERSION,
         ringlane_version = env!("CARGO_PKG_VERSION"),
-        redis_mode = mode_name(snapshot.redis_cluster),
+        redis_mode = mode,
         os = std::env::consts::OS,
         arch_bits = usize::BITS,
         multiplexing_api = if snapshot.config.io == IoBackEnd::Epoll { "epoll" } else { "uring" },
         process_id = snapshot.process.pid,
         run_id = super::slot_map::redis_id(&format!("run {}", snapshot.boot.0)),
-        tcp_port = snapshot.config.port,
+        tcp_port = port,
         pinned_databases = snapshot.config.pinned_databases,
         server_time_usec = snapshot.now.as_millis() * 1000,
         uptime_in_seconds = uptime,
@@ -278,6 +329,28 @@ fn replication(snapshot: &Snapshot<'_>, text: &mut String) {
         connected_slaves = 0,
         master_replid = super::slot_map::redis_id(&format!("replication {}", snapshot.boot.0)),
         master_repl_offset = 0,
+    }
+}
+
+/// The section `Replication` on the replica port, which also accepts writes.
+fn replica(master: SocketAddr, is_linked: bool, text: &mut String) {
+    lines! { text:
+        role = "slave",
+        master_host = master.ip(),
+        master_port = master.port(),
+        master_link_status = if is_linked { "up" } else { "down" },
+        master_sync_in_progress = 0,
+        slave_repl_offset = 0,
+        slave_read_only = 0,
+        connected_slaves = 0,
+        master_repl_offset = 0,
+    }
+}
+
+fn sentinel(services: &[String], text: &mut String) {
+    lines! { text: sentinel_masters = services.len(), sentinel_tilt = 0, }
+    for (number, service) in services.iter().enumerate() {
+        let _ = write!(text, "master{number}:{}\r\n", printable(service));
     }
 }
 

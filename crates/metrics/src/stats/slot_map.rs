@@ -7,8 +7,9 @@
 //!
 //! Redis clients treat a node either as a master of some slots or as a replica of one master, and
 //! some clients drop their connections to a node whose role changes. Every Ringlane node has both
-//! roles, so the map lists each node as a master and lists no replicas. With the replicated log, the leader
-//! is the only master, and all other nodes are its replicas.
+//! roles, so the map lists each node as a master, and its replica port, if it has one, as another
+//! node that replicates the previous master. With the replicated log, the leader is the only master,
+//! and all other nodes are its replicas.
 //!
 //! The replies are long and thousands of clients request them repeatedly, so they are rendered once
 //! per change and shared.
@@ -34,6 +35,8 @@ pub struct SlotNode {
     link_port: u16,
     health: Health,
     is_this: bool,
+    /// For the replica port of a node, the index of its master.
+    master: Option<usize>,
 }
 
 /// The inputs from which the replies are derived.
@@ -50,13 +53,22 @@ struct Facts {
 impl Facts {
     /// The master that the node with this index replicates.
     fn master_of(&self, node: usize) -> Option<&SlotNode> {
-        self.leader.filter(|leader| *leader != node).map(|leader| &self.nodes[leader])
+        self.master_index(node).map(|master| &self.nodes[master])
+    }
+
+    fn master_index(&self, node: usize) -> Option<usize> {
+        self.nodes[node].master.or(self.leader.filter(|leader| *leader != node))
+    }
+
+    /// The replica port of this node, if it is listed.
+    fn own_replica(&self) -> Option<usize> {
+        self.nodes.iter().position(|node| node.is_this && node.master.is_some())
     }
 
     /// The master with this index, followed by its replicas.
     fn shard_of(&self, master: usize) -> impl Iterator<Item = &SlotNode> + Clone {
-        let others = self.leader.map_or(0, |_| self.nodes.len());
-        let replicas = (0..others).filter(move |node| *node != master);
+        let replicas =
+            (0..self.nodes.len()).filter(move |node| self.master_index(*node) == Some(master));
         std::iter::once(master).chain(replicas).map(|node| &self.nodes[node])
     }
 }
@@ -88,6 +100,8 @@ pub struct SlotMap {
     pub shards: SharedAnswer,
     /// CLUSTER NODES.
     pub nodes: SharedAnswer,
+    /// CLUSTER NODES on the replica port, if that is listed.
+    nodes_for_replica: Option<SharedAnswer>,
 }
 
 /// A reply, encoded in both RESP2 and RESP3.
@@ -128,6 +142,7 @@ impl SlotMap {
             link_port: 0,
             health: Health::Alive,
             is_this: true,
+            master: None,
         };
         let all = Range { first: 0, last: SLOTS - 1, node: 0 };
         Self::new(Facts { epoch: 0, has_quorum: true, nodes: vec![node], leader: None }, &[all])
@@ -147,7 +162,36 @@ impl SlotMap {
         has_quorum: bool,
         former: Option<Arc<Self>>,
     ) -> Arc<Self> {
-        let nodes = view.ring_nodes.iter().map(|node| slot_node(node, view, me)).collect();
+        Self::with_replicas(view, ring, me, has_quorum, former, |_| None)
+    }
+
+    /// Like [`SlotMap::of_cluster`], where nodes have a `replica_port`.
+    #[doc(hidden)]
+    pub fn with_replicas(
+        view: &ClusterView,
+        ring: &Ring,
+        me: &str,
+        has_quorum: bool,
+        former: Option<Arc<Self>>,
+        replica_port: impl Fn(&RingNodeView) -> Option<u16>,
+    ) -> Arc<Self> {
+        let mut nodes =
+            Vec::from_iter(view.ring_nodes.iter().map(|node| slot_node(node, view, me)));
+        // A router has no weight, and no slots.
+        let has_slots = |at: &usize| nodes[*at].replies() && view.ring_nodes[*at].weight > 0;
+        let masters = Vec::from_iter((0..nodes.len()).filter(has_slots));
+        for (&master, &host) in masters.iter().zip(masters.iter().cycle().skip(1)) {
+            let node = &view.ring_nodes[host];
+            let Some((port, address)) = replica_port(node).zip(nodes[host].address) else {
+                continue;
+            };
+            nodes.push(SlotNode {
+                id: redis_id(&format!("{} replica", node.id)),
+                address: Some(SocketAddr::new(address.ip(), port)),
+                master: Some(master),
+                ..nodes[host].clone()
+            });
+        }
         let facts = Facts { epoch: view.epoch, has_quorum, nodes, leader: None };
         Self::updated(facts, former, |facts, slot| {
             let mut nodes = ring.walk(slot_point(slot)).map(|node| usize::from(node.0));
@@ -216,9 +260,28 @@ impl SlotMap {
             masters: by_node.iter().filter(|ranges| !ranges.is_empty()).count(),
             slots: slots(&facts, ranges),
             shards: shards(&facts, &by_node),
-            nodes: nodes(&facts, &by_node),
+            nodes: nodes(&facts, &by_node, this),
+            nodes_for_replica: facts.own_replica().map(|it| nodes(&facts, &by_node, Some(it))),
             facts,
         }
+    }
+
+    /// CLUSTER NODES on the replica port.
+    #[doc(hidden)]
+    pub fn nodes_for_replica_port(&self) -> &SharedAnswer {
+        self.nodes_for_replica.as_ref().unwrap_or(&self.nodes)
+    }
+
+    /// The id of this node's replica port, if that is listed.
+    #[doc(hidden)]
+    pub fn id_of_replica_port(&self) -> Option<&str> {
+        Some(&self.facts.nodes[self.facts.own_replica()?].id)
+    }
+
+    /// The master of this node's replica port, if that is listed.
+    #[doc(hidden)]
+    pub fn master_of_replica_port(&self) -> Option<SocketAddr> {
+        self.facts.master_of(self.facts.own_replica()?)?.address
     }
 
     /// Whether clients are sent to this node for keys of `slot`.
@@ -280,6 +343,7 @@ fn slot_node(node: &RingNodeView, view: &ClusterView, me: &str) -> SlotNode {
         link_port: link.map_or(0, |link| link.port()),
         health: node.health,
         is_this: *node.id == *me,
+        master: None,
     }
 }
 
@@ -288,9 +352,11 @@ fn slots(facts: &Facts, ranges: &[Range]) -> SharedAnswer {
     let mut data = Vec::new();
     let mut reply = DataWriter(&mut data);
     reply.list(ranges.len());
+    let shard = |master| Vec::from_iter(facts.shard_of(master).filter(|node| node.replies()));
+    let shards = Vec::from_iter((0..facts.nodes.len()).map(shard));
     for &Range { first, last, node } in ranges {
-        let nodes = facts.shard_of(node).filter(|node| node.replies());
-        reply.list(2 + nodes.clone().count());
+        let nodes = &shards[node];
+        reply.list(2 + nodes.len());
         reply.integer(first.into());
         reply.integer(last.into());
         for node in nodes {
@@ -342,11 +408,11 @@ fn shards(facts: &Facts, ranges: &[Vec<Range>]) -> SharedAnswer {
 }
 
 /// A line for each node: id, address, flags, master, ping, pong, epoch, link, and its ranges.
-fn nodes(facts: &Facts, ranges: &[Vec<Range>]) -> SharedAnswer {
+fn nodes(facts: &Facts, ranges: &[Vec<Range>], myself: Option<usize>) -> SharedAnswer {
     let mut text = String::new();
     for (index, (node, own)) in facts.nodes.iter().zip(ranges).enumerate() {
         let (role, master) = facts.master_of(index).map_or(("master", "-"), |it| ("slave", &it.id));
-        let this = if node.is_this { "myself," } else { "" };
+        let this = if myself == Some(index) { "myself," } else { "" };
         let (flag, link) = match node.health {
             Health::Alive => ("", "connected"),
             Health::Suspect => (",fail?", "connected"),

@@ -402,7 +402,7 @@ commands! {
     Info b"INFO" -1 "[SECTION...]", None, Keys::NONE, Each, Categories::SLOW.and(Categories::DANGEROUS), IN_MULTI | IN_SCRIPT;
     /// Has no effect: no node sends its clients to another.
     Asking b"ASKING" 1 "", None, Keys::NONE, Each, CONNECTION, IN_MULTI | IN_SCRIPT;
-    /// Returns the role of the server, which is always `master`.
+    /// Returns the role of the server, which is `master` except on the Sentinel port and the replica port.
     Role b"ROLE" 1 "", None, Keys::NONE, Each, ADMIN, IN_MULTI | IN_SCRIPT;
     /// Takes a snapshot, and replies when it is on the disk.
     Save b"SAVE" 1 "", None, Keys::NONE, Each, ADMIN;

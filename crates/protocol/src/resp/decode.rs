@@ -25,7 +25,7 @@
 use std::sync::Arc;
 
 use super::options::Refusal;
-use super::{RespCommand, RespForm};
+use super::{RespCommand, RespForm, RespQuery};
 use crate::resp::flags;
 use crate::{Context, ImmediateReply, ReplyContext, ReplyForm, Step};
 use ringlane_types::call::{Arguments, Call};
@@ -51,6 +51,7 @@ mod long_values;
 mod maintenance;
 mod multi_key;
 mod node;
+mod port_role;
 mod program;
 mod raw_command;
 mod scripts;
@@ -63,6 +64,7 @@ mod whole_values;
 pub use acl::dry_run;
 pub use long_values::ValueOptions;
 pub use maintenance::MovingEndpoint;
+pub use port_role::PortRole;
 
 use arrival::{Arrival, Scanned, Words};
 use channels::only_for_subscribers;
@@ -105,7 +107,7 @@ struct Facts(u8);
 impl Facts {
     /// The client uses RESP3.
     const VERSION3: u8 = 1;
-    /// The client has set flags that apply to all of its requests.
+    /// The client has set flags that apply to all of its requests, or uses the Sentinel port.
     const CLIENT_FLAGS: u8 = 2;
     /// The last request is slow, so no other request executes in the same batch.
     const PAUSES: u8 = 4;
@@ -149,6 +151,7 @@ pub struct About {
     /// The authenticated user.
     user: Option<Arc<User>>,
     client_flags: ClientFlags,
+    port_role: PortRole,
     /// The state that [`RespDecoder::undo_step`] restores; `None` during the step that has created this.
     before: Option<Before>,
     /// The key prefixes that the client tracks.
@@ -257,6 +260,7 @@ impl RespDecoder {
     /// user.
     pub fn reset(&mut self, requires_login: bool) {
         let has_logged_out = self.has_logged_out() || !self.is_unauthenticated();
+        let port_role = self.port_role();
         let certified = self.about.take().filter(|about| about.is_certified);
         let fresh = match certified.and_then(|about| about.user) {
             Some(user) => Self::of_user(user),
@@ -268,6 +272,7 @@ impl RespDecoder {
             None => Self::default(),
         };
         *self = Self { command: self.command, ..fresh };
+        self.set_port_role(port_role);
     }
 
     /// Whether RESET has taken away the client's access, even if it has logged in since.
@@ -349,8 +354,9 @@ impl RespDecoder {
         if input.first().is_some_and(|&first| first != b'*') {
             return self.line(input, context);
         }
-        // A command that is queued in a transaction must arrive whole.
-        let streams = !matches!(self.mode, Mode::Collecting | Mode::Unauthenticated);
+        // A command that is queued in a transaction must arrive whole, and a Sentinel port stores no value.
+        let streams = !matches!(self.mode, Mode::Collecting | Mode::Unauthenticated)
+            && self.port_role() != PortRole::Sentinel;
         if self.mode == Mode::Unauthenticated
             && let Err(refusal) = check_unauthenticated(input, context.limits)
         {
@@ -382,7 +388,7 @@ impl RespDecoder {
             // An empty array or line is ignored.
             return Step::Reply { consumed: end, reply: ImmediateReply::Silence, skip: 0 };
         };
-        let command = find(name, &mut arguments);
+        let command = self.find_on_port(name, &mut arguments);
         self.command = command.as_ref().ok().copied();
         let denial = match command {
             Ok(command)
@@ -430,6 +436,22 @@ impl RespDecoder {
         })
     }
 
+    /// Like [`find`], among the commands of the client's port.
+    fn find_on_port(&self, name: &[u8], words: &mut Arguments<'_>) -> Result<RespCommand, Refusal> {
+        let all = *words;
+        find(name, words)
+            .and_then(|it| if self.port_has(it) { Ok(it) } else { Err(unknown(name, all)) })
+    }
+
+    /// Decodes a command without keys. A transaction or script executes on a master.
+    fn without_keys<'b>(&self, call: Invocation<'b, '_>) -> Decoded<'b> {
+        let is_master = self.port_role() == PortRole::Master || self.facts.has(Facts::NESTED);
+        match call.command {
+            RespCommand::Role if !is_master => Ok(call.ask(RespQuery::Role)),
+            _ => call.on_node(),
+        }
+    }
+
     /// Bundles a command with the connection's protocol version and database.
     #[inline(always)]
     fn invocation<'b, 'c>(
@@ -474,7 +496,7 @@ impl RespDecoder {
             return self.connection(call);
         }
         if spec.access == Access::None {
-            return call.on_node();
+            return self.without_keys(call);
         }
         let key = call.argument()?;
         if !is_key(key) {

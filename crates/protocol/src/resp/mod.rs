@@ -36,8 +36,8 @@ pub use channels::{
 pub use clients::{ClientFilter, ClientKind};
 pub use command::{RESP_COMMANDS, RespCommand, RespCommandSpec};
 pub use decode::{
-    About, Collected, DISCARDED_BECAUSE, MovingEndpoint, RawCommand, RawCommandWord, RespDecoder,
-    ValueOptions, Watched, dry_run, ends_pause, with_timeout,
+    About, Collected, DISCARDED_BECAUSE, MovingEndpoint, PortRole, RawCommand, RawCommandWord,
+    RespDecoder, ValueOptions, Watched, dry_run, ends_pause, with_timeout,
 };
 pub use encode::{
     OUT_OF_MEMORY, UNLOGGED, WRONG_PASSWORD, encode, encode_admin, encode_data, encode_list_of,

@@ -31,7 +31,7 @@ pub(super) static ROWS: &[Setting] = &[
         )
         .line("max connections"),
     setting("redis-connections", Connections, field!(redis_connections_max, COUNT))
-        .help("Maximum concurrent connections to the Redis port")
+        .help("Maximum concurrent connections to the Redis, Sentinel and replica ports together")
         .unset_means("all")
         .line_with("to the Redis port", |config| {
             Some(format!("at most {} of them", config.redis_connections_max?))

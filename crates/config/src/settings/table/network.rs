@@ -40,6 +40,12 @@ pub(super) static ROWS: &[Setting] = &[
     setting("redis-cluster", Network, field!(redis_cluster, SWITCH))
         .help("Enable Redis Cluster mode on the Redis port, for clients that route by slot")
         .part_of("Redis port"),
+    setting("sentinel-port", Network, SENTINEL_PORT)
+        .help("Additional port that acts as a Redis Sentinel, for clients that fail over")
+        .line_with("Sentinel port", |config| Some(config.sentinel_port()?.to_string())),
+    setting("replica-port", Network, REPLICA_PORT)
+        .help("Additional port that Sentinel or Redis Cluster clients are given as a replica")
+        .line_with("replica port", |config| Some(config.replica_port()?.to_string())),
     setting("sentinel-names", Network, SENTINEL_NAMES)
         .help("Comma-separated service names for clients that are configured for Redis Sentinel")
         .default("mymaster"),
@@ -103,8 +109,18 @@ pub(super) static ROWS: &[Setting] = &[
 const ALLOWED_HOSTS: Storage =
     Storage::new(&NAMES, Store::Config(|config, values| config.allowed_hosts = NAMES.all(values)));
 
-const SENTINEL_NAMES: Storage =
-    Storage::new(&NAMES, Store::Config(|config, values| config.sentinel_names = NAMES.all(values)));
+const SENTINEL_NAMES: Storage = Storage::new(
+    &NAMES,
+    Store::Config(|config, values| config.set_service_names(NAMES.all(values))),
+);
+
+const SENTINEL_PORT: Storage =
+    Storage::new(&PORT, Store::Config(|to, values| to.set_sentinel_port(Some(PORT.one(values)))))
+        .load(|config| Some(PORT.text(config.sentinel_port().as_ref())));
+
+const REPLICA_PORT: Storage =
+    Storage::new(&PORT, Store::Config(|to, values| to.set_replica_port(Some(PORT.one(values)))))
+        .load(|config| Some(PORT.text(config.replica_port().as_ref())));
 
 fn listeners(config: &Config) -> Option<String> {
     let mut all: Vec<String> = config.main_addresses().map(|it| it.to_string()).collect();
