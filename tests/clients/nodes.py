@@ -2,6 +2,7 @@
 
 import contextlib
 import socket
+import subprocess
 import time
 
 from harness import Server, core_counts, free_port, server
@@ -56,6 +57,35 @@ def is_ready(node, count):
         # A starting node opens this port after its main port.
         return False
     return "cluster_state:ok" in facts and f"cluster_size:{count}\r" in facts
+
+
+def start(stack, command, **options):
+    """Starts a process, which is killed when the ExitStack ends."""
+    process = stack.enter_context(subprocess.Popen([str(word) for word in command], **options))
+    stack.callback(process.kill)
+    return process
+
+
+def three_ports():
+    """Free ports that are consecutive."""
+    ports = []
+    while len(ports) < 3 or ports[-1] != ports[-3] + 2:
+        ports.append(free_port())
+    return ports[-3:]
+
+
+def start_with_roles(stack, binary, port_flag, flags):
+    """Starts three nodes at 3-2-2, and returns their processes by main port.
+
+    The next port is that of `port_flag`, and the one after it is the replica port.
+    """
+    links, nodes = [f"127.0.0.1:{free_port()}" for _ in range(3)], {}
+    shared = "-l 127.0.0.1 -t 1 -m 64 --log error --replicas 3 --write-quorum 2 --read-quorum 2 --probe-period 250ms"
+    for link in links:
+        port, second, replica = three_ports()
+        own = ["-p", port, port_flag, second, "--replica-port", replica, "--cluster-listen", link]
+        nodes[port] = start(stack, [binary, *shared.split(), *own, "--join", ",".join(links), *flags])
+    return nodes
 
 
 def setups(binary):

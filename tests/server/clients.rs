@@ -68,6 +68,17 @@ fn redis_py_chooses_nodes_by_slots() {
 }
 
 #[test]
+#[ignore = "full tier: the cluster tests check the same slot map"]
+fn cluster_clients_read_from_replica_ports() {
+    run("redis_cluster_replicas.py");
+}
+
+#[test]
+fn sentinel_clients_leave_a_master_that_hangs_or_is_killed() {
+    run("sentinel.py");
+}
+
+#[test]
 fn redis_py_follows_announcements_of_a_drain() {
     run("redis_maintenance.py");
 }
