@@ -19,6 +19,9 @@ settings:
   write-quorum: 2
   read-quorum: 2
   log-format: json
+  # For Sentinel clients inside the Kubernetes cluster. The service gets the first port too.
+  # sentinel-port: 26379
+  # replica-port: 6380
 
 # A CPU limit throttles the cores and turns pinning off. For dedicated CPUs, set equal requests and
 # limits in whole CPUs under the static CPU manager policy.

@@ -11,6 +11,9 @@ spec:
   selector: {{- include "ringlane.selector" . | nindent 4 }}
   ports:
     - {name: client, port: {{ .Values.service.port }}, targetPort: client}
+    {{- with index .Values.settings "sentinel-port" }}
+    - {name: sentinel, port: {{ . }}, targetPort: {{ . }}}
+    {{- end }}
 ---
 # Nodes find each other through this name, before any of them is ready.
 apiVersion: v1
