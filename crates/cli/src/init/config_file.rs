@@ -120,6 +120,10 @@ cluster-listen = "{listen}"
 cluster-name = {cluster_name}
 cluster-key-file = "cluster.key"
 join = [{join}]
+
+# For clients that fail over with Redis Sentinel, under the service name mymaster:
+#sentinel-port = 26379
+#replica-port = 6380
 "#
     )
 }
