@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use ringlane_config::settings::{ConfigSection, OnlyPassword, SettingInputs, SettingValue};
 use ringlane_config::size::Size;
 use ringlane_config::tls::TlsConfig;
+use ringlane_config::weak_settings::{self, OpenPort};
 use ringlane_config::{
     AuthFile, CONNECTION_MEMORY_BYTES, CORE_CONNECTION_MEMORY_BYTES, CORE_MEMORY_BYTES_MIN,
     ClusterConfig, Config, JournalConfig, LogLevel, MEMORY_BYTES, MEMORY_GROWTH, MemoryPlace, PORT,
@@ -86,8 +87,10 @@ fn complete(
         fit_connections(&mut config, host, &mut notes);
     }
     config.check().map_err(|error| CliError(error.to_string()))?;
-    notes.extend(config.cluster.as_ref().and_then(cluster::note));
-    notes.extend(open_to_all(&config, inputs.allow_anonymous)?);
+    if let Some(port) = OpenPort::of(&config).filter(|_| !inputs.allow_anonymous) {
+        return Err(CliError(port.to_string()));
+    }
+    notes.extend(weak_settings::find(&config).into_iter().map(|it| it.text));
     Ok(Resolution { config, notes })
 }
 
@@ -107,9 +110,6 @@ fn complete_addresses(
     (config.listen, config.port, config.further_addresses) = addresses(inputs, config, notes)?;
     let mode = inputs.unix_mode.unwrap_or(0o700);
     config.unix_socket = inputs.unix_socket.clone().map(|path| UnixSocket { path, mode });
-    if config.unix_socket.is_some() && mode & 0o002 != 0 {
-        notes.push(format!("--unix-mode {mode:o} is octal, and lets every local user connect"));
-    }
     Ok(())
 }
 
@@ -208,35 +208,6 @@ fn users(inputs: &SettingInputs) -> Result<Option<AuthFile>, CliError> {
         (Some(_), Some(_)) => Err(CliError(
             "leave out --requirepass, and give the user default its password in --auth-file".into(),
         )),
-    }
-}
-
-/// Rejects a configuration that admits unauthenticated clients from the network; with `is_allowed`,
-/// returns a warning instead.
-fn open_to_all(config: &Config, is_allowed: bool) -> Result<Option<String>, CliError> {
-    let is_exposed = |address: &IpAddr| !address.to_canonical().is_loopback();
-    let is_open = |has_certificates: fn(&TlsConfig) -> bool| {
-        config.auth_file.is_none() && !config.tls.as_ref().is_some_and(has_certificates)
-    };
-    let (address, harm, flag) = if is_open(TlsConfig::authenticates_everybody)
-        && let Some(address) = config.main_addresses().map(|it| it.ip()).find(is_exposed)
-    {
-        (address.to_string(), "read and change everything", "--tls")
-    } else if is_open(TlsConfig::authenticates_operators)
-        && let Some(address) = config.admin.filter(|address| is_exposed(&address.ip()))
-    {
-        (address.to_string(), "read statistics, hot keys and addresses of clients", "--admin-tls")
-    } else {
-        return Ok(None);
-    };
-    match is_allowed {
-        true => Ok(Some(format!(
-            "anyone who reaches {address} can {harm}: --auth-file demands a password"
-        ))),
-        false => Err(CliError(format!(
-            "anyone who reaches {address} could {harm}: give --auth-file, or {flag} with --tls-ca, or \
-             accept that with --allow-anonymous"
-        ))),
     }
 }
 

@@ -45,6 +45,8 @@ pub mod thresholds;
 pub mod tls;
 pub mod values;
 mod warm;
+#[doc(hidden)]
+pub mod weak_settings;
 
 pub use address_limits::AddressLimits;
 pub use cluster::ClusterConfig;

@@ -78,17 +78,6 @@ fn check_router(settings: &Settings) -> Result<(), CliError> {
     }
 }
 
-/// A warning about a cluster without a key, which `ClusterConfig::check` has allowed.
-pub fn note(cluster: &ClusterConfig) -> Option<String> {
-    cluster.key.is_none().then(|| {
-        format!(
-            "without --cluster-key-file anyone who reaches {} can join the cluster, and read and \
-             change its items",
-            cluster.listen
-        )
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
