@@ -30,6 +30,7 @@ use ringlane_admin::http::{self, HttpRequest, HttpResponse, HttpStatus, Method};
 use ringlane_admin::steering::SteeringRequest;
 use ringlane_config::Config;
 use ringlane_config::descriptors::ADMIN_CONNECTIONS_MAX;
+use ringlane_metrics::faults::Faults;
 use ringlane_metrics::stats::health::{self, NodeStatus};
 use ringlane_metrics::stats::history::History;
 use ringlane_metrics::stats::{self, Snapshot, Topic, prometheus};
@@ -296,7 +297,8 @@ impl Admin {
             Page::Stats(page) => {
                 user().await?;
                 let aliases = aliases_of(request)?;
-                self.with_snapshot(page.needs(), |snapshot| page.render(snapshot, aliases)).await
+                let faults = &self.node.faults;
+                self.with_snapshot(page.needs(), |it| page.render(it, faults, aliases)).await
             }
             Page::Json(page) => self.report(page, request, user().await?.as_deref()).await,
             Page::BigKeys(page) => self.big_keys(page, user().await?.as_deref()).await,
@@ -493,9 +495,17 @@ impl StatsPage {
         }
     }
 
-    fn render(self, snapshot: &Snapshot<'_>, aliases: prometheus::Aliases) -> HttpResponse {
+    fn render(
+        self,
+        snapshot: &Snapshot<'_>,
+        faults: &Faults,
+        aliases: prometheus::Aliases,
+    ) -> HttpResponse {
         let (content_type, body) = match self {
-            StatsPage::Metrics => (prometheus::CONTENT_TYPE, prometheus::render(snapshot, aliases)),
+            StatsPage::Metrics => (
+                prometheus::CONTENT_TYPE,
+                prometheus::render(snapshot, aliases) + &faults.prometheus(),
+            ),
             StatsPage::Latency => return json_response(stats::latency::page(snapshot)),
             StatsPage::SlowLog => return json_response(stats::slow_log::page(snapshot)),
             StatsPage::Topic(topic) => (http::PLAIN_TEXT, stats::lines(topic, snapshot)),

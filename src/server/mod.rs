@@ -293,7 +293,7 @@ fn start_cores(
     let (meshes, lanes) = ringlane_core::mesh::build(core_count, ring_bytes, &node.host);
     let inboxes = Arc::new(Inboxes::new(core_count));
     let kept =
-        node.scripts.iter().try_for_each(|it| scripts::keep(it, &node.config, &node.log_sync));
+        node.scripts.iter().try_for_each(|it| scripts::keep(&node.state, it, &node.log_sync));
     kept.map_err(ServerError::Snapshot)?;
     let scripts = ringlane_core::setup::script_host(&node.state, &meshes[0], hash_secret.clone());
     let (prefault_sender, _) = prefault::start().map_err(ServerError::Prefault)?;

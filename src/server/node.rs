@@ -81,6 +81,7 @@ impl Node {
             may_run_log(&config).then(|| log_limits(&config, &HostFacts::gather()));
         let parts = NodeParts { host, layers, scripts, other_files, layout, replicated_log };
         let state = SharedNode::new(config, parts);
+        scripts::load(&state);
         let (recovered, stored, log_sync) = Default::default();
         let consolidation = Consolidation::of(&state.config);
         let loaded_databases = state.config.cpus.iter().map(|_| AtomicU16::new(0)).collect();
@@ -100,12 +101,6 @@ impl Node {
     pub(super) fn restore_replica(&self, checkpoint: Checkpoint, replay: JournalReplay) {
         self.recovered.set_checkpoint(checkpoint.metadata.clone());
         self.running_log().expect("the node runs the log").restore(checkpoint, replay);
-    }
-
-    /// The acknowledged writes that would end with this process, because no log has taken them yet.
-    pub(super) fn provisional_writes(&self) -> u64 {
-        self.running_log()
-            .map_or(0, |log| log.provisional_writes.load(std::sync::atomic::Ordering::SeqCst))
     }
 
     /// Whether this replica of the log is copying its keys, so that no snapshot can hold them.

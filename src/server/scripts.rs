@@ -13,6 +13,8 @@ use std::thread;
 use std::time::Instant;
 
 use ringlane_config::{Config, MemoryPlace};
+use ringlane_core::SharedNode;
+use ringlane_metrics::faults::Fault;
 use ringlane_scripts::{ScriptSettings, Scripts};
 use ringlane_sys::snapshot_directory;
 
@@ -33,7 +35,7 @@ fn home(config: &Config) -> Option<&Path> {
     }
 }
 
-/// Creates the node's script state and loads saved libraries; `None` if scripting is off.
+/// Creates the node's script state; `None` if scripting is off.
 pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     let settings = ScriptSettings {
@@ -45,8 +47,13 @@ pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {
     };
     let scripts = config.scripts.are_on.then(|| Scripts::new(settings))?;
     scripts.set_busy_after(config.scripts.busy_after);
-    let scripts = Arc::new(scripts);
-    if let Some(path) = home(config).map(|it| it.join(LIBRARIES)) {
+    Some(Arc::new(scripts))
+}
+
+/// Loads the libraries that an earlier process has saved.
+pub(super) fn load(node: &SharedNode) {
+    if let (Some(scripts), Some(home)) = (&node.scripts, home(&node.config)) {
+        let path = home.join(LIBRARIES);
         let outcome = match fs::read(&path) {
             Ok(dump) => scripts.restore(&dump),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -59,26 +66,32 @@ pub(super) fn of(config: &Config, seed: u64) -> Option<Arc<Scripts>> {
                 Ok(_) => format!("a copy stays in {}", aside.display()),
                 Err(error) => format!("no copy could be made ({error})"),
             };
+            node.record_fault(Fault::Functions);
             log::warn!(kind = "snapshot"; "the functions in {} are not loaded: {why}; {fate}", path.display());
         }
-        load_history(&scripts, &path.with_file_name(HISTORY));
+        load_history(node, scripts, &path.with_file_name(HISTORY));
     }
-    Some(scripts)
 }
 
-fn load_history(scripts: &Scripts, path: &Path) {
+fn load_history(node: &SharedNode, scripts: &Scripts, path: &Path) {
     let why = match fs::read(path) {
         Ok(history) if scripts.restore_history(&history).is_ok() => return,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return,
         Ok(_) => "it is damaged".to_owned(),
         Err(error) => error.to_string(),
     };
+    node.record_fault(Fault::Functions);
     log::warn!(kind = "snapshot"; "{} is not loaded ({why}): deleted or replaced functions may return from another node", path.display());
 }
 
 /// Replaces the libraries with those in the directory `snapshot`, if it has any, and stores them as
 /// the newest in `home`.
-pub(super) fn load_from_snapshot(scripts: &Arc<Scripts>, snapshot: &Path, home: &Path) {
+pub(super) fn load_from_snapshot(
+    node: &SharedNode,
+    scripts: &Arc<Scripts>,
+    snapshot: &Path,
+    home: &Path,
+) {
     let path = snapshot.join(LIBRARIES);
     let outcome = match fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -86,13 +99,15 @@ pub(super) fn load_from_snapshot(scripts: &Arc<Scripts>, snapshot: &Path, home: 
         Ok(dump) => replace(scripts, &dump, home),
     };
     if let Err(why) = outcome {
+        node.record_fault(Fault::Functions);
         log::warn!(kind = "snapshot"; "the functions in {} are not restored: {why}", path.display());
     }
 }
 
 /// Like [`load_from_snapshot`], for libraries that the write-ahead log has recorded.
-pub(super) fn load_from_log(scripts: &Arc<Scripts>, dump: &[u8], home: &Path) {
+pub(super) fn load_from_log(node: &SharedNode, scripts: &Arc<Scripts>, dump: &[u8], home: &Path) {
     if let Err(why) = replace(scripts, dump, home) {
+        node.record_fault(Fault::Functions);
         log::warn!(kind = "log"; "the functions in the write-ahead log are not restored: {why}");
     }
 }
@@ -111,19 +126,23 @@ fn replace(scripts: &Arc<Scripts>, dump: &[u8], home: &Path) -> Result<(), Strin
 /// # Errors
 /// A sentence that says why the node does not start.
 pub(super) fn keep(
+    node: &Arc<SharedNode>,
     scripts: &Arc<Scripts>,
-    config: &Config,
     log_sync: &LogSync,
 ) -> Result<(), String> {
+    let config = &node.config;
     let has_log = config.journal.is_some();
     let directory = home(config).filter(|_| has_log || config.warm.is_some());
     let Some(directory) = directory.map(Path::to_owned) else { return Ok(()) };
     let (kept, log_sync) = (Arc::clone(scripts), Arc::clone(log_sync));
+    // This thread never ends.
+    let node = Arc::downgrade(node);
     let keeping = move || {
         loop {
             thread::park();
             let Some(revision) = kept.keeping.unkept_revision() else { continue };
             let outcome = save(&kept, &directory, Some(&log_sync)).inspect_err(|error| {
+                node.upgrade().inspect(|node| node.record_fault(Fault::Functions));
                 log::error!(kind = "log"; "the functions cannot be written to {} ({error})", directory.display());
             });
             // Only a log promises durability, and hugetlbfs takes no ordinary file.

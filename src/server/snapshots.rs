@@ -23,6 +23,7 @@ use super::warm::WarmMemory;
 use ringlane_config::size::Size;
 use ringlane_config::{Config, SnapshotConfig};
 use ringlane_core::shared_snapshots::SharedSnapshots;
+use ringlane_metrics::faults::Fault;
 use ringlane_sys::log_directory::{JournalDirectory, has_log};
 use ringlane_sys::prefault;
 use ringlane_sys::snapshot_directory::{DataLimits, SnapshotDirectory};
@@ -209,6 +210,7 @@ impl SnapshotWriter {
             && let Err(error) = self.directory.record_limits(limits)
         {
             let directory = self.config.directory.display();
+            node.record_fault(Fault::DataDirectory);
             log::warn!(kind = "snapshot"; "cannot record the limits in {directory}: {error}");
         }
     }
@@ -220,6 +222,7 @@ impl SnapshotWriter {
             && let Err(error) = self.directory.record_members(&members, node.clock.now())
         {
             let directory = self.config.directory.display();
+            node.record_fault(Fault::DataDirectory);
             log::warn!(kind = "snapshot"; "cannot record the members in {directory}: {error}");
         }
     }
@@ -279,6 +282,7 @@ impl SnapshotWriter {
                 };
                 let directory = self.config.directory.display();
                 let sentence = format!("no snapshot was saved in {directory}: {why}");
+                node.record_fault(Fault::Snapshot);
                 (state.ended, state.status.failure) = (state.begun, Some(sentence.clone()));
                 Err(sentence)
             }

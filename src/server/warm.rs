@@ -103,12 +103,12 @@ pub(super) fn begin(
     check_capacity(config, &holder, old.as_ref())?;
     let layout = pooling::in_file(config, &holder, old.as_ref());
     let fresh = MemoryHeader { terms: terms(config, layout), mark, hash_seed, secret };
+    let had_memory = old.as_ref().is_some_and(|file| file.metadata().is_ok_and(|it| it.len() > 0));
     let judged = old.map_or(Ok(None), |file| adopt(file, config, warm, &holder, &fresh.terms))?;
     let (mut notes, seen) =
         judged.as_ref().map(|(old, _)| (old.cores[0].notes(), old.seen())).unwrap_or_default();
-    let is_saved =
-        judged.as_ref().is_some_and(|(old, _)| marks::is_all_saved_by(config, old.header.mark));
-    let is_elsewhere = is_saved || config.journal.is_some();
+    let is_elsewhere = config.journal.is_some()
+        || judged.as_ref().is_some_and(|(old, _)| marks::is_all_saved_by(config, old.header.mark));
     let recovery_metadata =
         judged.as_ref().filter(|_| !is_elsewhere).and_then(|it| it.0.recovery_metadata());
     let checkpoint = judged.as_ref().and_then(|(old, _)| old.expected_checkpoint(config));
@@ -139,10 +139,10 @@ pub(super) fn begin(
     }
     let state =
         Mutex::new(State { header: header.encode(), header_space, tally: Default::default() });
-    let all_cores = Barrier::new(cores.len());
     let shared = Arc::new(WarmMemory {
         holder,
         mark: header.mark,
+        had_memory,
         used,
         notes,
         seen,
@@ -153,7 +153,7 @@ pub(super) fn begin(
         read,
         trial,
         begun,
-        all_cores,
+        all_cores: Barrier::new(cores.len()),
         state,
     });
     let cores = CoreMemory::of(&shared, cores, batches).into_iter();

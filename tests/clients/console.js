@@ -54,7 +54,8 @@ async function refusesWhoMayNot(page) {
 
 async function showsTheNode(page) {
   await logIn(page, "root", scene.password);
-  await see(page, "healthy");
+  await see(page, "healthy: 1 of 1 alive");
+  await see(page, "with --replicas 1, a node that dies loses its keys");
   const requests = page.getByRole("region", { name: "Requests" });
   await see(requests, /^all 0$/);
   assert.equal(await redis("SET", KEY, MARKUP, "EX", "7200"), "+OK");
@@ -145,6 +146,7 @@ async function needsNoLoginWithoutUsersAndFitsAPhone(page) {
   await page.setViewportSize({ width: 360, height: 740 });
   await page.goto(scene.anonymous);
   await see(page, "healthy");
+  assert.ok(await page.getByText("Weak settings").isHidden());
   for (const tab of await page.getByRole("navigation").getByRole("link").all()) {
     await tab.click();
     await tab.and(page.locator("[aria-current]")).waitFor();
@@ -154,8 +156,16 @@ async function needsNoLoginWithoutUsersAndFitsAPhone(page) {
   await see(page, "Keys are shown only to users");
 }
 
+async function warnsOfRefusedWrites(page) {
+  const socket = net.connect(scene.anonymousPort, "127.0.0.1");
+  socket.resume().end(encode(["CONFIG", "SET", "maxmemory", "1", "maxmemory-policy", "noeviction"]) + encode(["SET", "a", "b"]));
+  await see(page.getByRole("status"), "degraded: writes are refused for lack of memory");
+  assert.equal(await page.getByText("healthy").count(), 0);
+}
+
 async function main() {
-  const args = ["--disable-gpu", "--disable-quic", "--no-proxy-server"];
+  const args = ["--disable-gpu", "--disable-quic", "--no-proxy-server", "--no-first-run"];
+  args.push("--disable-background-networking", "--disable-component-update", "--disable-sync");
   const browser = await chromium.launch({ executablePath: scene.chromium, args });
   const page = await browser.newPage({ ignoreHTTPSErrors: true });
   page.setDefaultTimeout(60_000);
@@ -167,7 +177,7 @@ async function main() {
   page.on("request", (request) => new URL(request.url()).hostname !== "127.0.0.1" && faults.push(request.url()));
   try {
     const steps = [refusesWhoMayNot, showsTheNode, deletesAKey, showsACollection, logsOut, followsTheRightsOfAUser];
-    for (const step of [...steps, needsNoLoginWithoutUsersAndFitsAPhone]) await step(page);
+    for (const step of [...steps, needsNoLoginWithoutUsersAndFitsAPhone, warnsOfRefusedWrites]) await step(page);
     assert.deepEqual(faults, []);
   } catch (error) {
     console.error(error, faults, await page.locator("body").innerText());

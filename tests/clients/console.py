@@ -35,13 +35,14 @@ def main():
         flags += ["--cluster-listen", link, "--node-id", "only", "--log", "error"]
         with (
             server(binary, 64, 1, "1m", *flags) as node,
-            server(binary, 64, 1, "1m", "--admin", anonymous, "--log", "error"),
+            server(binary, 64, 1, "1m", "--admin", anonymous, "--log", "error") as standalone,
         ):
             scene = {
                 "chromium": shutil.which("chromium"),
                 "guarded": f"https://{guarded}/",
                 "anonymous": f"http://{anonymous}/",
                 "port": node.port,
+                "anonymousPort": standalone.port,
                 "password": PASSWORD,
             }
             script = os.path.join(os.path.dirname(os.path.abspath(__file__)), "console.js")

@@ -49,6 +49,7 @@ mod scripting;
 mod sentinel;
 mod settings;
 mod stand_ins;
+mod status;
 mod stops;
 mod tombstones;
 mod topology;

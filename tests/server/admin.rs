@@ -10,6 +10,7 @@ mod monitoring;
 mod settings;
 mod slow_log;
 mod stalls;
+mod status;
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
@@ -189,7 +190,10 @@ fn each_topic_is_a_page_of_lines_and_no_page_changes_anything() {
     assert_eq!(status, "HTTP/1.1 200 OK");
     assert!(body.lines().any(|line| line == "total_items 1"), "{body}");
     assert!(node.page("/stats/conns").1.contains(":addr tcp:127.0.0.1:"));
-    assert_eq!(node.page("/stats/cluster").1, "cluster_enabled 0\n");
+    assert_eq!(
+        node.page("/stats/cluster").1,
+        "cluster_enabled 0\nstate healthy\nsummary healthy\n"
+    );
     for none in ["/stats/reset", "/stats/detail", "/stats/nothing", "/stats/"] {
         assert_eq!(node.page(none).0, "HTTP/1.1 404 Not Found", "{none}");
     }

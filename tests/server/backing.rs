@@ -171,6 +171,28 @@ fn deletions_stop_waiting_for_a_silent_sidecar_until_it_reports() {
 }
 
 #[test]
+fn failed_loads_and_rejected_writes_have_metrics_of_their_own() {
+    let admin = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let (server, mut sidecar) = start(&["--admin", &admin.to_string()]);
+    let assert_counts = |failures: u32, rejected: u32| {
+        let page = http::ask(&mut plain_client(admin), "GET /metrics", "", b"").body;
+        let page = String::from_utf8(page).expect("text");
+        for (name, count) in [("backing_failures", failures), ("dirty_rejected", rejected)] {
+            assert!(page.contains(&format!("\nringlane_{name}_total {count}\n")), "{name}: {page}");
+        }
+    };
+    let mut reader = begin(server.address(), "GET b:1");
+    let load = sidecar.expect(Load, "b:1", "");
+    sidecar.reject(&load, "the database is unavailable");
+    assert_refused(reader.line(), "could not be loaded");
+    assert_counts(1, 0);
+    assert_lines(&mut begin(server.address(), "SET b:2 x"), "+OK");
+    let write = sidecar.expect(Store, "b:2", "x");
+    sidecar.reject(&write, "violates a constraint");
+    assert_counts(1, 1);
+}
+
+#[test]
 fn urgent_work_is_pushed() {
     let (server, mut sidecar) = start(&["--cores", "1"]);
     for command in ["SET t:1 1", "GET b:1"] {

@@ -212,7 +212,8 @@ impl Cluster {
         }
         text.extend(self.upgrade_line());
         text.push('\n');
-        if !stat("awaits").is_empty() {
+        // Earlier releases have no summary until there is a cluster.
+        if stat("summary").is_empty() && !stat("awaits").is_empty() {
             let _ = writeln!(text, "no cluster yet: {}\n", stat("awaits"));
         }
         let widest = self.members.keys().map(String::len).max().unwrap_or(0).max(4);
@@ -243,6 +244,15 @@ impl Cluster {
                 of("settled"),
                 of("link_version"),
             );
+        }
+        text + &self.warnings()
+    }
+
+    /// A line for each weak setting of the node, and for each member whose clock is off.
+    fn warnings(&self) -> String {
+        let mut text = String::new();
+        for (_, warning) in self.stats.iter().filter(|(name, _)| name.starts_with("warning:")) {
+            let _ = writeln!(text, "warning: {}", printable(warning));
         }
         for (id, member) in &self.members {
             let skew = member.get("clock_skew_ms").and_then(|millis| millis.parse::<i64>().ok());

@@ -30,6 +30,7 @@ pub mod manager_notice;
 pub mod map_store;
 pub mod membership;
 pub mod message;
+pub mod node_condition;
 pub mod node_usage;
 pub mod peers;
 pub mod promises;

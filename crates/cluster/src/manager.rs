@@ -21,6 +21,7 @@ use super::identity::{Boot, Identity, NodeKey};
 use super::manager_notice::{ManagerNotice, Replicated};
 use super::membership::{Membership, MembershipEvent, MembershipSettings};
 use super::message::{Messages, NodeMessage};
+use super::node_condition::NodeCondition;
 use super::node_usage::NodeUsage;
 use super::quorum::Replication;
 use super::roster::{Roster, RosterChange, RosterMember};
@@ -172,6 +173,8 @@ pub struct ClusterManager {
     hot_list: HotList,
     /// The latest usage of this node and of the other live nodes.
     usage: BTreeMap<NodeKey, NodeUsage>,
+    /// The conditions that the nodes have reported in the last seconds, and when.
+    conditions: BTreeMap<NodeKey, (NodeCondition, Instant)>,
 }
 
 #[derive(Clone, Debug)]
@@ -226,6 +229,7 @@ impl ClusterManager {
             hot_anywhere: HotPoints::default(),
             hot_list: HotList::default(),
             usage: BTreeMap::new(),
+            conditions: BTreeMap::new(),
         }
     }
 
@@ -306,6 +310,7 @@ impl ClusterManager {
             ManagerEvent::TombstonesLost { before } => self.on_tombstones_lost(before),
             ManagerEvent::Replicated(core, replicated) => self.core_replicated(core, replicated),
             ManagerEvent::Usage(usage) => self.share_usage(usage, effects),
+            ManagerEvent::Condition(condition) => self.share_condition(condition, now, effects),
             ManagerEvent::Forget(node) => self.forget(node, now, effects),
             ManagerEvent::Released { core, epoch } => {
                 self.departures.released.insert(core, epoch);
@@ -572,6 +577,7 @@ impl ClusterManager {
                 message: crate::message::MigrationMessage::Reached(stage),
             } => self.on_member_migrated(from, stamp, stage, now, effects),
             NodeMessage::Usage(usage) => drop(self.usage.insert(from, usage)),
+            NodeMessage::Condition(it) => drop(self.conditions.insert(from, (it, now))),
             NodeMessage::HotKeys { rates } => self.hot_list.read(from, rates, now),
             NodeMessage::Replicated { since, until } => {
                 self.member_replicated(from, Replicated { since, until });

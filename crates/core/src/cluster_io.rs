@@ -32,6 +32,7 @@ use ringlane_cluster::store::Refusal;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_engine::{Engine, LoadingState};
 use ringlane_io::IoQueue;
+use ringlane_metrics::faults::Fault;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::request::Response;
@@ -200,14 +201,17 @@ impl CoreCluster {
         });
     }
 
-    /// Logs the records that replication could not store.
-    pub(crate) fn log_not_stored(&self, engine: &mut Engine, now: Instant) {
+    /// Logs the records that replication could not store. Returns the faults among them.
+    pub(crate) fn log_not_stored(&self, engine: &mut Engine, now: Instant) -> Vec<Fault> {
+        let mut faults = Vec::new();
         let cause = |refusal| match refusal {
             Refusal::NoMemory => "it does not fit into --memory",
             Refusal::TooLarge => "it exceeds this node's --max-item-size",
         };
         let waits = "rebalancing waits and retries";
         for what in engine.take_not_stored(now) {
+            let is_lost = matches!(what, NotStored::Outdated);
+            faults.push(if is_lost { Fault::DataLoss } else { Fault::NotStored });
             let (cause, effect) = match what {
                 NotStored::Transfer(refusal) => (cause(refusal), waits),
                 NotStored::TransferAheadOfClock => ("it is newer than this node's clock", waits),
@@ -224,6 +228,7 @@ impl CoreCluster {
             log::warn!(kind = "not-stored";
                 "core {} cannot store a record, because {cause}: {effect}", self.core);
         }
+        faults
     }
 
     /// Reports the state of this core's keys to the cluster manager, once a second.

@@ -39,9 +39,10 @@ pub fn publish(
                 *share = if has_keys { 1.0 / replicas.len() as f64 } else { 0.0 };
             }
         }
+        let replicas = node.config.cluster.as_ref().map_or(1, |it| it.replication.replicas());
         let awaited = log.status().outage.clone();
-        view.awaits =
-            awaited.map(|awaited| describe_outage(manager, leader, &awaited, &view.members));
+        view.awaits = awaited
+            .map(|awaited| describe_outage(manager, leader, &awaited, &view.members, replicas));
         if let Some(why) = &view.awaits
             && node.members().is_some_and(|it| it.epoch > 0 && it.awaits != view.awaits)
         {
@@ -90,14 +91,18 @@ fn describe_outage(
     leader: Option<NodeKey>,
     awaited: &[NodeKey],
     members: &[MemberStatus],
+    replicas: u8,
 ) -> String {
     let member = |key: NodeKey| members.iter().find(|it| it.key == key);
     let name = |key: NodeKey| manager.name_of(key);
     let names = |keys: &[NodeKey]| Vec::from_iter(keys.iter().copied().map(name)).join(", ");
     let is_dead = |key: &NodeKey| member(*key).is_none_or(|it| it.health == Health::Dead);
     let dead = Vec::from_iter(awaited.iter().copied().filter(is_dead));
+    let roster = manager.roster().map_or(&[][..], |roster| roster.members());
+    let alive = roster.iter().filter(|it| !is_dead(&it.key)).count();
+    let is_whole = alive == roster.len() && alive >= replicas.into();
     match leader.filter(|it| !is_dead(it)).map(name) {
-        None => "too few members are alive to elect a leader".into(),
+        None => why_no_leader(alive, roster.len(), leader.map(name).as_deref()),
         Some(leader) if *leader != *manager.identity().id => {
             format!("the leader {leader} does not serve this node: ask {leader} for the reason")
         }
@@ -109,7 +114,17 @@ fn describe_outage(
         Some(leader) if !awaited.is_empty() => {
             format!("the leader {leader} waits for {} to catch up", names(awaited))
         }
+        Some(leader) if is_whole => format!("the leader {leader} waits for its followers"),
         Some(leader) => format!("the leader {leader} has no quorum: start a member, or add a node"),
+    }
+}
+
+/// Says why keys have no live leader. `last_leader` is `None` while their groups are being split or merged.
+fn why_no_leader(alive: usize, members: usize, last_leader: Option<&str>) -> String {
+    match last_leader {
+        _ if 2 * alive <= members => "too few members are alive to elect a leader".into(),
+        Some(leader) => format!("the leader {leader} is gone, and no replica has taken over"),
+        None => "groups of keys are moving, and have no leader yet".into(),
     }
 }
 
@@ -229,5 +244,18 @@ fn ring_node_view(
         rank: member.rank,
         health: members.iter().find(is_it).map_or(Health::Dead, |status| status.health),
         handshake_facts: handshake_facts.filter(|(facts, _)| this_boot(facts.boot)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::why_no_leader;
+
+    #[test]
+    fn too_few_members_is_the_reason_only_without_a_majority() {
+        assert!(why_no_leader(6, 6, None).starts_with("groups of keys are moving"));
+        assert!(why_no_leader(3, 5, Some("a")).starts_with("the leader a is gone"));
+        assert!(why_no_leader(3, 6, None).starts_with("too few members"));
+        assert!(why_no_leader(1, 3, Some("a")).starts_with("too few members"));
     }
 }

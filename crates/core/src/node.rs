@@ -4,6 +4,7 @@
 //! those touched once per connection.
 
 use crate::connection::table::FIRST_IDS;
+use crate::core_conditions::CoreConditions;
 use crate::manager_reports::{ManagerReport, ManagerReports};
 use crate::shared_replication::{LogLimits, SharedReplication};
 use ringlane_types::users::Users;
@@ -30,6 +31,7 @@ use ringlane_config::ShardLayout;
 use ringlane_config::{Config, ListenerKind, LogLevel};
 use ringlane_io::Host;
 use ringlane_io::layer::LayerAcceptor;
+use ringlane_metrics::faults::{Fault, Faults};
 use ringlane_metrics::latency::{SlowLog, StallHistory};
 use ringlane_metrics::stats::ClusterView;
 use ringlane_metrics::stats::persistence::SnapshotStatus;
@@ -90,6 +92,10 @@ pub struct SharedNode {
     connections_numbered: AtomicU64,
     /// Statistics of each core.
     pub cores: Box<[CoreLoad]>,
+    /// What each core has last published for the node's status.
+    pub(crate) core_conditions: CoreConditions,
+    /// The failures of persistence and replication so far.
+    pub faults: Faults,
     /// The number of threads that are to run the cores.
     thread_count: AtomicUsize,
     /// Open connections of all cores.
@@ -184,7 +190,6 @@ impl SharedNode {
     /// The shared state of a node that is about to start.
     pub fn new(config: Config, parts: NodeParts) -> Self {
         let NodeParts { host, layers, scripts, other_files, layout, replicated_log } = parts;
-        let has_log = replicated_log.is_some();
         let page_pool = page_pool(&config, &host, layout.is_pooled);
         let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();
         let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());
@@ -209,7 +214,7 @@ impl SharedNode {
                 .map(|it| Arc::new(SharedJournal::new(it, config.core_count()))),
             replication: replicated_log.map(|it| Arc::new(SharedReplication::new(it, &config))),
             connections_numbered: replicated_log.map_or(0, |_| host.random() % FIRST_IDS).into(),
-            logs_changes: has_log || config.journal.is_some(),
+            logs_changes: replicated_log.is_some() || config.journal.is_some(),
             manager_reports: ManagerReports::default(),
             user_news: AtomicU64::new(0),
             audit: Mutex::default(),
@@ -219,6 +224,8 @@ impl SharedNode {
             settings: Mutex::new(Arc::new(settings::without_users(&config))),
             settings_news: AtomicU64::new(0),
             other_files,
+            core_conditions: CoreConditions::new(config.core_count()),
+            faults: Faults::default(),
             thread_count: AtomicUsize::new(config.core_count()),
             config,
             boot: Boot(clock.now().as_millis()),
@@ -252,6 +259,11 @@ impl SharedNode {
             ended: AtomicBool::new(false),
             superseded_by: OnceLock::new(),
         }
+    }
+
+    /// Counts a failure for the metrics. The caller logs it.
+    pub fn record_fault(&self, fault: Fault) {
+        self.faults.record(fault, self.clock.now());
     }
 
     /// Wakes the control executor.
@@ -597,6 +609,11 @@ impl SharedNode {
     /// The replicated log, unless coordinators still copy the keys.
     pub fn running_log(&self) -> Option<&SharedReplication> {
         self.replication.as_deref().filter(|log| log.is_running())
+    }
+
+    /// The acknowledged writes that would end with this process, because no log has taken them yet.
+    pub fn provisional_writes(&self) -> u64 {
+        self.running_log().map_or(0, |log| log.provisional_writes.load(Ordering::SeqCst))
     }
 
     /// The highest link version of this node.

@@ -99,6 +99,8 @@ pub struct LogStatus {
     pub is_copying: bool,
     /// The number of points of the ring whose keys those are.
     pub copying_points: u64,
+    /// An estimate of the bytes of items that it has yet to copy; 0 if there is none.
+    pub copy_bytes_left: u64,
     /// Whether it has dropped all keys, and has begun no copy since.
     pub is_empty: bool,
     /// On the leader, since when some member has not kept up with the log.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::context::CoreContext;
+use crate::core_conditions::CoreCondition;
 use crate::links::LinkTable;
 use crate::node_view::NodeView;
 use crate::shared_replication::{LogStatus, REPLICATOR_CORE, SharedReplication};
@@ -15,6 +16,7 @@ use ringlane_engine::{BigKeysReport, BigKeysScan, Engine};
 use ringlane_metrics::latency::Stopwatch;
 use ringlane_metrics::stats::info::SubscribedNames;
 use ringlane_metrics::stats::rates::OutcomeHistory;
+use ringlane_metrics::stats::status;
 use ringlane_metrics::stats::{ConnectionStats, CoreClusterStats, CoreStats, LinkCounters};
 use ringlane_protocol::command_stats::{CommandStats, Reads};
 use ringlane_shard::counters::Counters;
@@ -186,6 +188,10 @@ impl Statistics {
             let (_, before) = std::mem::replace(&mut self.sampled, (now, totals));
             self.per_second =
                 [0, 1, 2].map(|at| totals[at].saturating_sub(before[at]) * 1000 / millis);
+            if cx.node.config.cluster.is_some() {
+                let condition = self.condition(engine, now);
+                cx.node.core_conditions.lock()[engine.config().core as usize] = condition;
+            }
         }
         self.history.record(now.as_secs(), command_stats(engine));
         if let Some(prefixes) = &mut engine.response_hooks_mut().prefixes {
@@ -193,6 +199,18 @@ impl Statistics {
         }
         let gauges = engine.shard().gauges();
         self.peak_bytes = self.peak_bytes.max(gauges.used_bytes());
+    }
+
+    fn condition(&self, engine: &Engine, now: Instant) -> CoreCondition {
+        let commands = engine.commands();
+        let transfers = engine.coordinator().map(|it| it.transfer_progress());
+        CoreCondition {
+            refuses_writes: commands.refusals.refused_writes > 0
+                && status::refuses_writes(&self.history.recent(now.as_secs(), commands)),
+            item_bytes: engine.shard().gauges().item_bytes,
+            filled_bytes: engine.coordinator().map_or(0, |it| it.counters().filled_bytes),
+            transfer_bytes_left: transfers.and_then(|(_, count, left)| (count > 0).then_some(left)),
+        }
     }
 
     /// The replicated log's statistics, under the names of their counterparts with coordinators.
@@ -223,6 +241,7 @@ impl Statistics {
             link_counters: self.link_counters,
             arriving: status.copying_points as f64 / ringlane_ring::RING_LENGTH as f64,
             transfers: status.is_copying.into(),
+            transfer_bytes_left: status.copy_bytes_left,
             ..stats
         }
     }

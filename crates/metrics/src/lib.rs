@@ -4,5 +4,6 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
+pub mod faults;
 pub mod latency;
 pub mod stats;

@@ -19,9 +19,11 @@ use ringlane_types::time::Instant;
 
 mod other_codes;
 mod outcomes;
+mod refusals;
 
 use other_codes::code_number;
 pub use outcomes::{Outcomes, Reads};
+pub use refusals::Refusals;
 
 /// The protocols, in the order of their tables.
 pub const PROTOCOLS: [&str; 5] = ["text", "binary", "compact", "redis", "http"];
@@ -76,6 +78,8 @@ pub struct CommandStats {
     other_codes: Vec<(Box<str>, u64)>,
     /// Reads of this core's collections, whose replies do not reveal whether the key exists.
     pub collection_reads: Reads,
+    /// The errors that point to a problem of the node.
+    pub refusals: Refusals,
 }
 
 /// The statistics of one command.
@@ -103,6 +107,7 @@ impl Default for CommandStats {
             errors: [0; ERROR_CODES.len()],
             other_codes: Vec::new(),
             collection_reads: Reads::default(),
+            refusals: Refusals::default(),
         }
     }
 }
@@ -250,7 +255,8 @@ impl CommandStats {
     fn fail(&mut self, failure: Failure) {
         if let Some((command, error)) = failure.0 {
             self.rare[command.index()].failed += 1;
-            self.count_error(error);
+            self.refusals.count(error);
+            self.count_error(error & refusals::CODE_BITS);
         }
     }
 
@@ -311,6 +317,7 @@ impl CommandStats {
             }
         }
         if let Some(error) = error {
+            self.refusals.count(refusals::flag_of_error(error));
             self.count_error(code_number(error));
             self.record_code(error);
         }
@@ -358,6 +365,7 @@ impl CommandStats {
         self.errors.iter_mut().zip(other.errors).for_each(|(sum, more)| add(sum, more));
         self.collection_reads.keys += other.collection_reads.keys;
         self.collection_reads.misses += other.collection_reads.misses;
+        self.refusals.add(&other.refusals);
         other.other_codes.iter().for_each(|(code, count)| self.count_code(code, *count));
     }
 
@@ -468,7 +476,7 @@ impl Failure {
             }
             _ => b"SERVER_ERROR",
         };
-        Self(Some((command, code_number(error))))
+        Self(Some((command, code_number(error) | refusals::flag_of(command, response, error))))
     }
 }
 

@@ -69,5 +69,7 @@ counters! {
         /// Tombstones that were dropped before their time, or whose keys were dropped, for lack of
         /// space.
         tombstones_dropped,
+        /// Writes to backed keys that the database has refused, on each replica that held them.
+        dirty_rejected,
     }
 }

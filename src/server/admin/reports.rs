@@ -181,7 +181,8 @@ fn hot_keys(snapshot: &Snapshot<'_>) -> Value {
 }
 
 fn members(snapshot: &Snapshot<'_>) -> Value {
-    let mut page = nested(Topic::Cluster, snapshot, &[("member:", "members")], Some("id"));
+    let lists = [("member:", "members"), ("warning:", "warnings")];
+    let mut page = nested(Topic::Cluster, snapshot, &lists, Some("id"));
     let (total, healthy) = match &snapshot.config.cluster {
         None => (1, 1),
         Some(_) => {

@@ -39,6 +39,7 @@ use ringlane_cluster::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
 use ringlane_cluster::manager::{ClusterManager, LogLine, ManagerEffect, ManagerEvent};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_config::ClusterConfig;
+use ringlane_core::condition::ConditionWatch;
 use ringlane_core::{NewLink, members, setup};
 use ringlane_metrics::stats::GossipBytes;
 use ringlane_types::log_limiter::LogKind;
@@ -141,6 +142,7 @@ impl ClusterDriver {
         let listener = TcpListener::new(sockets.listener.into())?;
         tasks::spawn(driver.clone().accept_links(listener)).detach();
         tasks::spawn(driver.clone().run_deadlines(deadline_moves)).detach();
+        tasks::spawn(driver.clone().report_condition()).detach();
         if !config.etcd.endpoints.is_empty() {
             discovery::report(&driver, &Default::default());
         }
@@ -382,6 +384,16 @@ impl ClusterDriver {
         let mut state = self.state.borrow_mut();
         let State { manager, handshake_facts, gossip, .. } = &mut *state;
         members::publish(&self.node, manager, &self.party.borrow(), handshake_facts, *gossip);
+    }
+
+    /// Passes the node's condition to the cluster manager once a second.
+    async fn report_condition(self: Rc<Self>) {
+        let mut watch = ConditionWatch::default();
+        loop {
+            let condition = watch.review(&self.node, &self.state.borrow().manager);
+            self.event(ManagerEvent::Condition(condition));
+            tasks::sleep(Duration::from_secs(1)).await;
+        }
     }
 
     /// Ticks the cluster manager and dials peers when their deadlines are due.

@@ -17,6 +17,7 @@ use crate::server::node::Node;
 use ringlane_journal::{
     JournalBase, JournalFault, JournalLayout, JournalRecord, JournalRecovery, JournalReplay,
 };
+use ringlane_metrics::faults::Fault;
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_snapshot::SnapshotManifest;
 use ringlane_sys::log_directory::JournalDirectory;
@@ -298,17 +299,19 @@ impl SnapshotWriter {
             journal.discard_before(position, &self.directory).map_err(|error| error.to_string())
         });
         if let Err(why) = discarded {
+            node.record_fault(Fault::DataDirectory);
             log::error!(kind = "log"; "the flush has freed no disk space: {why}");
         }
         journal.end_flush();
     }
 
     /// Removes the part of the log that no snapshot needs, now that there is a new one.
-    pub(super) fn prune_journal(&self, newest: &SnapshotManifest) {
+    pub(super) fn prune_journal(&self, node: &Node, newest: &SnapshotManifest) {
         let Some(journal) = &self.journal else { return };
         let kept = directory::generations(&self.config.directory).unwrap_or_default();
         let ids: Vec<_> = kept.iter().filter_map(|it| Some(it.manifest().ok()?.id)).collect();
         if let Err(error) = journal.prune(&ids, newest.total(|file| file.bytes)) {
+            node.record_fault(Fault::DataDirectory);
             log::warn!(kind = "log"; "cannot remove old segments of the write-ahead log: {error}");
         }
     }

@@ -71,7 +71,9 @@ impl SnapshotWriter {
         }
         if let Some(dump) = replayed.as_ref().and_then(|it| it.libraries()) {
             let home = &self.config.directory;
-            node.scripts.iter().for_each(|scripts| scripts::load_from_log(scripts, dump, home));
+            node.scripts
+                .iter()
+                .for_each(|scripts| scripts::load_from_log(node, scripts, dump, home));
         } else if manifest.is_some() {
             self.restore_libraries(
                 node,
@@ -90,7 +92,7 @@ impl SnapshotWriter {
             && let Some(snapshot) = snapshots.iter().find(|it| it.number == number)
             && !(has_log && home.join(scripts::LIBRARIES).exists())
         {
-            scripts::load_from_snapshot(scripts, &snapshot.path, home);
+            scripts::load_from_snapshot(node, scripts, &snapshot.path, home);
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::server::node::Node;
 use crate::server::scripts;
 use ringlane_core::shared_replication::Pause;
 use ringlane_engine::SaveStart;
+use ringlane_metrics::faults::Fault;
 use ringlane_snapshot::{
     BatchWriter, CoreFile, FORMAT_VERSION, FORMAT_VERSION_MIN, SnapshotManifest, SnapshotOrigin,
 };
@@ -55,9 +56,10 @@ impl SnapshotWriter {
         self.retention.record_written(&path);
         let _files = node.stored.lock_files();
         if let Err(why) = self.retention.prune(node, &self.directory, self.config.keep as usize) {
+            node.record_fault(Fault::DataDirectory);
             log::warn!(kind = "snapshot"; "{why}");
         }
-        self.prune_journal(&manifest);
+        self.prune_journal(node, &manifest);
         Ok(manifest)
     }
 

@@ -15,6 +15,7 @@ use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster::version::Version;
 use ringlane_core::Checkpoint;
 use ringlane_engine::Engine;
+use ringlane_metrics::faults::Fault;
 use ringlane_shard::{DatabaseNotes, LoadOutcome, PersistentMemory, Region};
 use ringlane_snapshot::{MEMORY_HEADER_BYTES_MAX, MemoryUse, RunMark};
 use ringlane_sys::mapping::MappedFile;
@@ -26,6 +27,8 @@ pub(in crate::server) struct WarmMemory {
     pub(super) holder: Holder,
     /// Identifies this process.
     pub(super) mark: RunMark,
+    /// Whether an earlier process has left any memory, usable or not.
+    pub(super) had_memory: bool,
     /// How items of the last process are taken over, if any are.
     pub(super) used: Option<MemoryUse>,
     pub(super) notes: DatabaseNotes,
@@ -169,10 +172,13 @@ impl WarmMemory {
         self.state.lock().expect("a panic ends the process")
     }
 
-    fn log_outcome(&self) {
+    fn report_outcome(&self, node: &Node) {
         let Tally { kept_cores, lost_cores, records, left_out, .. } = self.state().tally;
         let (name, seconds) = (self.holder.name(), self.begun.elapsed().as_secs_f64());
         let cores = kept_cores + lost_cores;
+        if self.had_memory && (!self.is_inherited() || lost_cores > 0 || left_out > 0) {
+            node.record_fault(Fault::WarmRestart);
+        }
         match self.used {
             None => {}
             Some(_) if !self.is_inherited() => {
@@ -293,7 +299,7 @@ impl CoreMemory {
                 shared.seal();
             }
             match shared.end_trial(node) {
-                Ok(()) => shared.log_outcome(),
+                Ok(()) => shared.report_outcome(node),
                 Err(refusal) => {
                     shared.holder.discard_unpublished();
                     node.stored.refuse(refusal);

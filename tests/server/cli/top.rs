@@ -54,6 +54,19 @@ fn top_ends_quietly_when_its_terminal_is_closed() {
 }
 
 #[test]
+fn the_header_of_top_shows_a_dead_member() {
+    require!(has_tool("tmux"), "tmux");
+    let mut cluster = ringlane_harness::cluster::Cluster::form(2, &[]);
+    let tmux = Tmux(format!("ringlane-{}", cluster.nodes[0].pid()));
+    let (binary, address) = (ringlane_harness::binary(), cluster.nodes[0].address());
+    let line = format!("{binary} top --address {address} --every 300ms");
+    tmux.run(&["new-session", "-d", "-x", "80", "-y", "24", "sh", "-c", &line]);
+    tmux.expect("", &["healthy: 2 of 2 alive"]);
+    cluster.nodes[1].kill();
+    tmux.expect("", &["degraded: 1 of 2 alive", "Requests/s"]);
+}
+
+#[test]
 fn top_shows_each_view_outlives_its_node_and_gives_the_terminal_back() {
     require!(has_tool("tmux"), "tmux");
     let cluster = format!("--cluster-listen=127.0.0.1:{}", free_port());
@@ -74,7 +87,7 @@ fn top_shows_each_view_outlives_its_node_and_gives_the_terminal_back() {
         server.address()
     );
     tmux.run(&["new-session", "-d", "-x", "80", "-y", "24", "sh", "-c", &line]);
-    tmux.expect("", &["Requests/s", "of 64.0 MiB, 1 items", "core 0"]);
+    tmux.expect("", &["healthy: 1 of 1 alive", "Requests/s", "of 64.0 MiB, 1 items", "core 0"]);
     client.store("second", b"x");
     tmux.expect("", &["2 items"]);
     tmux.expect("2", &["last 10s", "text set"]);

@@ -9,6 +9,7 @@ use super::super::identity::{Boot, NodeKey, Role};
 use super::super::manager_notice::{ManagerNotice, Replicated};
 use super::super::membership::Health;
 use super::super::timescale::ClockAdjustment;
+use crate::node_condition::NodeCondition;
 use crate::node_usage::NodeUsage;
 use ringlane_ring::Point;
 use ringlane_types::key::KeyBuf;
@@ -24,6 +25,8 @@ pub enum ManagerEvent<'b> {
     Tick,
     /// The current usage of this node.
     Usage(NodeUsage),
+    /// The current condition of this node, once a second.
+    Condition(NodeCondition),
     /// A gossip datagram.
     Datagram {
         /// The source address.
@@ -227,4 +230,6 @@ pub struct MemberStatus {
     pub settled: u64,
     /// When the node's last status arrived (one per second); `None` if never, and for this node.
     pub heard: Option<Instant>,
+    /// Its problems and the progress of its copy, as last reported.
+    pub condition: NodeCondition,
 }

@@ -1,15 +1,21 @@
 //! The cluster manager's status reports for operators: members, departures, usage and hot keys.
 
+use std::time::Duration;
+
 use super::rebalancing::Status;
 use super::{ClusterManager, KeyRates, ManagerEffect, MemberStatus};
 use crate::identity::{Boot, Identity, NodeKey, Role};
 use crate::membership::Health;
 use crate::message::NodeMessage;
+use crate::node_condition::NodeCondition;
 use crate::node_usage::NodeUsage;
 use ringlane_ring::Point;
+use ringlane_types::time::Instant;
 
 /// The link version that introduced [`NodeMessage::Usage`].
 const USAGE_LINK_VERSION: u16 = 18;
+/// How long a reported condition holds unless it is repeated.
+const CONDITION_LIFETIME: Duration = Duration::from_secs(5);
 
 /// Whether this node is leaving its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,6 +71,32 @@ impl ClusterManager {
         }
     }
 
+    /// Whether this node has all its data under the latest roster.
+    pub fn is_settled(&self) -> bool {
+        self.roster().is_some_and(|roster| self.rebalancing.own_settled() >= roster.epoch)
+    }
+
+    /// The condition that a node has last reported.
+    pub fn condition(&self, node: NodeKey) -> NodeCondition {
+        self.conditions.get(&node).map(|(condition, _)| *condition).unwrap_or_default()
+    }
+
+    /// Sends this node's condition, unless there is nothing to report or to take back.
+    pub(super) fn share_condition(
+        &mut self,
+        condition: NodeCondition,
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        let me = self.identity().key;
+        let is_quiet = [self.condition(me), condition] == [NodeCondition::default(); 2];
+        self.conditions.retain(|_, (_, heard)| now.distance(*heard) < CONDITION_LIFETIME);
+        self.conditions.insert(me, (condition, now));
+        if !is_quiet && self.roster().is_some_and(|it| it.link_version() >= USAGE_LINK_VERSION) {
+            self.send_to_all(&NodeMessage::Condition(condition), effects);
+        }
+    }
+
     /// All members and former members that are remembered, this node included, by id.
     pub fn members(&self) -> Vec<MemberStatus> {
         let roster = self.consensus.roster();
@@ -87,6 +119,7 @@ impl ClusterManager {
                 MemberStatus {
                     weight: weight(key, boot),
                     role: if router.is_some() { Role::Router } else { Role::Data },
+                    condition: self.condition(key),
                     is_excluded: self.health_checks.is_excluded(key),
                     clock_skew_millis: self.clock_skew_millis(key),
                     link_version: (health != Health::Dead)
@@ -105,6 +138,7 @@ impl ClusterManager {
         members.push(MemberStatus {
             weight: weight(me.key, me.boot),
             role: self.settings.membership.role,
+            condition: self.condition(me.key),
             is_excluded: false,
             clock_skew_millis: self.clock_skew_millis(me.key),
             link_version: Some(self.settings.membership.link_version),

@@ -79,6 +79,7 @@ impl ClusterManager {
             }
             NodeMessage::Consensus(ConsensusMessage::RequestChain { .. })
             | NodeMessage::Usage(_)
+            | NodeMessage::Condition(_)
             | NodeMessage::HotKeys { .. } => self.message(from, message, now, effects),
             _ => {}
         }

@@ -7,6 +7,7 @@ use super::super::roster::RosterMember;
 use super::super::roster_consensus;
 use super::super::version::Version;
 use super::{LeaveMessage, MigrationMessage, WaitNote};
+use crate::node_condition::NodeCondition;
 use crate::node_usage::NodeUsage;
 use ringlane_ring::Point;
 use ringlane_types::MemoryPressure;
@@ -149,6 +150,9 @@ pub enum NodeMessage<'b> {
     },
     /// The sender's usage, every few seconds. Since link version 18.
     Usage(NodeUsage),
+    /// The sender's condition, every second while it has anything to report. Release 0.2.0 skips it as
+    /// unknown, with the rest of its frame, so it needs a frame of its own.
+    Condition(NodeCondition),
     /// The keys that the sender's clients ask for most.
     HotKeys {
         /// A key with its database, and its requests per minute, u32, for each.
@@ -358,6 +362,10 @@ impl<'b> NodeMessage<'b> {
                 out.put_u8(NODE_TAGS + 164);
                 usage.write(out);
             }
+            NodeMessage::Condition(condition) => {
+                out.put_u8(NODE_TAGS + 165);
+                condition.write(out);
+            }
             NodeMessage::HotKeys { rates } => {
                 out.put_u8(NODE_TAGS + 10);
                 out.put(rates);
@@ -490,6 +498,7 @@ impl<'b> NodeMessage<'b> {
                 NodeMessage::Clock { time, system }
             }
             164 => NodeMessage::Usage(NodeUsage::read(&mut reader)?),
+            165 => NodeMessage::Condition(NodeCondition::read(&mut reader)?),
             170 => {
                 let (ticket, is_shard, channel) =
                     (reader.u64()?, reader.u8()? == 1, reader.long()?);

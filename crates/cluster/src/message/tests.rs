@@ -3,6 +3,7 @@ use ringlane_seeded::prelude::*;
 use super::super::roster_consensus;
 use super::*;
 use crate::flushed::Flushed;
+use crate::node_condition::{CopyProgress, NodeCondition, Problem};
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::request::{Delete, Get, Operation, Request};
@@ -98,6 +99,9 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
             bytes: 2,
             ..Default::default()
         }),
+        NodeMessage::Condition(NodeCondition::default().with(Problem::FailingLog, true)),
+        NodeMessage::Condition(copying(None)),
+        NodeMessage::Condition(copying(Some(7))),
         NodeMessage::Clock { time: Version(1 << 20).instant(), system: Version(2 << 20).instant() },
         NodeMessage::Pull { epoch: 1, cursor: 2, bytes_max: 3 },
         NodeMessage::Pulled { epoch: 1, cursor: 2, next: Some(3), merges: b"m", expected_bytes: 0 },
@@ -243,4 +247,10 @@ proptest! {
         bytes[at] = byte;
         let _ = Message::read(&bytes[4..]);
     }
+}
+
+fn copying(seconds_left: Option<u32>) -> NodeCondition {
+    let mut condition = NodeCondition::default();
+    condition.copy = Some(CopyProgress { percent: 42, seconds_left });
+    condition
 }

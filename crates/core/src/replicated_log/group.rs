@@ -21,6 +21,7 @@ use ringlane_cluster::identity::Boot;
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::succession::{Grouping, Succession};
 use ringlane_config::ClusterConfig;
+use ringlane_metrics::faults::Fault;
 use ringlane_replication::{
     Event, Limits, Message, NodeId, Position, Progress, Replica, Start, Term,
 };
@@ -482,7 +483,7 @@ impl Group {
     }
 
     /// Handles what the replica has reported. True if there was anything.
-    pub(super) fn take_events(&mut self, now: Instant) -> bool {
+    pub(super) fn take_events(&mut self, view: &NodeView) -> bool {
         let has_any = !self.around.events.is_empty();
         for event in self.around.events.drain(..) {
             match event {
@@ -497,15 +498,17 @@ impl Group {
                     log::info!(kind = "members"; "no node has data: the cluster starts empty");
                 }
                 Event::DataLost { .. } => {
+                    view.node().record_fault(Fault::DataLoss);
                     log::warn!(kind = "members";
                         "too few replicas have all their data: acknowledged writes may be lost");
                 }
                 Event::StoreFailed => {
+                    view.node().record_fault(Fault::NotStored);
                     log::warn!(kind = "not-stored";
                         "this replica cannot store the log, and counts for no quorum until it has \
                          copied all keys: they do not fit into its --memory, or its --max-item-size is below \
                          that of the leader");
-                    self.retry_at = Some(now.after(self.retry_pause));
+                    self.retry_at = Some(view.now().after(self.retry_pause));
                     self.retry_pause = (2 * self.retry_pause).min(RETRY_MAX);
                 }
             }

@@ -502,7 +502,7 @@ impl Work {
         self.store_changes(cx);
         for group in self.groups.awake_mut() {
             has_changed |= group.advance_service(cx);
-            has_changed |= group.take_events(cx.view.now()) | group.end_if_outdated(cx.cores);
+            has_changed |= group.take_events(cx.view) | group.end_if_outdated(cx.cores);
         }
         if has_changed || self.review.is_due {
             self.review.run(&mut self.groups, cx);

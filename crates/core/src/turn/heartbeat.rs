@@ -56,7 +56,9 @@ impl Core {
                 .take_queue_times(&mut event_loop.current().turns.timer().report.link_queue);
             self.core.statistics().record_links(&cluster.links);
             cluster.log_breaker_changes(self.core.engine_mut(), now);
-            cluster.log_not_stored(self.core.engine_mut(), now);
+            for fault in cluster.log_not_stored(self.core.engine_mut(), now) {
+                self.core.view().node().record_fault(fault);
+            }
             cluster.report_keys(self.core.engine(), self.core.view(), &mut self.mesh);
             self.core.review_cluster_clients(&mut self.mesh);
         }

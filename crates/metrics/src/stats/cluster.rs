@@ -15,8 +15,12 @@ use ringlane_cluster::membership::Health;
 use ringlane_cluster::node_usage::NodeUsage;
 use ringlane_cluster::quorum::Replication;
 use ringlane_config::values::printable;
+use ringlane_config::weak_settings::{self, WeakSetting};
 use ringlane_ring::Point;
 use ringlane_types::key::Databases;
+use status::Status;
+
+pub mod status;
 
 /// A node with points on the ring, and its client address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,32 +83,15 @@ impl ClusterView {
     /// The state of the cluster in one line, such as "degraded: 2 of 3 alive; one more failure stops
     /// writes". `None` until there is a cluster.
     pub fn summary(&self, replication: Replication) -> Option<String> {
-        let members = std::num::NonZero::new(self.ring_nodes.len())?.get();
-        let dead = || self.ring_nodes.iter().filter(|node| node.health == Health::Dead);
-        let (alive, replicas) = (members - dead().count(), usize::from(replication.replicas()));
-        if let Some(why) = &self.awaits {
-            return Some(format!("unavailable: {alive} of {members} alive; {}", printable(why)));
-        }
-        let is_whole = alive == members && members >= replicas;
-        if is_whole && let Some(why) = self.rebalancing() {
-            return Some(format!("rebalancing: {alive} of {members} alive; {why}"));
-        }
-        let state = if is_whole { "healthy" } else { "degraded" };
-        let mut text = format!("{state}: {alive} of {members} alive");
-        let needed = usize::from(replication.larger_quorum());
-        if replication.is_strict() && (!is_whole || needed == replicas) {
-            // The ranges of a replaced node have other replicas.
-            let holders = self.ring_nodes.iter().filter(|node| node.weight > 0).count();
-            let copies =
-                replicas.min(holders).saturating_sub(dead().filter(|it| it.weight > 0).count());
-            let spare = copies.checked_sub(needed);
-            text += &match spare.min(alive.checked_sub(members.div_ceil(2))) {
-                None => "; writes can fail".into(),
-                Some(0) => "; one more failure stops writes".into(),
-                Some(spare) => format!("; {} more failures stop writes", spare + 1),
-            };
-        }
-        Some(text)
+        Status::of_cluster(self, replication).map(|status| status.to_string())
+    }
+
+    /// The number of members that can serve requests.
+    pub(super) fn serving_members(&self) -> usize {
+        let holds_keys = |member: &&MemberStatus| {
+            member.weight.is_some() && member.health != Health::Dead && !member.is_excluded
+        };
+        self.members.iter().filter(holds_keys).count()
     }
 
     /// Names a live node that does not yet hold the keys that the ring places on it, if there is one.
@@ -137,7 +124,8 @@ impl ClusterView {
 /// Renders the members, then the totals of all cores of this node.
 pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     let (Some(config), Some(view)) = (&snapshot.config.cluster, snapshot.cluster) else {
-        return emit(format_args!("cluster_enabled"), format_args!("0"));
+        emit(format_args!("cluster_enabled"), format_args!("0"));
+        return render_status(snapshot, emit);
     };
     let replication = config.replication;
     emit(format_args!("cluster_enabled"), format_args!("1"));
@@ -147,9 +135,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     if let Some(awaits) = view.awaits.as_ref().filter(|_| view.epoch == 0) {
         emit(format_args!("awaits"), format_args!("{}", printable(awaits)));
     }
-    if let Some(summary) = view.summary(replication) {
-        emit(format_args!("summary"), format_args!("{summary}"));
-    }
+    render_status(snapshot, emit);
     if let Some(leader) = view.ring_nodes.iter().find(|it| it.rank > 0 && config.has_leader()) {
         emit(format_args!("leader"), format_args!("{}", leader.id));
     }
@@ -181,6 +167,16 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     sums(snapshot, emit);
 }
 
+/// Renders the status and the weak settings, which a standalone node has too.
+fn render_status(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
+    let status = Status::of(snapshot);
+    emit(format_args!("state"), format_args!("{}", status.state.name()));
+    emit(format_args!("summary"), format_args!("{status}"));
+    for WeakSetting { id, text } in weak_settings::find(snapshot.config) {
+        emit(format_args!("warning:{id}:text"), format_args!("{text}"));
+    }
+}
+
 fn members(snapshot: &Snapshot<'_>, view: &ClusterView, emit: Emit<'_>) {
     let shares = view.shares.iter().copied().chain(std::iter::repeat(0.0));
     for (member, share) in view.members.iter().zip(shares) {
@@ -205,6 +201,12 @@ fn members(snapshot: &Snapshot<'_>, view: &ClusterView, emit: Emit<'_>) {
         emit(format_args!("member:{id}:share"), format_args!("{share:.4}"));
         emit(format_args!("member:{id}:epoch"), format_args!("{}", member.epoch));
         emit(format_args!("member:{id}:settled"), format_args!("{settled}"));
+        if let Some(copy) = member.condition.copy {
+            emit(format_args!("member:{id}:copy_percent"), format_args!("{}", copy.percent));
+            if let Some(seconds) = copy.seconds_left {
+                emit(format_args!("member:{id}:copy_seconds_left"), format_args!("{seconds}"));
+            }
+        }
         let is_it = |node: &&RingNodeView| node.id == member.id && node.boot == member.boot;
         let ring_node = view.ring_nodes.iter().find(is_it);
         if let Some(node) = ring_node.filter(|node| !node.zone.is_empty()) {

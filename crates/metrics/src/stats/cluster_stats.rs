@@ -119,7 +119,7 @@ pub(super) const STATS: [Stat; 55] = [
     (
         "transfer_bytes_left",
         Kind::Gauge,
-        "Estimated bytes left in range transfers to this node; 0 with the replicated log.",
+        "Estimated bytes left in range transfers to this node.",
         |core| core.transfer_bytes_left,
     ),
     ("served", Kind::Counter, "Requests coordinated for other nodes.", |core| core.counters.served),

@@ -14,6 +14,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         stat("items", core.gauges.items.into());
         stat("bytes", core.gauges.item_bytes.into());
         stat("index_bytes", core.gauges.index_bytes.into());
+        stat("used_bytes", core.gauges.used_bytes().into());
         stat("pages", core.gauges.pages_used.into());
         stat("free_pages", core.gauges.pages_free.into());
         stat("touched_bytes", core.gauges.touched_bytes.into());

@@ -131,10 +131,7 @@ pub fn alive_and_needed(view: &ClusterView, replication: Replication) -> (usize,
     // A minority of a strict cluster refuses writes.
     let half = if replication.is_strict() { view.ring_nodes.len().div_ceil(2) } else { 0 };
     let needed = usize::from(replication.larger_quorum()).max(half);
-    let holds_keys = |member: &&MemberStatus| {
-        member.weight.is_some() && member.health != Health::Dead && !member.is_excluded
-    };
-    (view.members.iter().filter(holds_keys).count(), needed)
+    (view.serving_members(), needed)
 }
 
 #[cfg(test)]
@@ -145,6 +142,7 @@ mod tests {
     fn member(id: &str, health: Health) -> MemberStatus {
         MemberStatus {
             clock_skew_millis: None,
+            condition: Default::default(),
             is_excluded: false,
             role: Default::default(),
             link_version: None,

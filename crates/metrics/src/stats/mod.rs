@@ -50,6 +50,8 @@ pub mod slow_log;
 pub mod stalls;
 pub mod tree;
 
+#[doc(hidden)]
+pub use cluster::status;
 pub use cluster::{ClusterView, GossipBytes, RingNodeView};
 pub use cluster_stats::{CoreClusterStats, LinkCounters};
 pub use connections::{

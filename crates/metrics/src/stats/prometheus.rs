@@ -8,6 +8,7 @@
 use std::fmt::{Display, Write};
 
 use super::kind::Kind;
+use super::status::{State, Status};
 use super::{ConnectionCounters, CoreStats, MessageCounters, Snapshot, classes, hot_keys};
 use ringlane_protocol::command_stats::CommandTotals;
 use ringlane_shard::counters::Counters;
@@ -29,6 +30,7 @@ pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 pub fn render(snapshot: &Snapshot<'_>, aliases: Aliases) -> String {
     let mut page = Page { text: String::with_capacity(32 << 10) };
     node(snapshot, &mut page);
+    state(snapshot, &mut page);
     totals(snapshot, &mut page);
     per_command(snapshot, &mut page);
     latency::render(snapshot, &mut page);
@@ -128,6 +130,15 @@ fn node(snapshot: &Snapshot<'_>, page: &mut Page) {
     page.single("cpu_system_seconds", Kind::Counter, "CPU time in the kernel.", system);
 }
 
+fn state(snapshot: &Snapshot<'_>, page: &mut Page) {
+    let current = Status::of(snapshot).state;
+    page.family("state", Kind::Gauge, "1 for the current state of the node or its cluster.");
+    for state in State::ALL {
+        let (name, is_current) = (state.name(), u8::from(state == current));
+        page.line(format_args!("ringlane_state{{state=\"{name}\"}} {is_current}"));
+    }
+}
+
 /// Totals of all cores.
 fn totals(snapshot: &Snapshot<'_>, page: &mut Page) {
     let mut counters = Counters::default();
@@ -189,6 +200,7 @@ fn per_command(snapshot: &Snapshot<'_>, page: &mut Page) {
             ));
         }
     }
+    commands.refusals.each(|name, help, value| page.single(name, Kind::Counter, help, value));
     page.family("errors", Kind::Counter, "Error replies by error code.");
     for (code, count) in commands.errors() {
         page.line(format_args!("ringlane_errors_total{{code=\"{code}\"}} {count}"));

@@ -484,6 +484,7 @@ mod tests {
     fn member(id: &str, health: Health) -> MemberStatus {
         MemberStatus {
             clock_skew_millis: None,
+            condition: Default::default(),
             is_excluded: false,
             role: Default::default(),
             link_version: None,

@@ -278,6 +278,7 @@ fn with_cluster(look: impl FnOnce(&Snapshot<'_>)) {
     let config = Config { cluster: Some(ClusterConfig::new(address)), ..Config::default() };
     let member = |id: &str, health, weight, settled| MemberStatus {
         clock_skew_millis: None,
+        condition: Default::default(),
         is_excluded: false,
         role: Default::default(),
         link_version: None,
@@ -381,7 +382,8 @@ fn json_has_every_topic_with_its_names() {
             assert_eq!(page["slabs"]["4:chunk_size"], 96);
             assert_eq!(page["conns"]["7:addr"], "tcp:127.0.0.1:11211");
             assert_eq!(page["cores"]["core:1:forwarded"], 1);
-            assert_eq!(page["cluster"], serde_json::json!({ "cluster_enabled": 0 }));
+            let standalone = serde_json::json!({ "cluster_enabled": 0, "state": "healthy", "summary": "healthy" });
+            assert_eq!(page["cluster"], standalone);
         },
     );
 }

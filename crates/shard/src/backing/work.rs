@@ -170,6 +170,7 @@ impl Shard {
                 return false;
             }
             Some(entry) if is_committed || entry.version == version => {
+                self.counters.dirty_rejected += u64::from(!is_committed);
                 keyspace!(self).release_dirty(hash);
             }
             _ => {}

@@ -40,7 +40,8 @@ function dataBadge(member, epoch) {
   if (member.roster === "none") return badge("not on the ring");
   if (member.roster === "replaced") return badge("replaced");
   if (member.state === "dead") return badge("unknown");
-  return member.settled >= epoch ? badge("in sync", "good") : badge("copying", "warn");
+  if (member.settled >= epoch) return badge("in sync", "good");
+  return badge("copy_percent" in member ? `copying, ${member.copy_percent} %` : "copying", "warn");
 }
 
 function memberTable() {
@@ -58,17 +59,16 @@ function memberTable() {
   ], "No member is known yet.");
 }
 
-/** What is being copied here. The node does not say when a transfer began, so progress is that since it was seen. */
+/** What is being copied here, given the status and this node's entry among the members. */
 function transfers() {
   const node = el("div", { class: "stack" });
-  let before = Infinity;
-  function show({ arriving_share: share, transfer_bytes_left: left, filled_bytes: filled, handed_bytes: handed }) {
-    before = share === 0 ? filled : Math.min(before, filled);
-    const done = filled - before;
-    const rest = left > 0 ? `about ${bytes(left)} are left, and ` : "";
-    const progress = `${percent(share)} of the ring is being copied to this node: ${rest}${bytes(done)} have arrived since you opened this view.`;
+  function show({ arriving_share: share, transfer_bytes_left: left, filled_bytes: filled, handed_bytes: handed }, own = {}) {
+    const { copy_percent: done, copy_seconds_left: seconds } = own;
+    const time = seconds === undefined ? "" : ` and ${span(seconds)}`;
+    const estimated = () => [el("p", {}, `This node has copied ${done} %. About ${bytes(left)}${time} are left.`), meter(done / 100)];
+    const plain = `${share === 0 ? "Nothing" : `${percent(share)} of the ring`} is being copied to this node.`;
     node.replaceChildren(
-      ...(share === 0 ? [el("p", {}, "Nothing is being copied to this node.")] : [el("p", {}, progress), ...(left > 0 ? [meter(done / (done + left))] : [])]),
+      ...(done === undefined ? [el("p", {}, plain)] : estimated()),
       hint(`${bytes(filled)} received and ${bytes(handed)} handed over since the node started.`),
     );
   }
@@ -112,7 +112,7 @@ export function cluster(who) {
   let [status, point] = [null, null];
   let ring = { epoch: 0, nodes: [], owners: [] };
   const [figures, members, copying] = [tiles(), memberTable(), transfers()];
-  const [summary, sums] = [el("p", { class: "note" }), tiles()];
+  const sums = tiles();
   const picture = svg("svg", { class: "ring", viewBox: "-150 -150 300 300", role: "img", "aria-label": "The ring" });
   const draw = () => picture.replaceChildren(...drawRing(ring, status?.members ?? [], point));
 
@@ -123,8 +123,6 @@ export function cluster(who) {
     status = latest;
     const holders = status.members.filter((member) => member.roster === "member");
     const reachable = Math.max(0, Math.min(status.replicas, holders.length) - holders.filter((it) => it.state === "dead").length);
-    summary.textContent = status.summary ?? "";
-    summary.className = `note ${status.summary?.startsWith("healthy") ? "good" : "warn"}`;
     sums.show(totals(status.members));
     figures.show([
       ["Cluster", status.cluster_name, status.awaits ?? `epoch ${status.epoch}`],
@@ -136,7 +134,7 @@ export function cluster(who) {
       const series = ring.nodes.findIndex((node) => node.id === member.id);
       return { ...ring.nodes[series], ...member, series, isThis: member.id === who.node_id, clusterEpoch: status.epoch };
     }));
-    copying.show(status);
+    copying.show(status, status.members.find((member) => member.id === who.node_id));
     draw();
   }
 
@@ -147,5 +145,5 @@ export function cluster(who) {
   const left = card("Ring", "The outer ring shows each node's share of the keys, the inner ring its ranges. Pale nodes are not responding.", picture, finder);
   const about = "Keys: the share for which the node is the first replica. Copies: the node's share of all replicas.";
   const right = el("div", { class: "stack" }, card("Members", about, members.node), card("Transfers", null, copying.node));
-  return { nodes: [summary, figures.node, sums.node, el("div", { class: "split" }, left, right)], refresh };
+  return { nodes: [figures.node, sums.node, el("div", { class: "split" }, left, right)], refresh };
 }

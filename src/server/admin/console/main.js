@@ -28,6 +28,8 @@ const VIEWS = [
   ["settings", "Settings", settings],
 ];
 
+const LOOKS = { healthy: "good", degraded: "bad", unavailable: "bad" };
+
 const byId = (id) => document.getElementById(id);
 const form = byId("login");
 const pause = () => new Promise((resolve) => setTimeout(resolve, PERIOD_MS));
@@ -64,7 +66,8 @@ function begin(who, hasPassword) {
 function end(why) {
   session = null;
   forgetPassword();
-  for (const id of ["tabs", "views", "node", "user", "trouble"]) byId(id).replaceChildren();
+  for (const id of ["tabs", "views", "node", "user", "trouble", "state"]) byId(id).replaceChildren();
+  showWarnings([]);
   byId("logout").hidden = byId("pause").hidden = true;
   byId("refusal").textContent = why;
   form.hidden = false;
@@ -104,11 +107,20 @@ function showNode(who, state, trouble) {
   say(byId("trouble"), trouble);
 }
 
-/** The badge of the header. A cluster that lacks a member says so on every tab. */
-function stateOf({ status, reason, summary }) {
-  if (status === "degraded" && summary?.startsWith(status)) return badge(summary, "warn");
-  if (status === "ok") return badge("healthy", "good");
-  return badge([status, reason].filter(Boolean).join(": "), status === "no quorum" ? "bad" : "warn");
+/** Shows the server's judgement on every tab: in the header, and as a banner unless all is well. */
+function showStatus(who, { state, summary, warnings }) {
+  const [look, isHealthy] = [LOOKS[state] ?? "warn", state === "healthy"];
+  showNode(who, badge(isHealthy ? summary : state, look), "");
+  byId("state").className = `note ${look}`;
+  say(byId("state"), isHealthy ? "" : summary);
+  showWarnings(warnings.map((warning) => warning.text));
+}
+
+function showWarnings(texts) {
+  const list = byId("warnings").querySelector("ul");
+  byId("warnings").hidden = texts.length === 0;
+  // A text that is replaced every second could not be selected.
+  if (list.textContent !== texts.join("")) list.replaceChildren(...texts.map((text) => el("li", {}, text)));
 }
 
 async function read(own) {
@@ -122,9 +134,9 @@ async function read(own) {
   if (own !== session) return;
   const times = await ask("latency");
   if (own !== session) return;
-  const health = await ask("health");
+  const status = await ask("cluster/status");
   if (own !== session) return;
-  showNode(own.who, stateOf(health), "");
+  showStatus(own.who, status);
   own.views.forEach((view) => view.sample?.(stats, times));
   if (!own.shown.isStatic && !own.shown.isRefused) await refresh(own.shown);
 }
@@ -138,6 +150,7 @@ async function poll(own) {
     } catch (error) {
       if (own !== session) return;
       if (error.status === 401 || error.status === 403) return end(`You have been logged out. ${error.message}`);
+      say(byId("state"), "");
       showNode(own.who, badge("not responding", "bad"), `${error.message} These figures are stale; retrying.`);
     }
   }

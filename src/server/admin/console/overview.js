@@ -13,6 +13,8 @@ function counters({ general, cores }) {
     micros: cores["core:0:busy_us"] + cores["core:0:idle_us"],
     requests: each("requests").reduce((sum, requests) => sum + requests),
     busy: each("busy_us"),
+    // Unlike `bytes`, this nearly reaches the limit on a full node.
+    used: each("used_bytes").reduce((sum, used) => sum + used),
   };
 }
 
@@ -78,7 +80,7 @@ export function overview(who) {
       ["Requests/s", count(of("requests")), `${count(now.requests)} in total`],
       ["Hit ratio", percent(hits), `${percent(hitRatio(now.get_hits, now.get_misses))} overall`],
       ["Items", count(now.curr_items), `${count(now.evictions)} evicted`],
-      ["Item memory", bytes(now.bytes), `${percent(now.bytes / now.limit_maxbytes)} of ${bytes(now.limit_maxbytes)}`],
+      ["Memory", bytes(now.used), `${percent(now.used / now.limit_maxbytes)} of ${bytes(now.limit_maxbytes)}`],
       ["Connections", exact(now.curr_connections), `of ${exact(now.max_connections)}`],
       ["Uptime", span(now.uptime), now.threads === 1 ? "1 core" : `${now.threads} cores`],
     ]);

@@ -1,4 +1,4 @@
-//! Draws `ringlane top`: a header with the view tabs, the current view, and a footer with the key
+//! Draws `ringlane top`: a header with the status and the view tabs, the current view, and a footer with the key
 //! bindings.
 //!
 //! The layout is designed for 80 by 24 and expands on larger terminals. It uses only the terminal's
@@ -33,9 +33,10 @@ const METER_CELLS: usize = 10;
 const CORE_COLUMNS: usize = 25;
 
 pub(super) fn draw(screen: &mut Screen, frame: &mut Frame<'_>) {
-    let [head, tabs, _, body, foot] =
+    let [head, status, tabs, body, foot] =
         Layout::vertical([Length(1), Length(1), Length(1), Fill(1), Length(1)]).areas(frame.area());
     frame.render_widget(head_line(screen), head);
+    frame.render_widget(status_line(screen), status);
     let names = TABS.iter().enumerate().map(|(place, (tab, name))| {
         let name = Span::raw(format!(" {} {name} ", place + 1));
         if *tab == screen.tab { name.reversed().bold() } else { name }
@@ -84,6 +85,18 @@ fn head_line(screen: &Screen) -> Line<'static> {
         paused,
         format!("  {state}").into(),
     ])
+}
+
+/// The status of the node or its cluster, unless that is stale.
+fn status_line(screen: &Screen) -> Line<'static> {
+    let stats = &screen.counters.cluster;
+    let colour = match stats.text("state") {
+        "healthy" => Color::Green,
+        "degraded" | "unavailable" => Color::Red,
+        _ => Color::Yellow,
+    };
+    let summary = if screen.failure.is_some() { "" } else { stats.text("summary") };
+    Line::styled(printable(summary), coloured(screen, colour))
 }
 
 /// Draws the part of a table that is scrolled to, below its headings; returns which part that is.
@@ -149,7 +162,9 @@ fn stats(screen: &Screen) -> Vec<Line<'static>> {
     let [received, sent] = [now.received_bytes_per_second, now.sent_bytes_per_second].map(bytes);
     let [p50, p99, p999] = [now.p50_us, now.p99_us, now.p999_us].map(micros);
     let [hits, misses] = ["get_hits", "get_misses"].map(|name| general.number(name));
-    let [used, limit] = [now.bytes, now.limit_bytes].map(|it| it as f64);
+    // Earlier releases report only the items' own bytes, which stay well below the limit of a full node.
+    let used = screen.counters.of_cores("used_bytes").iter().sum::<f64>().max(now.bytes as f64);
+    let limit = now.limit_bytes as f64;
     let most = general.number("max_connections");
     let rows = [
         (

@@ -148,6 +148,7 @@ pub(super) struct Counters {
     pub general: Stats,
     pub cores: Stats,
     pub latency: Stats,
+    pub cluster: Stats,
 }
 
 /// What a node has done between two moments. What cannot be known is not a number, and null in JSON.
@@ -176,10 +177,15 @@ pub(super) struct Sample {
 impl Counters {
     pub(super) fn ask(node_client: &mut NodeClient<'_>) -> Result<Self, CliError> {
         let mut ask = |topic| Stats::ask(node_client, topic);
-        Ok(Self { general: ask("general")?, cores: ask("cores")?, latency: ask("latency")? })
+        Ok(Self {
+            general: ask("general")?,
+            cores: ask("cores")?,
+            latency: ask("latency")?,
+            cluster: ask("cluster")?,
+        })
     }
 
-    fn of_cores(&self, name: &str) -> Vec<f64> {
+    pub(super) fn of_cores(&self, name: &str) -> Vec<f64> {
         let of_core =
             self.cores.0.iter().filter(|(known, _)| known.rsplit(':').next() == Some(name));
         of_core.map(|(_, value)| value.parse().unwrap_or(f64::NAN)).collect()
@@ -248,7 +254,7 @@ pub(super) mod tests {
             ("core:1:requests", 250),
             ("core:1:busy_us", 500_000),
         ]);
-        Counters { general, cores, latency: Stats::default() }
+        Counters { general, cores, ..Counters::default() }
     }
 
     #[test]

@@ -20,6 +20,7 @@ use crate::shared_replication::{Confirmed, GroupKey, LeaderOrder, LeaderReport, 
 use ringlane_cluster::coordinator::GroupQuorums;
 use ringlane_cluster::succession::Grouping;
 use ringlane_engine::Quorums;
+use ringlane_metrics::faults::Fault;
 use ringlane_replication::{Barrier, Outcome, Replica};
 use ringlane_types::scan_cursor::KeyCursor;
 use ringlane_types::time::Instant;
@@ -197,6 +198,7 @@ impl Service {
         let limits = &cx.cores.shared.limits;
         let bytes_max = limits.entry_bytes_max;
         if self.batch.len() > bytes_max && !std::mem::replace(&mut self.has_diverged, true) {
+            cx.view.node().record_fault(Fault::NotStored);
             log::error!(kind = "members";
                 "a transaction has logged more than {bytes_max} bytes, and cannot be replicated");
             group.around.copies.drop_current();
