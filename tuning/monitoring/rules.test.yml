@@ -127,3 +127,327 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations: {summary: "A write on bad has waited 11s for the database."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_refused_writes_total{instance="bad"}', values: 7 7 7 8 8 8}
+      - {series: 'ringlane_refused_writes_total{instance="good"}', values: 7x5}
+    alert_rule_test:
+      - alertname: RinglaneWritesRefused
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations: {summary: "bad refuses writes for lack of memory."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_snapshot_failing{instance="bad"}', values: 0 0 1x3}
+      - {series: 'ringlane_snapshot_failing{instance="good"}', values: 1 1 0x3}
+    alert_rule_test:
+      - alertname: RinglaneSnapshotFailing
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations: {summary: "The last snapshot of bad has failed."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_snapshot_running_seconds{instance="bad"}', values: 3601x5}
+      - {series: 'ringlane_snapshot_running_seconds{instance="good"}', values: 3599x5}
+    alert_rule_test:
+      - alertname: RinglaneSnapshotStuck
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations: {summary: "A snapshot of bad has been running for over an hour."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_log_failing{instance="bad"}', values: 1x5}
+      - {series: 'ringlane_log_failing{instance="good"}', values: 0x5}
+    alert_rule_test:
+      - alertname: RinglaneLogFailing
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations: {summary: "The write-ahead log of bad fails, or has just failed."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_log_failures_total{instance="bad"}', values: 7 7 7 8 8 8}
+      - {series: 'ringlane_log_failures_total{instance="good"}', values: 7x5}
+    alert_rule_test:
+      - alertname: RinglaneLogFailing
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations: {summary: "The write-ahead log of bad fails, or has just failed."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_log_delays_total{instance="bad"}', values: 0+1x15}
+      - {series: 'ringlane_log_delays_total{instance="good"}', values: 0 1x14}
+    alert_rule_test:
+      - alertname: RinglaneLogSlow
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations: {summary: "Requests on bad keep waiting for the disk of its write-ahead log."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_set_aside_bytes{instance="bad"}', values: 1x5}
+      - {series: 'ringlane_set_aside_bytes{instance="good"}', values: 0x5}
+    alert_rule_test:
+      - alertname: RinglaneDataSetAside
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations: {summary: "bad runs without stored data that it has set aside."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_last_fault_timestamp_seconds{instance="bad",kind="warm-restart"}', values: 700x70}
+      - {series: 'ringlane_last_fault_timestamp_seconds{instance="good",kind="warm-restart"}', values: 500x70}
+      - {series: 'ringlane_last_fault_timestamp_seconds{instance="idle",kind="warm-restart"}', values: 0x70}
+    alert_rule_test:
+      - alertname: RinglaneWarmRestartFailed
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning, kind: warm-restart}
+            exp_annotations: {summary: "bad has not taken over all the memory of its last process."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_last_fault_timestamp_seconds{instance="bad",kind="data-directory"}', values: 700x70}
+      - {series: 'ringlane_last_fault_timestamp_seconds{instance="good",kind="data-directory"}', values: 500x70}
+    alert_rule_test:
+      - alertname: RinglaneDataDirectoryFailing
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning, kind: data-directory}
+            exp_annotations: {summary: "bad cannot remove or write files in its data directory."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_last_fault_timestamp_seconds{instance="bad",kind="functions"}', values: 700x70}
+      - {series: 'ringlane_last_fault_timestamp_seconds{instance="good",kind="functions"}', values: 500x70}
+    alert_rule_test:
+      - alertname: RinglaneFunctionsNotPersisted
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning, kind: functions}
+            exp_annotations: {summary: "bad could not load or save its function libraries."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_last_fault_timestamp_seconds{instance="bad",kind="not-stored"}', values: 700x70}
+      - {series: 'ringlane_last_fault_timestamp_seconds{instance="good",kind="not-stored"}', values: 500x70}
+    alert_rule_test:
+      - alertname: RinglaneReplicaCannotStore
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical, kind: not-stored}
+            exp_annotations: {summary: "bad could not store or pass on replicated writes."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_last_fault_timestamp_seconds{instance="bad",kind="data-loss"}', values: 700x70}
+      - {series: 'ringlane_last_fault_timestamp_seconds{instance="good",kind="data-loss"}', values: 500x70}
+    alert_rule_test:
+      - alertname: RinglaneDataLoss
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical, kind: data-loss}
+            exp_annotations: {summary: "bad reports that acknowledged writes may be lost."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_state{instance="bad",state="unavailable"}', values: 0 1x1}
+      - {series: 'ringlane_state{instance="good",state="unavailable"}', values: 0 0 1x0}
+    alert_rule_test:
+      - alertname: RinglaneClusterUnavailable
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical, state: unavailable}
+            exp_annotations: {summary: "bad reports keys without a leader that serves."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_state{instance="bad",state="forming"}', values: 0 1x10}
+      - {series: 'ringlane_state{instance="good",state="forming"}', values: 0 0 1x9}
+    alert_rule_test:
+      - alertname: RinglaneNotInCluster
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical, state: forming}
+            exp_annotations: {summary: "bad has not joined a cluster for 10 minutes."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_state{instance="bad",state="degraded"}', values: 0 1x15}
+      - {series: 'ringlane_state{instance="good",state="degraded"}', values: 0 0 1x14}
+    alert_rule_test:
+      - alertname: RinglaneDegraded
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning, state: degraded}
+            exp_annotations: {summary: "bad has reported the state degraded for 15 minutes."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_state{instance="bad",state="rebalancing"}', values: 0 1x60}
+      - {series: 'ringlane_state{instance="good",state="rebalancing"}', values: 0 0 1x59}
+    alert_rule_test:
+      - alertname: RinglaneRebalancingSlow
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning, state: rebalancing}
+            exp_annotations: {summary: "The cluster of bad has been rebalancing for an hour."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_cluster_transfers{instance="bad"}', values: 1x10}
+      - {series: 'ringlane_cluster_transfers{instance="good"}', values: 1x10}
+      - {series: 'ringlane_cluster_filled_bytes_total{instance="bad"}', values: 9x10}
+      - {series: 'ringlane_cluster_filled_bytes_total{instance="good"}', values: 9+1x10}
+    alert_rule_test:
+      - alertname: RinglaneCopyStalled
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations: {summary: "bad lacks keys, and receives none."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_cluster_uncertain_total{instance="bad"}', values: 7 7 7 8 8 8}
+      - {series: 'ringlane_cluster_uncertain_total{instance="good"}', values: 7x5}
+    alert_rule_test:
+      - alertname: RinglaneWritesUncertain
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations: {summary: "Writes through bad have ended with an unknown outcome."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_cluster_busy_total{instance="bad"}', values: 7 7 7 8 8 8}
+      - {series: 'ringlane_cluster_busy_total{instance="good"}', values: 7x5}
+    alert_rule_test:
+      - alertname: RinglaneReplicationBacklog
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations: {summary: "bad refuses requests because too much waits for other nodes."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_cluster_transactions_in_doubt{instance="bad"}', values: 1x5}
+      - {series: 'ringlane_cluster_transactions_in_doubt{instance="good"}', values: 0 1x4}
+    alert_rule_test:
+      - alertname: RinglaneTransactionsInDoubt
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations: {summary: "bad cannot learn the outcome of some transactions."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_cluster_hints_dropped_for_room_total{instance="bad"}', values: 7 7 7 8 8 8}
+      - {series: 'ringlane_cluster_hints_dropped_for_room_total{instance="good"}', values: 7x5}
+    alert_rule_test:
+      - alertname: RinglaneHintsDropped
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations: {summary: "bad has dropped writes that it kept for an absent replica."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_cluster_hints_dropped_for_age_total{instance="bad"}', values: 7 7 7 8 8 8}
+      - {series: 'ringlane_cluster_hints_dropped_for_age_total{instance="good"}', values: 7x5}
+    alert_rule_test:
+      - alertname: RinglaneHintsDropped
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations: {summary: "bad has dropped writes that it kept for an absent replica."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_cluster_tombstones_dropped_total{instance="bad"}', values: 7 7 7 8 8 8}
+      - {series: 'ringlane_cluster_tombstones_dropped_total{instance="good"}', values: 7 7 7 8 8 8}
+      - {series: 'ringlane_state{instance="bad",state="healthy"}', values: 0x5}
+      - {series: 'ringlane_state{instance="good",state="healthy"}', values: 1x5}
+    alert_rule_test:
+      - alertname: RinglaneTombstonesDropped
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations: {summary: "bad has forgotten deletions that a replica may have missed."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_cluster_malformed_total{instance="bad"}', values: 7 7 7 8 8 8}
+      - {series: 'ringlane_cluster_malformed_total{instance="good"}', values: 7x5}
+    alert_rule_test:
+      - alertname: RinglaneClusterMessagesRefused
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations: {summary: "bad drops messages to or from other nodes."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_cluster_versions_refused_total{instance="bad"}', values: 7 7 7 8 8 8}
+      - {series: 'ringlane_cluster_versions_refused_total{instance="good"}', values: 7x5}
+    alert_rule_test:
+      - alertname: RinglaneClusterMessagesRefused
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations: {summary: "bad drops messages to or from other nodes."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_cluster_link_bad_frames_total{instance="bad"}', values: 7 7 7 8 8 8}
+      - {series: 'ringlane_cluster_link_bad_frames_total{instance="good"}', values: 7x5}
+    alert_rule_test:
+      - alertname: RinglaneClusterMessagesRefused
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations: {summary: "bad drops messages to or from other nodes."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_cluster_link_messages_too_long_total{instance="bad"}', values: 7 7 7 8 8 8}
+      - {series: 'ringlane_cluster_link_messages_too_long_total{instance="good"}', values: 7x5}
+    alert_rule_test:
+      - alertname: RinglaneClusterMessagesRefused
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations: {summary: "bad drops messages to or from other nodes."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_backing_failures_total{instance="bad"}', values: 7 7 7 8 8 8}
+      - {series: 'ringlane_backing_failures_total{instance="good"}', values: 7x5}
+    alert_rule_test:
+      - alertname: RinglaneBackingFailures
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations: {summary: "Requests on bad fail because the sidecar or the database is down or slow."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_dirty_rejected_total{instance="bad"}', values: 7 7 7 8 8 8}
+      - {series: 'ringlane_dirty_rejected_total{instance="good"}', values: 7x5}
+    alert_rule_test:
+      - alertname: RinglaneBackingRejects
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations: {summary: "The database has refused writes of bad: see the table of rejects."}

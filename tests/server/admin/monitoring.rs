@@ -13,6 +13,8 @@ use ringlane_harness::{Client, Process, free_port, has_tool, require};
 use serde_json::Value;
 
 use super::Node;
+use crate::lifecycle::scratch;
+use crate::snapshots::text;
 
 pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/monitoring")
@@ -22,14 +24,16 @@ fn read(name: &str) -> String {
     fs::read_to_string(folder().join(name)).expect(name)
 }
 
-/// Starts a node that exports every metric family: it is in a cluster, has a certificate and has
-/// returned an error.
+/// Starts a node that exports every metric family: it is in a cluster, has a certificate and a log,
+/// and has returned an error.
 fn full_node() -> Node {
     let authority = Authority::new();
     let (pem, tls_port) = (authority.issue("node"), free_port().to_string());
     let link = format!("127.0.0.1:{}", free_port());
     let tls = ["--tls-port", &tls_port, "--tls-cert", &pem, "--tls-key", &pem];
-    let node = Node::start_with(&[&tls[..], &["--cluster-listen", &link]].concat());
+    let data = scratch(&format!("monitoring-{tls_port}"));
+    let others = ["--cluster-listen", &link, "--log-dir", text(&data)];
+    let node = Node::start_with(&[&tls[..], &others].concat());
     node.server.wait_for("a cluster", |_| node.metrics().contains_key("ringlane_cluster_epoch"));
     assert_eq!(node.server.connect().ask("nonsense"), "ERROR");
     node
@@ -116,8 +120,15 @@ fn the_server_has_every_metric_that_alerts_and_dashboard_name_and_prometheus_lik
         assert!(missing.is_empty(), "{file} names {missing:?}");
     }
     let rules = read("rules.yml");
-    for label in ["le=\"0.00512\"", "state=\"dead\""] {
-        assert!(rules.contains(label) && metrics.contains(label), "{label}");
+    let selectors = rules.split("ringlane_").skip(1).filter_map(|rest| {
+        let (name, labels) = rest.split_once('}')?.0.split_once('{')?;
+        (!name.contains([' ', '['])).then_some((format!("ringlane_{name}{{"), labels))
+    });
+    let selectors = Vec::from_iter(selectors);
+    assert!(selectors.len() > 10, "{selectors:?}");
+    for (name, labels) in selectors {
+        let is_selected = |line: &str| line.starts_with(&name) && line.contains(labels);
+        assert!(metrics.lines().any(is_selected), "no series {name}{labels}}}");
     }
     promtool(&["check", "metrics"], &metrics);
 }
@@ -125,8 +136,12 @@ fn the_server_has_every_metric_that_alerts_and_dashboard_name_and_prometheus_lik
 #[test]
 fn each_alert_fires_beyond_its_threshold_and_not_within_it() {
     let (rules, cases) = (read("rules.yml"), read("rules.test.yml"));
+    let manual = read("../../docs/monitoring.md");
     for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
-        assert!(cases.contains(&format!("alertname: {alert}\n")), "{alert} has no case");
+        let heading = format!("{alert}\n");
+        let mut own = cases.split("- alertname: ").filter(|case| case.starts_with(&heading));
+        assert!(own.any(|case| case.contains("- exp_labels:")), "no case makes {alert} fire");
+        assert!(manual.contains(&format!("| `{alert}` |")), "the manual lacks {alert}");
     }
     promtool(&["check", "config", "prometheus.yml"], "");
     promtool(&["test", "rules", "rules.test.yml"], "");
