@@ -293,7 +293,7 @@ def prepare(plane):
 
 def helm_upgrade(values):
     command = ["helm", "upgrade", "--install", f"--namespace={NAMESPACE}", RELEASE, CHART]
-    command += [f"--set={value}" for value in ["image.repository=ringlane", *values]]
+    command += [f"--set={value}" for value in values]
     return subprocess.run(command, check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
@@ -469,7 +469,7 @@ def main():
     isolate("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "helm", "promtool")
     os.umask(0o022)
     run("ip", "-batch", "-", input=f"link add pods type bridge\naddress add {GATEWAY}/24 dev pods\nlink set pods up\n")
-    run("helm", "lint", "--strict", "--set=image.repository=ringlane", CHART, stderr=subprocess.DEVNULL)
+    run("helm", "lint", "--strict", CHART, stderr=subprocess.DEVNULL)
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
         work = Path(directory)
         try:

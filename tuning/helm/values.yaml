@@ -1,6 +1,6 @@
 image:
-  # Required: no image is published. Build one with `tuning/package image` and push it to your registry.
-  repository: ""
+  # No image is published. Build one with `tuning/package image` and push it to your registry.
+  repository: ringlane
   # The default is the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
@@ -74,7 +74,7 @@ disruptionBudget:
   maxUnavailable: 1
 
 # How long a pod serves on after it has left the Service, so that proxies learn of that first. It needs
-# Kubernetes 1.30, and 0 turns it off.
+# Kubernetes 1.30, and 0 turns it off. It takes at most a third of the grace period.
 preStopSeconds: 5
 # Above that pause plus the time to hand over data (up to --forget-after) and to save a snapshot.
 terminationGracePeriodSeconds: 900

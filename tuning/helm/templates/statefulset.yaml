@@ -86,7 +86,7 @@ spec:
         {{- end }}
       containers:
         - name: ringlane
-          image: "{{ required "set image.repository to an image that you have built: none is published" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [serve]
           env:
@@ -117,6 +117,7 @@ spec:
             timeoutSeconds: 2
           {{- /* With --reuse-values, a release of an older chart lacks the value. The action is on by default since 1.30. */}}
           {{- $pause := int (hasKey .Values "preStopSeconds" | ternary .Values.preStopSeconds 5) }}
+          {{- $pause = int (min $pause (div .Values.terminationGracePeriodSeconds 3)) }}
           {{- if and (gt $pause 0) (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
           # The node serves on while proxies and load balancers stop sending it new clients.
           lifecycle:
