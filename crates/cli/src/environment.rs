@@ -75,8 +75,13 @@ fn file_variable_of(setting: &Setting) -> Option<String> {
     (setting.form() == ValueForm::Password).then(|| variable_of(setting.name) + "_FILE")
 }
 
-/// The settings that the environment gives.
-pub(crate) fn read(variables: Variables<'_>) -> Result<Settings, CliError> {
+/// The settings that the environment gives. An alias yields to the configuration file, with a note:
+/// a name such as `RINGLANE_DIR` may be in use for something else.
+pub(crate) fn read(
+    variables: Variables<'_>,
+    of_file: &Settings,
+    notes: &mut Vec<String>,
+) -> Result<Settings, CliError> {
     let mut settings = Settings::default();
     for setting in Setting::all() {
         let file = file_variable_of(setting).and_then(|name| variables(&name));
@@ -90,6 +95,14 @@ pub(crate) fn read(variables: Variables<'_>) -> Result<Settings, CliError> {
                 return Err(CliError(format!("{name} contradicts {name}_FILE: unset one of them")));
             }
         };
+        let first_name = variable_of(setting.name);
+        if name != first_name && of_file.has(setting.name) {
+            notes.push(format!(
+                "{name} has no effect: the configuration file sets `{}`, which only {first_name} overrides",
+                setting.name
+            ));
+            continue;
+        }
         let text = text.map_err(|reason| CliError(format!("{name} {reason}")))?;
         let outcome = match (setting.form(), &text[..]) {
             _ if name == variable_of(redis::MAXMEMORY) => {
@@ -167,7 +180,7 @@ mod tests {
 
     fn of(pairs: &[(&str, &str)]) -> Result<Settings, String> {
         let find = |name: &str| pairs.iter().find(|it| it.0 == name).map(|it| it.1.into());
-        read(&find).map_err(|error| error.0)
+        read(&find, &Settings::default(), &mut Vec::new()).map_err(|error| error.0)
     }
 
     #[test]

@@ -165,6 +165,8 @@ mod tests {
             listen = ["127.0.0.1:11300", "[::1]:11300"]
             port = 11300
             redis-port = 6379
+            sentinel-port = 26379
+            replica-port = 6380
             http-port = 8080
             redis-cluster = true
             sentinel-names = ["cache", "jobs"]

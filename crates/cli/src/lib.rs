@@ -181,25 +181,25 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
         }
     };
     let host = HostFacts::gather();
-    let (settings, note, file) = merged(flags, &|name| std::env::var_os(name))?;
+    let (settings, notes, file) = merged(flags, &|name| std::env::var_os(name))?;
     let mut resolution = resolve::resolve(settings, &host)?;
-    resolution.notes.extend(note);
+    resolution.notes.extend(notes);
     resolution.notes.extend(environment::warnings(std::env::vars_os()));
     Ok(if checking { Command::Check(resolution, host) } else { Command::Serve(resolution, file) })
 }
 
-/// The settings of flags and file, a note on flags that have no effect, and the file.
-type Merged = (Settings, Option<String>, Option<Box<ConfigFile>>);
+/// The settings of flags and file, notes on flags and variables that have no effect, and the file.
+type Merged = (Settings, Vec<String>, Option<Box<ConfigFile>>);
 
 fn merged(mut flags: Flags, variables: environment::Variables<'_>) -> Result<Merged, CliError> {
     flags.settings = flags.redis.apply(flags.settings);
-    let note = flags.memcached.apply(&mut flags.settings);
-    flags.settings = flags.settings.or(environment::read(variables)?);
+    let mut notes = Vec::from_iter(flags.memcached.apply(&mut flags.settings));
     let path = flags.config.or_else(|| environment::config_file(variables));
-    let Some(path) = path else { return Ok((flags.settings, note, None)) };
-    let settings = flags.settings.clone().or(file::read(&path)?);
-    let file = ConfigFile::new(path, flags.settings, settings.clone());
-    Ok((settings, note, Some(Box::new(file))))
+    let of_file = path.as_deref().map(file::read).transpose()?.unwrap_or_default();
+    let overriding = flags.settings.or(environment::read(variables, &of_file, &mut notes)?);
+    let settings = overriding.clone().or(of_file);
+    let file = path.map(|path| Box::new(ConfigFile::new(path, overriding, settings.clone())));
+    Ok((settings, notes, file))
 }
 
 fn completions(shell: clap_complete::Shell) -> String {

@@ -104,6 +104,9 @@ impl LocalNode {
         } else if let Some(default) = other.filter(|it| chosen.is_none() && is_listening(it)) {
             ignore(format!("a server listens on {default}; --config {shown} selects {address}"))
         } else {
+            if other.is_some() && chosen.is_none() {
+                eprintln!("ringlane: using {address} from {shown}");
+            }
             node
         }
     }

@@ -127,6 +127,7 @@ fn the_packages_file_is_read_unless_a_server_has_the_default_address() {
         echo 'port = 12000' >$file
         "$0" -m 16 -t 1 --log off --config $file &
         until "$0" set node configured >/dev/null 2>&1; do sleep 0.05; done
+        "$0" ttl node >/dev/null
         "$0" get node --address 127.0.0.1:12000
         "$0" -m 16 -t 1 --log off &
         until "$0" set node ,default --address 127.0.0.1:11211 >/dev/null 2>&1; do sleep 0.05; done
@@ -140,6 +141,7 @@ fn the_packages_file_is_read_unless_a_server_has_the_default_address() {
     let output = ringlane_by(&prefix).output().unwrap();
     let notes = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(printed(output).replace('\n', ""), "configured,default,default");
+    assert!(notes.contains("using 127.0.0.1:12000 from /etc/ringlane"), "{notes}");
     assert!(notes.contains("selects 127.0.0.1:12000") && notes.contains("line 1"), "{notes}");
 }
 
@@ -205,6 +207,22 @@ fn aliases_have_variables_and_variables_without_effect_are_named() {
         assert!(report.contains(expected), "{expected}: {report}");
     }
     assert!(!report.contains("hunter2"), "{report}");
+}
+
+#[test]
+fn the_variable_of_an_alias_does_not_override_the_file() {
+    let config = scratch_dir("alias-and-file").join("ringlane.toml");
+    fs::write(&config, "eviction = 'none'\nmemory = '16MiB'\n").unwrap();
+    let variables =
+        format!("CONFIG={} MAXMEMORY_POLICY=allkeys-lru MEMORY=32MiB", config.display());
+    let report = checked_with(&variables);
+    for expected in [
+        "eviction         none",
+        "memory           32MiB",
+        "which only RINGLANE_EVICTION overrides",
+    ] {
+        assert!(report.contains(expected), "{expected}: {report}");
+    }
 }
 
 #[test]
