@@ -685,3 +685,24 @@ fn a_restart_with_a_higher_write_quorum_waits_once_for_the_holders_of_the_former
         assert_eq!(cluster.call(1, "EXISTS count"), Number(1));
     }
 }
+
+#[test]
+fn nodes_that_join_during_each_other_s_copies_fail_no_request() {
+    let mut shape = Cluster::shape(3, 1);
+    shape.config.cluster.as_mut().unwrap().rebalance_bytes_per_second = 1 << 20;
+    let (mut cluster, mut count) = (form(shape), 0);
+    cluster.call_all(0, (0..1000).map(|key| format!("SETRANGE ballast:{key} 10000 x")));
+    let start = cluster.simulation.net.now();
+    while cluster.simulation.nodes.len() < 6 || !cluster.simulation.is_healthy() {
+        let joined = cluster.simulation.nodes.len() as u32 - 3;
+        let elapsed = cluster.simulation.net.now() - start;
+        assert!(elapsed < 60 * SECOND, "the copies end");
+        if joined < 3 && elapsed >= joined * SECOND / 2 {
+            assert_eq!(cluster.simulation.is_healthy(), joined == 0, "the joins overlap");
+            cluster.simulation.grow();
+        }
+        count += 1;
+        cluster.expect_all(0, "INCR #", count);
+        cluster.simulation.pass(SECOND / 10);
+    }
+}
