@@ -128,8 +128,8 @@ impl ClusterDriver {
         Ok(match self.decided(|weight| weight.is_none(), key).await {
             true => format!("{node} is forgotten"),
             false => format!(
-                "{node} will be forgotten when more than half of the members agree: forget the other dead ones, \
-                 too, through each node that lives"
+                "{node} will be forgotten when more than half of the members agree: start the dead ones that \
+                 can return, and forget only those that are lost, through each node that lives"
             ),
         })
     }
