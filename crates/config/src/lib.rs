@@ -14,6 +14,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+mod added;
 mod address_limits;
 mod client_limits;
 pub mod cluster;
@@ -163,8 +164,8 @@ pub struct Config {
     /// Higher size limits for the Redis protocol.
     pub redis_limits: RedisLimits,
     /// The service names under which the node replies to Redis Sentinel's queries. Assigning to
-    /// it also removes the [Sentinel port](Config::sentinel_port) and the [replica
-    /// port](Config::replica_port), which [`Config::set_service_names`] keeps.
+    /// it also resets the settings that have methods instead of fields, such as
+    /// [`Config::sentinel_port`]. [`Config::set_service_names`] keeps those.
     pub sentinel_names: Vec<String>,
     /// Which item is evicted when memory is full.
     pub eviction: Eviction,
