@@ -275,6 +275,33 @@ fn after_a_wipe_new_nodes_wait_for_a_member_that_cannot_register() {
 }
 
 #[test]
+fn with_join_only_no_wait_ends_in_a_second_cluster_and_stored_data_still_restarts_the_first() {
+    let mut etcd = require!(Etcd::start(), "etcd");
+    let directories = ["a", "b"].map(|id| scratch_dir(&format!("etcd-join-only-{id}")));
+    let [of_a, of_b] = directories.each_ref().map(|it| ["--log-dir", it.to_str().unwrap()]);
+    let mut cluster = quick_cluster(&etcd, &["a"], &of_a);
+    cluster.nodes[0].client().store("key", b"written");
+    cluster.nodes[0].freeze();
+    etcd.wipe();
+    // Like the first node, it names itself, so that nothing else delays a bootstrap.
+    let ip = loopback();
+    let own = format!("{ip}:{CLUSTER_PORT}");
+    let flags = [&of_b[..], &["--join-only", "--join", &own]].concat();
+    cluster.nodes.push(node_at(ip, etcd.url(), "b", &flags));
+    cluster.nodes[1].start();
+    wait_until_awaiting(&cluster.nodes[1], "omit --join-only");
+    cluster.nodes[0].resume();
+    cluster.wait_ready();
+    assert_eq!(bootstraps(&cluster), 1);
+    assert_eq!(cluster.nodes[1].client().fetch("key").as_deref(), Some(&b"written"[..]));
+
+    assert!(cluster.nodes[0].leave().0.success());
+    assert!(cluster.nodes[1].leave().0.success());
+    cluster.nodes[1].start();
+    wait_for("a bootstrap from stored data", || cluster.nodes[1].log().contains(BOOTSTRAP));
+}
+
+#[test]
 fn a_gateway_that_is_off_is_named() {
     let etcd = require!(Etcd::start_with(&["--enable-grpc-gateway=false"]), "etcd");
     node(&etcd, "a", &[]).spawn().wait_for_log("set `enable-grpc-gateway: true`");

@@ -238,6 +238,7 @@ fn bad_input_is_refused_and_leaves_no_file() {
         ("cache 10.0.0.1 fd00::1", "IPv4 and IPv6"),
         ("cache a --memory 1x", "is not a size"),
         ("cache a --memory 1", "too small"),
+        ("cache a --memory 900TiB", "too large"),
         ("cache a b --port 7000", "different ports"),
         ("cache a --admin-port 0", "different ports"),
         ("cache a --dir no/parent", "cannot write"),

@@ -224,6 +224,26 @@ fn a_node_of_an_earlier_release_can_be_the_master_but_is_not_listed_otherwise() 
 }
 
 #[test]
+fn each_node_is_listed_with_the_ports_that_it_has() {
+    let mut cluster = Cluster::form(1, &PORTS);
+    for (id, ports) in
+        [("other", &["--sentinel-port", "16400", "--replica-port", "6401"][..]), ("none", &[])]
+    {
+        let flags = [ports, &["-t", "1", "-m", "64"]].concat();
+        let mut node = Node::new_at(loopback(), &[], id, cluster.nodes.first(), &flags);
+        node.start();
+        cluster.nodes.push(node);
+    }
+    cluster.wait_ready();
+    let (first, ip) = (&cluster.nodes[0], cluster.nodes[1].address().ip());
+    wait_for("the ports of the second node alone", || {
+        listed(first, first.address().port(), "REPLICAS").len() == 2
+            && listed(first, SENTINEL, "SENTINELS") == [SocketAddr::new(ip, 16400)]
+            && listed(first, SENTINEL, "REPLICAS") == [SocketAddr::new(ip, 6401)]
+    });
+}
+
+#[test]
 fn a_redis_cluster_port_lists_one_replica_port_for_each_master() {
     let flags = ["--redis-port", "6390", "--redis-cluster"];
     let mut cluster = Cluster::form(3, &[&THREE_COPIES[..], &PORTS, &flags].concat());

@@ -258,6 +258,7 @@ mod tests {
             node-id = "a"
             join = ["127.0.0.3:7000", "127.0.0.4:7000"]
             members = ["a=127.0.0.2:7000", "b=127.0.0.3:7000"]
+            join-only = true
             etcd = ["https://127.0.0.5:2379", "https://127.0.0.6:2379"]
             etcd-ca = "/etc/ringlane/etcd-ca.pem"
             etcd-cert = "/etc/ringlane/etcd.pem"

@@ -21,7 +21,6 @@ use super::identity::{Boot, Identity, NodeKey};
 use super::manager_notice::{ManagerNotice, Replicated};
 use super::membership::{Membership, MembershipEvent, MembershipSettings};
 use super::message::{Messages, NodeMessage};
-use super::node_condition::NodeCondition;
 use super::node_usage::NodeUsage;
 use super::quorum::Replication;
 use super::roster::{Roster, RosterChange, RosterMember};
@@ -115,6 +114,8 @@ pub struct ManagerSettings {
     pub hint_age: Duration,
     /// Whether a later process of this node may come back with its data.
     pub keeps_data: bool,
+    /// Whether the node bootstraps a cluster only from stored data.
+    pub is_join_only: bool,
     /// This node's weight on the ring.
     pub weight: u32,
     /// This node's zone; empty for none.
@@ -174,7 +175,7 @@ pub struct ClusterManager {
     /// The latest usage of this node and of the other live nodes.
     usage: BTreeMap<NodeKey, NodeUsage>,
     /// The conditions that the nodes have reported in the last seconds, and when.
-    conditions: BTreeMap<NodeKey, (NodeCondition, Instant)>,
+    conditions: BTreeMap<NodeKey, report::ReportedCondition>,
 }
 
 #[derive(Clone, Debug)]
@@ -577,7 +578,7 @@ impl ClusterManager {
                 message: crate::message::MigrationMessage::Reached(stage),
             } => self.on_member_migrated(from, stamp, stage, now, effects),
             NodeMessage::Usage(usage) => drop(self.usage.insert(from, usage)),
-            NodeMessage::Condition(it) => drop(self.conditions.insert(from, (it, now))),
+            NodeMessage::Condition(it) => self.record_condition(from, it, now),
             NodeMessage::HotKeys { rates } => self.hot_list.read(from, rates, now),
             NodeMessage::Replicated { since, until } => {
                 self.member_replicated(from, Replicated { since, until });

@@ -1,4 +1,5 @@
-//! The problems and the copy progress of a node, which members exchange so that the status of any node covers all of them.
+//! The problems, the copy progress and the additional ports of a node. Members exchange them, so that
+//! any node can describe all of them.
 
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
@@ -24,12 +25,23 @@ pub struct CopyProgress {
     pub seconds_left: Option<u32>,
 }
 
+/// The ports on which a node presents itself in another role than that of a master.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RolePorts {
+    /// Its `--sentinel-port`.
+    pub sentinel: Option<u16>,
+    /// Its `--replica-port`.
+    pub replica: Option<u16>,
+}
+
 /// The condition of one node. By default it has no problem, and copies nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeCondition {
     problems: u32,
     /// Set while the node copies keys and can estimate the rest.
     pub copy: Option<CopyProgress>,
+    /// These do not change while the node runs.
+    pub ports: RolePorts,
 }
 
 impl NodeCondition {
@@ -44,18 +56,27 @@ impl NodeCondition {
         self.problems & (1 << problem as u32) != 0
     }
 
-    /// Writes an absent value as all ones.
+    /// What remains true of a node that no longer reports.
+    pub(crate) fn ports_only(self) -> Self {
+        Self { ports: self.ports, ..Self::default() }
+    }
+
+    /// Writes an absent port as 0, and any other absent value as all ones.
     pub(crate) fn write(self, out: &mut impl Writer) {
         out.put_u32(self.problems);
         out.put_u8(self.copy.map_or(u8::MAX, |copy| copy.percent));
         out.put_u32(self.copy.and_then(|copy| copy.seconds_left).unwrap_or(u32::MAX));
+        out.put_u16(self.ports.sentinel.unwrap_or(0));
+        out.put_u16(self.ports.replica.unwrap_or(0));
     }
 
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         let (problems, percent, seconds) = (reader.u32()?, reader.u8()?, reader.u32()?);
         let seconds_left = (seconds != u32::MAX).then_some(seconds);
+        let [sentinel, replica] = [reader.u16()?, reader.u16()?].map(|it| (it > 0).then_some(it));
         Ok(Self {
             problems,
+            ports: RolePorts { sentinel, replica },
             copy: (percent < 100).then_some(CopyProgress { percent, seconds_left }),
         })
     }

@@ -6,7 +6,7 @@ use crate::node::SharedNode;
 use crate::shared_replication::SharedReplication;
 use copy_meter::{CopyMeter, Reading};
 use ringlane_cluster::manager::ClusterManager;
-use ringlane_cluster::node_condition::{CopyProgress, NodeCondition, Problem};
+use ringlane_cluster::node_condition::{CopyProgress, NodeCondition, Problem, RolePorts};
 use ringlane_metrics::stats::{distribution, status};
 use ringlane_ring::{Point, RING_LENGTH};
 
@@ -26,9 +26,16 @@ impl ConditionWatch {
     /// The node's condition now. Call it about once a second.
     pub fn review(&mut self, node: &SharedNode, manager: &ClusterManager) -> NodeCondition {
         let cores = node.core_conditions.lock().clone();
-        let refuses_writes = cores.iter().any(|core| core.refuses_writes);
+        let refuses_writes = status::MemoryPressure::refuses_writes(
+            cores.iter().map(|core| core.memory),
+            &node.settings(),
+        );
         let mut condition = status::condition(refuses_writes, node.snapshot_status().as_ref())
             .with(Problem::ProvisionalWrites, node.provisional_writes() > 0);
+        condition.ports = RolePorts {
+            sentinel: node.config.sentinel_port(),
+            replica: node.config.replica_port(),
+        };
         condition.copy = match node.running_log() {
             Some(log) => self.copy_of_groups(node, log, manager, &cores),
             None => self.range_transfers(node, &cores),

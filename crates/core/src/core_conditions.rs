@@ -3,11 +3,12 @@
 use std::sync::{Mutex, MutexGuard};
 
 use crate::shared_journal::POISON;
+use ringlane_metrics::stats::status::MemoryPressure;
 
 /// What a core publishes once a second.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CoreCondition {
-    pub(crate) refuses_writes: bool,
+    pub(crate) memory: MemoryPressure,
     pub(crate) item_bytes: u64,
     /// Bytes that its coordinator has received in range transfers.
     pub(crate) filled_bytes: u64,

@@ -13,11 +13,17 @@ use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
 use ringlane_cluster::manager::{ClusterManager, MemberStatus, SteeringRefusal};
 use ringlane_cluster::membership::Health;
+use ringlane_cluster::node_condition::RolePorts;
+use ringlane_cluster::quorum::Replication;
 use ringlane_cluster::roster::RosterMember;
 use ringlane_metrics::stats::health::alive_and_needed;
 use ringlane_metrics::stats::slot_map::SlotMap;
 use ringlane_metrics::stats::{ClusterView, GossipBytes, RingNodeView};
 use ringlane_ring::NODES_MAX;
+
+/// The operator's way out, for reasons that name dead members.
+const START_OR_FORGET: &str =
+    "start each, or run `ringlane cluster forget --force` for one that is lost for good";
 
 /// Publishes the members, as `manager` knows them, to the cores of `node`.
 pub fn publish(
@@ -39,10 +45,10 @@ pub fn publish(
                 *share = if has_keys { 1.0 / replicas.len() as f64 } else { 0.0 };
             }
         }
-        let replicas = node.config.cluster.as_ref().map_or(1, |it| it.replication.replicas());
+        let replication = node.config.cluster.as_ref().expect("a cluster node").replication;
         let awaited = log.status().outage.clone();
         view.awaits = awaited
-            .map(|awaited| describe_outage(manager, leader, &awaited, &view.members, replicas));
+            .map(|awaited| describe_outage(manager, leader, &awaited, &view.members, replication));
         if let Some(why) = &view.awaits
             && node.members().is_some_and(|it| it.epoch > 0 && it.awaits != view.awaits)
         {
@@ -91,7 +97,7 @@ fn describe_outage(
     leader: Option<NodeKey>,
     awaited: &[NodeKey],
     members: &[MemberStatus],
-    replicas: u8,
+    replication: Replication,
 ) -> String {
     let member = |key: NodeKey| members.iter().find(|it| it.key == key);
     let name = |key: NodeKey| manager.name_of(key);
@@ -99,18 +105,24 @@ fn describe_outage(
     let is_dead = |key: &NodeKey| member(*key).is_none_or(|it| it.health == Health::Dead);
     let dead = Vec::from_iter(awaited.iter().copied().filter(is_dead));
     let roster = manager.roster().map_or(&[][..], |roster| roster.members());
-    let alive = roster.iter().filter(|it| !is_dead(&it.key)).count();
-    let is_whole = alive == roster.len() && alive >= replicas.into();
+    let lost = Vec::from_iter(roster.iter().map(|it| it.key).filter(is_dead));
+    let (alive, quorum) = (roster.len() - lost.len(), replication.larger_quorum().into());
+    let is_whole = lost.is_empty() && alive >= replication.replicas().into();
     match leader.filter(|it| !is_dead(it)).map(name) {
-        None => why_no_leader(alive, roster.len(), leader.map(name).as_deref()),
-        Some(leader) if *leader != *manager.identity().id => {
+        None => {
+            let members = MemberCounts { alive, all: roster.len(), quorum };
+            why_no_leader(members, leader.map(name).as_deref())
+        }
+        Some(leader) if *leader != *manager.identity().id && lost.is_empty() => {
             format!("the leader {leader} does not serve this node: ask {leader} for the reason")
         }
-        Some(leader) if !dead.is_empty() => format!(
-            "the leader {leader} waits for {}: start each, or run `ringlane cluster forget --force` \
-             for one that is lost for good",
-            names(&dead)
+        Some(leader) if *leader != *manager.identity().id => format!(
+            "the leader {leader} does not serve this node, and may wait for {}: {START_OR_FORGET}",
+            names(&lost)
         ),
+        Some(leader) if !dead.is_empty() => {
+            format!("the leader {leader} waits for {}: {START_OR_FORGET}", names(&dead))
+        }
         Some(leader) if !awaited.is_empty() => {
             format!("the leader {leader} waits for {} to catch up", names(awaited))
         }
@@ -119,10 +131,19 @@ fn describe_outage(
     }
 }
 
+/// The members of the roster, and how many of them a request needs.
+struct MemberCounts {
+    alive: usize,
+    all: usize,
+    quorum: usize,
+}
+
 /// Says why keys have no live leader. `last_leader` is `None` while their groups are being split or merged.
-fn why_no_leader(alive: usize, members: usize, last_leader: Option<&str>) -> String {
+fn why_no_leader(members: MemberCounts, last_leader: Option<&str>) -> String {
+    let MemberCounts { alive, all, quorum } = members;
     match last_leader {
-        _ if 2 * alive <= members => "too few members are alive to elect a leader".into(),
+        _ if 2 * alive <= all => "too few members are alive to elect a leader".into(),
+        _ if all < quorum => format!("a quorum needs {quorum} members: add a node"),
         Some(leader) => format!("the leader {leader} is gone, and no replica has taken over"),
         None => "groups of keys are moving, and have no leader yet".into(),
     }
@@ -191,26 +212,15 @@ fn slot_map(
         let leader = ring.roster().term()?.term.leader.into();
         return Some(SlotMap::of_leader(view, leader, &config.node_id, alive >= needed, former));
     }
-    let replica_port = |member: &RingNodeView| port_at(node, view, member, settings.replica_port());
+    let replica_port = |member: &RingNodeView| role_ports(view, member).replica;
     let (ring, has_quorum) = (ring.ring(), alive >= needed);
     Some(SlotMap::with_replicas(view, ring, &config.node_id, has_quorum, former, replica_port))
 }
 
-/// The port of `member` that corresponds to the Sentinel port or replica port `own` of `node`.
-///
-/// The handshake of link version 18 has no field for these ports, so they are taken to be as far from
-/// the main port as here. A member with a lower link version runs a release that has neither.
-pub(crate) fn port_at(
-    node: &SharedNode,
-    view: &ClusterView,
-    member: &RingNodeView,
-    own: Option<u16>,
-) -> Option<u16> {
-    let distance = i32::from(own?) - i32::from(node.config.port);
-    let status = view.members.binary_search_by(|it| it.id.cmp(&member.id)).ok()?;
-    view.members[status].link_version.filter(|version| *version >= node.link_version())?;
-    let main = view.clients_of(member).filter(|it| it.port > 0)?.port;
-    u16::try_from(i32::from(main) + distance).ok().filter(|port| *port > 0)
+/// The Sentinel port and the replica port that `member` has reported.
+pub(crate) fn role_ports(view: &ClusterView, member: &RingNodeView) -> RolePorts {
+    let place = view.members.binary_search_by(|it| it.id.cmp(&member.id));
+    place.map(|at| view.members[at].condition.ports).unwrap_or_default()
 }
 
 /// Adds the router `me` as a node without slots, because clients look for `myself` in CLUSTER NODES.
@@ -249,13 +259,15 @@ fn ring_node_view(
 
 #[cfg(test)]
 mod tests {
-    use super::why_no_leader;
+    use super::{MemberCounts, why_no_leader};
 
     #[test]
-    fn too_few_members_is_the_reason_only_without_a_majority() {
-        assert!(why_no_leader(6, 6, None).starts_with("groups of keys are moving"));
-        assert!(why_no_leader(3, 5, Some("a")).starts_with("the leader a is gone"));
-        assert!(why_no_leader(3, 6, None).starts_with("too few members"));
-        assert!(why_no_leader(1, 3, Some("a")).starts_with("too few members"));
+    fn too_few_members_is_the_reason_only_without_a_majority_or_a_quorum() {
+        let why = |alive, all, last| why_no_leader(MemberCounts { alive, all, quorum: 2 }, last);
+        assert!(why(6, 6, None).starts_with("groups of keys are moving"));
+        assert!(why(3, 5, Some("a")).starts_with("the leader a is gone"));
+        assert!(why(3, 6, None).starts_with("too few members"));
+        assert!(why(1, 3, Some("a")).starts_with("too few members"));
+        assert_eq!(why(1, 1, None), "a quorum needs 2 members: add a node");
     }
 }

@@ -114,6 +114,7 @@ pub fn manager(node: &SharedNode, advertised: SocketAddr) -> ClusterManager {
         // The replicated log needs no tombstones, so stored data is never too old for it.
         hint_age: if config.has_leader() { Duration::MAX } else { config.hint_age_max },
         keeps_data: node.config.is_persistent(),
+        is_join_only: node.config.is_join_only(),
         weight: config.weight,
         zone: config.zone.as_str().into(),
         core_count: node.config.core_count(),

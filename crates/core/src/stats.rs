@@ -204,10 +204,15 @@ impl Statistics {
     fn condition(&self, engine: &Engine, now: Instant) -> CoreCondition {
         let commands = engine.commands();
         let transfers = engine.coordinator().map(|it| it.transfer_progress());
+        let (gauges, refusals) = (engine.shard().gauges(), commands.refusals.refused_writes);
+        let recent_refusals = match refusals {
+            0 => 0,
+            _ => self.history.recent(now.as_secs(), commands)[0].0.refused_writes,
+        };
+        let used_bytes = gauges.used_bytes();
         CoreCondition {
-            refuses_writes: commands.refusals.refused_writes > 0
-                && status::refuses_writes(&self.history.recent(now.as_secs(), commands)),
-            item_bytes: engine.shard().gauges().item_bytes,
+            memory: status::MemoryPressure { recent_refusals, refusals, used_bytes },
+            item_bytes: gauges.item_bytes,
             filled_bytes: engine.coordinator().map_or(0, |it| it.counters().filled_bytes),
             transfer_bytes_left: transfers.and_then(|(_, count, left)| (count > 0).then_some(left)),
         }

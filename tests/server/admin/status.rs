@@ -118,6 +118,19 @@ fn every_write_that_is_refused_for_memory_counts_and_ends_the_state_healthy() {
 }
 
 #[test]
+fn a_full_node_stays_degraded_after_its_clients_have_given_up() {
+    let node = Node::start_with(&["--eviction", "none"]);
+    let (mut client, value) = (node.server.connect(), "v".repeat(20_000));
+    let mut keys = (0..100_000).map(|number| format!("key:{number}"));
+    assert!(keys.any(|key| client.try_store(&key, value.as_bytes()).contains("out of memory")));
+    // The refusal leaves the window of 10 s.
+    std::thread::sleep(std::time::Duration::from_secs(12));
+    assert_eq!(node.summary(), "degraded: writes are refused for lack of memory");
+    assert_eq!(redis(&mut node.server.connect(), "FLUSHALL"), "+OK");
+    wait_for("the state to end", || node.summary() == "healthy");
+}
+
+#[test]
 fn a_failed_snapshot_shows_until_one_succeeds() {
     let home = scratch("status-snapshots");
     let (data, away) = (home.join("data"), home.join("away"));

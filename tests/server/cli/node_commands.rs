@@ -137,6 +137,7 @@ fn reports_are_the_same_through_both_ports_and_need_their_right() {
             (&sample["items"], sample["busy"].as_array().map(Vec::len)),
             (&json!(1), Some(2))
         );
+        assert_eq!(sample["state"], "healthy");
         assert!(way.refused("stats reset").contains("not known"));
         assert!(way.refused("top").contains("needs a terminal"));
     }

@@ -73,6 +73,7 @@ impl World {
                 replace_after: self.options.replace_after,
                 hint_age: RetentionTimes::default().hint,
                 keeps_data: self.options.keeps_data,
+                is_join_only: false,
                 weight: 1,
                 zone: self.zone_of(at),
                 core_count: self.options.cores as usize,

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use ringlane_config::values::{MemorySize, complaint, printable};
+use ringlane_config::{CORE_MEMORY_BYTES_MAX, CORES_MAX};
 use ringlane_ring::NODES_MAX;
 use serde::{Deserialize, Serialize};
 
@@ -98,6 +99,10 @@ impl Plan {
         let memory = memory.map_err(|why| complaint("--memory", &self.memory, &why))?;
         if memory.0 < MEMORY_BYTES_MIN {
             return Err(complaint("--memory", &self.memory, "is too small: use 64MiB or more"));
+        }
+        if memory.0 > CORE_MEMORY_BYTES_MAX * CORES_MAX as u64 {
+            let why = "is too large: a node takes at most 32GiB for each of its cores";
+            return Err(complaint("--memory", &self.memory, why));
         }
         if self.data_dir.as_deref() == Some("") {
             return Err("--data-dir is empty: give a directory".into());

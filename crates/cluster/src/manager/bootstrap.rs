@@ -49,6 +49,8 @@ pub(super) struct Bootstrap {
 enum Obstacle {
     /// This node is a router, and never bootstraps a cluster.
     Router,
+    /// This node may not create an empty cluster, and no node has stored data.
+    JoinOnly,
     /// A live node has not said yet whether it knows of a cluster.
     Unheard(Arc<str>),
     /// A live node belongs to a cluster, which this node will join.
@@ -83,6 +85,9 @@ impl fmt::Display for Obstacle {
             }
             Obstacle::Router => text.write_str(
                 "this router waits for a member of a cluster: --join or etcd must name data nodes",
+            ),
+            Obstacle::JoinOnly => text.write_str(
+                "waiting for a member of the existing cluster: to create a new one, omit --join-only",
             ),
             Obstacle::Refused(sentence) | Obstacle::Discovering(sentence) => {
                 text.write_str(sentence)
@@ -141,6 +146,8 @@ impl ClusterManager {
         bootstrap.obstacle = self
             .obstacle(now, bootstrap.started)
             .or_else(|| self.unheard_beside_data(now).map(Obstacle::Unheard));
+        let is_empty = || self.heritage(now).is_none();
+        let join_only = || (self.settings.is_join_only && is_empty()).then_some(Obstacle::JoinOnly);
         let clock_behind = || self.node_with_data_ahead(now).map(Obstacle::ClockBehind);
         let clock_ahead = || self.is_ahead_of_the_others().then_some(Obstacle::ClockAhead);
         // Coordinators could not use the data of several groups.
@@ -148,14 +155,19 @@ impl ClusterManager {
             || self.heritage(now).is_some_and(|it| it.link_version >= GROUPS_VERSION);
         let newer_data = (has_groups && self.common_link_version() < GROUPS_VERSION)
             .then_some(Obstacle::NewerData);
-        bootstrap.obstacle =
-            bootstrap.obstacle.or_else(clock_behind).or_else(clock_ahead).or(newer_data);
+        bootstrap.obstacle = bootstrap
+            .obstacle
+            .or_else(clock_behind)
+            .or_else(clock_ahead)
+            .or(newer_data)
+            .or_else(join_only);
         bootstrap.refusal.take_if(|(by, _)| self.living().any(|it| it.identity.gossip == *by));
         if let (
             Some(
                 Obstacle::Missing(_)
                 | Obstacle::Discovering(_)
                 | Obstacle::TooFew { .. }
+                | Obstacle::JoinOnly
                 | Obstacle::Router,
             ),
             Some((_, sentence)),

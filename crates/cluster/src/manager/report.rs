@@ -14,8 +14,16 @@ use ringlane_types::time::Instant;
 
 /// The link version that introduced [`NodeMessage::Usage`].
 const USAGE_LINK_VERSION: u16 = 18;
-/// How long a reported condition holds unless it is repeated.
+/// How long reported problems and copies hold unless they are repeated.
 const CONDITION_LIFETIME: Duration = Duration::from_secs(5);
+
+/// The latest condition that one run of a node has reported.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReportedCondition {
+    condition: NodeCondition,
+    boot: Boot,
+    heard: Instant,
+}
 
 /// Whether this node is leaving its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,7 +86,25 @@ impl ClusterManager {
 
     /// The condition that a node has last reported.
     pub fn condition(&self, node: NodeKey) -> NodeCondition {
-        self.conditions.get(&node).map(|(condition, _)| *condition).unwrap_or_default()
+        let reported = self.conditions.get(&node).filter(|it| self.run_of(node) == Some(it.boot));
+        reported.map(|it| it.condition).unwrap_or_default()
+    }
+
+    /// The latest known run of any node, including this one.
+    fn run_of(&self, node: NodeKey) -> Option<Boot> {
+        let own = Some(self.identity()).filter(|it| it.key == node);
+        own.or_else(|| Some(&self.node(node)?.identity)).map(|it| it.boot)
+    }
+
+    pub(super) fn record_condition(
+        &mut self,
+        node: NodeKey,
+        condition: NodeCondition,
+        now: Instant,
+    ) {
+        if let Some(boot) = self.run_of(node) {
+            self.conditions.insert(node, ReportedCondition { condition, boot, heard: now });
+        }
     }
 
     /// Sends this node's condition, unless there is nothing to report or to take back.
@@ -90,8 +116,15 @@ impl ClusterManager {
     ) {
         let me = self.identity().key;
         let is_quiet = [self.condition(me), condition] == [NodeCondition::default(); 2];
-        self.conditions.retain(|_, (_, heard)| now.distance(*heard) < CONDITION_LIFETIME);
-        self.conditions.insert(me, (condition, now));
+        let mut reported = std::mem::take(&mut self.conditions);
+        reported.retain(|node, it| self.run_of(*node) == Some(it.boot));
+        for silent in
+            reported.values_mut().filter(|it| now.distance(it.heard) >= CONDITION_LIFETIME)
+        {
+            silent.condition = silent.condition.ports_only();
+        }
+        self.conditions = reported;
+        self.record_condition(me, condition, now);
         if !is_quiet && self.roster().is_some_and(|it| it.link_version() >= USAGE_LINK_VERSION) {
             self.send_to_all(&NodeMessage::Condition(condition), effects);
         }

@@ -72,6 +72,7 @@ impl World {
             replace_after: Some(Duration::from_secs(10)),
             hint_age: Duration::from_secs(600),
             keeps_data: false,
+            is_join_only: false,
             weight: 1,
             core_count: 1,
             zone: Default::default(),

@@ -251,6 +251,7 @@ proptest! {
 
 fn copying(seconds_left: Option<u32>) -> NodeCondition {
     let mut condition = NodeCondition::default();
+    condition.ports.replica = Some(6380);
     condition.copy = Some(CopyProgress { percent: 42, seconds_left });
     condition
 }

@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use super::command_plan::CommandPlan;
 use super::redis_cluster::address_for;
 use crate::context::CoreContext;
-use crate::members::port_at;
+use crate::members::role_ports;
 use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::membership::Health;
 use ringlane_metrics::stats::health::alive_and_needed;
@@ -147,16 +147,16 @@ fn healthy_members(cx: &CoreContext<'_>) -> Vec<Member> {
         let Some(place) = place else { return Vec::new() };
         nodes.swap(0, place);
     }
-    let own = &cx.node.config;
-    let replica_port = own.replica_port().filter(|_| !own.has_cluster_replicas());
+    let has_replicas = !cx.node.config.has_cluster_replicas();
     let members = nodes.into_iter().filter_map(|node| {
         let clients = view.clients_of(node).filter(|it| it.port > 0)?;
+        let ports = role_ports(&view, node);
         Some(Member {
             id: redis_id(&node.id),
             is_this: is_this(node),
             main: SocketAddr::new(clients.ip?, clients.port),
-            replica_port: port_at(cx.node, &view, node, replica_port),
-            sentinel_port: port_at(cx.node, &view, node, own.sentinel_port()),
+            replica_port: ports.replica.filter(|_| has_replicas),
+            sentinel_port: ports.sentinel,
         })
     });
     members.collect()

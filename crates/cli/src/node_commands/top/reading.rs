@@ -155,6 +155,9 @@ pub(super) struct Counters {
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Sample {
     pub time: u64,
+    /// The state of the node or its cluster, and its line in `cluster status`.
+    pub state: String,
+    pub summary: String,
     pub requests_per_second: f64,
     pub gets_per_second: f64,
     pub sets_per_second: f64,
@@ -211,6 +214,8 @@ impl Counters {
         let whole = |name| self.general.number(name) as u64;
         Sample {
             time: whole("time"),
+            state: self.cluster.text("state").into(),
+            summary: self.cluster.text("summary").into(),
             requests_per_second: between(earlier, later),
             gets_per_second: rate("cmd_get"),
             sets_per_second: rate("cmd_set"),

@@ -40,6 +40,9 @@ pub(super) static ROWS: &[Setting] = &[
             let join: Vec<_> = cluster(config)?.join.iter().map(NODE_ADDRESSES.format).collect();
             (!join.is_empty()).then(|| join.join(", "))
         }),
+    setting("join-only", Membership, JOIN_ONLY).help(
+        "Never bootstrap a new, empty cluster: join a running one, or restart one from stored data",
+    ),
     setting("etcd", Membership, ETCD)
         .value_name("URL")
         .help("Comma-separated client URLs of etcd, for discovery and the published map")
@@ -273,6 +276,10 @@ macro_rules! in_cluster {
 
 const JOIN: Storage =
     in_cluster!(NODE_ADDRESSES, |it, values| it.join = NODE_ADDRESSES.all(values));
+const JOIN_ONLY: Storage =
+    Storage::new(&SWITCH, Store::Config(|to, values| to.set_join_only(SWITCH.one(values))))
+        .load(|config| Some(config.is_join_only().to_string()))
+        .within(ConfigSection::Cluster);
 const ETCD: Storage = in_cluster!(NAMES, |it, values| it.etcd.endpoints = NAMES.all(values));
 const LISTED_MEMBERS: Storage =
     in_cluster!(MEMBERS, |it, values| it.members = Some(MEMBERS.all(values)));

@@ -10,13 +10,16 @@ use std::fmt;
 use super::ClusterView;
 use crate::stats::Snapshot;
 use crate::stats::persistence::SnapshotStatus;
-use crate::stats::rates::RecentOutcomes;
 use ringlane_cluster::manager::MemberStatus;
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::node_condition::{CopyProgress, NodeCondition, Problem};
 use ringlane_cluster::quorum::Replication;
+use ringlane_config::Config;
 use ringlane_config::values::printable;
+use ringlane_shard::Eviction;
 
+/// From this use of its memory, a node that evicts nothing counts as full.
+const FULL_PERCENT: u64 = 95;
 const PROBLEMS: [(Problem, &str); 4] = [
     (Problem::FailingLog, "the write-ahead log fails"),
     (Problem::RefusedWrites, "writes are refused for lack of memory"),
@@ -80,9 +83,25 @@ impl fmt::Display for Status {
     }
 }
 
-/// Whether a core has refused a write for lack of memory within the shortest window.
-pub fn refuses_writes(recent: &RecentOutcomes) -> bool {
-    recent[0].0.refused_writes > 0
+/// What one core, or a whole node, knows of writes that found no memory.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MemoryPressure {
+    /// Writes that were refused within the shortest window.
+    pub recent_refusals: u64,
+    /// Writes that were refused since the start.
+    pub refusals: u64,
+    /// The bytes that count towards `--memory`.
+    pub used_bytes: u64,
+}
+
+impl MemoryPressure {
+    /// Whether a node with these `cores` has just refused a write, or did so earlier and is still full.
+    pub fn refuses_writes(cores: impl Iterator<Item = Self> + Clone, config: &Config) -> bool {
+        let sum = |field: fn(Self) -> u64| cores.clone().map(field).sum::<u64>();
+        let is_full = sum(|it| it.used_bytes) >= config.memory_bytes / 100 * FULL_PERCENT;
+        sum(|it| it.recent_refusals) > 0
+            || config.eviction == Eviction::None && is_full && sum(|it| it.refusals) > 0
+    }
 }
 
 /// The problems that a node can have with or without a cluster.
@@ -108,7 +127,12 @@ impl Status {
                 Self { state: State::Forming, details }
             });
         }
-        let is_refusing = snapshot.cores.iter().any(|core| refuses_writes(&core.recent));
+        let cores = snapshot.cores.iter().map(|core| MemoryPressure {
+            recent_refusals: core.recent[0].0.refused_writes,
+            refusals: core.commands.refusals.refused_writes,
+            used_bytes: core.gauges.used_bytes(),
+        });
+        let is_refusing = MemoryPressure::refuses_writes(cores, snapshot.config);
         let own = condition(is_refusing, snapshot.persistence);
         let problems = PROBLEMS.into_iter().filter(|(problem, _)| own.has(*problem));
         let details = Vec::from_iter(problems.map(|(_, text)| text.to_owned()));
