@@ -20,6 +20,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 from pathlib import Path
 
 from containers import Container, Image, isolate, redis, run, wait_until
@@ -31,6 +32,8 @@ ZONES = ["a", "b", "c"]
 SUBNET = "192.0.2"
 GATEWAY = f"{SUBNET}.1"
 KEYS = [f"key:{number}" for number in range(200)]
+# Seconds for which a Service still sends clients to a pod that is no longer ready.
+ENDPOINT_LAG = 2
 EVERY_FEATURE = [
     *["persistence.enabled=true", "persistence.writeAheadLog=true", "tls.existingSecret=certificate"],
     *["monitoring.serviceMonitor=true", "monitoring.rules=true", "minReadySeconds=1"],
@@ -149,7 +152,7 @@ class Pod:
     def __init__(self, kubelet, pod):
         number = next(self.numbers)
         self.name, self.address = pod["metadata"]["name"], f"{SUBNET}.{number}"
-        self.is_ready, self.is_stopping = None, False
+        self.is_ready, self.is_stopping, self.signal_at = None, False, None
         (self.spec,) = pod["spec"]["containers"]
         assert self.spec["image"] == kubelet.image.name
         assert pod["spec"]["securityContext"]["runAsUser"] == kubelet.image.process["user"]["uid"]
@@ -258,7 +261,11 @@ class Kubelet:
         pod = self.pods.get(uid)
         if pod and not pod.is_stopping:
             pod.is_ready, pod.is_stopping = False, True
-            pod.container.terminate()
+            pod.signal_at = time.monotonic() + pod.spec["lifecycle"]["preStop"]["sleep"]["seconds"]
+        elif pod and pod.signal_at:
+            if time.monotonic() >= pod.signal_at:
+                pod.signal_at = None
+                pod.container.terminate()
         elif not pod or pod.container.process.poll() is not None:
             assert not pod or pod.container.process.returncode == 0, pod.container.log.read_text()
             self.plane.call("DELETE", f"pods/{name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": uid}})
@@ -370,14 +377,24 @@ def roll(plane, kubelet, *values):
 
 
 def await_replacement(plane, kubelet, old):
+    """No request fails meanwhile, also through a Service that learns late that a pod is stopping."""
+    last_ready, counted = {}, []
+
     def is_replaced():
         ready = kubelet.sync()
         assert len(ready) >= 2, "two nodes are down at once"
         check_data(plane, ready)
+        last_ready.update(dict.fromkeys(ready, time.monotonic()))
+        for pod, seen in last_ready.items():
+            if time.monotonic() < seen + ENDPOINT_LAG:
+                counted.extend(ask(plane, pod, ["INCR rolled"] * 20))
         return len(ready) == 3 and old.isdisjoint(kubelet.pods)
 
     wait_until(is_replaced, "all pods are replaced", 180)
     check_data(plane, kubelet.await_ready())
+    first = int(counted[0][1:])
+    assert counted == [f":{first + number}" for number in range(len(counted))], [it for it in counted if it[0] != ":"]
+    print(f"{len(counted)} increments during the rollout, none failed")
 
 
 def check_upgrade(plane, kubelet):
