@@ -52,6 +52,7 @@ mod scripts;
 mod service_manager;
 pub mod signals;
 pub mod snapshots;
+mod standalone_data;
 mod stored_data;
 mod tasks;
 mod unix_socket;

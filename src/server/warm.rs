@@ -336,6 +336,7 @@ fn adopt(
         Ok((mapping::divide(bytes, &header.terms).ok_or(MemoryRefusal::Damaged)?, header))
     });
     let is_on_disk = unusable::is_on_disk(config, divided.as_ref().ok().map(|it| it.1.mark));
+    let distribution = divided.as_ref().ok().and_then(|it| unusable::distribution(config, &it.1));
     let (file, refusal) = match divided {
         Ok(((header_space, cores), header)) => {
             let mut old = Mapped { file, header, header_space, cores };
@@ -361,7 +362,8 @@ fn adopt(
         }
         Err(refusal) => (file, refusal),
     };
-    let remedy = unusable::remedy(config, &refusal).filter(|_| !is_on_disk);
+    let remedy =
+        distribution.as_deref().or(unusable::remedy(config, &refusal)).filter(|_| !is_on_disk);
     unusable::give_up(config, holder, file, &refusal.to_string(), remedy).map(|()| None)
 }
 

@@ -14,6 +14,7 @@ mod compact_protocol;
 mod counters;
 mod databases;
 mod demo;
+mod distribution;
 mod etcd;
 mod failover;
 mod flushes;

@@ -459,6 +459,12 @@ fn what_a_standalone_process_has_logged_does_not_enter_the_cluster() {
     assert_eq!(alone.connect().ask("set key:0 0 0 3\r\nown"), "STORED");
     alone.signal("KILL");
     alone.ended();
+    assert_eq!(cluster.nodes[2].spawn().wait().code(), Some(1));
+    assert!(cluster.nodes[2].log().contains("was not saved by a member of a cluster"));
+    let ip_of = |node: &Node| node.address().ip().to_string().parse::<Ipv4Addr>().unwrap();
+    let all = Vec::from_iter(cluster.nodes.iter().map(ip_of));
+    let flags = [&flags[..], &["--allow-partial-load"]].concat();
+    cluster.nodes[2] = disks.node("n2", all[2], &all, &flags);
     cluster.nodes[2].start();
     wait_until_said(&cluster.nodes[2], "it was not saved by a member of a cluster");
     expect_changed(&cluster);

@@ -48,6 +48,15 @@ impl Loaded<'_> {
     pub(super) fn checkpoint(self) -> Option<Checkpoint> {
         self.replay.map_or_else(|| checkpoint_of(self.manifest?), Checkpoint::of)
     }
+
+    /// Whether a standalone node, an import or a merge has written the data last.
+    pub(super) fn is_standalone(self) -> bool {
+        match self.replay {
+            // Each core of a standalone node begins its log with an empty mark.
+            Some(replay) => !replay.marks.is_empty() && replay.marks.values().all(Vec::is_empty),
+            None => self.manifest.is_some_and(|it| it.origin.node.is_empty()),
+        }
+    }
 }
 
 impl SnapshotWriter {

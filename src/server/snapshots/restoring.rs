@@ -48,6 +48,7 @@ impl SnapshotWriter {
         self.retention.trust_through(number.saturating_sub((!is_whole).into()));
         let has_gap = replayed.is_some() && omissions.iter().any(|it| it.cause != Cause::Skipped);
         let is_complete = misfit.is_none() && !has_gap;
+        let has_misfit = misfit.is_some();
         omissions.extend(misfit);
         let (replay, has_items) =
             (replayed.as_ref().map(|it| &it.replay), log.unwrap_or(tally).items > 0);
@@ -56,6 +57,10 @@ impl SnapshotWriter {
             self.restore_replica(node, loaded)?;
         } else if config.cluster.is_some() && has_items && loaded.checkpoint().is_some() {
             return Err(Checkpoint::UNEXPECTED.into());
+        } else if config.cluster.is_some() && (has_items || has_misfit) && loaded.is_standalone() {
+            let text = "the stored data was not saved by a member of a cluster, but by a standalone \
+                        node, an import or a merge";
+            omissions.insert(0, Omission { cause: Cause::Standalone(written), text: text.into() });
         } else if config.cluster.is_some()
             && has_items
             && let Some(why) = node.recovered.rejection()

@@ -1,15 +1,17 @@
 //! Decides whether a node may start although part of its stored data could not be loaded.
 //!
 //! A node is *durable* if it has a write-ahead log or its eviction policy protects items. The node
-//! refuses to start if another release wrote the data, if it is durable and its limits were
-//! lowered, if it is durable and standalone and a file is damaged, or if it is standalone and
-//! protected items do not fit. Otherwise the node preserves the files for the operator and
-//! continues. `--allow-partial-load` overrides these refusals; `--snapshot-strict` refuses in more
-//! cases.
+//! refuses to start if another release wrote the data, if it is a cluster node and the data is a
+//! standalone node's, if it is durable and its limits were lowered, if it is durable and standalone and
+//! a file is damaged, or if it is standalone and protected items do not fit. Otherwise the node
+//! preserves the files for the operator and continues. `--allow-partial-load` overrides these refusals;
+//! `--snapshot-strict` refuses in more cases.
 
+use crate::server::standalone_data;
 use crate::server::stored_data::OVERRIDE;
 use ringlane_config::Config;
 use ringlane_metrics::stats::persistence::LoadTally;
+use ringlane_sys::log_directory::has_log;
 use ringlane_sys::snapshot_directory::DataLimits;
 
 /// Why stored data was not loaded.
@@ -25,6 +27,8 @@ pub(super) enum Cause {
     LowerLimits,
     /// The data did not fit, although the limits are not known to be lower.
     NoSpace,
+    /// A standalone node, an import or a merge wrote it with these limits, and this is a cluster node.
+    Standalone(Option<DataLimits>),
     /// The node is expected to run without it.
     Unwanted,
 }
@@ -82,12 +86,18 @@ impl Omission {
     pub(super) fn check_as(&self, is_alone: bool, config: &Config) -> Result<(), String> {
         let protects_items = !config.eviction.evicts_any_key();
         let is_durable = protects_items || config.journal.is_some();
+        let distribution;
         let (refuses, remedy) = match self.cause {
             Cause::Format => (true, "run the release that wrote it"),
             Cause::Damage => (is_durable && is_alone, "restore a backup"),
             Cause::Skipped => (false, "move that snapshot elsewhere"),
             Cause::LowerLimits => (is_durable, "raise that limit"),
             Cause::NoSpace => (protects_items && is_alone, "raise that limit"),
+            Cause::Standalone(written) => {
+                let needed = written.unwrap_or_default().max_each(limits(config));
+                distribution = standalone_data::remedy(config, &loading_flags(config), needed);
+                (true, distribution.as_str())
+            }
             Cause::Unwanted => return Ok(()),
         };
         if config.snapshots.as_ref().is_some_and(|it| it.is_strict) {
@@ -98,6 +108,16 @@ impl Omission {
             Ok(())
         }
     }
+}
+
+/// The flags with which a standalone node loads all files of `config`, or else refuses to start.
+fn loading_flags(config: &Config) -> String {
+    let home = config.snapshots.as_ref().map(|it| &it.directory);
+    let log = config.journal.iter().map(|it| &it.directory).chain(home).find(|it| has_log(it));
+    let mut flags = String::from(" --eviction none");
+    flags.extend(home.map(|it| standalone_data::flag("--snapshot-dir", it)));
+    flags.extend(log.map(|it| standalone_data::flag("--log-dir", it)));
+    flags
 }
 
 /// The limits in `config` that decide what fits.

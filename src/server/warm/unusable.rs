@@ -7,11 +7,13 @@
 
 use super::holder::Holder;
 use super::marks;
+use crate::server::standalone_data;
 use crate::server::stored_data::{self, OVERRIDE};
-use ringlane_config::Config;
-use ringlane_snapshot::{MemoryRefusal, MemoryTerms, RunMark};
+use ringlane_config::{Config, MemoryPlace};
+use ringlane_snapshot::{MemoryHeader, MemoryRefusal, MemoryTerms, RunMark};
 use ringlane_sys::log_directory::has_log;
 use ringlane_sys::mapping::MappedFile;
+use ringlane_sys::snapshot_directory::DataLimits;
 
 /// Whether a snapshot or the log holds the items of the process `mark`. If the memory's header is
 /// unreadable, the last process that used those directories is assumed.
@@ -39,6 +41,39 @@ pub(super) fn remedy(config: &Config, refusal: &MemoryRefusal) -> Option<&'stati
             "start and stop the node once with --snapshot-dir and without --log-dir"
         }
     })
+}
+
+/// The remedy if this is a cluster node, and the memory with `header` is that of a standalone node.
+pub(super) fn distribution(config: &Config, header: &MemoryHeader) -> Option<String> {
+    let MemoryTerms { cores, memory_bytes, item_bytes_max, databases, .. } = header.terms;
+    let warm = config.warm.as_ref().filter(|_| config.cluster.is_some());
+    let MemoryPlace::Directory(path) = &warm.filter(|_| header.terms.node_id.is_empty())?.place
+    else {
+        return Some(
+            "to distribute it, start the service with its former settings, start the cluster \
+             beside it, and run `ringlane warm --peer SERVICE --address NODE` with their addresses"
+                .into(),
+        );
+    };
+    let mut flags = format!(" --cores {cores}{}", standalone_data::flag("--memory-dir", path));
+    // The file may be the only copy, and must not be discarded for its age.
+    flags += " --memory-max-age 3650d";
+    // A cache does without that policy, which discards all shards if a crash has damaged one.
+    if !config.eviction.evicts_any_key() {
+        flags += " --eviction none";
+    }
+    // The function libraries are in the snapshot directory, if the standalone node has had one.
+    if let Some(snapshots) = &config.snapshots
+        && marks::read(config).contains(&header.mark)
+    {
+        flags += &standalone_data::flag("--snapshot-dir", &snapshots.directory);
+    }
+    let limits = DataLimits {
+        memory_bytes: memory_bytes * u64::from(cores),
+        item_bytes: item_bytes_max.into(),
+        databases: databases.into(),
+    };
+    Some(standalone_data::remedy(config, &flags, limits))
 }
 
 /// Whether a conversion from `old` to `new` may lose items other than by ordinary eviction.
