@@ -11,6 +11,8 @@ use crate::snapshots::{converse, fill, generation, redis, run, start, stop, text
 
 mod contents;
 mod moving;
+mod omissions;
+mod verifying;
 
 /// What a command prints that succeeds.
 #[track_caller]

@@ -113,6 +113,8 @@ enum CliCommand {
     Snapshot(snapshots::SnapshotCommand),
     /// Load a running node from a peer, an RDB file or a list of keys; existing keys are kept.
     Warm(Box<transfer::warming::WarmArguments>),
+    /// Compare all keys of a node or cluster with a peer; exit code 1 on a difference, 2 if incomplete.
+    Verify(Box<transfer::verifying::VerifyArguments>),
     /// Hash a password from standard input, for a TOML users file.
     HashPassword,
     #[command(flatten)]
@@ -175,6 +177,9 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
         Some(CliCommand::Snapshot(command)) => return snapshots::run(command).map(Command::Print),
         Some(CliCommand::Warm(arguments)) => {
             return transfer::warming::warm(*arguments).map(Command::Print).map_err(CliError);
+        }
+        Some(CliCommand::Verify(arguments)) => {
+            return transfer::verifying::verify(*arguments).map(Command::Exit).map_err(CliError);
         }
         Some(CliCommand::Cluster(inquiry)) => {
             return cluster_commands::inquire(inquiry).map(Command::Print);

@@ -1,11 +1,11 @@
 //! Imports items from external sources, into a snapshot (`ringlane snapshot import`) or a running
 //! node (`ringlane warm`).
 //!
-//! Every source works with either [`Destination`]. The sources are `peer` (Ringlane, Redis,
+//! Every source works with either [`Destination`]. The sources are `scanning` (Ringlane, Redis,
 //! Valkey), `memcached`, `rdb` and `loader` (a list of keys, with a URL or command that supplies
 //! their values). A [`Transfer`] connects source and destination: it limits the rate, counts the
 //! outcome of each item and reports progress. `following` continues a transfer with the writes of a
-//! live Redis.
+//! live Redis, and `verifying` compares its result with the source.
 //!
 //! Rejected alternative: importing inside the server, which would then have to start processes and
 //! reach arbitrary hosts.
@@ -18,6 +18,7 @@ use clap::Args;
 
 use super::client::Port;
 use super::dialling::Dialling;
+use pace::Pace;
 use ringlane_config::values::{PositiveNumber, UnitDuration, printable};
 use ringlane_rdb::Value;
 use ringlane_types::key::{Database, KEY_BYTES_MAX, KeyBuf};
@@ -31,9 +32,13 @@ mod loader;
 mod memcached;
 pub(super) mod new_file;
 mod node;
+mod pace;
 mod peer;
 pub(super) mod rdb;
+mod scanning;
+mod survey;
 pub(super) mod tally;
+pub(super) mod verifying;
 pub(super) mod warming;
 
 /// Most keys that are asked for, or stored, in one round trip.
@@ -76,13 +81,23 @@ pub(super) struct SourceArguments {
     /// Maximum keys per second [default: 10000 for warm, no limit for import and --follow]
     #[arg(long, value_name = "COUNT")]
     rate: Option<PositiveNumber>,
-    /// File with a line USER:PASSWORD for --peer or --memcached
+    /// Exit with 0 even if data is left out
+    #[arg(long)]
+    allow_partial: bool,
+    #[command(flatten)]
+    access: PeerAccess,
+}
+
+/// How to log in at a source.
+#[derive(Args, Debug)]
+struct PeerAccess {
+    /// File with a line USER:PASSWORD for the source
     #[arg(long, value_name = "FILE")]
     peer_login_file: Option<PathBuf>,
-    /// Use TLS for --peer or --memcached, and trust the CAs in this PEM file
+    /// Use TLS for the source, and trust the CAs in this PEM file
     #[arg(long, value_name = "FILE")]
     peer_tls_ca: Option<PathBuf>,
-    /// PEM file with a client certificate for --peer or --memcached
+    /// PEM file with a client certificate for the source
     #[arg(long, value_name = "FILE", requires = "peer_tls_ca")]
     peer_tls_cert: Option<PathBuf>,
     /// PEM file with its private key [default: the certificate's file]
@@ -117,10 +132,7 @@ trait Destination {
 struct Transfer<'d> {
     destination: &'d mut dyn Destination,
     ttl: Option<Duration>,
-    /// Keys in a second.
-    rate: Option<u32>,
-    /// When the next batch may begin.
-    due: time::Instant,
+    pace: Pace,
     reported: time::Instant,
     /// How many keys there are, as far as the source knows.
     expected: u64,
@@ -129,14 +141,20 @@ struct Transfer<'d> {
     as_of: Instant,
 }
 
-impl SourceArguments {
-    fn peer_dialling(&self) -> Dialling {
+impl PeerAccess {
+    fn dialling(&self) -> Dialling {
         Dialling::of(
             self.peer_tls_ca.clone(),
             self.peer_tls_cert.clone(),
             self.peer_tls_key.clone(),
             self.peer_login_file.clone(),
         )
+    }
+}
+
+impl SourceArguments {
+    fn peer_dialling(&self) -> Dialling {
+        self.access.dialling()
     }
 
     /// Begins a transfer to `destination`, at `usual_rate` unless another was given.
@@ -146,17 +164,8 @@ impl SourceArguments {
         usual_rate: Option<u32>,
     ) -> Transfer<'d> {
         let (ttl, rate) = (self.ttl.map(|ttl| ttl.0), self.rate.map(|rate| rate.0).or(usual_rate));
-        let (due, reported, as_of) = (time::Instant::now(), time::Instant::now(), wall_time());
-        Transfer {
-            destination,
-            ttl,
-            rate,
-            due,
-            reported,
-            expected: 0,
-            tally: Tally::default(),
-            as_of,
-        }
+        let (pace, reported, as_of) = (Pace::new(rate), time::Instant::now(), wall_time());
+        Transfer { destination, ttl, pace, reported, expected: 0, tally: Tally::default(), as_of }
     }
 
     /// Moves all items to `destination`. Returns what has become of them, and their time.
@@ -166,9 +175,8 @@ impl SourceArguments {
         usual_rate: Option<u32>,
     ) -> Result<(Tally, Instant), String> {
         let (mut transfer, dialling) = (self.begin(destination, usual_rate), self.peer_dialling());
-        for address in &self.peer {
-            peer::read(Port::Client(address, &dialling), &mut transfer)?;
-        }
+        let peers = Vec::from_iter(self.peer.iter().map(|it| Port::Client(it, &dialling)));
+        scanning::read_all(&peers, &mut transfer)?;
         for address in &self.memcached {
             memcached::read(Port::Client(address, &dialling), &mut transfer)?;
         }
@@ -179,17 +187,12 @@ impl SourceArguments {
 }
 
 impl Transfer<'_> {
-    /// How many keys make a batch: so few that a low rate is kept within tenths of a second.
     fn batch(&self) -> usize {
-        self.rate.map_or(BATCH_MAX, |rate| (rate as usize / 10).clamp(1, BATCH_MAX))
+        self.pace.batch()
     }
 
-    /// Waits until so many more keys may be read. It comes before that, so that no value grows old here.
     fn pace(&mut self, keys: usize) {
-        let Some(rate) = self.rate else { return };
-        std::thread::sleep(self.due.saturating_duration_since(time::Instant::now()));
-        let span = Duration::from_secs_f64(keys as f64 / f64::from(rate));
-        self.due = self.due.max(time::Instant::now() - Duration::from_millis(10)) + span;
+        self.pace.wait(keys);
     }
 
     /// Stores what a source has read, and counts the rest.

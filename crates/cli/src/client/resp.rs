@@ -77,7 +77,11 @@ impl Pipelined {
         Ok(replies)
     }
 
-    fn replies(&mut self, wire: &mut Wire) -> impl Iterator<Item = io::Result<RedisReply>> {
+    /// Like `ask`, but reads each reply only when it is needed. All must be taken.
+    pub(crate) fn replies(
+        &mut self,
+        wire: &mut Wire,
+    ) -> impl Iterator<Item = io::Result<RedisReply>> {
         let count = self.count;
         // A node may refuse a long value and close before all of it is sent; its reason says more than that.
         let mut unsent = self.send(wire).err();

@@ -52,13 +52,13 @@ struct Export<W> {
     disputed: u64,
 }
 
-/// Runs the command and returns its output.
+/// Runs the command. Returns what has become of the keys, and the output.
 pub(super) fn export(
     path: &Path,
     format: RdbFormat,
     is_forced: bool,
     generations: Vec<Generation>,
-) -> Result<String, String> {
+) -> Result<(Tally, String), String> {
     let unwritable =
         |why: &dyn std::fmt::Display| format!("cannot write {}: {why}", path.display());
     let version = match format {
@@ -87,7 +87,7 @@ pub(super) fn export(
     }
     let mut notes = sources
         .visit_newest(now, |record| export.add(record).map_err(|fault| unwritable(&fault)))?;
-    let Export { writer, tally, flagged, disputed, .. } = export;
+    let Export { writer, mut tally, flagged, disputed, .. } = export;
     writer.finish().map(drop).map_err(|error| unwritable(&error))?;
     // A server may have saved there meanwhile.
     require_replaceable()?;
@@ -102,7 +102,9 @@ pub(super) fn export(
              sanitize-dump-payload yes\n"
         );
     }
-    Ok(format!("{}: {tally}\n{notes}", path.display()))
+    sources.gaps().into_iter().for_each(|gap| tally.count_gap(gap));
+    let report = format!("{}: {tally}\n{notes}", path.display());
+    Ok((tally, report))
 }
 
 /// Whether `path` is a file that is neither empty nor an export.

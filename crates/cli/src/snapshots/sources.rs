@@ -2,6 +2,8 @@
 //! that set may differ from what their nodes have served.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{File, TryLockError};
+use std::path::Path;
 use std::time;
 
 use crate::transfer::{REPORT_EVERY, libraries};
@@ -71,7 +73,7 @@ impl Sources {
     }
 
     /// Visits the records of the newest version of each key that has not expired. Returns a line for
-    /// each warning.
+    /// each warning, apart from the [`Self::gaps`].
     pub(super) fn visit_newest(
         &self,
         now: Instant,
@@ -141,9 +143,8 @@ impl Sources {
 
     fn warnings_of(&self, source: &Source) -> Vec<String> {
         let (path, mut warnings) = (&source.generation.path, Vec::new());
-        if let Some(home) = path.parent().filter(|it| has_log_beyond(it, source.manifest.id)) {
-            let home = home.display();
-            warnings.push(format!("writes that are only in the log of {home} are left out"));
+        if let Some(home) = source.later_log() {
+            warnings.extend(is_in_use(home).then(|| only_in_log(home)));
         } else if !source.manifest.is_final && source.manifest.origin != SnapshotOrigin::default() {
             let path = path.display();
             warnings
@@ -161,15 +162,37 @@ impl Sources {
                 path.display()
             ));
         }
-        for id in &metadata.members {
-            if self.cluster_of(source).all(|other| other.node != *id) {
-                warnings.push(format!(
-                    "no snapshot has all data of the member {id}, so writes may be missing"
-                ));
-            }
-        }
         warnings
     }
+
+    /// The reasons for which writes from before the snapshots' nodes have stopped may be missing.
+    pub(super) fn gaps(&self) -> BTreeSet<String> {
+        let mut gaps = BTreeSet::new();
+        for source in &self.0 {
+            // Any snapshot of a running node lacks its later writes.
+            if let Some(home) = source.later_log().filter(|home| !is_in_use(home)) {
+                gaps.insert(format!("{}: start and stop its node once", only_in_log(home)));
+            }
+            for id in source.metadata.iter().flat_map(|it| &it.members) {
+                if self.cluster_of(source).all(|other| other.node != *id) {
+                    gaps.insert(format!(
+                        "no snapshot has all data of the member {id}, so writes may be missing"
+                    ));
+                }
+            }
+        }
+        gaps
+    }
+}
+
+fn only_in_log(home: &Path) -> String {
+    format!("writes that are only in the log of {} are left out", home.display())
+}
+
+/// Whether a node runs on this directory of snapshots.
+fn is_in_use(home: &Path) -> bool {
+    let is_locked = |lock: File| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
+    File::open(home.join("lock")).is_ok_and(is_locked)
 }
 
 impl Source {
@@ -185,6 +208,11 @@ impl Source {
             None => cores.reduce(|all, core| all?.and(&core?)).flatten(),
         };
         Ok(Self { generation, manifest, metadata, checkpoint })
+    }
+
+    /// The snapshot's directory, if the write-ahead log there may have later changes.
+    fn later_log(&self) -> Option<&Path> {
+        self.generation.path.parent().filter(|home| has_log_beyond(home, self.manifest.id))
     }
 
     fn libraries(&self) -> Result<BTreeMap<String, Vec<u8>>, String> {

@@ -20,8 +20,8 @@ struct Import {
     builder: SnapshotBuilder,
     /// The CAS token of the last item.
     version: u64,
-    /// Hashes of the keys so far: the nodes of a cluster have many in common. A collision costs a miss.
-    keys: HashSet<u64>,
+    /// Hashes of the keys so far: the nodes of a cluster have many in common. With 128 bits, none collide.
+    keys: HashSet<[u64; 2]>,
     /// The code of each library, by its name.
     libraries: BTreeMap<String, Vec<u8>>,
     /// The length of the longest string or element.
@@ -45,14 +45,15 @@ pub(crate) fn import(directory: &Path, source: &SourceArguments) -> Result<Strin
             import.longest
         );
     }
-    Ok(text)
+    tally.conclude(text, source.allow_partial)
 }
 
 impl Destination for Import {
     fn store(&mut self, items: &[Item]) -> Result<Vec<Fate>, String> {
         let mut fates = Vec::new();
         for item in items {
-            let is_new = self.keys.insert(self.keys.hasher().hash_one(&item.key));
+            let is_new =
+                self.keys.insert([0, 1].map(|half| self.keys.hasher().hash_one((half, &item.key))));
             fates.push(if is_new { Fate::Stored } else { Fate::Present });
             if !is_new {
                 continue;

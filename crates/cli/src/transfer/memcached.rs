@@ -10,6 +10,7 @@ use std::time::Duration;
 use base64ct::{Base64, Encoding};
 use percent_encoding::percent_decode_str;
 
+use super::tally::STALE;
 use super::{Fate, Item, Transfer, unreadable, wall_time};
 use crate::client::{Port, Wire, read_bytes, read_line, send, text};
 use ringlane_rdb::Value;
@@ -94,9 +95,7 @@ fn item(wire: &mut Wire, key: &[u8], now: Instant) -> io::Result<Result<Item, Fa
     let value = read_bytes(wire, bytes.map_err(|_| ErrorKind::InvalidData)?)?;
     read_line(wire)?;
     if words.iter().any(|word| matches!(*word, "X" | "W" | "Z")) {
-        return Ok(Err(Fate::LeftOut(
-            "it is stale, or a placeholder for a value that is being computed".into(),
-        )));
+        return Ok(Err(Fate::LeftOut(STALE.into())));
     }
     Ok(Ok(Item {
         key: KeyBuf { database: Database::FIRST, bytes: key.into() },

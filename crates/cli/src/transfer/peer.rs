@@ -1,82 +1,32 @@
-//! Import source for a running server that speaks the Redis protocol; the keys are found with SCAN.
+//! Reads keys from a running server that speaks the Redis protocol.
 //!
 //! Each value is read with DUMP, together with its TTL in one transaction. If the server refuses
 //! that, or its payload has an unknown encoding, the value is read in pages under WATCH, and skipped
 //! if it changes meanwhile.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::time::Duration;
 
-use super::{Fate, Item, Transfer, database, expansion_max, unreadable, wall_time};
+use super::{Fate, Item, expansion_max, wall_time};
 use crate::client::resp::{self, Pipelined};
 use crate::client::{Port, RedisReply, Wire};
 use ringlane_rdb::{Field, RdbFault, Value, read_payload};
 use ringlane_types::ValueType;
 use ringlane_types::dump::{self, Dumped};
-use ringlane_types::key::{Database, KeyBuf};
+use ringlane_types::key::KeyBuf;
 use ringlane_types::time::{Deadline, Instant};
 
 /// Elements in a page of a long collection.
 const PAGE: usize = 200;
+/// The reply timeout, which allows for the largest values.
+const PATIENCE: Duration = Duration::from_secs(60);
 
-pub(super) fn read(port: Port<'_>, transfer: &mut Transfer<'_>) -> Result<(), String> {
-    let failed = |error| unreadable(port, &error);
-    let mut wire = resp::open(port, 0).map_err(failed)?;
-    let info = demand(&mut wire, &[b"INFO"]).map_err(failed)?.text();
-    if info.contains("\nloading:1") {
-        return Err(failed(io::Error::other("it is still loading")));
-    }
-    let libraries = resp::ask(&mut wire, &[b"FUNCTION", b"LIST", b"WITHCODE"]).map_err(failed)?;
-    deliver_libraries(&libraries, transfer)?;
-    let mut databases = BTreeMap::from_iter(info.lines().filter_map(keyspace_line));
-    // INFO shows only the keys of one node, while SCAN covers its cluster.
-    if info.contains("\nringlane_version:") {
-        for number in 0..Database::COUNT_MAX as u64 {
-            let reply = resp::ask(&mut wire, &[b"SELECT", number.to_string().as_bytes()])
-                .map_err(failed)?;
-            if number == 0 || !matches!(reply, RedisReply::Error(_)) {
-                databases.entry(number).or_default();
-            }
-        }
-    }
-    transfer.expected += databases.values().sum::<u64>();
-    for number in databases.into_keys() {
-        let mut wire = resp::open(port, 0).map_err(failed)?;
-        select(&mut wire, number).map_err(failed)?;
-        let mut cursor = b"0".to_vec();
-        loop {
-            let names = scan(&mut wire, &mut cursor).map_err(failed)?;
-            for names in names.chunks(transfer.batch()) {
-                transfer.pace(names.len());
-                let items = match database(number) {
-                    Ok(database) => {
-                        let key = |name: &Vec<u8>| KeyBuf { database, bytes: name.clone() };
-                        items(&mut wire, names.iter().map(key).collect()).map_err(failed)?
-                    }
-                    Err(why) => names.iter().map(|_| Err(Fate::LeftOut(why.clone()))).collect(),
-                };
-                transfer.deliver_named(number, names.iter().map(Vec::as_slice).zip(items))?;
-            }
-            if cursor == b"0" {
-                break;
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Delivers the libraries in the reply to FUNCTION LIST.
-fn deliver_libraries(reply: &RedisReply, transfer: &mut Transfer<'_>) -> Result<(), String> {
-    // Other errors say that the server has no functions.
-    if let RedisReply::Error(why) = reply
-        && why.starts_with("NOPERM")
-    {
-        let why = "the user of --peer-login-file may not run FUNCTION LIST";
-        transfer.tally.count_library("*", Fate::LeftOut(why.into()));
-    }
-    let pairs = reply.list().iter().flat_map(|library| library.list().chunks_exact(2));
-    let mut codes = pairs.filter(|pair| pair[0].bytes() == b"library_code");
-    codes.try_for_each(|pair| transfer.deliver_library(pair[1].bytes()))
+/// A connection to database 0, on which a replica in a Redis Cluster serves its primary's keys.
+pub(super) fn open(port: Port<'_>) -> io::Result<Wire> {
+    let mut wire = resp::open_with(port, 0, PATIENCE)?;
+    // Other servers refuse it.
+    resp::ask(&mut wire, &[b"READONLY"])?;
+    Ok(wire)
 }
 
 /// The number and the keys of a database, from `db0:keys=7,...`.
@@ -93,23 +43,20 @@ pub(super) fn demand(wire: &mut Wire, words: &[&[u8]]) -> io::Result<RedisReply>
     }
 }
 
-/// Chooses the database of a new connection.
-fn select(wire: &mut Wire, number: u64) -> io::Result<()> {
-    if number != 0 {
-        demand(wire, &[b"SELECT", number.to_string().as_bytes()])?;
-    }
-    Ok(())
-}
-
 /// Some keys; `cursor` moves on.
-fn scan(wire: &mut Wire, cursor: &mut Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
+pub(super) fn scan(wire: &mut Wire, cursor: &mut Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
     let reply = demand(wire, &[b"SCAN", cursor, b"COUNT", b"500"])?;
     let [next, keys] = reply.list() else { return Err(ErrorKind::InvalidData.into()) };
     *cursor = next.bytes().into();
     Ok(keys.list().iter().map(|key| key.bytes().to_vec()).collect())
 }
 
-fn items(wire: &mut Wire, keys: Vec<KeyBuf>) -> io::Result<Vec<Result<Item, Fate>>> {
+/// Reads keys, and keeps what `reduce` makes of each item as soon as it has arrived.
+pub(super) fn items<T>(
+    wire: &mut Wire,
+    keys: Vec<KeyBuf>,
+    reduce: impl Fn(Result<Item, Fate>) -> T,
+) -> io::Result<Vec<T>> {
     let mut commands = Pipelined::default();
     for key in &keys {
         commands.push(&[b"MULTI"]);
@@ -119,23 +66,30 @@ fn items(wire: &mut Wire, keys: Vec<KeyBuf>) -> io::Result<Vec<Result<Item, Fate
     }
     // Before the question, so that no item lives longer here.
     let now = wall_time();
-    let replies = commands.ask(wire)?;
-    let item = |(key, replies): (KeyBuf, &[RedisReply])| match replies[3].list() {
-        [RedisReply::Nothing, _] => Ok(Err(Fate::Gone)),
-        [RedisReply::Bytes(payload), ttl] => match undumped(payload) {
-            Ok(value) => Ok(item(key, value, (ttl, now))),
-            Err(RdbFault::Unsupported(why)) => Ok(Err(Fate::LeftOut(why))),
-            Err(fault) => paged(wire, key, &fault.to_string()),
-        },
-        inner => {
-            let why = replies.iter().chain(inner).find_map(|reply| match reply {
-                RedisReply::Error(why) => Some(why.as_str()),
-                _ => None,
-            });
-            paged(wire, key, why.unwrap_or("the reply is malformed"))
-        }
+    let (mut replies, mut outcomes) = (commands.replies(wire), Vec::new());
+    for key in keys {
+        let replies = replies.by_ref().take(4).collect::<io::Result<Vec<_>>>()?;
+        outcomes.push(match replies[3].list() {
+            [RedisReply::Nothing, _] => Ok(reduce(Err(Fate::Gone))),
+            [RedisReply::Bytes(payload), ttl] => match undumped(payload) {
+                Ok(value) => Ok(reduce(item(key, value, (ttl, now)))),
+                Err(RdbFault::Unsupported(why)) => Ok(reduce(Err(Fate::LeftOut(why)))),
+                Err(fault) => Err((key, fault.to_string())),
+            },
+            inner => {
+                let why = replies.iter().chain(inner).find_map(|reply| match reply {
+                    RedisReply::Error(why) => Some(why.as_str()),
+                    _ => None,
+                });
+                Err((key, why.unwrap_or("the reply is malformed").into()))
+            }
+        });
+    }
+    drop(replies);
+    let in_pages = |outcome: Result<T, (KeyBuf, String)>| {
+        outcome.or_else(|(key, why)| paged(wire, key, &why).map(&reduce))
     };
-    keys.into_iter().zip(replies.chunks(4)).map(item).collect()
+    outcomes.into_iter().map(in_pages).collect()
 }
 
 /// The value and the client flags in a payload of Ringlane or of Redis.
@@ -159,7 +113,9 @@ pub(super) fn item(
     let deadline = match *ttl {
         RedisReply::Number(-1) => Deadline::NEVER,
         RedisReply::Number(millis @ 1..) => Deadline::from_ttl_millis(millis as u64, now),
-        _ => return Err(Fate::Gone),
+        RedisReply::Number(_) => return Err(Fate::Gone),
+        RedisReply::Error(ref why) => return Err(Fate::LeftOut(why.clone())),
+        _ => return Err(Fate::LeftOut("the reply to PTTL is malformed".into())),
     };
     Ok(Item { key, value, flags, deadline })
 }
@@ -169,7 +125,13 @@ fn paged(wire: &mut Wire, key: KeyBuf, why: &str) -> io::Result<Result<Item, Fat
     if let RedisReply::Error(why) = resp::ask(wire, &[b"WATCH", &key.bytes])? {
         return Ok(Err(Fate::LeftOut(why)));
     }
-    let name = resp::ask(wire, &[b"TYPE", &key.bytes])?.text();
+    let name = match resp::ask(wire, &[b"TYPE", &key.bytes])? {
+        RedisReply::Error(why) => {
+            resp::ask(wire, &[b"UNWATCH"])?;
+            return Ok(Err(Fate::LeftOut(why)));
+        }
+        name => name.text(),
+    };
     let value = match ValueType::ALL.into_iter().find(|it| it.name() == name) {
         None if name == "none" => Err(Fate::Gone),
         None => Err(Fate::LeftOut(format!("the type {name} is not supported"))),
@@ -188,9 +150,15 @@ fn paged(wire: &mut Wire, key: KeyBuf, why: &str) -> io::Result<Result<Item, Fat
     commands.push(&[b"MULTI"]);
     commands.push(&[b"PTTL", &key.bytes]);
     commands.push(&[b"EXEC"]);
-    Ok(match (value, commands.ask(wire)?[2].list()) {
+    Ok(match (value, &commands.ask(wire)?[..]) {
+        (Err(Fate::LeftOut(why)), _) => Err(Fate::LeftOut(why)),
+        (value, [_, _, RedisReply::List(ttl)]) if ttl.len() == 1 => {
+            value.and_then(|value| item(key, (value, 0), (&ttl[0], now)))
+        }
+        (_, [RedisReply::Error(why), ..] | [_, RedisReply::Error(why), _]) => {
+            Err(Fate::LeftOut(why.clone()))
+        }
         (Err(fate), _) => Err(fate),
-        (Ok(value), [ttl]) => item(key, (value, 0), (ttl, now)),
         _ => Err(Fate::LeftOut("it changed while it was read".into())),
     })
 }

@@ -8,11 +8,27 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use ringlane_config::values::printable;
 
 /// Most keys that are named for one reason, and most bytes of each name.
-const NAMED_MAX: u64 = 100;
+pub(super) const NAMED_MAX: u64 = 100;
 const NAME_BYTES_MAX: usize = 250;
 /// Most outcomes that are counted apart: reasons come from others, and may all differ.
 const FATES_MAX: usize = 16;
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
+
+/// The one reason to leave out a key that loses nothing: its source would not serve it either.
+pub(super) const STALE: &str = "it is stale, or a placeholder for a value that is being computed";
+
+/// A key, as messages name it.
+pub(super) struct KeyName<'k> {
+    pub(super) database: u64,
+    pub(super) key: &'k [u8],
+}
+
+impl fmt::Display for KeyName<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let key = percent_encode(&self.key[..self.key.len().min(NAME_BYTES_MAX)], ENCODED);
+        write!(f, "key {key} of database {}", self.database)
+    }
+}
 
 /// What has become of a key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +47,8 @@ pub(crate) enum Fate {
 pub(crate) struct Tally {
     keys: BTreeMap<Fate, u64>,
     libraries: BTreeMap<Fate, u64>,
+    /// The reasons for which keys may be missing that cannot be named.
+    gaps: Vec<String>,
 }
 
 impl Tally {
@@ -40,12 +58,16 @@ impl Tally {
     }
 
     pub(crate) fn count_key(&mut self, database: u64, key: &[u8], fate: Fate) {
-        let key = percent_encode(&key[..key.len().min(NAME_BYTES_MAX)], ENCODED);
-        add(&mut self.keys, fate, Some(format_args!("key {key} of database {database}")));
+        add(&mut self.keys, fate, Some(format_args!("{}", KeyName { database, key })));
     }
 
     pub(crate) fn count_library(&mut self, name: &str, fate: Fate) {
         add(&mut self.libraries, fate, Some(format_args!("library {}", printable(name))));
+    }
+
+    pub(crate) fn count_gap(&mut self, gap: String) {
+        eprintln!("warning: {gap}");
+        self.gaps.push(gap);
     }
 
     /// The number of keys so far.
@@ -55,9 +77,21 @@ impl Tally {
 
     /// Whether the destination lacks something of the source, or has kept its own version.
     pub(crate) fn has_differences(&self) -> bool {
-        let is_left_out = |fate| matches!(fate, &Fate::LeftOut(_));
-        self.keys.contains_key(&Fate::Present)
-            || self.keys.keys().chain(self.libraries.keys()).any(is_left_out)
+        self.keys.contains_key(&Fate::Present) || self.has_losses()
+    }
+
+    fn has_losses(&self) -> bool {
+        let is_lost = |fate: &Fate| matches!(fate, Fate::LeftOut(why) if why != STALE);
+        !self.gaps.is_empty() || self.keys.keys().chain(self.libraries.keys()).any(is_lost)
+    }
+
+    /// Turns the `report` of a command into an error if data was left out, unless the user `allows_partial`.
+    pub(crate) fn conclude(&self, report: String, allows_partial: bool) -> Result<String, String> {
+        if allows_partial || !self.has_losses() {
+            return Ok(report);
+        }
+        let gaps = String::from_iter(self.gaps.iter().map(|gap| format!("{gap}\n")));
+        Err(format!("{report}{gaps}the copy is incomplete: pass --allow-partial to accept that"))
     }
 }
 

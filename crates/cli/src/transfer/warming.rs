@@ -21,7 +21,7 @@ pub(crate) struct WarmArguments {
     #[arg(long, value_name = "ADDR:PORT")]
     address: Option<String>,
     /// Replicate from one --peer, a Redis or Valkey, into an empty node until interrupted
-    #[arg(long, conflicts_with_all = ["memcached", "rdb", "keys", "ttl"])]
+    #[arg(long, conflicts_with_all = ["memcached", "rdb", "keys", "ttl", "allow_partial"])]
     follow: bool,
     #[command(flatten)]
     dialling: Dialling,
@@ -44,5 +44,12 @@ pub(crate) fn warm(mut arguments: WarmArguments) -> Result<String, String> {
     if arguments.follow {
         return following::follow(&arguments.source, node);
     }
-    Ok(format!("{}\n", arguments.source.transfer(&mut node, Some(RATE))?.0))
+    let (source, evicted_before) = (&arguments.source, node.evicted_keys()?);
+    let (mut tally, _) = source.transfer(&mut node, Some(RATE))?;
+    let evicted = node.evicted_keys()?.saturating_sub(evicted_before);
+    // The values of a loader can be fetched again, and are meant to displace colder ones.
+    if evicted > 0 && source.keys.is_none() {
+        tally.count_gap(format!("{port} has evicted {evicted} keys meanwhile: raise its --memory"));
+    }
+    tally.conclude(format!("{tally}\n"), source.allow_partial)
 }

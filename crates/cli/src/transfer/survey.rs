@@ -1,0 +1,176 @@
+//! Finds out what a server that speaks the Redis protocol holds, and why reading it may not yield all
+//! data. Each such reason is a *gap*.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::RangeInclusive;
+
+use super::peer::{demand, keyspace_line};
+use crate::client::{Port, RedisReply, Wire, resp};
+use ringlane_config::values::printable;
+use ringlane_types::key::Database;
+
+/// What a server says about itself.
+pub(super) struct Survey {
+    info: String,
+    /// The databases that may have keys and can be selected, with the number of keys that INFO shows.
+    pub(super) databases: BTreeMap<u64, u64>,
+    /// `Some` for a node of a Redis Cluster.
+    pub(super) shard: Option<Shard>,
+    pub(super) gaps: Vec<String>,
+}
+
+/// A node's part of a Redis Cluster.
+#[derive(Debug, Default)]
+pub(super) struct Shard {
+    /// The id of the node or, for a replica, of its primary.
+    primary: String,
+    slots: Vec<RangeInclusive<u16>>,
+    is_migrating: bool,
+    /// The address of each primary that has slots, by its id.
+    primaries: BTreeMap<String, String>,
+}
+
+impl Survey {
+    pub(super) fn of(port: Port<'_>) -> io::Result<Self> {
+        let wire = &mut resp::open(port, 0)?;
+        let info = demand(wire, &[b"INFO"])?.text();
+        let databases = BTreeMap::from_iter(info.lines().filter_map(keyspace_line));
+        let mut survey = Self { info, databases, shard: None, gaps: Vec::new() };
+        if survey.field("loading") == Some("1") {
+            return Err(io::Error::other("it is still loading"));
+        }
+        if survey.field("master_link_status") == Some("down") {
+            let gap = format!("{port} is a replica without its primary, and may lack writes");
+            survey.gaps.push(gap);
+        }
+        if survey.field("cluster_enabled") == Some("1") {
+            match resp::ask(wire, &[b"CLUSTER", b"NODES"])? {
+                RedisReply::Error(why) => survey.gaps.push(format!(
+                    "{port} has only a part of its cluster's keys, and refuses CLUSTER NODES ({})",
+                    printable(&why)
+                )),
+                nodes => survey.shard = Some(Shard::parse(&nodes.text())),
+            }
+        }
+        survey.find_databases(port, wire)?;
+        Ok(survey)
+    }
+
+    fn field(&self, name: &str) -> Option<&str> {
+        self.info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    }
+
+    fn find_databases(&mut self, port: Port<'_>, wire: &mut Wire) -> io::Result<()> {
+        // Ringlane's INFO shows the keys of one node, while SCAN covers its cluster. A proxy may show none.
+        let is_listed =
+            self.field("ringlane_version").is_none() && self.info.contains("# Keyspace");
+        for number in 0..if is_listed { 1 } else { Database::COUNT_MAX as u64 } {
+            self.databases.entry(number).or_default();
+        }
+        let (mut refused, mut reason) = (Vec::new(), String::new());
+        for number in Vec::from_iter(self.databases.keys().copied()) {
+            let Err(why) = select(wire, number)? else { continue };
+            self.databases.remove(&number);
+            if !is_unknown_database(&why) {
+                refused.push(number.to_string());
+                reason = printable(&why);
+            }
+        }
+        if !refused.is_empty() {
+            let refused = refused.join(", ");
+            self.gaps.push(format!("{port} refuses SELECT of database {refused} ({reason})"));
+        }
+        Ok(())
+    }
+
+    /// The code of each function library. The inner error is the server's.
+    pub(super) fn libraries(&self, wire: &mut Wire) -> io::Result<Result<Vec<Vec<u8>>, String>> {
+        let reply = resp::ask(wire, &[b"FUNCTION", b"LIST", b"WITHCODE"])?;
+        if let RedisReply::Error(why) = &reply {
+            let count = self.field("number_of_libraries");
+            if count.map_or(!why.contains("unknown command"), |count| count != "0") {
+                return Ok(Err(format!("FUNCTION LIST is refused: {why}")));
+            }
+        }
+        let pairs = reply.list().iter().flat_map(|library| library.list().chunks_exact(2));
+        let codes = pairs.filter(|pair| pair[0].bytes() == b"library_code");
+        Ok(Ok(codes.map(|pair| pair[1].bytes().to_vec()).collect()))
+    }
+
+    /// Whether both surveys are of one process.
+    pub(super) fn is_of_same_process(&self, other: &Self) -> bool {
+        let is_same = |name| self.field(name).is_some() && self.field(name) == other.field(name);
+        ["run_id", "process_id"].into_iter().all(is_same)
+    }
+
+    /// Whether the server is responsible for `key`.
+    pub(super) fn serves(&self, key: &[u8]) -> bool {
+        self.shard.as_ref().is_none_or(|shard| {
+            let slot = ringlane_ring::slot_of(key);
+            shard.slots.iter().any(|slots| slots.contains(&slot))
+        })
+    }
+
+    /// The gap that exists if keys may have moved between the nodes of a Redis Cluster since this survey.
+    pub(super) fn resharding(&self, port: Port<'_>) -> io::Result<Option<String>> {
+        let Some(before) = &self.shard else { return Ok(None) };
+        let now = Shard::parse(&demand(&mut resp::open(port, 0)?, &[b"CLUSTER", b"NODES"])?.text());
+        let has_moved = before.is_migrating || now.is_migrating || before.slots != now.slots;
+        Ok(has_moved.then(|| format!("slots of {port} have moved meanwhile, with their keys")))
+    }
+}
+
+/// The gap that exists if the `surveys` cover only a part of a Redis Cluster.
+pub(super) fn missing_shards<'s>(surveys: impl IntoIterator<Item = &'s Survey>) -> Option<String> {
+    let shards = Vec::from_iter(surveys.into_iter().filter_map(|it| it.shard.as_ref()));
+    let mut missing = BTreeMap::from_iter(shards.iter().flat_map(|it| &it.primaries));
+    missing.retain(|id, _| shards.iter().all(|shard| shard.primary != **id));
+    let flags = Vec::from_iter(missing.values().map(|it| format!("--peer {}", printable(it))));
+    (!flags.is_empty())
+        .then(|| format!("the source is a Redis Cluster with more keys: add {}", flags.join(" ")))
+}
+
+/// Chooses the database of a connection, which is 0 at first. The inner error is the server's.
+pub(super) fn select(wire: &mut Wire, number: u64) -> io::Result<Result<(), String>> {
+    if number != 0
+        && let RedisReply::Error(why) =
+            resp::ask(wire, &[b"SELECT", number.to_string().as_bytes()])?
+    {
+        return Ok(Err(why));
+    }
+    Ok(Ok(()))
+}
+
+/// Whether an error of SELECT says that there is no such database.
+pub(super) fn is_unknown_database(why: &str) -> bool {
+    why.contains("DB index") || why.contains("not allowed in cluster mode")
+}
+
+impl Shard {
+    /// Parses the reply to CLUSTER NODES.
+    fn parse(nodes: &str) -> Self {
+        let (mut shard, mut slots) = (Self::default(), BTreeMap::new());
+        for line in nodes.lines() {
+            let words = Vec::from_iter(line.split(' '));
+            let [id, address, flags, primary, _, _, _, _, ref ranges @ ..] = words[..] else {
+                continue;
+            };
+            if flags.split(',').any(|flag| flag == "myself") {
+                shard.primary = if primary == "-" { id } else { primary }.into();
+                shard.is_migrating = ranges.iter().any(|range| range.starts_with('['));
+            }
+            let ranges = Vec::from_iter(ranges.iter().filter_map(|range| {
+                let (first, last) = range.split_once('-').unwrap_or((range, range));
+                Some(first.parse::<u16>().ok()?..=last.parse().ok()?)
+            }));
+            if !ranges.is_empty() {
+                let address = address.split(['@', ',']).next().unwrap_or_default();
+                shard.primaries.insert(id.into(), address.into());
+                slots.insert(id, ranges);
+            }
+        }
+        shard.slots = slots.remove(shard.primary.as_str()).unwrap_or_default();
+        shard
+    }
+}

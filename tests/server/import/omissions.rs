@@ -1,0 +1,125 @@
+//! Tests that `warm`, `snapshot import` and `snapshot export` fail if they leave data out.
+
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+
+use ringlane_harness::cluster::Cluster;
+use ringlane_harness::{Server, free_port, reference, wait_for};
+
+use super::contents::{LIBRARY, call, run_all};
+use super::{assert_refused, plain_node, succeed, warm};
+use crate::lifecycle::scratch;
+use crate::snapshots::{converse, fill, start, stop, text};
+
+/// Creates a user with these restrictions, and returns its login file.
+pub(super) fn limited_user(server: &Server, name: &str, rules: &str) -> String {
+    let user = format!("ACL SETUSER mover reset on >secret ~* +@all {rules}");
+    run_all(&mut server.connect(), &[&user]);
+    login_file(name)
+}
+
+fn login_file(name: &str) -> String {
+    private_file(name, "mover:secret")
+}
+
+fn private_file(name: &str, content: &str) -> String {
+    let path = scratch(name).join("file");
+    let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&path);
+    file.unwrap().write_all(content.as_bytes()).unwrap();
+    text(&path).into()
+}
+
+/// The two primaries of a Redis Cluster, with the keys `b` and `a`.
+pub(super) fn redis_cluster(name: &str) -> Option<[Server; 2]> {
+    let (directory, buses) = (scratch(name), [(); 2].map(|()| free_port().to_string()));
+    let [one, other] = buses.each_ref().map(|bus| {
+        let flags = ["--cluster-enabled", "yes", "--cluster-port", bus, "--dir", text(&directory)];
+        reference::redis(&[&flags[..], &["--cluster-config-file", bus]].concat())
+    });
+    let shards = [one?, other?];
+    let meet = format!("CLUSTER MEET 127.0.0.1 {} {}", shards[1].address().port(), buses[1]);
+    run_all(&mut shards[1].connect(), &["CLUSTER ADDSLOTSRANGE 8001 16383"]);
+    run_all(&mut shards[0].connect(), &["CLUSTER ADDSLOTSRANGE 0 8000", &meet]);
+    for (shard, key) in shards.iter().zip(["b", "a"]) {
+        wait_for("the cluster", || call(&mut shard.connect(), &["SET", key, "1"]) == ["+OK"]);
+    }
+    Some(shards)
+}
+
+/// Both commands fail with `reason`, unless a partial copy is allowed.
+#[track_caller]
+fn assert_incomplete(name: &str, source: &[&str], reason: &str) {
+    let (server, directory) = (plain_node(), scratch(name));
+    let node = server.address().to_string();
+    for command in [["warm", "--address", &node], ["snapshot", "import", text(&directory)]] {
+        assert_refused(&[&command, source].concat(), reason);
+        assert!(succeed(&[&command, source, &["--allow-partial"]].concat()).contains(reason));
+    }
+}
+
+#[test]
+fn a_peer_in_a_cluster_that_denies_select_is_incomplete() {
+    let users = "user default on nopass ~* &* +@all\nuser alice on >secret ~* &* +@all\n\
+                 user mover on >secret ~* +@all -select\n";
+    let cluster = Cluster::form(2, &["--auth-file", &private_file("denied-users", users)]);
+    run_all(&mut cluster.nodes[0].client(), &["SELECT 3", "SET key value"]);
+    let login = login_file("denied-login");
+    for peer in cluster.addresses() {
+        let source = ["--peer", &peer.to_string(), "--peer-login-file", &login];
+        assert_incomplete("denied-select", &source, "refuses SELECT of database 1, 2, 3");
+    }
+}
+
+#[test]
+fn what_a_peer_withholds_is_an_error() {
+    let Some(peer) = reference::redis(&[]) else { return };
+    let (client, address) = (&mut peer.connect(), peer.address().to_string());
+    run_all(client, &["SET key 1"]);
+    let login = limited_user(&peer, "withheld-login", "-select -function");
+    let source = ["--peer", &address, "--peer-login-file", &login];
+    // Nothing is behind those commands yet.
+    warm(&plain_node(), &source);
+    call(client, &["FUNCTION", "LOAD", LIBRARY]);
+    assert_incomplete("withheld", &source, "left out library *");
+    run_all(client, &["ACL SETUSER mover +function -pttl"]);
+    assert_incomplete("withheld", &source, "left out key key of database 0: NOPERM");
+    run_all(client, &[&format!("REPLICAOF 127.0.0.1 {}", free_port())]);
+    assert_incomplete("withheld", &source[..2], "a replica without its primary");
+}
+
+#[test]
+fn a_part_of_a_redis_cluster_is_incomplete() {
+    let Some(shards) = redis_cluster("partial-shards") else { return };
+    let [one, other] = shards.each_ref().map(|it| it.address().to_string());
+    assert_incomplete("one-shard", &["--peer", &one], &format!("add --peer {other}"));
+    let id = call(&mut shards[1].connect(), &["CLUSTER", "MYID"]).remove(0);
+    run_all(&mut shards[0].connect(), &[&format!("CLUSTER SETSLOT 7 MIGRATING {id}")]);
+    assert_incomplete("one-shard", &["--peer", &one, "--peer", &other], "have moved meanwhile");
+}
+
+#[test]
+fn a_node_that_evicts_what_it_is_given_is_an_error() {
+    let (peer, server) = (plain_node(), Server::start(&["-t", "1", "-m", "8"]));
+    fill(&peer, 0..400, 40_000);
+    let [node, peer] = [&server, &peer].map(|it| it.address().to_string());
+    assert_refused(&["warm", "--address", &node, "--peer", &peer], "has evicted");
+}
+
+#[test]
+fn an_export_without_a_key_or_the_log_of_a_stopped_node_is_an_error() {
+    let directory = scratch("partial-export");
+    let (snapshots, file) = (directory.join("snapshots"), directory.join("dump.rdb"));
+    let logged = ["--log-dir", text(&snapshots), "--fsync", "always"];
+    let server = start(&directory, &logged);
+    converse(&server, &[("HSET hash a 1", ":1"), ("SAVE", "+OK")]);
+    run_all(&mut server.connect(), &["HEXPIRE hash 1000 FIELDS 1 a"]);
+    let export = ["snapshot", "export", text(&snapshots), "--rdb", text(&file)];
+    assert!(succeed(&export).contains("only in the log"));
+    server.signal("KILL");
+    server.ended();
+    assert_refused(&export, "only in the log");
+    stop(start(&directory, &logged));
+    assert_refused(&export, "field TTLs need --format");
+    succeed(&[&export[..], &["--allow-partial"]].concat());
+    succeed(&[&export[..], &["--format", "valkey-9"]].concat());
+}
