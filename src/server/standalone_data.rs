@@ -19,7 +19,7 @@ pub(super) fn remedy(config: &Config, flags: &str, limits: DataLimits) -> String
     format!(
         "to distribute it, serve it with `ringlane --port {port} --memory {mebibytes}MiB \
          --max-item-size {item_bytes} --databases {databases}{flags}`, start this node with other, \
-         empty directories, and run `ringlane warm --peer 127.0.0.1:{port} --address NODE` with the \
+         empty directories, and run `ringlane warm --peer 127.0.0.1:{port} --address NODE --strict` with the \
          address of any node of the cluster"
     )
 }

@@ -54,9 +54,9 @@ pub(super) enum SnapshotCommand {
         /// Replace an existing file even if it is not an earlier export
         #[arg(long)]
         force: bool,
-        /// Exit with 0 even if data is left out
+        /// Exit with 1 if any data is left out
         #[arg(long)]
-        allow_partial: bool,
+        strict: bool,
     },
     /// Read an RDB file in full; exit code 1 if it cannot be imported.
     #[command(hide = true)]
@@ -94,9 +94,9 @@ pub(super) fn run(mut command: SnapshotCommand) -> Result<String, CliError> {
         SnapshotCommand::Merge { directory, sources } => {
             newest(sources).and_then(|sources| merging::merge(directory, sources))
         }
-        SnapshotCommand::Export { sources, rdb, format, force, allow_partial } => newest(sources)
+        SnapshotCommand::Export { sources, rdb, format, force, strict } => newest(sources)
             .and_then(|sources| exporting::export(rdb, *format, *force, sources))
-            .and_then(|(tally, report)| tally.conclude(report, *allow_partial)),
+            .and_then(|(tally, report)| tally.conclude(report, *strict)),
         SnapshotCommand::Import { directory, source } => importing::import(directory, source),
         SnapshotCommand::TryRdb { file } => {
             super::transfer::rdb::check(file).map(|()| String::new())

@@ -81,9 +81,9 @@ pub(super) struct SourceArguments {
     /// Maximum keys per second [default: 10000 for warm, no limit for import and --follow]
     #[arg(long, value_name = "COUNT")]
     rate: Option<PositiveNumber>,
-    /// Exit with 0 even if data is left out
+    /// Exit with 1 if any data is left out
     #[arg(long)]
-    allow_partial: bool,
+    strict: bool,
     #[command(flatten)]
     access: PeerAccess,
 }

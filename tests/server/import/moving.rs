@@ -63,7 +63,7 @@ fn a_peer_without_dump_is_read_in_pages() {
     let Some(peer) = reference::valkey_9(&["--rename-command", "DUMP", ""]) else { return };
     store_everything(&peer);
     let (server, mut expected) = (plain_node(), contents(&peer));
-    let said = warm(&server, &["--peer", &peer.address().to_string(), "--allow-partial"]);
+    let said = warm(&server, &["--peer", &peer.address().to_string()]);
     assert!(said.contains("left out key log of database 0: a stream needs DUMP"), "{said}");
     expected.retain(|_, lines| !lines.contains(&"+stream".into()));
     assert_contents(&server, &expected);
@@ -80,7 +80,7 @@ fn what_is_left_out_is_named_with_the_flag_that_admits_it() {
     assert_eq!(call(client, &["FUNCTION", "LOAD", super::contents::LIBRARY]), ["lib"]);
     let limits = ["-m", "64", "-t", "1", "-I", "1m", "--databases", "2", "--scripts", "off"];
     let (server, source) = (Server::start(&limits), ["--peer", &peer.address().to_string()]);
-    let said = warm(&server, &[&source[..], &["--allow-partial"]].concat());
+    let said = warm(&server, &source);
     for (name, flag) in [
         ("key long of database 0", "--max-item-size"),
         ("key long-list of database 0", "--max-item-size"),
@@ -182,9 +182,7 @@ fn an_export_is_loaded_by_redis_and_valkey() {
     let (snapshots, file) = (directory.join("snapshots"), directory.join("dump.rdb"));
     let flags = ["--dir", text(&directory), "--sanitize-dump-payload", "yes"];
     let export = |format| {
-        let head = ["snapshot", "export", text(&snapshots), "--rdb", text(&file)];
-        let partial: &[_] = if format == "redis-7.0" { &["--allow-partial"] } else { &[] };
-        succeed(&[&head, partial, &["--format", format]].concat())
+        succeed(&["snapshot", "export", text(&snapshots), "--rdb", text(&file), "--format", format])
     };
     let verify = |starter: Starter, expected: &_| {
         let Some(peer) = starter(&flags) else { return };

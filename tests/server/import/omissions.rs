@@ -1,4 +1,4 @@
-//! Tests that `warm`, `snapshot import` and `snapshot export` fail if they leave data out.
+//! Tests that `warm`, `snapshot import` and `snapshot export` report what they leave out, and when they fail for it.
 
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -46,15 +46,25 @@ pub(super) fn redis_cluster(name: &str) -> Option<[Server; 2]> {
     Some(shards)
 }
 
-/// Both commands fail with `reason`, unless a partial copy is allowed.
-#[track_caller]
-fn assert_incomplete(name: &str, source: &[&str], reason: &str) {
+/// Passes the command lines of `warm` and `snapshot import` for this source to `check`.
+fn for_both_commands(name: &str, source: &[&str], check: impl Fn(&[&str])) {
     let (server, directory) = (plain_node(), scratch(name));
     let node = server.address().to_string();
     for command in [["warm", "--address", &node], ["snapshot", "import", text(&directory)]] {
-        assert_refused(&[&command, source].concat(), reason);
-        assert!(succeed(&[&command, source, &["--allow-partial"]].concat()).contains(reason));
+        check(&[&command, source].concat());
     }
+}
+
+/// Both commands fail with `reason`.
+fn assert_incomplete(name: &str, source: &[&str], reason: &str) {
+    for_both_commands(name, source, |line| assert_refused(line, reason));
+}
+
+/// The command names `reason`, and fails for it only with `--strict`.
+#[track_caller]
+fn assert_strict_refuses(line: &[&str], reason: &str) {
+    assert_refused(&[line, &["--strict"]].concat(), reason);
+    assert!(succeed(line).contains(reason), "{line:?}");
 }
 
 #[test]
@@ -71,7 +81,7 @@ fn a_peer_in_a_cluster_that_denies_select_is_incomplete() {
 }
 
 #[test]
-fn what_a_peer_withholds_is_an_error() {
+fn what_a_peer_withholds_is_reported() {
     let Some(peer) = reference::redis(&[]) else { return };
     let (client, address) = (&mut peer.connect(), peer.address().to_string());
     run_all(client, &["SET key 1"]);
@@ -80,9 +90,12 @@ fn what_a_peer_withholds_is_an_error() {
     // Nothing is behind those commands yet.
     warm(&plain_node(), &source);
     call(client, &["FUNCTION", "LOAD", LIBRARY]);
-    assert_incomplete("withheld", &source, "left out library *");
+    for_both_commands("withheld", &source, |line| {
+        assert_strict_refuses(line, "left out library *")
+    });
     run_all(client, &["ACL SETUSER mover +function -pttl"]);
-    assert_incomplete("withheld", &source, "left out key key of database 0: NOPERM");
+    let reason = "left out key key of database 0: NOPERM";
+    for_both_commands("withheld", &source, |line| assert_strict_refuses(line, reason));
     run_all(client, &[&format!("REPLICAOF 127.0.0.1 {}", free_port())]);
     assert_incomplete("withheld", &source[..2], "a replica without its primary");
 }
@@ -91,22 +104,23 @@ fn what_a_peer_withholds_is_an_error() {
 fn a_part_of_a_redis_cluster_is_incomplete() {
     let Some(shards) = redis_cluster("partial-shards") else { return };
     let [one, other] = shards.each_ref().map(|it| it.address().to_string());
-    assert_incomplete("one-shard", &["--peer", &one], &format!("add --peer {other}"));
+    let reason = format!("add --peer {other}");
+    for_both_commands("one-shard", &["--peer", &one], |line| assert_strict_refuses(line, &reason));
     let id = call(&mut shards[1].connect(), &["CLUSTER", "MYID"]).remove(0);
     run_all(&mut shards[0].connect(), &[&format!("CLUSTER SETSLOT 7 MIGRATING {id}")]);
     assert_incomplete("one-shard", &["--peer", &one, "--peer", &other], "have moved meanwhile");
 }
 
 #[test]
-fn a_node_that_evicts_what_it_is_given_is_an_error() {
+fn a_node_that_evicts_what_it_is_given_fails_a_strict_copy() {
     let (peer, server) = (plain_node(), Server::start(&["-t", "1", "-m", "8"]));
     fill(&peer, 0..400, 40_000);
     let [node, peer] = [&server, &peer].map(|it| it.address().to_string());
-    assert_refused(&["warm", "--address", &node, "--peer", &peer], "has evicted");
+    assert_refused(&["warm", "--address", &node, "--peer", &peer, "--strict"], "has evicted");
 }
 
 #[test]
-fn an_export_without_a_key_or_the_log_of_a_stopped_node_is_an_error() {
+fn a_strict_export_fails_without_a_key_or_the_log_of_a_stopped_node() {
     let directory = scratch("partial-export");
     let (snapshots, file) = (directory.join("snapshots"), directory.join("dump.rdb"));
     let logged = ["--log-dir", text(&snapshots), "--fsync", "always"];
@@ -117,9 +131,8 @@ fn an_export_without_a_key_or_the_log_of_a_stopped_node_is_an_error() {
     assert!(succeed(&export).contains("only in the log"));
     server.signal("KILL");
     server.ended();
-    assert_refused(&export, "only in the log");
+    assert_strict_refuses(&export, "only in the log");
     stop(start(&directory, &logged));
-    assert_refused(&export, "field TTLs need --format");
-    succeed(&[&export[..], &["--allow-partial"]].concat());
-    succeed(&[&export[..], &["--format", "valkey-9"]].concat());
+    assert_strict_refuses(&export, "field TTLs need --format");
+    succeed(&[&export[..], &["--format", "valkey-9", "--strict"]].concat());
 }

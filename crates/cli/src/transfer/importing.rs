@@ -45,7 +45,7 @@ pub(crate) fn import(directory: &Path, source: &SourceArguments) -> Result<Strin
             import.longest
         );
     }
-    tally.conclude(text, source.allow_partial)
+    tally.conclude(text, source.strict)
 }
 
 impl Destination for Import {

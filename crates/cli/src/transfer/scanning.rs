@@ -12,13 +12,15 @@ use ringlane_types::key::KeyBuf;
 pub(super) fn read_all(ports: &[Port<'_>], transfer: &mut Transfer<'_>) -> Result<(), String> {
     let surveys = ports.iter().map(|port| Survey::of(*port).map_err(|it| unreadable(*port, &it)));
     let surveys = surveys.collect::<Result<Vec<_>, _>>()?;
-    let gaps = surveys.iter().flat_map(|it| it.gaps.clone()).chain(missing_shards(&surveys));
-    gaps.for_each(|gap| transfer.tally.count_gap(gap));
+    let gaps = surveys.iter().flat_map(|it| it.gaps.clone());
+    gaps.for_each(|gap| transfer.tally.count_source_gap(gap));
+    // One command for each shard is a valid way to copy a cluster.
+    missing_shards(&surveys).into_iter().for_each(|gap| transfer.tally.count_gap(gap));
     transfer.expected += surveys.iter().flat_map(|it| it.databases.values()).sum::<u64>();
     ports.iter().zip(&surveys).try_for_each(|(port, survey)| read(*port, survey, transfer))?;
     for (port, survey) in ports.iter().zip(&surveys) {
         let gap = survey.resharding(*port).map_err(|error| unreadable(*port, &error))?;
-        gap.into_iter().for_each(|gap| transfer.tally.count_gap(gap));
+        gap.into_iter().for_each(|gap| transfer.tally.count_source_gap(gap));
     }
     Ok(())
 }

@@ -49,6 +49,8 @@ pub(crate) struct Tally {
     libraries: BTreeMap<Fate, u64>,
     /// The reasons for which keys may be missing that cannot be named.
     gaps: Vec<String>,
+    /// One of them is that the source did not show what it was asked for.
+    is_source_unreliable: bool,
 }
 
 impl Tally {
@@ -70,6 +72,12 @@ impl Tally {
         self.gaps.push(gap);
     }
 
+    /// Counts a gap that the user cannot have intended, which always fails the command.
+    pub(crate) fn count_source_gap(&mut self, gap: String) {
+        self.is_source_unreliable = true;
+        self.count_gap(gap);
+    }
+
     /// The number of keys so far.
     pub(crate) fn total(&self) -> u64 {
         self.keys.values().sum()
@@ -85,13 +93,14 @@ impl Tally {
         !self.gaps.is_empty() || self.keys.keys().chain(self.libraries.keys()).any(is_lost)
     }
 
-    /// Turns the `report` of a command into an error if data was left out, unless the user `allows_partial`.
-    pub(crate) fn conclude(&self, report: String, allows_partial: bool) -> Result<String, String> {
-        if allows_partial || !self.has_losses() {
-            return Ok(report);
+    /// Turns the `report` of a command into an error if its source was unreliable, or if it `is_strict`
+    /// and has left anything out.
+    pub(crate) fn conclude(&self, report: String, is_strict: bool) -> Result<String, String> {
+        if self.is_source_unreliable || is_strict && self.has_losses() {
+            let gaps = String::from_iter(self.gaps.iter().map(|gap| format!("{gap}\n")));
+            return Err(format!("{report}{gaps}the copy is incomplete"));
         }
-        let gaps = String::from_iter(self.gaps.iter().map(|gap| format!("{gap}\n")));
-        Err(format!("{report}{gaps}the copy is incomplete: pass --allow-partial to accept that"))
+        Ok(report)
     }
 }
 

@@ -21,7 +21,7 @@ pub(crate) struct WarmArguments {
     #[arg(long, value_name = "ADDR:PORT")]
     address: Option<String>,
     /// Replicate from one --peer, a Redis or Valkey, into an empty node until interrupted
-    #[arg(long, conflicts_with_all = ["memcached", "rdb", "keys", "ttl", "allow_partial"])]
+    #[arg(long, conflicts_with_all = ["memcached", "rdb", "keys", "ttl"])]
     follow: bool,
     #[command(flatten)]
     dialling: Dialling,
@@ -51,5 +51,5 @@ pub(crate) fn warm(mut arguments: WarmArguments) -> Result<String, String> {
     if evicted > 0 && source.keys.is_none() {
         tally.count_gap(format!("{port} has evicted {evicted} keys meanwhile: raise its --memory"));
     }
-    tally.conclude(format!("{tally}\n"), source.allow_partial)
+    tally.conclude(format!("{tally}\n"), source.strict)
 }
