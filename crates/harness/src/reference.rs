@@ -35,6 +35,13 @@ pub fn valkey_9(flags: &[&str]) -> Option<Server> {
     Some(redis_compatible(Command::new(installed), flags))
 }
 
+/// Like [`redis`], for the Redis 8 that `.ci/run tools` installs.
+pub fn redis_8(flags: &[&str]) -> Option<Server> {
+    let installed = repository().join("target/ci/redis/bin/redis-server");
+    require!(installed.exists(), "redis-server 8");
+    Some(redis_compatible(Command::new(installed), flags))
+}
+
 fn redis_compatible(mut command: Command, flags: &[&str]) -> Server {
     let port = free_port();
     command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);

@@ -449,6 +449,97 @@ fn a_follower_copies_what_is_written_from_a_refused_write_and_nothing_else() {
     assert_contents(&server, &contents(&peer));
 }
 
+/// Follows `peer` while it executes `writes`, and returns the process after its end.
+fn apply_writes(server: &Server, peer: &Server, writes: &[&str]) -> Process {
+    let mut follower = follow(server, peer);
+    follower.wait_for_log("following");
+    run_all(&mut peer.connect(), writes);
+    follower.signal("INT");
+    follower.wait();
+    follower
+}
+
+#[test]
+fn a_follower_copies_results_that_depend_on_the_server() {
+    let Some(peer) = source("unspecified", &[]) else { return };
+    let places = String::from_iter((0..40).map(|it| format!(" 13.{} 38 p{it}", it % 2)));
+    let writes = [
+        "ZADD mixed 1 d 2 a 3 c 4 b 5 e",
+        "ZRANGESTORE stored mixed [b [d BYLEX",
+        "ZREMRANGEBYLEX mixed [b [d",
+        &format!("GEOADD places{places}"),
+        "GEOSEARCHSTORE nearest places FROMLONLAT 13 38 BYRADIUS 50 km COUNT 3",
+        "ZADD names 0 a 0 b 0 c",
+    ];
+    let server = plain_node();
+    let mut follower = apply_writes(&server, &peer, &writes);
+    assert!(follower.wait().success(), "{}", follower.log());
+    assert_contents(&server, &contents(&peer));
+    // With equal scores the range is specified, and needs no copy.
+    converse(&server, &[("FLUSHALL", "+OK")]);
+    apply_writes(&server, &peer, &["CONFIG RESETSTAT", "ZREMRANGEBYLEX names [a [b"]);
+    assert!(!call(&mut peer.connect(), &["INFO", "commandstats"])[0].contains("cmdstat_dump"));
+    converse(&server, &[("ZCARD names", ":1")]);
+}
+
+#[test]
+fn a_follower_of_redis_8_caps_the_entries_that_a_group_has_read() {
+    let directory = scratch("entries-read");
+    let flags = ["--dir", text(&directory), "--repl-diskless-sync", "no"];
+    let Some(peer) = reference::redis_8(&flags) else { return };
+    let server = plain_node();
+    let writes = ["XADD log 1-1 a b", "XGROUP CREATE log group 0 ENTRIESREAD 20"];
+    assert!(apply_writes(&server, &peer, &writes).wait().success());
+    let groups = call(&mut server.connect(), &["XINFO", "GROUPS", "log"]);
+    assert_eq!(groups[8..10], ["entries-read", ":1"]);
+}
+
+#[test]
+fn a_follower_names_a_key_that_moves_into_a_database_that_the_node_lacks() {
+    let Some(peer) = source("far", &["--databases", "32"]) else { return };
+    let writes = ["MSET moved 1 kept 2", "MOVE moved 20", "COPY kept copy DB 21"];
+    let mut follower = apply_writes(&plain_node(), &peer, &writes);
+    assert!(!follower.wait().success());
+    for name in ["key moved of database 20", "key copy of database 21"] {
+        assert!(follower.log().contains(name), "{}", follower.log());
+    }
+}
+
+#[test]
+fn a_follower_copies_what_is_written_from_a_key_that_is_left_out() {
+    let Some(peer) = source("left-out", &[]) else { return };
+    run_all(&mut peer.connect(), &[&format!("SADD long short {}", "x".repeat(2_000_000))]);
+    let server = Server::start(&["-m", "64", "-t", "1", "-I", "1m"]);
+    let writes = ["SADD wanted short", "SINTERSTORE common long wanted"];
+    let mut follower = apply_writes(&server, &peer, &writes);
+    assert!(!follower.wait().success() && follower.log().contains("key long of database 0"));
+    converse(&server, &[("SCARD common", ":1")]);
+}
+
+#[test]
+fn a_follower_loads_and_copies_a_key_with_the_latest_deadline() {
+    let Some(peer) = source("latest", &[]) else { return };
+    let client = &mut peer.connect();
+    run_all(client, &["RPUSH ids 2 1", &format!("PEXPIREAT ids {}", i64::MAX)]);
+    // Enough keys that some are under way for a millisecond.
+    (0..2000).for_each(|key| run_all(client, &[&format!("SET {key} 1 PXAT {}", i64::MAX)]));
+    let server = plain_node();
+    let mut follower = apply_writes(&server, &peer, &["SORT ids STORE sorted"]);
+    assert!(follower.wait().success(), "{}", follower.log());
+    converse(&server, &[("PERSIST ids", ":1")]);
+}
+
+#[test]
+fn a_follower_loads_more_batches_than_it_has_connections() {
+    let Some(peer) = source("many", &["--enable-debug-command", "yes"]) else { return };
+    run_all(&mut peer.connect(), &["DEBUG POPULATE 21000", "DEBUG POPULATE 3 long 100000"]);
+    let server = plain_node();
+    let mut follower = apply_writes(&server, &peer, &[]);
+    assert!(follower.wait().success(), "{}", follower.log());
+    assert!(follower.log().contains("21003 stored; following"), "{}", follower.log());
+    converse(&server, &[("DBSIZE", ":21003"), ("STRLEN long:2", ":100000")]);
+}
+
 #[test]
 fn a_follower_sends_keep_alives_while_it_loads() {
     let Some(peer) = source("keep-alive", &[]) else { return };

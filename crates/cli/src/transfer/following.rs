@@ -22,8 +22,9 @@ use crate::client::{Port, resp};
 use applying::Applier;
 use feed::Feed;
 use loading::{Loaded, load};
-use primary::{ACL_RULES, Primary};
+use primary::{ACL_RULES, Primary, PrimaryKind};
 use ringlane_types::key::Database;
+use words::Words;
 
 mod applying;
 mod feed;
@@ -31,10 +32,12 @@ mod footprint;
 mod loading;
 mod primary;
 mod probing;
+mod storing;
 mod volatile;
+mod words;
 
 /// Most commands between two looks at the clock and at signals.
-const TURN_COMMANDS: usize = 1000;
+const TURN_COMMANDS: usize = 4000;
 /// The time between two acknowledgements that the primary has not asked for.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_millis(500);
 /// How long, and how often, a lost primary is called.
@@ -43,6 +46,8 @@ const RESUME_EVERY: Duration = Duration::from_millis(250);
 
 struct Follower<'a> {
     feed: Feed,
+    /// The command that was read last.
+    command: Words,
     applier: Applier<'a>,
     /// The last offset at which the node was equal to the primary.
     exact: u64,
@@ -65,14 +70,13 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
     let dialling = source.peer_dialling();
     let port = Port::Client(address, &dialling);
     let (failed, mut primary) = (|error| unreadable(port, &error), Primary::new(port));
-    let is_shard = require_usable(&mut primary)?.contains("\ncluster_enabled:1");
-    if !is_shard {
+    let kind = PrimaryKind::of(&require_usable(&mut primary)?);
+    if !kind.is_shard {
         require_empty(&mut node)?;
     }
     let evicted_before = node.evicted_keys()?;
     let mut feed = Feed::begin(port).map_err(failed)?;
-    let Loaded { tally: loaded, volatile, selected } =
-        load(&mut feed, port, source.begin(&mut node, None))?;
+    let Loaded { tally: loaded, volatile, selected } = load(&mut feed, port, source, &mut node)?;
     let is_signalled = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         // A second signal ends the process at once.
@@ -84,7 +88,8 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
     let (exact, now) = (feed.position.offset, Instant::now());
     let mut follower = Follower {
         feed,
-        applier: Applier::new(node, primary, is_shard, selected, volatile),
+        command: Words::default(),
+        applier: Applier::new(node, primary, kind, selected, volatile),
         exact,
         awaited: Some(exact),
         acknowledged: now,
@@ -154,13 +159,13 @@ impl Follower<'_> {
         let (mut outcome, mut left) = (self.acknowledge(), TURN_COMMANDS);
         while outcome.is_ok() && left > 0 {
             left -= 1;
-            match self.feed.command() {
-                Ok(None) => break,
-                Ok(Some(words)) if words[0].eq_ignore_ascii_case(b"REPLCONF") => {
+            match self.feed.command(&mut self.command) {
+                Ok(false) => break,
+                Ok(true) if self.command.at(0) == b"REPLCONF" => {
                     self.awaited = Some(self.feed.position.offset);
                     break;
                 }
-                Ok(Some(words)) => self.applier.add(words)?,
+                Ok(true) => self.applier.add(&self.command)?,
                 Err(error) => outcome = Err(error),
             }
             if !self.feed.has_input() || self.applier.is_due(self.feed.position.offset) {

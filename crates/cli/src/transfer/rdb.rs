@@ -48,17 +48,20 @@ pub(super) fn read(path: &Path, transfer: &mut Transfer<'_>) -> Result<(), Strin
     check(path)?;
     let faulty = |fault| faulty(path, &fault);
     let (file, bytes_max) = open(path).map_err(faulty)?;
-    deliver(file, bytes_max, transfer, faulty, |_| {})
+    let store =
+        |transfer: &mut Transfer<'_>, items: Vec<Item>| transfer.deliver(items.into_iter().map(Ok));
+    deliver(file, bytes_max, transfer, faulty, |_| {}, store)
 }
 
-/// Delivers the records of RDB data as they arrive. `faulty` words the error, and `inspect` sees
-/// every record, even an expired one.
+/// Delivers the records of RDB data as they arrive. `faulty` words the error, `inspect` sees every
+/// record, and `store` takes each batch of keys.
 pub(super) fn deliver(
     input: impl Read,
     bytes_max: usize,
     transfer: &mut Transfer<'_>,
     faulty: impl Fn(RdbFault) -> String,
     mut inspect: impl FnMut(&Record),
+    mut store: impl FnMut(&mut Transfer<'_>, Vec<Item>) -> Result<(), String>,
 ) -> Result<(), String> {
     let mut reader = FileReader::new(input, bytes_max).map_err(&faulty)?;
     let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -74,16 +77,17 @@ pub(super) fn deliver(
                     Ok((database, value)) => {
                         bytes += key.len() + value.content.len();
                         let key = KeyBuf { database, bytes: key };
-                        batch.push(Ok(Item { key, value, flags: 0, deadline }));
+                        batch.push(Item { key, value, flags: 0, deadline });
                     }
                 }
             }
         }
         if batch.len() >= transfer.batch() || bytes >= BATCH_BYTES {
             transfer.pace(batch.len());
-            transfer.deliver(batch.drain(..))?;
+            let next = Vec::with_capacity(batch.len());
+            store(transfer, std::mem::replace(&mut batch, next))?;
             bytes = 0;
         }
     }
-    transfer.deliver(batch)
+    store(transfer, batch)
 }

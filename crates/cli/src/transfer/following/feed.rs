@@ -1,10 +1,11 @@
 //! The replica's end of Redis' replication protocol: PSYNC, the RDB data, and then commands.
 
-use std::io::{self, BufRead, ErrorKind, Read};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::time::{Duration, Instant};
 
+use super::words::Words;
 use crate::client::resp::{self, Pipelined};
-use crate::client::{Port, Wire, read_bytes, read_line, send};
+use crate::client::{Port, Wire, read_line, send};
 
 /// The longest wait for the next command, after which the caller gets a turn.
 const POLL: Duration = Duration::from_secs(1);
@@ -16,6 +17,8 @@ const KEEP_ALIVE_EVERY: Duration = Duration::from_millis(500);
 const VALKEY_RELEASE: &[u8] = b"9.1.0";
 /// The length of the random mark around RDB data of unknown length.
 const MARK_BYTES: usize = 40;
+/// The most that one system call reads.
+const BUFFER_BYTES: usize = 256 << 10;
 
 /// A place in a primary's stream of commands.
 #[derive(Clone, Debug)]
@@ -31,7 +34,7 @@ pub(super) struct Feed {
     wire: Wire,
     /// The end of the last whole command that was read.
     pub(super) position: Position,
-    /// When bytes last arrived, or this end began to wait for them.
+    /// When this end last began to wait for bytes, or found some after a wait.
     heard: Instant,
     /// When the last keep-alive was sent.
     kept_alive: Instant,
@@ -79,6 +82,8 @@ impl Feed {
             _ => (position.offset + 1).to_string(),
         };
         let (wire, mut commands) = (resp::open_with(port, 0, POLL)?, Pipelined::default());
+        // The primary has sent nothing that is unread.
+        let wire = BufReader::with_capacity(BUFFER_BYTES, wire.into_inner());
         let mut feed = Self { wire, position, heard: Instant::now(), kept_alive: Instant::now() };
         // A server that does not know these refuses them, and uses the older form.
         commands.push(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]);
@@ -111,7 +116,10 @@ impl Feed {
         let line = self.line()?;
         match line.strip_prefix("$EOF:") {
             Some(mark) if mark.len() == MARK_BYTES => Ok(Framing::Mark(mark.into())),
-            _ => number(&line, '$').map(Framing::Length),
+            _ => {
+                let length = line.strip_prefix('$').and_then(|it| it.parse().ok());
+                length.map(Framing::Length).ok_or(ErrorKind::InvalidData.into())
+            }
         }
     }
 
@@ -120,29 +128,53 @@ impl Feed {
         !self.wire.buffer().is_empty()
     }
 
-    /// The words of the next command; `None` if none begins within [`POLL`].
-    pub(super) fn command(&mut self) -> io::Result<Option<Vec<Vec<u8>>>> {
-        match self.wire.fill_buf() {
-            Err(error) if is_timeout(&error) && self.heard.elapsed() < SILENCE_MAX => {
-                return Ok(None);
+    /// Replaces `words` with the next command. Returns false if none begins within [`POLL`].
+    pub(super) fn command(&mut self, words: &mut Words) -> io::Result<bool> {
+        if !self.has_input() {
+            match self.wire.fill_buf() {
+                Err(error) if is_timeout(&error) && self.heard.elapsed() < SILENCE_MAX => {
+                    return Ok(false);
+                }
+                outcome => _ = outcome?,
             }
-            outcome => _ = outcome?,
+            self.heard = Instant::now();
         }
-        let head = read_line(self)?;
-        if head.is_empty() {
-            return Ok(None);
+        // An empty line is a keep-alive, and has no offset.
+        if let [b'\r' | b'\n', ..] = self.wire.buffer() {
+            self.consume(1);
+            return Ok(false);
         }
-        let (mut words, mut bytes) = (Vec::new(), head.len() + 2);
-        for _ in 0..number(&head, '*')? {
-            let line = read_line(self)?;
-            let word = read_bytes(self, number(&line, '$')?)?;
+        words.clear();
+        let mut bytes = 0;
+        for _ in 0..self.length(b'*', &mut bytes)? {
+            let length = self.length(b'$', &mut bytes)?;
+            words.read(self, length)?;
             self.read_exact(&mut [0; 2])?;
-            bytes += line.len() + word.len() + 4;
-            words.push(word);
+            bytes += length + 2;
         }
-        self.position.offset += bytes as u64;
-        self.heard = Instant::now();
-        Ok(Some(words).filter(|words| !words.is_empty()))
+        self.position.offset += bytes;
+        Ok(words.count() > 0)
+    }
+
+    /// Reads a line of `kind` and a number, and adds its size to `bytes`.
+    fn length(&mut self, kind: u8, bytes: &mut u64) -> io::Result<u64> {
+        let mut next = || {
+            let byte = *self.fill_buf()?.first().ok_or(ErrorKind::UnexpectedEof)?;
+            self.consume(1);
+            *bytes += 1;
+            io::Result::Ok(byte)
+        };
+        let mut length = (next()? == kind).then_some(0_u64);
+        while let Some(so_far) = length {
+            length = match next()? {
+                digit @ b'0'..=b'9' => {
+                    so_far.checked_mul(10).and_then(|it| it.checked_add((digit - b'0').into()))
+                }
+                b'\r' if next()? == b'\n' => return Ok(so_far),
+                _ => None,
+            };
+        }
+        Err(ErrorKind::InvalidData.into())
     }
 
     /// Sends an empty line if one is due, so that the primary does not drop a busy replica.
@@ -168,10 +200,6 @@ impl Feed {
         commands.push(&[b"REPLCONF", b"ACK", offset.to_string().as_bytes()]);
         commands.send(&mut self.wire)
     }
-}
-
-fn number(line: &str, kind: char) -> io::Result<u64> {
-    line.strip_prefix(kind).and_then(|it| it.parse().ok()).ok_or(ErrorKind::InvalidData.into())
 }
 
 /// Reads wait for up to [`SILENCE_MAX`].

@@ -3,6 +3,8 @@
 //! The keys come from the command table. By default a command reads and writes all of them, which
 //! is always safe; the exceptions only save copies.
 
+use std::ops::Range;
+
 use super::volatile::{Expiring, VolatileNames};
 use crate::transfer::database;
 use ringlane_protocol::resp::RespCommand::{self, *};
@@ -11,33 +13,53 @@ use ringlane_types::key::{Database, Key};
 
 #[derive(Default)]
 pub(super) struct Footprint<'w> {
-    /// The keys whose earlier state decides the effect.
-    pub(super) read: Vec<Key<'w>>,
+    keys: Vec<Key<'w>>,
+    read: Range<usize>,
+    written: Range<usize>,
     /// The fields of a hash whose earlier state decides it.
     pub(super) fields: Vec<&'w [u8]>,
-    pub(super) written: Vec<Key<'w>>,
+    pub(super) premise: Option<Premise<'w>>,
     /// What the command gives a TTL; `None` if it passes on those of the key that it reads.
     expiring: Option<Expiring>,
+}
+
+/// What must hold besides equal data, for a command to have the same effect on every server.
+#[derive(Clone, Copy)]
+pub(super) enum Premise<'w> {
+    /// All members of this sorted set have one score. Otherwise a range of names is unspecified.
+    EqualScores(&'w [u8]),
+    /// At least `count` entries were ever added to the stream.
+    EntriesAdded { stream: &'w [u8], count: u64 },
+    /// Nothing suffices: the server chooses among equal distances, and rounds them in its own way.
+    Unattainable,
 }
 
 pub(super) fn number(word: &[u8]) -> Option<u64> {
     str::from_utf8(word).ok()?.parse().ok()
 }
 
-/// The destination of MOVE, or of COPY with DB.
-pub(super) fn other_database(words: &[Vec<u8>]) -> Option<Database> {
-    let word = match &words[0][..] {
-        b"MOVE" => words.get(2),
-        b"COPY" => words.get(3..)?.windows(2).rfind(|it| it[0].eq_ignore_ascii_case(b"DB"))?.last(),
+/// The number of the destination of MOVE, or of COPY with DB.
+pub(super) fn other_database_number(words: &[&[u8]]) -> Option<u64> {
+    match words[0] {
+        b"MOVE" => number(words.get(2)?),
+        b"COPY" => option_number(words.get(3..)?, b"DB"),
         _ => None,
-    };
-    database(number(word?)?).ok()
+    }
+}
+
+pub(super) fn other_database(words: &[&[u8]]) -> Option<Database> {
+    database(other_database_number(words)?).ok()
+}
+
+/// The number after the last occurrence of `name`.
+fn option_number(options: &[&[u8]], name: &[u8]) -> Option<u64> {
+    number(options.windows(2).rfind(|it| it[0].eq_ignore_ascii_case(name))?[1])
 }
 
 impl<'w> Footprint<'w> {
     /// `None` if the words do not show it, as for SORT with its patterns, or an unknown command.
-    pub(super) fn of(database: Database, words: &'w [Vec<u8>]) -> Option<Self> {
-        let command = match RespCommand::named(&words[0])? {
+    pub(super) fn of(database: Database, words: &[&'w [u8]]) -> Option<Self> {
+        let command = match RespCommand::named(words[0])? {
             XGroup => XGroup.subcommand(words.get(1)?)?,
             command => command,
         };
@@ -48,48 +70,55 @@ impl<'w> Footprint<'w> {
         if spec.keys.keyword.is_some() || spec.categories.contain(Categories::SCRIPTING) {
             return None;
         }
-        let key = |at: usize| Some(Key { database, bytes: words.get(at)? });
-        let keys: Vec<_> = key_positions(command, words)?.map(key).collect::<Option<_>>()?;
-        let (first, rest) = keys.split_at_checked(1)?;
+        let key = |at: usize| words.get(at).map(|&bytes| Key { database, bytes });
+        let mut keys: Vec<_> = key_positions(command, words)?.map(key).collect::<Option<_>>()?;
+        let (last, key_count) = (keys.last()?.bytes, keys.len());
+        keys.extend(other_database(words).map(|database| Key { database, bytes: last }));
+        let (none, first, rest, all) = (0..0, 0..1, 1..key_count, 0..keys.len());
         let (read, written) = match command {
             Set if !has_any(words, &["XX", "KEEPTTL", "IFEQ", "IFNE", "IFDEQ", "IFDNE"]) => {
-                (&[][..], first)
+                (none, first)
             }
-            MSetEx if !has_any(words, &["NX", "XX", "KEEPTTL"]) => (&[][..], &keys[..]),
+            MSetEx if !has_any(words, &["NX", "XX", "KEEPTTL"]) => (none, all),
             SetEx | PSetEx | SetNx | MSet | Restore | RestoreAsking | Del | Unlink | HDel => {
-                (&[][..], &keys[..])
+                (none, all)
             }
             SInterStore | SUnionStore | SDiffStore | ZInterStore | ZUnionStore | ZDiffStore
             | ZRangeStore | GeoSearchStore | BitOp => (rest, first),
-            PfMerge => (&keys[..], first),
-            Rename | RenameNx | Copy => (first, &keys[..]),
-            _ => (&keys[..], &keys[..]),
+            PfMerge => (all, first),
+            Rename | RenameNx | Copy => (first, all),
+            _ => (0..key_count, all),
         };
-        let (read, mut written) = (read.to_vec(), written.to_vec());
-        if let Some(database) = other_database(words) {
-            written.push(Key { database, bytes: keys.last()?.bytes });
-        }
-        let fields = fields_read(command, words);
-        Some(Self { read, fields, written, expiring: expiring(command, words) })
+        let (fields, premise) = (fields_read(command, words), premise(command, words));
+        Some(Self { keys, read, written, fields, premise, expiring: expiring(command, words) })
+    }
+
+    /// The keys whose earlier state decides the effect.
+    pub(super) fn read(&self) -> &[Key<'w>] {
+        &self.keys[self.read.clone()]
+    }
+
+    pub(super) fn written(&self) -> &[Key<'w>] {
+        &self.keys[self.written.clone()]
     }
 
     /// Records the TTLs that the command may set.
     pub(super) fn mark(&self, volatile: &mut VolatileNames) {
-        let inherited = || self.read.iter().map(|key| volatile.get(key.bytes)).max();
+        let inherited = || self.read().iter().map(|key| volatile.get(key.bytes)).max();
         if let Some(expiring) = self.expiring.or_else(inherited) {
-            self.written.iter().for_each(|key| volatile.add(key.bytes, expiring));
+            self.written().iter().for_each(|key| volatile.add(key.bytes, expiring));
         }
     }
 }
 
 /// Whether a word after the first key is one of `options`. A value that looks like one counts too.
-fn has_any(words: &[Vec<u8>], options: &[&str]) -> bool {
+fn has_any(words: &[&[u8]], options: &[&str]) -> bool {
     let is_option =
-        |word: &Vec<u8>| options.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));
+        |word: &&[u8]| options.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));
     words.iter().skip(2).any(is_option)
 }
 
-fn key_positions(command: RespCommand, words: &[Vec<u8>]) -> Option<impl Iterator<Item = usize>> {
+fn key_positions(command: RespCommand, words: &[&[u8]]) -> Option<impl Iterator<Item = usize>> {
     let Keys { first, last, step, counted, .. } = command.spec().command.keys;
     let last = usize::try_from(last).ok().or(words.len().checked_add_signed(last.into()))?;
     let fixed = (first.max(1) as usize..=last).step_by(step.max(1) as usize);
@@ -98,8 +127,21 @@ fn key_positions(command: RespCommand, words: &[Vec<u8>]) -> Option<impl Iterato
     Some(fixed.chain(listed.take(count as usize)))
 }
 
-fn fields_read(command: RespCommand, words: &[Vec<u8>]) -> Vec<&[u8]> {
-    let arguments = || words.iter().skip(2).map(Vec::as_slice);
+fn premise<'w>(command: RespCommand, words: &[&'w [u8]]) -> Option<Premise<'w>> {
+    match command {
+        ZRemRangeByLex => Some(Premise::EqualScores(words[1])),
+        ZRangeStore if has_any(words, &["BYLEX"]) => Some(Premise::EqualScores(words[2])),
+        GeoSearchStore if has_any(words, &["COUNT", "STOREDIST"]) => Some(Premise::Unattainable),
+        _ if words[0] == b"XGROUP" => {
+            let count = option_number(words.get(5..)?, b"ENTRIESREAD").filter(|it| *it > 0)?;
+            Some(Premise::EntriesAdded { stream: words[2], count })
+        }
+        _ => None,
+    }
+}
+
+fn fields_read<'w>(command: RespCommand, words: &[&'w [u8]]) -> Vec<&'w [u8]> {
+    let arguments = || words.iter().skip(2).copied();
     let listed = || arguments().skip_while(|it| !it.eq_ignore_ascii_case(b"FIELDS")).skip(2);
     match command {
         HIncrBy | HIncrByFloat => arguments().take(1).collect(),
@@ -109,7 +151,7 @@ fn fields_read(command: RespCommand, words: &[Vec<u8>]) -> Vec<&[u8]> {
     }
 }
 
-fn expiring(command: RespCommand, words: &[Vec<u8>]) -> Option<Expiring> {
+fn expiring(command: RespCommand, words: &[&[u8]]) -> Option<Expiring> {
     Some(match command {
         Rename | RenameNx | Copy => return None,
         HExpire | HPExpire | HExpireAt | HPExpireAt | HSetEx | HGetEx | Restore | RestoreAsking => {

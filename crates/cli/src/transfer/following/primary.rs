@@ -35,6 +35,27 @@ pub(super) struct Refusals {
     pub(super) has_key_limits: bool,
 }
 
+/// How a primary differs from others.
+#[derive(Clone, Copy)]
+pub(super) struct PrimaryKind {
+    /// It is one of a cluster, so the node may have the keys of others too.
+    pub(super) is_shard: bool,
+    /// It lowers the ENTRIESREAD of XGROUP to the number of entries ever added, as Redis 8 does.
+    pub(super) caps_entries_read: bool,
+}
+
+impl PrimaryKind {
+    pub(super) fn of(info: &str) -> Self {
+        let major = |line: &str| {
+            line.strip_prefix("redis_version:")?.split('.').next()?.parse::<u32>().ok()
+        };
+        Self {
+            is_shard: info.contains("\ncluster_enabled:1"),
+            caps_entries_read: info.lines().find_map(major) >= Some(8),
+        }
+    }
+}
+
 pub(super) struct Primary<'a> {
     pub(super) port: Port<'a>,
     wire: Option<Wire>,
@@ -106,9 +127,8 @@ impl<'a> Primary<'a> {
     }
 
     /// The keys of a command.
-    pub(super) fn keys_of(&mut self, words: &[Vec<u8>]) -> io::Result<Vec<Vec<u8>>> {
-        let head = [&b"COMMAND"[..], b"GETKEYS"];
-        let words: Vec<_> = head.into_iter().chain(words.iter().map(Vec::as_slice)).collect();
+    pub(super) fn keys_of(&mut self, words: &[&[u8]]) -> io::Result<Vec<Vec<u8>>> {
+        let words = [&[&b"COMMAND"[..], b"GETKEYS"][..], words].concat();
         let keys = self.with(|wire| resp::ask(wire, &words))?;
         Ok(keys.list().iter().map(|key| key.bytes().to_vec()).collect())
     }

@@ -54,6 +54,11 @@ impl VolatileNames {
         }
     }
 
+    /// Records a key that the node may lack for another reason, so that its readers check it too.
+    pub(super) fn add_missing(&mut self, name: &[u8]) {
+        self.add(name, Expiring::Key);
+    }
+
     /// At least the most that was added for `name`.
     pub(super) fn get(&self, name: &[u8]) -> Expiring {
         let hash = self.hasher.hash_one(name);
