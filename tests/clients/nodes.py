@@ -56,7 +56,9 @@ def is_ready(node, count):
     except ConnectionRefusedError:
         # A starting node opens this port after its main port.
         return False
-    return "cluster_state:ok" in facts and f"cluster_size:{count}\r" in facts
+    # With a leader, one node has all slots.
+    size = "cluster_known_nodes" if "all" in node.arguments else "cluster_size"
+    return "cluster_state:ok" in facts and f"{size}:{count}\r" in facts
 
 
 def start(stack, command, **options):

@@ -213,6 +213,11 @@ fn random_commands_get_the_replies_of_valkey() {
 }
 
 #[test]
+fn a_follower_has_every_random_write_to_redis_and_valkey() {
+    run("following_test.py");
+}
+
+#[test]
 #[ignore = "full tier: seventeen libraries on one node and on three"]
 fn applications_on_real_libraries_run_unmodified() {
     run("applications.py");
