@@ -9,6 +9,7 @@ use std::thread::Scope;
 use crate::client::Port;
 use crate::transfer::node::Node;
 use crate::transfer::{Destination, Fate, Item};
+use ringlane_types::ValueType;
 use ringlane_types::time::Deadline;
 
 const WRITER_COUNT: usize = 4;
@@ -56,7 +57,9 @@ impl Writer {
         let ((batches, inbox), (outbox, outcomes)) = (channel::<Vec<Item>>(), channel());
         scope.spawn(move || {
             let mut node = Node::new(port);
-            for items in inbox {
+            for mut items in inbox {
+                // A node with several cores is slow at RESTORE commands that alternate with SET.
+                items.sort_by_key(|it| (it.key.database, it.value.value_type != ValueType::String));
                 let fates = node.store(&items);
                 // After an error, nobody waits for it.
                 let _ = outbox.send(Outcome { items, fates });
