@@ -108,17 +108,24 @@ fn read(wire: &mut impl BufRead) -> io::Result<RedisReply> {
         if arrived.is_empty() {
             return Err(ErrorKind::UnexpectedEof.into());
         }
-        input.extend_from_slice(arrived);
+        if known > 0 {
+            input.extend_from_slice(arrived);
+        }
         // Only a line feed can complete a reply.
         if known == 0 || arrived.contains(&b'\n') {
-            match RespValue::read(&input) {
+            // Most replies arrive whole, and are read in place.
+            match RespValue::read(if known == 0 { arrived } else { &input }) {
                 Ok((reply, length)) => {
+                    let reply = reply.into();
                     wire.consume(length - known);
-                    return Ok(reply.into());
+                    return Ok(reply);
                 }
                 Err(Unread::Invalid) => break,
                 Err(Unread::Incomplete) => {}
             }
+        }
+        if known == 0 {
+            input.extend_from_slice(arrived);
         }
         wire.consume(input.len() - known);
     }
