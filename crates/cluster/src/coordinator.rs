@@ -170,7 +170,7 @@ pub use client_ref::ClientRef;
 pub use committing::CountRequest;
 pub use leaderless::ReadRequest;
 pub use leading::{GroupQuorums, ListingOutcome};
-pub use listers::Listers;
+pub use listers::{ListedKeys, Listers};
 pub use not_stored::NotStored;
 pub use queries::{PeerTicket, ReachableMember};
 pub use read_cache::LEASE_MAX;

@@ -534,6 +534,13 @@ impl Shard {
         self.has_work = true;
     }
 
+    /// Like [`Shard::begin_save`], but a replicated shard too saves its items as they are now. It leaves out
+    /// the tombstones, so no node can restart from these records.
+    pub fn begin_save_of_moment(&mut self, now: Instant) {
+        self.observers.begin_save_of_moment(now, &mut self.items, &self.versions);
+        self.has_work = true;
+    }
+
     /// Leaves a key of a standalone shard out of the snapshot that has just begun.
     pub fn leave_unsaved(&mut self, key: &[u8], hash: KeyHash) {
         if let Some((_, head)) = self.items.find_any(key, hash) {

@@ -55,6 +55,22 @@ pub(super) struct Flush {
     chunk: u32,
 }
 
+/// The flushes of a replicated shard up to some moment.
+#[derive(Default)]
+pub(super) struct FlushedVersions {
+    epoch: u8,
+    floor: u64,
+    upto: [u64; DATABASES],
+}
+
+impl FlushedVersions {
+    /// Whether they cover an item that existed then.
+    pub(super) fn cover(&self, head: &Head, memory: &Memory) -> bool {
+        (head.epoch() != self.epoch || head.version < self.floor)
+            && head.version <= self.upto[head.database(memory).index()]
+    }
+}
+
 impl Flush {
     pub(super) fn new() -> Self {
         Self {
@@ -87,6 +103,12 @@ impl Flush {
     /// Records the flushes so far, for [`Flush::was_flushed_at_moment`].
     pub(super) fn begin_moment(&mut self) {
         self.condemned_at_moment = self.condemned.map(|epochs| epochs & !(1 << self.epoch));
+    }
+
+    /// The flushes by version so far; `None` on a standalone shard.
+    pub(super) fn versions(&self) -> Option<FlushedVersions> {
+        let Self { epoch, floor, upto, .. } = *self;
+        self.is_versioned.then_some(FlushedVersions { epoch, floor, upto })
     }
 
     /// Whether the item of a standalone shard was flushed when [`Flush::begin_moment`] was called.

@@ -4,14 +4,16 @@
 //! The client's core picks the *listers*: the members that are reachable and have their data. A key
 //! is listed by the first lister in its preference list, or by [that of its group](Listers::of_group).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::Coordinator;
 use super::leading::{GroupQuorums, ListingOutcome, Waiter};
 use super::topology::Topology;
+use crate::identity::NodeKey;
 use crate::roster::GroupTerm;
 use crate::view::View;
-use ringlane_ring::{NodeIndex, Point};
+use ringlane_ring::{KeyPoints, NodeIndex, Point};
 use ringlane_types::key::Key;
 
 /// The members that list keys for one command.
@@ -36,6 +38,31 @@ impl Listers {
         leader
             .filter(|it| self.nodes.contains(it))
             .or_else(|| nodes.filter(can_list).min_by_key(has_restarted))
+    }
+
+    /// Whether `node` lists the keys at `point`.
+    fn assign(&self, point: Point, node: NodeKey, view: &View) -> bool {
+        let first = match view.group_at(point) {
+            Some(group) => self.of_group(group, view),
+            None => view.ring().walk(point).find(|it| self.nodes.binary_search(it).is_ok()),
+        };
+        first.is_some_and(|first| view.member(first).key == node)
+    }
+}
+
+/// The keys that one node lists, whatever its later views are.
+#[derive(Debug)]
+pub struct ListedKeys {
+    listers: Arc<Listers>,
+    view: Arc<View>,
+    node: NodeKey,
+    points: KeyPoints,
+}
+
+impl ListedKeys {
+    /// Whether the node lists `key`.
+    pub fn contains(&self, key: Key<'_>) -> bool {
+        self.listers.assign(self.points.of(key), self.node, &self.view)
     }
 }
 
@@ -97,18 +124,23 @@ impl Coordinator {
             && points.any(|point| is_missing(point) && placement.view.holds(*me, *boot, point))
     }
 
+    /// The keys that this node lists. `None` unless this core [can list](Self::can_list) them and, with
+    /// several groups, executes their requests.
+    pub fn listed_keys(&self, listers: Arc<Listers>) -> Option<ListedKeys> {
+        let view = self.view().filter(|_| self.can_list(&listers))?.clone();
+        let mut points = view.roster().groups().iter().map(|group| group.arcs.first());
+        let leads_all =
+            points.all(|it| !self.lists_at(&listers, it) || self.topology.leading.serves(it));
+        let (node, points) = (self.topology.me, self.key_points());
+        leads_all.then_some(ListedKeys { listers, view, node, points })
+    }
+
     /// Whether this node lists `key`.
     pub fn lists(&self, listers: &Listers, key: Key<'_>) -> bool {
         listers.nodes.len() == 1 || self.lists_at(listers, self.point_of(key))
     }
 
     fn lists_at(&self, listers: &Listers, point: Point) -> bool {
-        self.view().is_some_and(|view| {
-            let first = match view.group_at(point) {
-                Some(group) => listers.of_group(group, view),
-                None => view.ring().walk(point).find(|it| listers.nodes.binary_search(it).is_ok()),
-            };
-            first.is_some_and(|node| view.member(node).key == self.topology.me)
-        })
+        self.view().is_some_and(|view| listers.assign(point, self.topology.me, view))
     }
 }

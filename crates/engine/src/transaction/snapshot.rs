@@ -71,6 +71,21 @@ impl Engine {
         }
     }
 
+    /// Begins a snapshot of one moment on this core of a cluster that spreads its keys. False while a
+    /// transaction or a long command is half done.
+    pub fn begin_save_of_moment(&mut self, now: Instant) -> bool {
+        let shard = &self.storage.shard;
+        if shard.has_uncommitted()
+            || shard.has_backlogs()
+            || self.coordinator().is_some_and(|it| it.held_point().is_some())
+        {
+            return false;
+        }
+        self.request_save(now);
+        self.storage.shard.begin_save_of_moment(now);
+        true
+    }
+
     /// Begins a snapshot of a core that has stopped. Open transactions are rolled back, and a
     /// collection that a single command has left half changed is left out.
     pub fn begin_last_save(&mut self, now: Instant) {

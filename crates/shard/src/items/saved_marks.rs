@@ -6,6 +6,7 @@
 
 use super::Items;
 use crate::classes::CHUNK_BYTES_MIN;
+use crate::flush::FlushedVersions;
 use crate::item::{self, Head};
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
@@ -16,15 +17,17 @@ const BYTES_PER_MARK: usize = CHUNK_BYTES_MIN as usize;
 const SECTION_WORDS: usize = 512;
 
 /// The marks of one shard's items.
-#[derive(Default)]
 pub(crate) struct SavedMarks {
     sections: Vec<Option<Box<[u64; SECTION_WORDS]>>>,
+    /// What a replicated shard had flushed at the moment.
+    flushed: Option<FlushedVersions>,
 }
 
 impl Items {
     /// Records which items exist now, for [`Items::is_of_moment`].
     pub(crate) fn begin_moment(&mut self) {
-        self.saved_marks = Some(Box::default());
+        self.saved_marks =
+            Some(Box::new(SavedMarks { sections: Vec::new(), flushed: self.flush.versions() }));
         self.flush.begin_moment();
     }
 
@@ -34,8 +37,10 @@ impl Items {
 
     /// Whether an item existed at the moment, was not flushed then, and is not marked.
     pub(crate) fn is_of_moment(&self, head: &Head) -> bool {
-        self.saved_marks.as_ref().is_some_and(|marks| !marks.contains(head.item))
-            && !self.flush.was_flushed_at_moment(head, self.slab.memory())
+        let (Some(marks), memory) = (&self.saved_marks, self.slab.memory()) else { return false };
+        !marks.contains(head.item)
+            && !self.flush.was_flushed_at_moment(head, memory)
+            && !marks.flushed.as_ref().is_some_and(|it| it.cover(head, memory))
     }
 
     /// Marks an item, if a snapshot of one moment is being taken.

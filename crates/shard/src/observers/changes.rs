@@ -318,6 +318,12 @@ impl Observers {
         items: &mut Items,
         versions: &Versions,
     ) {
+        if !self.is_watched {
+            return;
+        }
+        if self.is_saving() {
+            self.save_before_change(key, hash, items);
+        }
         if self.journal.is_some() {
             self.journal_replica(key, hash, now, items, versions);
         }

@@ -7,6 +7,7 @@
 //!
 //! A standalone shard saves its items as they were at one `moment`. A replicated shard makes a
 //! `rolling` snapshot, which needs no copies: versions and the other replicas reconcile its records.
+//! Only for a backup of the whole cluster does it save one moment too.
 
 use std::ops::Range;
 
@@ -20,6 +21,7 @@ use moment::Moment;
 use ringlane_collections::{BlockId, Collection};
 use ringlane_snapshot::{CoreSummary, SavedItem, SavedRecord, SavedRecords, put_element};
 use ringlane_types::ValueType;
+use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Databases;
 use ringlane_types::request::{ItemRef, Request};
 use ringlane_types::time::Instant;
@@ -150,9 +152,16 @@ impl Observers {
     ) {
         let Some(Scan::Moment(moment)) = self.scan_mut() else { return };
         moment.record_time(now);
-        if request.operation.may_change()
-            && moment.is_ahead(request.hash)
-            && let Some((_, head)) = items.find_any(request.key, request.hash)
+        if request.operation.may_change() {
+            self.save_before_change(request.key, request.hash, items);
+        }
+    }
+
+    /// Saves the item of a key that is about to change, if the snapshot still needs it.
+    pub(super) fn save_before_change(&mut self, key: &[u8], hash: KeyHash, items: &mut Items) {
+        if let Some(Scan::Moment(moment)) = self.scan_mut()
+            && moment.is_ahead(hash)
+            && let Some((_, head)) = items.find_any(key, hash)
         {
             moment.preserve(&head, items);
         }
