@@ -97,7 +97,7 @@ use node::Node;
 use pid_file::PidFileError;
 use pinning::Affinity;
 use signals::Signals;
-use snapshots::{CoreSnapshots, SnapshotWriter};
+use snapshots::{Backups, CoreSnapshots, SnapshotWriter};
 use tls::Tls;
 use warm::{Beginning, CoreMemory, WarmMemory};
 use worker::{CoreEdge, MovingCore, Worker};
@@ -217,7 +217,7 @@ pub fn run(mut config: Config, signals: Signals, log: &LogWriter) -> Result<(), 
         admin::open(&config).map_err(|(address, error)| ServerError::Listen { address, error })?;
     let others = cluster::sockets::open(&config)
         .map_err(|(address, error)| ServerError::Listen { address, error })?;
-    let StartedCores { node, handles, lanes, snapshot_writer, hash_seed, memory } =
+    let StartedCores { node, handles, lanes, snapshot_writer, backups, hash_seed, memory } =
         start_cores(config, listeners, random_seed())?;
     let pid_file = node.config.pid_file.as_deref().map(pid_file::write);
     let pid_file = pid_file.transpose().map_err(ServerError::PidFile)?;
@@ -227,7 +227,8 @@ pub fn run(mut config: Config, signals: Signals, log: &LogWriter) -> Result<(), 
     let keeping = snapshot_writer.map_or(Ok(None), |snapshot_writer| {
         snapshot_writer.start(node.clone(), hash_seed, memory.as_deref())
     });
-    if keeping.is_err() {
+    let backing_up = backups.start(&node);
+    if keeping.is_err() || backing_up.is_err() {
         node.stop();
     } else if !node.is_stopping() {
         announce(&node);
@@ -241,7 +242,7 @@ pub fn run(mut config: Config, signals: Signals, log: &LogWriter) -> Result<(), 
     let _ = control.join();
     listening.end();
     drop(pid_file);
-    kept.map_err(ServerError::Snapshot)?;
+    kept.and(backing_up).map_err(ServerError::Snapshot)?;
     memory.iter().filter(|_| saves).for_each(|memory| memory.record_saved(&node));
     node.stored.refusal().cloned().map_or(Ok(()), Err).map_err(ServerError::Snapshot)?;
     log::info!(kind = "stop"; "stopped after running for {:.1} s", node.clock.uptime().as_secs_f64());
@@ -261,6 +262,8 @@ struct StartedCores {
     lanes: Vec<MessageLane>,
     /// The snapshot writer, if the node takes snapshots. The cores wait for it.
     snapshot_writer: Option<SnapshotWriter>,
+    /// Serves SYNC, once the data has been loaded.
+    backups: Backups,
     /// The seed of the hash that maps keys to cores.
     hash_seed: u64,
     /// The cores' persistent memory, if configured.
@@ -281,7 +284,7 @@ fn start_cores(
     process::reserve_descriptors(doorbells[0].eventfd(), preflight::files_needed(&config));
     let secret = draw_secret().map_err(ServerError::Random)?;
     let tls = config.tls.as_ref().map(Tls::load).transpose().map_err(ServerError::Tls)?;
-    let (snapshot_writer, mut snapshots) =
+    let (snapshot_writer, backups, mut snapshots) =
         SnapshotWriter::open(&config).map_err(ServerError::Snapshot)?;
     let hash_seed = snapshot_writer
         .as_ref()
@@ -313,7 +316,7 @@ fn start_cores(
             prefault_sender: prefault_sender.clone(),
             inboxes: inboxes.clone(),
         };
-        let (snapshots, memory) = (snapshots.next(), memories.next());
+        let (snapshots, memory) = (snapshots.next().expect("each core has one"), memories.next());
         let started = started.clone();
         let run = move || run_core(parts, snapshots, memory, started);
         let handle = CoreThread::start(format!("core-{core}"), node.config.io, run)
@@ -329,7 +332,7 @@ fn start_cores(
     }
     node.stored.refusal().cloned().map_or(Ok(()), Err).map_err(ServerError::Memory)?;
     node.stored.scan(&node.config);
-    Ok(StartedCores { node, handles, lanes, snapshot_writer, hash_seed, memory })
+    Ok(StartedCores { node, handles, lanes, snapshot_writer, backups, hash_seed, memory })
 }
 
 struct CoreParts {
@@ -346,7 +349,7 @@ struct CoreParts {
 
 fn run_core(
     parts: CoreParts,
-    mut snapshots: Option<CoreSnapshots>,
+    mut snapshots: CoreSnapshots,
     mut memory: Option<CoreMemory>,
     started: mpsc::Sender<(usize, io::Result<()>)>,
 ) {
@@ -384,7 +387,7 @@ fn run_core(
     };
     let _ = started.send((core, Ok(())));
     drop(started);
-    if snapshots.as_mut().is_none_or(|it| it.load(&mut engine, &node, &mut prefaulter)) {
+    if node.snapshots.is_none() || snapshots.load(&mut engine, &node, &mut prefaulter) {
         if engine.service() == LoadingState::Full {
             node.end_loading(&mut engine);
         }
@@ -393,7 +396,7 @@ fn run_core(
         let worker = Worker::new(core, net, affinity, node.clone(), parts.inboxes);
         let (mut engine, snapshots) =
             worker.run(Core::new(engine, node.state.clone(), mesh, listening), edge);
-        snapshots.into_iter().for_each(|it| it.finish(&mut engine, &node));
+        snapshots.finish(&mut engine, &node);
         engine.keep_recovery_metadata();
         engine.into_shard().close(node.clock.now());
     }

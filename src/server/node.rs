@@ -82,6 +82,7 @@ impl Node {
         let parts = NodeParts { host, layers, scripts, other_files, layout, replicated_log };
         let state = SharedNode::new(config, parts);
         scripts::load(&state);
+        state.backups.state().is_enabled = true;
         let (recovered, stored, log_sync) = Default::default();
         let consolidation = Consolidation::of(&state.config);
         let loaded_databases = state.config.cpus.iter().map(|_| AtomicU16::new(0)).collect();

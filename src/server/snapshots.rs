@@ -5,6 +5,7 @@
 //! instructs the cores and writes the batches of records that they hand over. At startup, other
 //! threads read records and route them to the cores. `ringlane_sys::snapshot_directory` manages the
 //! files, `loading` and `saving` are the snapshot writer's side, and `core` is a core's side.
+//! `backups` takes snapshots for SYNC, also on a node without a snapshot directory.
 //!
 //! Rejected alternatives: a fork, which doubles the memory that is modified meanwhile and stops all
 //! cores to copy the page tables; writes through each core's own io_uring, which would put
@@ -12,7 +13,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::mpsc::{self, Receiver};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::vec::IntoIter;
@@ -28,6 +29,8 @@ use ringlane_sys::log_directory::{JournalDirectory, has_log};
 use ringlane_sys::prefault;
 use ringlane_sys::snapshot_directory::{DataLimits, SnapshotDirectory};
 
+mod backups;
+mod collection;
 mod core;
 mod loading;
 mod replaying;
@@ -50,6 +53,8 @@ pub mod directory {
 
 pub(super) use self::core::CoreSnapshots;
 use self::core::Order;
+pub(super) use backups::Backups;
+use collection::CoreOrders;
 use retention::Retention;
 use unsaved::Unsaved;
 
@@ -68,8 +73,7 @@ pub(super) struct SnapshotWriter {
     limits: DataLimits,
     /// The seed of the hash that maps keys to cores; set by `start`.
     hash_seed: u64,
-    /// One channel to each core.
-    orders: Vec<Sender<Order>>,
+    orders: Arc<CoreOrders>,
     /// Carries no messages; disconnects when all cores have stopped serving.
     serving: Receiver<()>,
     /// With a write-ahead log: the log's directory until the log has been replayed, and then its
@@ -79,17 +83,23 @@ pub(super) struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Opens the snapshot directory, if the node takes snapshots. Returns the snapshot writer and
-    /// each core's part.
+    /// Opens the snapshot directory, if the node takes snapshots. Returns the snapshot writer, the
+    /// maker of backups and each core's part.
     ///
     /// # Errors
     /// A message that says why the directory cannot be used.
-    pub(super) fn open(config: &Config) -> Result<(Option<Self>, IntoIter<CoreSnapshots>), String> {
-        let cores = config.core_count();
+    pub(super) fn open(
+        config: &Config,
+    ) -> Result<(Option<Self>, Backups, IntoIter<CoreSnapshots>), String> {
+        let (serves, serving) = mpsc::channel();
+        let (orders, cores): (_, Vec<_>) =
+            (0..config.core_count()).map(|_| CoreSnapshots::new(serves.clone())).unzip();
+        let orders = Arc::new(CoreOrders::new(orders));
+        let backups = Backups::new(orders.clone());
         let journal_directory =
             config.journal.as_ref().map(|it| JournalDirectory::take(&it.directory));
         let journal_directory = journal_directory.transpose()?;
-        let Some(config) = &config.snapshots else { return Ok(Default::default()) };
+        let Some(config) = &config.snapshots else { return Ok((None, backups, cores.into_iter())) };
         let directory = SnapshotDirectory::take(&config.directory)?;
         if let Some(log) = &journal_directory {
             log.finish_flush(&directory).map_err(|error| log.refusal(&error))?;
@@ -101,9 +111,6 @@ impl SnapshotWriter {
                 config.directory.display()
             );
         }
-        let (serves, serving) = mpsc::channel();
-        let (orders, cores): (_, Vec<_>) =
-            (0..cores).map(|_| CoreSnapshots::new(serves.clone())).unzip();
         let (config, journal) = (config.clone(), None);
         let snapshot_writer = Self {
             config,
@@ -116,7 +123,7 @@ impl SnapshotWriter {
             journal_directory,
             journal,
         };
-        Ok((Some(snapshot_writer), cores.into_iter()))
+        Ok((Some(snapshot_writer), backups, cores.into_iter()))
     }
 
     /// Returns the hash seed of earlier processes in this directory, or else `fresh`. With the same
@@ -290,13 +297,11 @@ impl SnapshotWriter {
     }
 
     fn order(&self, node: &Node, core: usize, order: Order) {
-        // A core that is gone has ended the process.
-        let _ = self.orders[core].send(order);
-        node.host.wake(core);
+        self.orders.send(node, core, order);
     }
 
     fn order_all(&self, node: &Node, order: impl Fn() -> Order) {
-        (0..self.orders.len()).for_each(|core| self.order(node, core, order()));
+        self.orders.send_all(node, order);
     }
 }
 

@@ -37,8 +37,8 @@ pub(super) struct CoreEdge {
     pub acceptors: Acceptors,
     /// Prefaults the shard's memory.
     pub prefaulter: Prefaulter,
-    /// The core's side of snapshots, if the node takes any.
-    pub snapshots: Option<CoreSnapshots>,
+    /// The core's side of snapshots and backups.
+    pub snapshots: CoreSnapshots,
 }
 
 /// A thread's cores with their back end.
@@ -99,7 +99,7 @@ impl Worker {
     ///
     /// It never yields to a glommio executor, which has no other task and might not resume it: see
     /// [`super::executor`].
-    pub(super) fn run(mut self, core: Core, edge: CoreEdge) -> (Engine, Option<CoreSnapshots>) {
+    pub(super) fn run(mut self, core: Core, edge: CoreEdge) -> (Engine, CoreSnapshots) {
         self.node.doorbells[self.thread].set_ring(self.net.address());
         self.adopt(Box::new(core), Box::new(edge));
         let (core, edge) = loop {

@@ -5,6 +5,7 @@
 mod admin;
 mod adoption;
 mod atomicity;
+mod backups;
 mod batches;
 mod blocking_commands;
 mod clocks;

@@ -45,6 +45,7 @@ use memcached::{MemcachedFlags, REFUSED};
 pub use reread::ConfigFile;
 pub use resolve::Resolution;
 use settings::Settings;
+pub use snapshots::exporting::exact as exact_rdb;
 
 /// What the user asked for.
 #[derive(Debug)]

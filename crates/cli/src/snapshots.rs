@@ -16,7 +16,7 @@ use super::client::NodeClient;
 use super::node_commands::NodeArguments;
 use super::transfer::{SourceArguments, importing};
 
-mod exporting;
+pub(crate) mod exporting;
 mod merging;
 mod sources;
 

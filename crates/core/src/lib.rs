@@ -50,6 +50,7 @@ mod scheduler;
 mod script_sharing;
 mod sending;
 pub mod setup;
+pub mod shared_backups;
 pub mod shared_journal;
 pub mod shared_replication;
 pub mod shared_snapshots;

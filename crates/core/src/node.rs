@@ -20,8 +20,9 @@ use log::kv::Value;
 use super::audit::{AuditEvent, AuditLog};
 use super::clock::Clock;
 use super::quota::Quotas;
+use super::shared_backups::SharedBackups;
 use super::shared_journal::SharedJournal;
-use super::shared_snapshots::SharedSnapshots;
+use super::shared_snapshots::{SaveBacklogs, SharedSnapshots};
 use super::shared_users_file::SharedUsersFile;
 use super::watchers::Watchers;
 use ringlane_cluster::identity::Boot;
@@ -74,6 +75,10 @@ pub struct SharedNode {
     pub(crate) page_pool: Option<Arc<PagePool>>,
     /// The node's snapshots, if enabled.
     pub snapshots: Option<SharedSnapshots>,
+    /// The backlogs of the running snapshot or backup.
+    pub save_backlogs: SaveBacklogs,
+    /// The backups that SYNC has requested.
+    pub backups: Box<SharedBackups>,
     /// The node's write-ahead log, if it has one.
     pub journal: Option<Arc<SharedJournal>>,
     /// The replicated log, if the node runs that instead of coordinators.
@@ -207,6 +212,8 @@ impl SharedNode {
             users_file: SharedUsersFile::default(),
             verification_wanted: Condvar::new(),
             snapshots: config.snapshots.as_ref().map(|_| SharedSnapshots::new()),
+            save_backlogs: SaveBacklogs::default(),
+            backups: Box::default(),
             scripts,
             journal: config
                 .journal
@@ -566,6 +573,7 @@ impl SharedNode {
             let now = self.clock.uptime().as_millis() as u64;
             self.stopping_since_millis.store(now, Ordering::SeqCst);
         }
+        self.backups.wake();
         self.wake_all();
     }
 

@@ -42,6 +42,7 @@ use ringlane_types::time::Instant;
 use walks::{Delivery, WalkInProgress};
 
 pub(crate) mod acl;
+mod backups;
 mod big_keys;
 pub(crate) mod channel_queries;
 pub(crate) mod client_queries;
@@ -83,12 +84,12 @@ pub(crate) struct NodeCommands {
     awaiting_others: VecDeque<PendingCommand>,
     /// The number of long slices requested but not yet received.
     long_slices: usize,
-    /// Pending commands that wait for their client to read.
+    /// Pending commands that wait for their client to read, or for the thread that makes a backup.
     awaiting_reader: Vec<u32>,
     /// Walks that start again at the next heartbeat.
     awaiting_route: Vec<u32>,
-    /// Queries of walks to other nodes, until the end of the turn.
-    unsent: Vec<(u32, Peer, CoreQuery)>,
+    /// Queries to other nodes, until the end of the turn.
+    unsent: Vec<(u32, Peer, PeerQuery)>,
     /// Slices of this core, for the walks of any core.
     pub(crate) held_slices: held_slices::HeldSlices,
     /// WAITAOF commands that wait for the write-ahead log, one per connection.
@@ -102,6 +103,13 @@ pub(crate) struct NodeCommands {
     /// Delayed replies of a test-only command, with their due times.
     #[cfg(test)]
     later: Vec<(Instant, ReplyTo)>,
+}
+
+/// A query to a core of another node.
+enum PeerQuery {
+    Core(CoreQuery),
+    /// An encoded step of a backup.
+    Share(Vec<u8>),
 }
 
 /// A node command in progress.
@@ -154,6 +162,10 @@ pub(crate) enum Gather {
     Walk(WalkInProgress),
     /// A complete reply, written as the client reads.
     Delivery(Delivery),
+    /// An RDB file, which another thread makes.
+    Backup,
+    /// A query of that thread, which gets the bytes of the slice.
+    Relay(std::sync::mpsc::Sender<Vec<u8>>),
 }
 
 impl Gather {
@@ -196,6 +208,7 @@ impl NodeCommands {
             Job::Reload(reload) => self.await_reload(cx.clients, to, reload),
             Job::Page(head, user) => pages::request(cx, PageRequest { to, head, user }, mesh),
             Job::Save(ticket) => self.await_save(cx.clients, to, ticket),
+            Job::Backup => self.await_backup(cx, to),
             Job::UsersFile(job) => self.await_users_file(cx.clients, to, job),
             Job::Shared(text) => self.deliver_shared(cx, to, text),
             Job::Walk(walk, scope) => self.begin_walk(cx, to, (walk, scope), mesh),
@@ -349,7 +362,11 @@ fn complete_command(cx: &mut CoreContext<'_>, command: PendingCommand, mesh: &mu
             return cx.reply_data(to, &reply);
         }
         Gather::BigKeys(topic, _) => return reply_big_keys(cx, to, topic, &big_keys, &prefixes),
-        Gather::List(_) | Gather::Walk(_) | Gather::Delivery(_) => {
+        Gather::List(_)
+        | Gather::Walk(_)
+        | Gather::Delivery(_)
+        | Gather::Backup
+        | Gather::Relay(_) => {
             unreachable!("these commands end with their last slice")
         }
     };

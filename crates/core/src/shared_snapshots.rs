@@ -16,9 +16,6 @@ pub struct SharedSnapshots {
     pub wanted: Condvar,
     /// Clients have written too many keys to go on while a snapshot is loaded.
     pub is_overrun: AtomicBool,
-    /// The number of cores whose backlog is at least long, and of those whose backlog is full.
-    long_backlogs: AtomicU32,
-    full_backlogs: AtomicU32,
 }
 
 /// The state that the snapshot writer updates as it works.
@@ -84,6 +81,21 @@ impl SharedSnapshots {
         (state.ended >= number).then(|| failure.cloned().map_or(Ok(()), Err))
     }
 
+    /// Locks the state.
+    pub fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("a panic ends the process")
+    }
+}
+
+/// How far the cores' old values have run ahead of a snapshot or a backup.
+#[derive(Debug, Default)]
+pub struct SaveBacklogs {
+    /// The number of cores whose backlog is at least long, and of those whose backlog is full.
+    long_backlogs: AtomicU32,
+    full_backlogs: AtomicU32,
+}
+
+impl SaveBacklogs {
     /// Records that a core's backlog has changed from `old` to `new`.
     pub fn record_backlog(&self, old: SaveBacklog, new: SaveBacklog) {
         for (count, level) in
@@ -106,10 +118,5 @@ impl SharedSnapshots {
     #[inline]
     pub fn pauses_clients(&self) -> bool {
         self.full_backlogs.load(Relaxed) > 0
-    }
-
-    /// Locks the state.
-    pub fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("a panic ends the process")
     }
 }

@@ -211,7 +211,7 @@ impl Core {
             core.pause_until(end);
         }
         let node = core.view().node();
-        if node.snapshots.as_ref().is_some_and(|it| it.pauses_clients())
+        if node.save_backlogs.pauses_clients()
             || node.page_pool.as_ref().is_some_and(|it| it.pauses_clients(now))
         {
             core.pause_until(now.after(Duration::from_millis(1)));

@@ -18,6 +18,7 @@
 //! This crate is internal to Ringlane and has no stable API.
 
 pub mod authority;
+pub mod backup;
 mod client;
 pub mod cluster;
 pub mod cpu;

@@ -119,7 +119,7 @@ fn needed_for(query: &RespQuery<'_>) -> Categories {
             Categories::SLOW
         }
         RespQuery::Acl(_) | RespQuery::UsersFile(_) => ADMIN,
-        RespQuery::Save(_) => ADMIN,
+        RespQuery::Save(_) | RespQuery::Backup { .. } => ADMIN,
         RespQuery::Histograms(_) | RespQuery::SlowLog(_) => ADMIN,
         RespQuery::AwaitReplicas { .. } => Categories::SLOW,
         RespQuery::Maintenance => Categories::CONNECTION,

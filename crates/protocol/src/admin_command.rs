@@ -115,13 +115,13 @@ pub enum AdminCommand<'b> {
 impl AdminCommand<'_> {
     /// Whether the reply names or counts keys.
     pub fn lists_keys(&self) -> bool {
-        use RespQuery::{ItemCount, Keys, RandomKey, Scan};
+        use RespQuery::{Backup, ItemCount, Keys, RandomKey, Scan};
         matches!(
             self,
             Self::Dump { .. }
                 | Self::CacheDump { .. }
                 | Self::TakeWork(_)
-                | Self::Resp(ItemCount(_) | Keys(..) | RandomKey(_) | Scan(..))
+                | Self::Resp(ItemCount(_) | Keys(..) | RandomKey(_) | Scan(..) | Backup { .. })
         )
     }
 

@@ -11,7 +11,7 @@ const ABSENT: &str = "client|import-source cluster|addslots cluster|addslotsrang
     cluster|links cluster|meet cluster|migrateslots cluster|replicas cluster|replicate cluster|reset \
     cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|slaves cluster|slot-stats \
     cluster|syncslots debug failover latency|graph migrate module|load module|loadex \
-    module|unload pfdebug pfselftest psync replconf script|debug sync";
+    module|unload pfdebug pfselftest script|debug";
 
 /// Whether an ACL rule may name this command, ignoring case: any protocol has it, or Redis does.
 pub fn is_command(name: &str) -> bool {

@@ -82,6 +82,11 @@ pub enum RespQuery<'b> {
     MemoryDoctor,
     /// SAVE, BGSAVE and LASTSAVE: snapshots.
     Save(SaveQuery),
+    /// SYNC: an RDB file.
+    Backup {
+        /// Whether the client wants the function libraries without the keys.
+        has_only_functions: bool,
+    },
     /// DBSIZE: the number of items in a database.
     ItemCount(Database),
     /// SCAN: some keys of a database.

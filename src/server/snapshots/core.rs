@@ -4,11 +4,13 @@
 //! A core that is serving never waits for that thread. The `loading` submodule loads snapshots.
 
 use std::mem;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
 use crate::server::node::Node;
 use loading::Load;
+use ringlane_cluster::coordinator::{ListedKeys, Listers};
 use ringlane_engine::{Engine, LoadingState, SaveStart};
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_shard::SaveBacklog;
@@ -45,6 +47,10 @@ pub(super) enum Order {
     Serve(Sender<()>),
     /// Begin a snapshot.
     Save(Sender<Handover>),
+    /// In a cluster that spreads its keys, hold requests back and begin a snapshot of one moment.
+    SaveShare(Sender<Handover>, Arc<Listers>),
+    /// Let those requests go on, and report whether they have been held back until now.
+    Release(Sender<bool>),
     /// This batch has been written, and can be filled again.
     Written(Vec<u8>),
     /// All cores have scanned all keys: send the remaining records.
@@ -64,6 +70,8 @@ pub(super) struct LoadTerms {
 
 /// A message from a core to the snapshot writer during a snapshot.
 pub(super) enum Handover {
+    /// The keys of the node's share; `None` if the core does not have them all.
+    Listed(Option<ListedKeys>),
     /// The core has started. Later changes may be missing.
     Begun(SaveStart),
     /// Records of this core.
@@ -85,6 +93,10 @@ pub(in crate::server) struct CoreSnapshots {
     save: Option<Save>,
     /// The backlog that the node knows of.
     backlog: SaveBacklog,
+    /// Requests wait for [`Order::Release`].
+    holds_requests: bool,
+    /// They have been released, and the core has had no turn since.
+    has_released: bool,
 }
 
 /// A snapshot under way.
@@ -96,10 +108,28 @@ struct Save {
     /// Empty batch buffers.
     spare: Vec<Vec<u8>>,
     is_new: bool,
+    /// The snapshot of a share waits for the running transaction.
+    is_delayed: bool,
     has_begun: bool,
     is_walked: bool,
     /// Since when the backlog has been full without a batch being handed over.
     stalled_since: Option<Instant>,
+}
+
+impl Save {
+    fn new(snapshot_writer: Sender<Handover>) -> Self {
+        Self {
+            snapshot_writer,
+            batch: Vec::new(),
+            deletion_bytes: 0,
+            spare: vec![Vec::new(); BATCHES_AWAY],
+            is_new: true,
+            is_delayed: false,
+            has_begun: false,
+            is_walked: false,
+            stalled_since: None,
+        }
+    }
 }
 
 impl CoreSnapshots {
@@ -114,6 +144,8 @@ impl CoreSnapshots {
                 load: None,
                 save: None,
                 backlog: SaveBacklog::Short,
+                holds_requests: false,
+                has_released: false,
             },
         )
     }
@@ -126,7 +158,7 @@ impl CoreSnapshots {
         {
             self.obey(order, engine, now);
         }
-        self.save.is_some() || self.backlog != SaveBacklog::Short
+        self.save.is_some() || self.backlog != SaveBacklog::Short || self.has_released
     }
 
     /// Takes part in the last snapshot, when the core has stopped serving.
@@ -134,6 +166,10 @@ impl CoreSnapshots {
         // A load in progress is abandoned: the snapshot writer sees that the node is stopping, and
         // saves nothing.
         (self.serves, self.load) = (None, None);
+        if node.snapshots.is_none() {
+            // A backup may be running.
+            return self.abandon(engine, node.clock.now());
+        }
         while let Ok(order) = self.orders.recv() {
             self.obey(order, engine, node.clock.now());
             self.load = None;
@@ -148,18 +184,10 @@ impl CoreSnapshots {
                     Some(_) => engine.request_save(now),
                     None => engine.begin_last_save(now),
                 }
-                let (batch, spare) = (Vec::new(), vec![Vec::new(); BATCHES_AWAY]);
-                self.save = Some(Save {
-                    snapshot_writer,
-                    batch,
-                    deletion_bytes: 0,
-                    spare,
-                    is_new: true,
-                    has_begun: false,
-                    is_walked: false,
-                    stalled_since: None,
-                });
+                self.save = Some(Save::new(snapshot_writer));
             }
+            Order::SaveShare(collector, listers) => self.hold(collector, listers, engine, now),
+            Order::Release(report) => _ = report.send(self.release(engine, now)),
             Order::Written(batch) => {
                 if let Some(save) = &mut self.save {
                     save.spare.push(batch);
@@ -173,7 +201,7 @@ impl CoreSnapshots {
                     let _ = save.snapshot_writer.send(Handover::Closed(core, Box::new(summary)));
                 }
             }
-            Order::Abandon => self.abandon(engine),
+            Order::Abandon => self.abandon(engine, now),
             Order::Load(batches, report, terms) => {
                 let terms = Some(terms);
                 self.load = Some(Load { batches, report, terms, tally: LoadTally::default() });
@@ -191,7 +219,34 @@ impl CoreSnapshots {
         }
     }
 
-    fn abandon(&mut self, engine: &mut Engine) {
+    /// Holds requests back, as before a flush, and has the snapshot begin when no transaction is running.
+    fn hold(
+        &mut self,
+        to: Sender<Handover>,
+        listers: Arc<Listers>,
+        engine: &mut Engine,
+        now: Instant,
+    ) {
+        let coordinator = engine.coordinator_mut().filter(|_| self.serves.is_some());
+        let listed = coordinator.as_ref().and_then(|it| it.listed_keys(listers));
+        let coordinator = coordinator.filter(|_| listed.is_some());
+        let _ = to.send(Handover::Listed(listed));
+        if let Some(coordinator) = coordinator {
+            coordinator.begin_flush_pause(None, now);
+            self.holds_requests = coordinator.has_groups();
+            self.save = Some(Save { is_delayed: true, ..Save::new(to) });
+        }
+    }
+
+    /// Ends that pause. False if it has timed out before.
+    fn release(&mut self, engine: &mut Engine, now: Instant) -> bool {
+        let was_holding = mem::take(&mut self.holds_requests);
+        self.has_released |= was_holding;
+        !was_holding || engine.coordinator_mut().is_some_and(|it| it.end_flush_pause(None, now))
+    }
+
+    fn abandon(&mut self, engine: &mut Engine, now: Instant) {
+        self.release(engine, now);
         self.save = None;
         engine.end_save();
     }
@@ -205,7 +260,7 @@ impl CoreSnapshots {
         let has_stalled = save.stalled_since.is_some_and(|since| now.since(since) > STALL_MAX);
         if recorded.is_err() || save.deletion_bytes > DELETION_BYTES_MAX || has_stalled {
             let _ = save.snapshot_writer.send(Handover::Overrun);
-            self.abandon(engine);
+            self.abandon(engine, now);
         }
     }
 
@@ -218,16 +273,20 @@ impl CoreSnapshots {
     ) -> bool {
         let has_more = self.write_slice(engine, now);
         let backlog = engine.shard().save_backlog();
-        super::shared(node).record_backlog(mem::replace(&mut self.backlog, backlog), backlog);
+        node.save_backlogs.record_backlog(mem::replace(&mut self.backlog, backlog), backlog);
         if let Some(save) = &mut self.save {
             save.stalled_since =
                 (backlog == SaveBacklog::Full).then(|| save.stalled_since.unwrap_or(now));
         }
-        has_more
+        mem::take(&mut self.has_released) || has_more
     }
 
     fn write_slice(&mut self, engine: &mut Engine, now: Instant) -> bool {
         if let Some(save) = self.save.as_mut().filter(|it| !it.has_begun) {
+            if save.is_delayed && !engine.begin_save_of_moment(now) {
+                return false;
+            }
+            save.is_delayed = false;
             // The first core needs a turn to send the transaction that begins the snapshot.
             let Some(start) = engine.take_save_start() else { return mem::take(&mut save.is_new) };
             save.has_begun = true;

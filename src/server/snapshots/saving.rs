@@ -5,10 +5,10 @@
 //! so that a key deleted by then is absent from the snapshot, whichever core owned it.
 
 use std::io;
-use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use super::core::{Handover, Order, emptied};
+use super::collection::Collection;
+use super::core::Order;
 use super::replicated::ReplicaSnapshot;
 use super::unsaved::Unsaved;
 use super::{LOOK_EVERY, SnapshotWriter, pending_flush, shared};
@@ -41,10 +41,7 @@ impl SnapshotWriter {
             node.scripts.iter().try_for_each(|it| scripts::save(it, home, log_sync))?;
             Ok((manifest, self.directory.commit()?))
         });
-        let (manifest, path) = saved.inspect_err(|_| {
-            self.order_all(node, || Order::Abandon);
-            let _ = self.directory.discard();
-        })?;
+        let (manifest, path) = saved.inspect_err(|_| _ = self.directory.discard())?;
         shared(node).state().status.changes_saved = start.changes;
         log::info!(kind = "snapshot";
             "saved {} items ({:.1} MiB) in {:.2} s to {}",
@@ -69,6 +66,7 @@ impl SnapshotWriter {
         is_final: bool,
         start: &mut SaveStart,
     ) -> Result<SnapshotManifest, Unsaved> {
+        let _saving = self.orders.lock();
         let (id, begun, path) = (random_seed(), node.clock.now(), self.directory.begin()?);
         let format =
             || if node.writes_current_formats() { FORMAT_VERSION } else { FORMAT_VERSION_MIN };
@@ -113,7 +111,7 @@ impl SnapshotWriter {
         Ok(manifest)
     }
 
-    /// Writes all cores' records and end markers. Merges what they knew at first into `start`, and ends
+    /// Writes all cores' records and end markers. Stores what they knew at first in `start`, and ends
     /// the `pause` when all have begun.
     fn collect(
         &self,
@@ -123,50 +121,32 @@ impl SnapshotWriter {
         start: &mut SaveStart,
         mut pause: Option<Pause<'_>>,
     ) -> Result<Vec<CoreFile>, Unsaved> {
-        let (sender, handovers) = mpsc::channel();
-        self.order_all(node, || Order::Save(sender.clone()));
-        let mut files = vec![None; writers.len()];
-        let (mut begun, mut walking, mut due) = (0, writers.len(), Instant::now());
-        while files.contains(&None) {
+        let mut collection = Collection::begin(node, &self.orders, Order::Save);
+        let mut due = Instant::now();
+        while !collection.is_complete() {
             if !is_final && node.is_stopping() {
                 return Err(Unsaved::Overtaken);
             }
             if pending_flush(node).is_some() {
                 return Err(Unsaved::Failed("the disk of the write-ahead log is full".into()));
             }
-            if shared(node).is_urgent() || pause.is_some() {
+            if node.save_backlogs.is_urgent() || pause.is_some() {
                 due = Instant::now();
             }
             if let Some(early) = due.checked_duration_since(Instant::now()).filter(|_| !is_final) {
                 std::thread::sleep(early.min(BURST));
                 continue;
             }
-            match handovers.recv_timeout(LOOK_EVERY) {
-                Ok(Handover::Batch(core, batch)) => {
-                    let bytes = writers[core].write(&batch)?;
-                    self.order(node, core, Order::Written(emptied(batch)));
-                    let share = bytes as f64 / self.config.bytes_per_second as f64;
-                    due = due.max(Instant::now() - BURST) + Duration::from_secs_f64(share);
-                }
-                Ok(Handover::Begun(SaveStart { changes, libraries })) => {
-                    begun += 1;
-                    pause.take_if(|_| begun == writers.len());
-                    start.changes += changes;
-                    start.libraries = start.libraries.take().or(libraries);
-                }
-                Ok(Handover::Walked) => {
-                    walking -= 1;
-                    if walking == 0 {
-                        self.order_all(node, || Order::Close);
-                    }
-                }
-                Ok(Handover::Closed(core, summary)) => {
-                    files[core] = Some(writers[core].finish(*summary)?)
-                }
-                Ok(Handover::Overrun) => return Err(Unsaved::Overrun),
-                Err(_) => {}
-            }
+            collection.advance(LOOK_EVERY, |core, batch| {
+                let bytes = writers[core].write(batch)?;
+                let share = bytes as f64 / self.config.bytes_per_second as f64;
+                due = due.max(Instant::now() - BURST) + Duration::from_secs_f64(share);
+                Ok(())
+            })?;
+            pause.take_if(|_| collection.has_begun());
         }
-        Ok(files.into_iter().flatten().collect())
+        std::mem::swap(start, &mut collection.start);
+        let files = writers.iter_mut().zip(collection.summaries());
+        Ok(files.map(|(writer, summary)| writer.finish(summary)).collect::<io::Result<_>>()?)
     }
 }

@@ -6,8 +6,7 @@ use ringlane_engine::LoadingState;
 impl Worker {
     /// Does a turn's share of a core's snapshot, if one is being saved or loaded.
     ///
-    /// Each order wakes the core, so between two snapshots a turn costs no more than on a node that
-    /// takes none.
+    /// Each order wakes the core, so a turn between two snapshots does not get here.
     #[inline(never)]
     pub(super) fn save(&mut self, number: usize) {
         // The shard's state changes only in the core's own turns.
@@ -20,7 +19,7 @@ impl Worker {
             return;
         }
         self.minding_snapshots.remove(number);
-        let Some(snapshots) = &mut edge(&mut self.edges, number).snapshots else { return };
+        let snapshots = &mut edge(&mut self.edges, number).snapshots;
         let was_loading = engine.service() != LoadingState::Full;
         let saves = snapshots.take_orders(engine, now);
         let is_loading = engine.service() != LoadingState::Full;
@@ -34,7 +33,7 @@ impl Worker {
         self.minding_snapshots.insert(number);
         // This turn's replies do not wait for the slice.
         self.submit();
-        let snapshots = edge(&mut self.edges, number).snapshots.as_mut().expect("checked above");
+        let snapshots = &mut edge(&mut self.edges, number).snapshots;
         let engine = self.group.core_mut(number).engine_mut();
         let has_more = match saves {
             true => snapshots.advance(engine, &self.node, now),

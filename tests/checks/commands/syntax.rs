@@ -84,6 +84,7 @@ const REWRITES: &[(&str, &str, &str)] = &[
     ("CLIENT|MAINT", "-TYPE TYPE", "-TYPE none"),
     ("COMMAND|LIST", "MODULE|ACLCAT|PATTERN VALUE", "MODULE|ACLCAT|'PATTERN CATEGORY"),
     ("CONFIG|SET", "NAME VALUE...", "(notify-keyspace-events KEA|Ex / maxmemory-policy allkeys-lfu|noeviction)"),
+    ("REPLCONF", "OPTION VALUE", "capa eof"),
     ("SENTINEL", "NAME", "mymaster"),
 ];
 

@@ -78,6 +78,13 @@ pub fn difference(command: RespCommand) -> &'static str {
         CommandInfo | CommandDocs => "No tips or argument descriptions.",
         Sentinel => "See [Failover](../cluster.md#failover-with-sentinel-clients).",
         Shutdown => "`SAVE` and `NOSAVE` must agree with `--snapshot-dir`.",
+        FullSync => {
+            "Covers the whole cluster, and sends no later changes. See [Backups with `redis-cli`](../persistence.md#backups-with-redis-cli)."
+        }
+        PartialSync => "A replica cannot follow a node.",
+        ReplConf => {
+            "Only `capa`, `rdb-only`, `rdb-filter-only functions`, `listening-port`, `ip-address` and `version`."
+        }
         WaitAof => "Counts no replicas. A cluster needs `--fsync always`.",
         Role => "A master lists no replicas.",
         Wait => "Covers [recent writes](../consistency.md#waiting-for-replicas).",

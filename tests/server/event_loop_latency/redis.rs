@@ -68,6 +68,10 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         XSetId => &[(1, "XADD new 1-1 f x"), (FLOOD, "XSETID new 5-5")],
         WaitAof => &[(FLOOD, "WAITAOF 0 0 0")],
         Shutdown => &[(FLOOD, "SHUTDOWN ABORT")],
+        // Without an argument, it would close the connection.
+        FullSync => &[(FLOOD, "SYNC now")],
+        PartialSync => &[(FLOOD, "PSYNC ? -1")],
+        ReplConf => &[(FLOOD, "REPLCONF capa eof")],
         ReplicaOf => &[(FLOOD, "REPLICAOF NO ONE")],
         SlaveOf => &[(FLOOD, "SLAVEOF NO ONE")],
         Lolwut => &[(FLOOD, "LOLWUT")],

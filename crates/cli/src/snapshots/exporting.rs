@@ -18,6 +18,8 @@ use ringlane_types::ValueType;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::placeholder::is_placeholder;
 
+pub mod exact;
+
 /// The length of an RDB file's signature and version.
 const HEADER_BYTES: usize = 9;
 /// What follows them in an export. Redis and Valkey begin with the property that names their release.
@@ -45,7 +47,6 @@ struct Export<W> {
     version: RdbVersion,
     /// The values whose last record is still to come.
     begun: HashMap<KeyBuf, Value>,
-    tally: Tally,
     /// Strings with client flags, for which RDB has no place.
     flagged: u64,
     /// Streams that not every later server reads correctly.
@@ -78,16 +79,19 @@ pub(super) fn export(
     let new = NewFile::create(path).map_err(|error| unwritable(&error))?;
     let file = new.file.try_clone().map_err(|error| unwritable(&error))?;
     let writer = FileWriter::new(BufWriter::new(file), version, sources.begun(now));
-    let (writer, begun) = (writer.map_err(|error| unwritable(&error))?, HashMap::new());
-    let mut export =
-        Export { writer, version, begun, tally: Tally::default(), flagged: 0, disputed: 0 };
+    let mut export = Export::new(writer.map_err(|error| unwritable(&error))?, version);
+    let mut tally = Tally::default();
     for (name, code) in &sources.libraries()? {
         export.writer.library(code).map_err(|error| unwritable(&error))?;
-        export.tally.count_library(name, Fate::Stored);
+        tally.count_library(name, Fate::Stored);
     }
-    let mut notes = sources
-        .visit_newest(now, |record| export.add(record).map_err(|fault| unwritable(&fault)))?;
-    let Export { writer, mut tally, flagged, disputed, .. } = export;
+    let mut notes = sources.visit_newest(now, |record| {
+        if let Some(fate) = export.add(record).map_err(|fault| unwritable(&fault))? {
+            tally.count_key(record.key.database.number().into(), record.key.bytes, fate);
+        }
+        Ok(())
+    })?;
+    let Export { writer, flagged, disputed, .. } = export;
     writer.finish().map(drop).map_err(|error| unwritable(&error))?;
     // A server may have saved there meanwhile.
     require_replaceable()?;
@@ -118,17 +122,22 @@ fn has_foreign_data(path: &Path) -> bool {
 }
 
 impl<W: Write> Export<W> {
-    fn add(&mut self, record: &SavedRecord<'_>) -> Result<(), RdbFault> {
-        let (Some(item), key) = (record.item, KeyBuf::from(record.key)) else { return Ok(()) };
+    fn new(writer: FileWriter<W>, version: RdbVersion) -> Self {
+        Self { writer, version, begun: HashMap::new(), flagged: 0, disputed: 0 }
+    }
+
+    /// Adds a record. After the last one of a key, returns what has become of that.
+    fn add(&mut self, record: &SavedRecord<'_>) -> Result<Option<Fate>, RdbFault> {
+        let (Some(item), key) = (record.item, KeyBuf::from(record.key)) else { return Ok(None) };
         let earlier = self.begun.remove(&key).filter(|it| it.value_type == item.value_type);
         let value = if item.is_first { Some(Value::new(item.value_type)) } else { earlier };
         let is_lease =
             item.is_first && is_placeholder(item.marks, item.flags, record.content.len());
-        let Some(mut value) = value.filter(|_| !is_lease) else { return Ok(()) };
+        let Some(mut value) = value.filter(|_| !is_lease) else { return Ok(None) };
         append(&mut value, record.content);
         if !item.is_last {
             self.begun.insert(key, value);
-            return Ok(());
+            return Ok(None);
         }
         let fate = match self.writer.key(record.key, item.deadline, &value) {
             Ok(()) => Fate::Stored,
@@ -140,8 +149,7 @@ impl<W: Write> Export<W> {
         };
         self.disputed += u64::from(needs_exact_version(&value));
         self.flagged += u64::from(item.value_type == ValueType::String && item.flags != 0);
-        self.tally.count_key(key.database.number().into(), &key.bytes, fate);
-        Ok(())
+        Ok(Some(fate))
     }
 }
 

@@ -32,6 +32,11 @@ pub(crate) fn dump<'c>(libraries: impl IntoIterator<Item = &'c Vec<u8>>) -> Vec<
     dumped(&texts, DUMP_FLAGS)
 }
 
+/// The code of each library in such a payload; `None` if it is damaged.
+pub(crate) fn codes(payload: &[u8]) -> Option<Arguments<'_>> {
+    restored(payload).filter(|(_, flags)| *flags == DUMP_FLAGS).map(|(texts, _)| Arguments(texts))
+}
+
 /// Adds libraries, by their names, to those of a directory if its new snapshot can `finish`.
 pub(crate) fn add_with<T>(
     directory: &Path,
@@ -53,11 +58,9 @@ pub(crate) fn add_with<T>(
 /// The name and the code of each library in a directory of snapshots.
 pub(crate) fn read(directory: &Path) -> Result<Vec<(String, Vec<u8>)>, String> {
     let path = file(directory);
-    match std::fs::read(&path).as_deref().map(restored) {
-        Ok(Some((texts, DUMP_FLAGS))) => {
-            Ok(Arguments(texts).map(|code| (name(code), code.into())).collect())
-        }
-        Ok(_) => Err(format!("{} is damaged: remove it", path.display())),
+    match std::fs::read(&path).as_deref().map(codes) {
+        Ok(Some(codes)) => Ok(codes.map(|code| (name(code), code.into())).collect()),
+        Ok(None) => Err(format!("{} is damaged: remove it", path.display())),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         Err(error) => Err(format!("cannot read {}: {error}", path.display())),
     }

@@ -70,6 +70,8 @@ pub(crate) enum Job {
     Page(Box<[u8]>, Option<Arc<[u8]>>),
     /// The outcome of this snapshot.
     Save(SaveTicket),
+    /// The backup that the client has been granted.
+    Backup,
     /// The outcome of loading or saving the users file.
     UsersFile(Arc<UsersFileJob>),
     /// A reply after one second, for tests.

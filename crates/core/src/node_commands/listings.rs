@@ -190,6 +190,10 @@ impl NodeCommands {
     pub(crate) fn resume_replies(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) {
         for number in std::mem::take(&mut self.awaiting_reader) {
             let PendingCommand { to, kind, .. } = &self.pending[number as usize];
+            if matches!(kind, Gather::Backup) {
+                self.continue_backup(cx, number, mesh);
+                continue;
+            }
             let (to, is_collected) = (*to, matches!(kind, Gather::Delivery(_)));
             match cx.clients.named(to.token) {
                 None => self.forget_command(cx.clients, number),

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use super::{NodeCommands, channel_queries, keys};
+use super::{NodeCommands, PeerQuery, channel_queries, keys};
 use crate::context::CoreContext;
 use crate::core_message::{ChannelsQuery, CoreQuery, KeySlots, KeysQuery, Slice};
 use crate::links::LinkTable;
@@ -29,6 +29,8 @@ const CHANNELS: u8 = 1;
 const SUBSCRIBERS: u8 = 2;
 /// The tag of a query whose rest is for [`Scripts::merge`](ringlane_scripts::Scripts::merge).
 pub(crate) const SCRIPTS: u8 = 3;
+/// The tag of a query about a [share](crate::shared_backups). Link version 18 may not know it, and then cannot reply.
+const BACKUP: u8 = 4;
 
 /// Replies to a query of another node.
 pub(crate) fn reply_to_peer(links: &mut LinkTable, to: PeerTicket, body: &[u8]) {
@@ -38,11 +40,15 @@ pub(crate) fn reply_to_peer(links: &mut LinkTable, to: PeerTicket, body: &[u8]) 
 }
 
 impl NodeCommands {
-    /// Sends the queries of walks to other nodes. True if there were any.
+    /// Sends the queries of walks and backups to other nodes. True if there were any.
     pub(crate) fn send_queries(&mut self, cx: &mut CoreContext<'_>, links: &mut LinkTable) -> bool {
         let has_queries = !self.unsent.is_empty();
         for (number, to, query) in self.unsent.drain(..) {
-            cx.engine.query_peer((OF_WALK, number), (to, &write_query(&query)), cx.now, links);
+            let body = match query {
+                PeerQuery::Core(query) => write_query(&query),
+                PeerQuery::Share(step) => [&[BACKUP], &step[..]].concat(),
+            };
+            cx.engine.query_peer((OF_WALK, number), (to, &body), cx.now, links);
         }
         has_queries
     }
@@ -89,6 +95,10 @@ pub(crate) fn execute(
     if let [SCRIPTS, changes @ ..] = query {
         let scripts = cx.node.scripts.as_ref();
         return Some(scripts.map_or_else(Vec::new, |it| it.merge(changes, cx.now.as_millis())));
+    }
+    if let [BACKUP, step @ ..] = query {
+        let reply = cx.node.backups.serve(step, cx.now).ok();
+        return Some(write_slice(reply.map(|bytes| Slice { bytes, count: 0, next: None })));
     }
     Some(write_slice(match slice_for(cx, &mut Reader::new(query)) {
         Ok(Some(slice)) if query[0] == KEYS => Some(hold(cx, slice)?),

@@ -12,6 +12,7 @@ use ringlane_types::users::DEFAULT_USER;
 use std::time::Duration;
 
 use super::acl::plan_acl;
+use super::backups::plan_backup;
 use super::channel_queries::ChannelsWalk;
 use super::client_queries::{ClientsWalk, client_info};
 use super::cluster_flush::ClusterFlush;
@@ -243,6 +244,7 @@ fn plan_query(
         }
         RespQuery::Monitor(options) => CommandPlan::Watch(WatchFilter::of_monitor(options)),
         RespQuery::Save(query) => plan_save(cx.node, query),
+        RespQuery::Backup { has_only_functions } => plan_backup(cx, has_only_functions),
         RespQuery::Stalls(query) => {
             CommandPlan::Data(stalls::reply(&mut cx.node.stalls(), query, cx.now))
         }

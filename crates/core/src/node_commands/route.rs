@@ -33,7 +33,7 @@ pub(crate) enum Scope {
 /// The cores that a walk queries, and its progress among them.
 pub(crate) struct Route {
     /// Each node with its number of cores. `None` is this node.
-    nodes: Vec<(Option<NodeKey>, u32)>,
+    pub(super) nodes: Vec<(Option<NodeKey>, u32)>,
     /// The current node and core.
     at: usize,
     core: u32,

@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Gather, NodeCommands, PendingCommand};
+use super::{Gather, NodeCommands, PeerQuery, PendingCommand};
 use crate::clients::Clients;
 use crate::connection::Outgoing;
 use crate::context::{CoreContext, encoded};
@@ -190,7 +190,7 @@ impl NodeCommands {
         match route.place().expect("the walk has not ended") {
             (None, core) => mesh.send(core, CoreMessage::Query(number, query)),
             (Some(node), core) => {
-                self.unsent.push((number, Peer { node, core: core as u16 }, query))
+                self.unsent.push((number, Peer { node, core: core as u16 }, PeerQuery::Core(query)))
             }
         }
     }
@@ -213,6 +213,11 @@ impl NodeCommands {
         slice: Option<Slice>,
         mesh: &mut Mesh,
     ) {
+        if let Gather::Relay(thread) = &self.pending[number as usize].kind {
+            // A thread that has given up needs no reply.
+            let _ = slice.map(|slice| thread.send(slice.bytes));
+            return drop(self.pending.remove(number as usize));
+        }
         let WalkInProgress { slice_bytes, collected, .. } = self.walk(number);
         let (is_long, before) = (*slice_bytes > SHORT_SLICE_BYTES, collected.bytes);
         self.long_slices -= usize::from(is_long);

@@ -422,6 +422,12 @@ commands! {
     ReplicaOf b"REPLICAOF" 3 "NO ONE", None, Keys::NONE, Each, ADMIN, IN_MULTI;
     /// The former name of `REPLICAOF`.
     SlaveOf b"SLAVEOF" 3 "NO ONE", None, Keys::NONE, Each, ADMIN, IN_MULTI;
+    /// Returns all keys and function libraries as an RDB file of one moment, and closes the connection.
+    FullSync b"SYNC" 1 "", None, Keys::NONE, Each, ADMIN;
+    /// Replies with an error, since a node has no replicas outside its cluster.
+    PartialSync b"PSYNC" -3 "ID OFFSET", None, Keys::NONE, Each, ADMIN;
+    /// Chooses what `SYNC` returns.
+    ReplConf b"REPLCONF" -1 "[OPTION VALUE]...", None, Keys::NONE, Each, ADMIN;
     /// Returns the server's version.
     Lolwut b"LOLWUT" -1 "[VERSION NUMBER]", None, Keys::NONE, Each, ABOVE, IN_MULTI | IN_SCRIPT;
     /// Names a healthy node to clients that are configured for Redis Sentinel.

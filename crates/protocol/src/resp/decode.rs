@@ -37,6 +37,7 @@ use ringlane_types::users::User;
 
 mod acl;
 mod arrival;
+mod backup;
 mod channels;
 mod client_flags;
 mod cluster;
@@ -444,10 +445,13 @@ impl RespDecoder {
     }
 
     /// Decodes a command without keys. A transaction or script executes on a master.
-    fn without_keys<'b>(&self, call: Invocation<'b, '_>) -> Decoded<'b> {
+    fn without_keys<'b>(&mut self, call: Invocation<'b, '_>) -> Decoded<'b> {
         let is_master = self.port_role() == PortRole::Master || self.facts.has(Facts::NESTED);
         match call.command {
             RespCommand::Role if !is_master => Ok(call.ask(RespQuery::Role)),
+            RespCommand::FullSync | RespCommand::PartialSync | RespCommand::ReplConf => {
+                self.about_backup(call)
+            }
             _ => call.on_node(),
         }
     }

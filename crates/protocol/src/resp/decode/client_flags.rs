@@ -6,6 +6,7 @@
 //!
 //! Few clients set any flag, so most requests only test one bit and skip this module.
 
+use super::backup::SyncPurpose;
 use super::tracking::Tracked;
 use super::{Facts, RespDecoder};
 use crate::resp::options::{Refusal, is_on};
@@ -24,6 +25,8 @@ pub(super) struct ClientFlags {
     is_relaxed: bool,
     /// The client's tracking state.
     tracked: Tracked,
+    /// What REPLCONF has revealed.
+    sync_purpose: SyncPurpose,
 }
 
 /// Which commands get a reply.
@@ -71,6 +74,16 @@ impl RespDecoder {
         self.set_client_flags(ClientFlags { tracked, ..self.client_flags() });
     }
 
+    /// Returns what the client wants of SYNC.
+    pub(super) fn sync_purpose(&self) -> SyncPurpose {
+        self.client_flags().sync_purpose
+    }
+
+    /// Sets what the client wants of SYNC.
+    pub(super) fn set_sync_purpose(&mut self, sync_purpose: SyncPurpose) {
+        self.set_client_flags(ClientFlags { sync_purpose, ..self.client_flags() });
+    }
+
     /// Whether the client has this flag of CLIENT LIST, as far as its commands have set it.
     pub fn has_flag(&self, flag: u8) -> bool {
         match flag {
@@ -101,17 +114,23 @@ impl RespDecoder {
     }
 
     pub(super) fn write_client_flags(&self, out: &mut Vec<u8>) {
-        let ClientFlags { replies, leaves_no_trace, is_relaxed, tracked } = self.client_flags();
-        out.extend([replies as u8, leaves_no_trace.into(), is_relaxed.into()]);
+        let ClientFlags { replies, leaves_no_trace, is_relaxed, tracked, sync_purpose } =
+            self.client_flags();
+        let reads = u8::from(is_relaxed) | (sync_purpose as u8) << 1;
+        out.extend([replies as u8, leaves_no_trace.into(), reads]);
         tracked.write(out);
     }
 
     pub(super) fn read_client_flags(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
         let modes = [ReplyMode::All, ReplyMode::NotNext, ReplyMode::None];
+        let [replies, leaves_no_trace, reads] = reader.array()?;
         let flags = ClientFlags {
-            replies: *modes.get(usize::from(reader.u8()?)).ok_or(CodecError::Unknown)?,
-            leaves_no_trace: reader.u8()? != 0,
-            is_relaxed: reader.u8()? != 0,
+            replies: *modes.get(usize::from(replies)).ok_or(CodecError::Unknown)?,
+            leaves_no_trace: leaves_no_trace != 0,
+            is_relaxed: reads & 1 != 0,
+            sync_purpose: *SyncPurpose::ALL
+                .get(usize::from(reads >> 1))
+                .ok_or(CodecError::Unknown)?,
             tracked: Tracked::read(reader)?,
         };
         if flags != self.client_flags() {

@@ -1,0 +1,150 @@
+//! Takes the shares of all nodes through their steps, and collects their records.
+
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use super::client::Client;
+use super::spool::SpoolWriter;
+use super::{Failure, LOOK_EVERY, Saved, Unsaved};
+use crate::server::node::Node;
+use ringlane_cluster::coordinator::Listers;
+use ringlane_cluster::identity::NodeKey;
+use ringlane_core::shared_backups::{Question, ShareReply, Step};
+use ringlane_snapshot::CoreSummary;
+use ringlane_sys::random::random_seed;
+
+/// The pause before a query is repeated grows with the wait so far, within these bounds.
+const PAUSE_MIN: Duration = Duration::from_micros(100);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
+
+/// The shares of one backup. Those that have not been read are cancelled when this is dropped.
+struct Gathering<'g> {
+    node: &'g Node,
+    client: &'g Client<'g>,
+    id: u64,
+    listers: Arc<Listers>,
+    holders: Vec<Holder>,
+}
+
+/// A node with a share.
+struct Holder {
+    /// `None` for this node.
+    node: Option<NodeKey>,
+    cores: u32,
+    /// The beginning of its next records.
+    records: Vec<u8>,
+    is_done: bool,
+}
+
+/// Saves the keys of the `nodes`, each with its number of cores.
+pub(super) fn gather(
+    node: &Node,
+    client: &Client<'_>,
+    nodes: Vec<(Option<NodeKey>, u32)>,
+    listers: Arc<Listers>,
+) -> Result<Saved, Failure> {
+    let mut spool = SpoolWriter::create(node)?;
+    let holder = |(node, cores)| Holder { node, cores, records: Vec::new(), is_done: false };
+    let holders = nodes.into_iter().map(holder).collect();
+    let mut gathering = Gathering { node, client, id: random_seed(), listers, holders };
+    gathering.complete(Step::Prepare, &mut spool)?;
+    gathering.complete(Step::Begin, &mut spool)?;
+    let saved = Saved::without_keys(node);
+    gathering.complete(Step::Release, &mut spool)?;
+    gathering.complete(Step::Save, &mut spool)?;
+    gathering.confirm()?;
+    gathering.complete(Step::Read, &mut spool)?;
+    Ok(Saved { spool: Some(spool.finish(CoreSummary::default())?), ..saved })
+}
+
+impl Gathering<'_> {
+    /// Asks all nodes until each has done the `step`. Those that are early are asked too, or they would give up.
+    fn complete(&mut self, step: Step, spool: &mut SpoolWriter) -> Result<(), Failure> {
+        let mut since = Instant::now();
+        loop {
+            self.client.keep_waiting()?;
+            let (replies, mut has_records) = (self.ask_all(step), false);
+            for (holder, reply) in self.holders.iter_mut().zip(replies) {
+                let reply = receive(&reply, self.node)?.and_then(|it| ShareReply::decode(&it));
+                let silent = "a node does not reply, or runs a release without SYNC";
+                has_records |=
+                    holder.take(reply.ok_or_else(|| Failure::transient(silent))?, spool)?;
+            }
+            let is_complete = self.holders.iter().all(|it| it.is_done);
+            self.holders.retain(|it| !(it.is_done && step == Step::Read));
+            if is_complete {
+                return Ok(());
+            } else if has_records {
+                since = Instant::now();
+            } else {
+                std::thread::sleep((since.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX));
+            }
+        }
+    }
+
+    /// Checks that no keys have moved, and that each leader has committed all that its snapshot holds.
+    fn confirm(&self) -> Result<(), Failure> {
+        let cores = self.holders.iter().flat_map(|it| (0..it.cores).map(|core| (it.node, core)));
+        let ask = |to| self.client.ask(to, Question::Confirm(self.listers.clone()));
+        for reply in cores.map(ask).collect::<Vec<_>>() {
+            if receive(&reply, self.node)?.is_none() {
+                return Err(Failure::transient(
+                    "the members or their leaders have changed meanwhile",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn ask_all(&self, step: Step) -> Vec<Receiver<Vec<u8>>> {
+        let query = step.encode(self.id, &self.listers);
+        let ask = |holder: &Holder| {
+            if holder.node.is_some() {
+                return self.client.ask((holder.node, 0), Question::Step(query.clone()));
+            }
+            let (sender, receiver) = mpsc::channel();
+            let reply = self.node.backups.serve(&query, self.node.clock.now());
+            sender.send(reply.expect("it has just been encoded")).expect("the receiver is here");
+            receiver
+        };
+        self.holders.iter().map(ask).collect()
+    }
+}
+
+impl Drop for Gathering<'_> {
+    fn drop(&mut self) {
+        // A node that misses this gives up by itself.
+        self.ask_all(Step::Cancel).iter().for_each(|reply| _ = receive(reply, self.node));
+    }
+}
+
+impl Holder {
+    /// Handles its reply. True if that has brought records.
+    fn take(&mut self, reply: ShareReply, spool: &mut SpoolWriter) -> Result<bool, Failure> {
+        self.is_done = reply == ShareReply::Done;
+        match reply {
+            ShareReply::Pending | ShareReply::Done => return Ok(false),
+            ShareReply::Failed(error) => return Err(Failure::from_reply(&error)),
+            ShareReply::Part(bytes) => self.records.extend(bytes),
+            ShareReply::Records(bytes) => {
+                self.records.extend(bytes);
+                spool.write(&std::mem::take(&mut self.records)).map_err(Unsaved::from)?;
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Waits for a reply; `None` if the query has failed. The core ends one to a silent node after half a second.
+fn receive(reply: &Receiver<Vec<u8>>, node: &Node) -> Result<Option<Vec<u8>>, Failure> {
+    loop {
+        match reply.recv_timeout(LOOK_EVERY) {
+            Err(RecvTimeoutError::Timeout) if node.is_stopping() => {
+                return Err(Unsaved::Overtaken.into());
+            }
+            Err(RecvTimeoutError::Timeout) => {}
+            outcome => return Ok(outcome.ok()),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! SYNC returns one RDB file for a whole cluster, from any node, or an error.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use ringlane_harness::backup::{
+    FILLERS, assert_one_moment, assert_whole_transactions, fetch, fetch_when_steady, fill, load,
+    tools,
+};
+use ringlane_harness::cluster::{COORDINATORS, Cluster};
+use ringlane_harness::{reference, resp, scratch_dir, wait_for};
+
+use crate::replica_restarts::LIBRARY;
+use crate::restarts::strict;
+use crate::routers::router_of;
+
+const TWO_CORES: [&str; 4] = ["-m", "64", "--cpus", "{cpu},{cpu}"];
+
+/// Waits until a backup through `node` succeeds, and returns the replies of a Redis that has loaded it.
+fn ask_backup(
+    node: SocketAddr,
+    flag: &str,
+    directory: &Path,
+    commands: &[&str],
+) -> Option<Vec<String>> {
+    let tool = tools().into_iter().next()?;
+    fetch_when_steady(&tool, node, flag, directory);
+    let copy = load(reference::redis, directory)?;
+    let mut client = copy.connect();
+    Some(commands.iter().map(|command| client.ask(command)).collect())
+}
+
+#[track_caller]
+fn assert_refused(node: SocketAddr, directory: &Path, error: &str) {
+    for tool in tools().iter().take(1) {
+        let said = fetch(tool, node, &["--rdb"], directory).unwrap_err();
+        assert!(said.contains(error), "{said}");
+    }
+}
+
+/// Checks databases, deadlines, flushes, a long element and functions, through the last node.
+fn assert_contents(cluster: &Cluster, directory: &Path) {
+    let (mut client, last) = (cluster.nodes[0].client(), *cluster.addresses().last().unwrap());
+    assert_eq!([client.ask(&format!("FUNCTION LOAD {LIBRARY}")), client.line()], ["$1", "l"]);
+    assert_eq!(client.ask("SELECT 3"), "+OK");
+    fill(&mut client);
+    assert_eq!(client.ask("FLUSHDB"), "+OK");
+    client.send(&resp::command(&["SADD", "set", &"x".repeat(700_000)]));
+    assert_eq!(client.line(), ":1");
+    assert_eq!(client.ask("EXPIREAT set 4000000000"), ":1");
+    let commands = ["SELECT 3", "DBSIZE", "SCARD set", "EXPIRETIME set", "FUNCTION LIST"];
+    if let Some(replies) = ask_backup(last, "--rdb", directory, &commands) {
+        assert_eq!(replies, ["+OK", ":1", ":1", ":4000000000", "*1"]);
+        let replies = ask_backup(last, "--functions-rdb", directory, &commands).unwrap();
+        assert_eq!(replies, ["+OK", ":0", ":0", ":-2", "*1"]);
+    }
+}
+
+#[test]
+fn with_a_leader_every_node_serves_one_moment() {
+    let (mut cluster, directory) = (Cluster::form_log(4, &TWO_CORES), scratch_dir("sync-leader"));
+    fill(&mut cluster.nodes[0].client());
+    assert_one_moment(&cluster.addresses(), &directory);
+    assert_contents(&cluster, &directory);
+    let leader = cluster.leader();
+    for node in (0..4).filter(|it| *it != (leader + 1) % 4) {
+        cluster.nodes[node].kill();
+    }
+    let survivor = cluster.up().next().unwrap();
+    wait_for("the outage", || survivor.client().ask("EXISTS a").starts_with('-'));
+    assert_refused(survivor.address(), &directory, "failed: -");
+}
+
+#[test]
+fn with_groups_every_node_and_router_serves_one_moment() {
+    let (flags, directory) = (strict(&TWO_CORES), scratch_dir("sync-groups"));
+    let mut cluster = Cluster::form(3, &flags);
+    let router = router_of(&cluster, "router", &flags);
+    fill(&mut cluster.nodes[0].client());
+    assert_one_moment(&[&cluster.addresses()[..], &[router.address()]].concat(), &directory);
+    assert_contents(&cluster, &directory);
+    let count = |cluster: &Cluster| {
+        ask_backup(cluster.nodes[0].address(), "--rdb", &directory, &["DBSIZE"])
+    };
+    let before = count(&cluster);
+    cluster.nodes[2].kill();
+    assert_eq!(count(&cluster), before);
+    cluster.nodes[1].kill();
+    assert_refused(cluster.nodes[0].address(), &directory, "TRYAGAIN");
+}
+
+#[test]
+fn with_one_copy_of_each_key_a_backup_needs_every_node() {
+    let (mut cluster, directory) = (Cluster::form(3, &TWO_CORES), scratch_dir("sync-one-copy"));
+    fill(&mut cluster.nodes[0].client());
+    assert_whole_transactions(&cluster.addresses(), &directory);
+    cluster.nodes[2].freeze();
+    assert_refused(cluster.nodes[0].address(), &directory, "TRYAGAIN");
+    cluster.nodes[2].resume();
+    if let Some(replies) =
+        ask_backup(cluster.nodes[1].address(), "--rdb", &directory, &["EXISTS filler:0"])
+    {
+        assert_eq!(replies, [":1"]);
+    }
+    cluster.nodes[2].kill();
+    assert_refused(cluster.nodes[0].address(), &directory, "TRYAGAIN");
+    cluster.wait_state(2, "dead");
+    assert_refused(cluster.nodes[0].address(), &directory, "TRYAGAIN");
+}
+
+#[test]
+fn without_strict_quorums_each_key_comes_from_one_replica() {
+    let quorums = ["--replicas", "2", "--write-quorum", "1", "--read-quorum", "1"];
+    let mut cluster = Cluster::form(3, &[&TWO_CORES[..], &quorums].concat());
+    let directory = scratch_dir("sync-sloppy");
+    fill(&mut cluster.nodes[0].client());
+    assert_contents(&cluster, &directory);
+    for node in cluster.addresses() {
+        let Some(replies) = ask_backup(node, "--rdb", &directory, &["DBSIZE"]) else { return };
+        assert_eq!(replies, [format!(":{FILLERS}")]);
+    }
+    cluster.nodes[2].kill();
+    cluster.wait_state(2, "dead");
+    assert_refused(cluster.nodes[0].address(), &directory, "TRYAGAIN");
+}
+
+#[test]
+fn a_strict_cluster_has_to_be_finalized_first() {
+    let cluster = Cluster::form_by(&COORDINATORS, 3, &strict(&["-m", "64", "-t", "1"]));
+    assert_refused(
+        cluster.nodes[0].address(),
+        &scratch_dir("sync-coordinators"),
+        "cluster finalize",
+    );
+}
