@@ -211,7 +211,8 @@ class Kubelet:
                 (path / name).write_text(content)
                 (path / name).chmod(volume["secret"]["defaultMode"])
         else:
-            path = self.work / volume["persistentVolumeClaim"]["claimName"]
+            claim = volume.get("persistentVolumeClaim")
+            path = self.work / claim["claimName"] if claim else directory / volume["name"]
             path.mkdir(exist_ok=True)
             os.chown(path, 0, group)
             path.chmod(0o2775)
@@ -436,6 +437,9 @@ def check_defaults(plane, kubelet):
     """Without volumes, only replication keeps the data."""
     helm_apply()
     assert set(ask(plane, kubelet.await_ready()[0], [f"SET {key} {key}" for key in KEYS])) == {"+OK"}
+    backup, login = kubelet.work / "backup.rdb", ["--no-auth-warning", "-a", plane.secret(NAME)["password"]]
+    run("redis-cli", "-h", kubelet.await_ready()[0].address, "-p", "11211", *login, "--rdb", backup)
+    assert all(key.encode() in backup.read_bytes() for key in KEYS)
     for count in [4, 3]:
         helm_apply(f"replicaCount={count}")
         check_data(plane, kubelet.await_ready(count))

@@ -137,10 +137,16 @@ spec:
             {{- end }}
             {{- if .Values.persistence.enabled }}
             - {name: data, mountPath: /var/lib/ringlane}
+            {{- else }}
+            - {name: temporary, mountPath: /var/tmp}
             {{- end }}
       volumes:
         - name: auth
           secret: {secretName: {{ include "ringlane.secret" . | quote }}}
+        {{- if not .Values.persistence.enabled }}
+        # For the snapshot that SYNC takes.
+        - {name: temporary, emptyDir: {}}
+        {{- end }}
         {{- with .Values.tls.existingSecret }}
         - name: tls
           secret: {secretName: {{ quote . }}}
