@@ -6,6 +6,8 @@
 Write-behind: ringload sets keys at Zipf 0.99, and its time runs until the backlog is drained.
 pgbench has as many connections and prepared statements. It offers no Zipf below 1.001, so the better of that and
 uniform keys counts. Write-through: the median latency of one connection each, with uniform keys.
+To show where the time goes, it also prints each program's CPU time for a write-behind, and the rate of the same
+load on keys that are not backed, which no sidecar can exceed.
 The exit code is 1 if a target is missed.
 """
 
@@ -58,6 +60,17 @@ def wait_for(what: str, holds: Callable[[], bool]) -> None:
         time.sleep(0.005)
 
 
+def cpu_seconds(pid: int) -> float:
+    """The CPU time of a process and its children, both running and ended."""
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    except (FileNotFoundError, ProcessLookupError):
+        return 0
+    own = sum(int(ticks) for ticks in fields[11:15]) / os.sysconf("SC_CLK_TCK")
+    return own + sum(cpu_seconds(int(child)) for child in children)
+
+
 def postgresql_programs() -> Path:
     on_path = [Path(found).resolve() for found in [shutil.which("initdb")] if found]
     for initdb in [*on_path, *sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), reverse=True)]:
@@ -73,13 +86,16 @@ class Bench:
         self.work = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=given.directory)))
         # The seconds from the end of each write-behind load until no item was dirty.
         self.drains: list[float] = []
+        self.pids: dict[str, int] = {}
+        # The microseconds of CPU time for each write of these loads, by program.
+        self.costs: dict[str, list[float]] = {}
         self.url, self.port = self.start_postgresql(), free_port()
         backed = ["--backed", "b:=behind", "--backed", "t:=through"]
         node = ["-l", "127.0.0.1", "-p", self.port, "-t", 1, "-m", 1024, "--log", "warn"]
         self.start([given.binaries / "ringlane", *node, *backed])
         config = self.work / "store.toml"
         tables = {"b:": "behind", "t:": "through", "unused:": "direct"}
-        header = f'cache = "127.0.0.1:{self.port}"\ndatabase = "{self.url}"\n'
+        header = f'cache = "127.0.0.1:{self.port}"\ndatabase = "{self.url}"\ninterval = "{given.interval}"\n'
         config.write_text(header + "".join(f'[prefixes."{key}"]\ntable = "{it}"\n' for key, it in tables.items()))
         sidecar = [given.binaries / "ringlane-store", "--config", config, "--log", "error"]
         run(*sidecar, "--create-tables")
@@ -88,6 +104,7 @@ class Bench:
 
     def start(self, command: list[Any], stop: int = signal.SIGTERM, **options: Any) -> None:
         process = subprocess.Popen([str(word) for word in command], **options)
+        self.pids[command[0].name] = process.pid
         self.stack.callback(process.wait)
         self.stack.callback(process.send_signal, stop)
 
@@ -141,14 +158,29 @@ class Bench:
         distributions = [f"random(1, {keys})", f"random_zipfian(1, {keys}, 1.001)"]
         return max(self.pgbench(distribution, self.given.connections) for distribution in distributions)
 
-    def behind_rate(self) -> float:
+    def skewed_load(self, prefix: str) -> dict[str, Any]:
         given = self.given
-        result = self.ringload("b:", "zipf:0.99", given.connections, 2 * given.seconds, f"--pipeline={given.pipeline}")
+        return self.ringload(prefix, "zipf:0.99", given.connections, 2 * given.seconds, f"--pipeline={given.pipeline}")
+
+    def cpu_times(self) -> dict[str, float]:
+        ended = os.times()
+        times = {"ringload": ended.children_user + ended.children_system}
+        return times | {name: cpu_seconds(pid) for name, pid in self.pids.items()}
+
+    def behind_rate(self) -> float:
+        before = self.cpu_times()
+        result = self.skewed_load("b:")
         ended = time.monotonic()
         # A node refuses to flush while any item is dirty.
         wait_for("the backlog to be drained", lambda: self.ask("flush_all") == "OK")
         self.drains.append(time.monotonic() - ended)
+        for name, seconds in self.cpu_times().items():
+            self.costs.setdefault(name, []).append(1e6 * (seconds - before[name]) / result["requests"])
         return float(result["requests"] / (result["seconds"] + self.drains[-1]))
+
+    def plain_rate(self) -> float:
+        result = self.skewed_load("p:")
+        return float(result["requests"] / result["seconds"])
 
     def upsert_median(self) -> float:
         self.pgbench(f"random(1, {self.given.keys})", 1, "--log")
@@ -187,6 +219,7 @@ def main() -> int:
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--connections", type=int, default=16, help="for the rates")
     parser.add_argument("--pipeline", type=int, default=1, help="requests in flight per write-behind connection")
+    parser.add_argument("--interval", default="100ms", help="of the sidecar; a longer one merges more writes of a key")
     parser.add_argument("--directory", help="where PostgreSQL keeps its data; default: the temporary directory")
     given = parser.parse_args()
     with ExitStack() as stack:
@@ -198,6 +231,9 @@ def main() -> int:
         rates = compare(given.rounds, bench.behind_rate, bench.upsert_rate)
         report("write-behind, writes per second", [ours for ours, _ in rates])
         report("  of its time, the final drain in ms", [1000 * seconds for seconds in bench.drains])
+        for name, costs in bench.costs.items():
+            report(f"  CPU of {name}, µs per write", costs)
+        report("keys that are not backed, writes per second", [bench.plain_rate() for _ in rates])
         report("pgbench, upserts per second", [theirs for _, theirs in rates])
         ratio = report(f"ratio (target: {RATE_RATIO_MIN})", [ours / theirs for ours, theirs in rates])
     return 0 if ratio >= RATE_RATIO_MIN and added < ADDED_MICROS_MAX else 1
