@@ -109,7 +109,13 @@ class Client(Commands[V, V | None, Item[V] | None, bool, None, bool | None, int,
         results = self._driver.execute_many(commands, True)
         return {key: found[0] for key, found in zip(names, results) if found}
 
-    def set_many(self, items: Mapping[K, V], **options: Unpack[StoreOptions]) -> None:
+    @overload
+    def set_many(self, items: Mapping[K, V], **options: Unpack[StoreOptions]) -> None: ...
+    @overload
+    def set_many(
+        self: "Client[bytes]", items: Mapping[K, bytes | str], **options: Unpack[StoreOptions]
+    ) -> None: ...
+    def set_many(self, items: Mapping[K, V | bytes | str], **options: Unpack[StoreOptions]) -> None:
         """Stores many values. After an error, some of them may be stored."""
         commands = [prepare("set", key, value, options, self._serializer) for key, value in items.items()]
         self._driver.execute_many(commands, True)
@@ -200,7 +206,13 @@ class AsyncClient(
         results = await self._driver.execute_many(commands, True)
         return {key: found[0] for key, found in zip(names, results) if found}
 
-    async def set_many(self, items: Mapping[K, V], **options: Unpack[StoreOptions]) -> None:
+    @overload
+    async def set_many(self, items: Mapping[K, V], **options: Unpack[StoreOptions]) -> None: ...
+    @overload
+    async def set_many(
+        self: "AsyncClient[bytes]", items: Mapping[K, bytes | str], **options: Unpack[StoreOptions]
+    ) -> None: ...
+    async def set_many(self, items: Mapping[K, V | bytes | str], **options: Unpack[StoreOptions]) -> None:
         """Stores many values. After an error, some of them may be stored."""
         commands = [prepare("set", key, value, options, self._serializer) for key, value in items.items()]
         await self._driver.execute_many(commands, True)

@@ -1,7 +1,7 @@
 """The single-key commands, which both clients and their pipelines share."""
 
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar, Unpack
+from typing import Any, Generic, TypeVar, Unpack, overload
 
 from ._native import Command, prepare
 from ._types import (
@@ -21,6 +21,8 @@ Reply = TypeVar("Reply")
 
 
 class Commands(Generic[V, Value, Found, Flag, Nothing, Swapped, Number, Time, Statistics, Reply]):
+    """The overloads let a client for bytes store text, as UTF-8."""
+
     _execute: Callable[[Command], Any]
     _serializer: Serializer[V] | None
 
@@ -54,17 +56,38 @@ class Commands(Generic[V, Value, Found, Flag, Nothing, Swapped, Number, Time, St
         result: Time = self._execute(prepare("ttl", key, None, options, None))
         return result
 
-    def set(self, key: Key, value: V, **options: Unpack[SetOptions]) -> Nothing:
+    @overload
+    def set(self, key: Key, value: V, **options: Unpack[SetOptions]) -> Nothing: ...
+    @overload
+    def set(
+        self: "Commands[bytes, Value, Found, Flag, Nothing, Swapped, Number, Time, Statistics, Reply]",
+        key: Key, value: str, **options: Unpack[SetOptions],
+    ) -> Nothing: ...
+    def set(self, key: Key, value: V | str, **options: Unpack[SetOptions]) -> Nothing:
         """Stores a value."""
         result: Nothing = self._execute(prepare("set", key, value, options, self._serializer))
         return result
 
-    def add(self, key: Key, value: V, **options: Unpack[StoreOptions]) -> Flag:
+    @overload
+    def add(self, key: Key, value: V, **options: Unpack[StoreOptions]) -> Flag: ...
+    @overload
+    def add(
+        self: "Commands[bytes, Value, Found, Flag, Nothing, Swapped, Number, Time, Statistics, Reply]",
+        key: Key, value: str, **options: Unpack[StoreOptions],
+    ) -> Flag: ...
+    def add(self, key: Key, value: V | str, **options: Unpack[StoreOptions]) -> Flag:
         """Stores a value if the key is missing, and returns whether it was."""
         result: Flag = self._execute(prepare("add", key, value, options, self._serializer))
         return result
 
-    def replace(self, key: Key, value: V, **options: Unpack[SetOptions]) -> Flag:
+    @overload
+    def replace(self, key: Key, value: V, **options: Unpack[SetOptions]) -> Flag: ...
+    @overload
+    def replace(
+        self: "Commands[bytes, Value, Found, Flag, Nothing, Swapped, Number, Time, Statistics, Reply]",
+        key: Key, value: str, **options: Unpack[SetOptions],
+    ) -> Flag: ...
+    def replace(self, key: Key, value: V | str, **options: Unpack[SetOptions]) -> Flag:
         """Stores a value if the key exists, and returns whether it did."""
         result: Flag = self._execute(prepare("replace", key, value, options, self._serializer))
         return result
@@ -79,7 +102,14 @@ class Commands(Generic[V, Value, Found, Flag, Nothing, Swapped, Number, Time, St
         result: Flag = self._execute(prepare("prepend", key, data, options, None))
         return result
 
-    def cas(self, key: Key, value: V, version: int, **options: Unpack[StoreOptions]) -> Swapped:
+    @overload
+    def cas(self, key: Key, value: V, version: int, **options: Unpack[StoreOptions]) -> Swapped: ...
+    @overload
+    def cas(
+        self: "Commands[bytes, Value, Found, Flag, Nothing, Swapped, Number, Time, Statistics, Reply]",
+        key: Key, value: str, version: int, **options: Unpack[StoreOptions],
+    ) -> Swapped: ...
+    def cas(self, key: Key, value: V | str, version: int, **options: Unpack[StoreOptions]) -> Swapped:
         """Stores a value if the item has `version`. Returns False if it has another, and None if it is missing."""
         result: Swapped = self._execute(prepare("cas", key, value, {**options, "if_version": version}, self._serializer))
         return result

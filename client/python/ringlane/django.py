@@ -2,7 +2,8 @@
 
 import math
 import pickle
-from collections.abc import Callable, Iterable, Mapping
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from asgiref.sync import sync_to_async
@@ -25,6 +26,17 @@ def _loads(data: bytes) -> Any:
     return pickle.loads(data) if data.startswith(pickle.PROTO) else int(data)
 
 
+def _url(location: str | Sequence[str]) -> str:
+    """Joins the URLs of several nodes, which may differ only in their hosts and ports."""
+    if isinstance(location, str):
+        return location
+    parts = [re.split(r"^((?:\w+://)?(?:[^/?]*@)?)([^/?]*)", url)[1:] for url in location]
+    if len({(start, end) for start, _, end in parts}) != 1:
+        raise ValueError("LOCATION needs at least one URL, and its URLs may differ only in host and port")
+    start, _, end = parts[0]
+    return start + ",".join(host for _, host, _ in parts) + end
+
+
 def _in_thread(name: str) -> Callable[..., Any]:
     async def method(self: Any, *arguments: Any, **options: Any) -> Any:
         return await sync_to_async(getattr(self, name))(*arguments, **options)
@@ -33,10 +45,11 @@ def _in_thread(name: str) -> Callable[..., Any]:
 
 
 class RinglaneCache(BaseCache):  # type: ignore[misc]
-    """LOCATION is the client's URL, and OPTIONS are its keyword arguments."""
+    """LOCATION is the client's URL or a list of nodes, and OPTIONS are the client's keyword arguments."""
 
-    def __init__(self, location: str, params: dict[str, Any]) -> None:
+    def __init__(self, location: str | Sequence[str], params: dict[str, Any]) -> None:
         super().__init__(params)
+        location = _url(location)
         options = params.get("OPTIONS", {}).items()
         config = {name: value for name, value in options if name not in ("MAX_ENTRIES", "CULL_FREQUENCY")}
         identity = repr((location, config))

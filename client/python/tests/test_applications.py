@@ -76,6 +76,29 @@ def test_django_counters_and_failed_keys(url):
     pytest.raises(ValueError, cache.decr, "huge")
 
 
+def test_django_takes_a_list_of_nodes(url: str) -> None:
+    from ringlane.django import RinglaneCache, _url
+
+    assert _url(["ringlane://u:p@a:1/2?retries=0", "ringlane://u:p@b/2?retries=0"]) == "ringlane://u:p@a:1,b/2?retries=0"
+    assert (_url(["a:1", "[::1]:2"]), _url(["ringlane:///run/a.sock"])) == ("a:1,[::1]:2", "ringlane:///run/a.sock")
+    for location in ([], ["ringlane://a/1", "ringlane://b/2"]):
+        pytest.raises(ValueError, RinglaneCache, location, {})
+    assert RinglaneCache([url], {}).add("listed", 1)
+
+
+def test_mypy_accepts_text_only_where_it_can_be_stored(tmp_path: Path) -> None:
+    source = """
+import ringlane
+plain = ringlane.Client("localhost")
+plain.set("k", "text"), plain.set_many({"k": "text"}), plain.pipeline().add("k", "text").cas("k", b"bytes", 1)
+def store(numbers: ringlane.Client[int]) -> None:
+    numbers.set("k", "text")  # type: ignore[arg-type]
+"""
+    command = [sys.executable, "-m", "mypy", "--warn-unused-ignores", "-c", source]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == 0, done.stdout
+
+
 def test_django(url, tmp_path):
     tests = Path(os.environ.get("DJANGO_SOURCE") or unavailable("no DJANGO_SOURCE")) / "tests"
     (tmp_path / "ringlane_suite.py").write_text(SUITE.format(url=url))
