@@ -567,7 +567,7 @@ fn work() -> Vec<Case<'static>> {
         )],
         received: vec![received(opcode, Status::Ok, 41)],
     };
-    let query = WorkQuery { entries_max: 100, is_urgent: true };
+    let query = WorkQuery { entries_max: 100, is_urgent: true, wants_conditions: false };
     let row = b"\x09\0\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0row";
     vec![
         Case {
@@ -588,6 +588,29 @@ fn work() -> Vec<Case<'static>> {
             b"\x02\x09\0\0\0\0\0\0\0no",
         ),
         report("WORK_FILL", Opcode::WorkFill, b"\x01row", KeyCommand::Fill, row),
+        Case {
+            name: "WORK_FOLLOW, without prefixes",
+            sent: bytes(&[Frame::new(Opcode::WorkFollow, 42)]),
+            expect: vec![Expect::Node(AdminCommand::Follow(b""), |reply_context, out| {
+                let ReplyForm::Compact(form) = reply_context.form else { unreachable!() };
+                encode_work(form, &1000_u64.to_le_bytes(), out);
+            })],
+            received: vec![Received {
+                value: b"\xe8\x03\0\0\0\0\0\0",
+                ..received(Opcode::WorkFollow, Status::Ok, 42)
+            }],
+        },
+        Case {
+            sent: bytes(&[keyed(Opcode::WorkInvalidate, 41)]),
+            ..report("WORK_INVALIDATE", Opcode::WorkInvalidate, b"", KeyCommand::Lease, b"\0")
+        },
+        report(
+            "WORK_CONFLICT",
+            Opcode::WorkConflict,
+            &7_u64.to_le_bytes(),
+            KeyCommand::Report,
+            b"\x04\x09\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0",
+        ),
     ]
 }
 
@@ -733,7 +756,7 @@ fn row(spec: &OpcodeSpec) -> String {
     let key = lengths(spec.key_bytes_min.into(), spec.key_bytes_max.into());
     let value = match spec.opcode {
         Opcode::Incr | Opcode::Decr => "none, 8 or 16".to_string(),
-        Opcode::LeaseGet => "none or 8".to_string(),
+        Opcode::LeaseGet | Opcode::WorkDone => "none or 8".to_string(),
         Opcode::WorkFill => "1 or more".to_string(),
         _ => lengths(spec.value_bytes_min.into(), spec.value_bytes_max.into()),
     };

@@ -1,6 +1,8 @@
 //! Tests keys that a database backs, with a sidecar that is played by hand.
 
 mod cluster;
+mod conditions;
+mod following;
 mod replicated_log;
 mod restarts;
 mod sidecar;

@@ -34,7 +34,10 @@ fn hello_offers_leases_only_with_versions() {
     {
         let server = Server::listening(flags);
         let list = connect(server.address()).hello(None);
-        assert_eq!(Topology::from_bytes(&list).map(|it| it.features), Ok(expected));
+        assert_eq!(
+            Topology::from_bytes(&list).map(|it| it.features),
+            Ok(expected | features::FOLLOWING)
+        );
     }
 }
 

@@ -296,6 +296,7 @@ pub struct Coordinator {
     read_requests: Vec<ReadRequest>,
     publishing: publishing::Publishing,
     stepping_down: stepping_down::SteppingDown,
+    partings: backing::Partings,
 
     // The records of this core.
     replica: LocalReplica,
@@ -341,6 +342,7 @@ impl Coordinator {
             read_requests: Vec::new(),
             publishing: Default::default(),
             stepping_down: stepping_down::SteppingDown::default(),
+            partings: backing::Partings::default(),
             replica: LocalReplica::new(settings.hash_secret.clone()),
             intents: Intents::new(me, &settings),
             handoff: HintedHandoff::new(settings.hints),

@@ -162,6 +162,11 @@ pub trait ReplicaStore {
         false
     }
 
+    /// Whether only the store knows if the record of `key` may be served, so that no copy of it may.
+    fn forbids_copies(&self, _key: Key<'_>) -> bool {
+        false
+    }
+
     /// Visits about `count` records from `cursor` on (0 begins) and returns where to continue,
     /// which is below 2^63; `None` at the end. Every record that exists during the whole scan is
     /// visited at least once, and exactly once unless the store has grown manifold meanwhile.

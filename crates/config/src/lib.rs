@@ -22,6 +22,7 @@ pub mod describe;
 #[doc(hidden)]
 pub mod descriptors;
 pub mod etcd;
+mod followed;
 mod hosts;
 mod io_back_end;
 mod journal;
@@ -589,6 +590,7 @@ impl Config {
         require(prefixes.len() == self.backed.len() && prefixes.len() <= PREFIXES_MAX, || {
             format!("--backed takes up to {PREFIXES_MAX} prefixes, each of them once")
         })?;
+        self.check_followed_prefixes()?;
         require(self.default_ttl != Some(Duration::ZERO), || {
             "a default TTL of 0 would expire every item at once: omit it for no TTL".into()
         })?;

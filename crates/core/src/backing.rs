@@ -9,6 +9,7 @@ use crate::context::CoreContext;
 use crate::core_message::ReplyTo;
 use crate::links::LinkTable;
 use crate::mesh::Mesh;
+use crate::tracking::invalidate_all;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_io::Token;
 use ringlane_protocol::compact::encode_work;
@@ -40,11 +41,7 @@ impl Sidecars {
         self.0.retain(|it| it.token != to.token && cx.clients.named(it.token).is_some());
         self.0.push(Sidecar { token: to.token, is_idle: true });
         let entries = cx.engine.take_work(query, cx.now);
-        cx.finish(to, &|reply_context, mut out| {
-            if let ReplyForm::Compact(form) = reply_context.form {
-                encode_work(form, &entries, &mut out);
-            }
-        });
+        reply(cx, to, &entries);
     }
 
     /// Whether a stopping core keeps a connection open, so that its dirty records reach the
@@ -66,6 +63,9 @@ impl Sidecars {
             None => cx.engine.advance_backed(cx.now, &mut NoPeers),
         };
         distribute_replies::<true>(cx, mesh, &mut Vec::new());
+        if cx.engine.shard_mut().take_dropped(cx.node.config.cluster.is_some()) {
+            invalidate_all(cx.engine, mesh);
+        }
         if self.0.iter().any(|it| it.is_idle) && cx.engine.has_urgent_work(cx.now) {
             let mut push = Vec::new();
             encode_urgent_work(&mut push);
@@ -75,6 +75,23 @@ impl Sidecars {
         }
         has_more
     }
+}
+
+/// Replies to WORK_FOLLOW.
+pub(crate) fn follow(cx: &mut CoreContext<'_>, to: ReplyTo, prefixes: &[u8]) {
+    let now = cx.now;
+    match cx.engine.follow(prefixes, cx.node.config.cluster.is_some(), now) {
+        Ok(()) => reply(cx, to, &now.as_millis().to_le_bytes()),
+        Err(error) => cx.reply_admin(to, AdminReply::Backing(error)),
+    }
+}
+
+fn reply(cx: &mut CoreContext<'_>, to: ReplyTo, value: &[u8]) {
+    cx.finish(to, &|reply_context, mut out| {
+        if let ReplyForm::Compact(form) = reply_context.form {
+            encode_work(form, value, &mut out);
+        }
+    });
 }
 
 /// Writes a push, if the connection is still open. Returns false if the push has to wait.

@@ -70,6 +70,8 @@ pub(crate) struct CoreState {
     maintenance: MaintenanceNotifications,
     departures: Departures,
     sidecars: Sidecars,
+    /// Whether requests may wait for other nodes or for a database.
+    pub(crate) has_remote_work: bool,
     statistics: Statistics,
     request_timer: RequestTimer,
     event_loop: LoopHandle,
@@ -100,6 +102,7 @@ impl CoreState {
             maintenance: MaintenanceNotifications::default(),
             departures: Departures::default(),
             sidecars: Sidecars::default(),
+            has_remote_work: config.cluster.is_some() || engine.has_backed_keys(),
             statistics: Statistics::new(listeners, view.now()),
             request_timer: RequestTimer::default(),
             event_loop: LoopHandle::new(),

@@ -55,8 +55,9 @@ pub fn engine(
     // Stored data is loaded before the core takes its settings.
     engine.shard_mut().set_thresholds(config.thresholds);
     engine.pin_databases(node.config.databases_on_one_core());
-    if !config.backed.is_empty() {
-        engine.back_keys(config.backed.clone());
+    let followed = config.followed_prefixes();
+    if !config.backed.is_empty() || !followed.is_empty() {
+        engine.back_keys(config.backed.clone(), &followed);
     }
     if config.journal.is_some() {
         engine.shard_mut().expect_replay();

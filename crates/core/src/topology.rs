@@ -57,6 +57,7 @@ pub(super) fn report(
         shard_ports: config.shard_ports,
         item_bytes_max: config.item_bytes_max,
         features: backing
+            | features::FOLLOWING
             | if has_leases { features::ALL } else { features::ALL & !features::LEASES },
         backed: config.backed.iter().map(|it| (it.mode, &*it.prefix)).collect(),
         ..Topology::default()

@@ -184,6 +184,17 @@ pub(crate) fn track_other_nodes(
     }
 }
 
+/// Invalidates all keys for the tracking clients of all cores.
+#[cold]
+pub(crate) fn invalidate_all(engine: &Engine, mesh: &mut Mesh) {
+    let (here, tracks) = (engine.config().core, engine.pubsub().trackers() > 0);
+    for core in 0..engine.config().core_count {
+        if core == here && tracks || mesh.wants_changes(core, false) {
+            mesh.send(core, CoreMessage::Flushed(Databases::NONE));
+        }
+    }
+}
+
 #[cold]
 fn spread_changes(
     engine: &mut Engine,

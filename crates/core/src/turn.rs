@@ -66,8 +66,6 @@ pub struct Core {
     cluster: Option<Box<CoreCluster>>,
     /// The core's parts of the replicated log, which replace `journal`, and with a leader `cluster`.
     replicating: Option<Box<replicating::Replicating>>,
-    /// Whether requests may wait for other nodes or for a database.
-    has_remote_work: bool,
     /// The core's end of the write-ahead log, if there is one.
     journal: Option<journaling::CoreJournal>,
     publications: Publications,
@@ -123,7 +121,6 @@ impl Core {
             mesh.hold_replies();
         }
         Self {
-            has_remote_work: node.config.cluster.is_some() || engine.has_backed_keys(),
             core: CoreState::new(engine, node, listening),
             mesh,
             cluster,
@@ -257,7 +254,7 @@ impl Core {
         let paths = outbound(&mut self.mesh, &mut self.cluster);
         self.core.resume_all(&mut Outbound { neighbours: Some(neighbours), ..paths });
         self.core.end_part(StallCause::Requests);
-        if self.has_remote_work {
+        if self.core.has_remote_work {
             more |= self.advance_remote_work(is_log_overrun);
         }
         self.record_outcome(worked, more);

@@ -10,6 +10,7 @@
 //! that may be overtaken.
 
 use std::mem;
+use std::time::Duration;
 
 use crate::admission::NO_LEADER;
 use crate::cluster::{PeerOutbox, ReplicaRequest};
@@ -18,9 +19,10 @@ use crate::storage::{CLUSTERED, STANDALONE};
 use crate::{Engine, Outbox, ParsedRequest, Session};
 use ringlane_cluster::coordinator::{ClientRef, Coordinator};
 use ringlane_cluster::version::Version;
-use ringlane_protocol::compact::work::{RESPONSE_BYTES, WorkQuery, write_entry};
+use ringlane_protocol::compact::work::{RESPONSE_BYTES, WorkQuery, read_followed, write_entry};
 use ringlane_types::backing::{
-    BackedPrefix, BackingError, LoadedRow, WorkOutcome, WorkReport, WriteMode,
+    BackedPrefix, BackingError, BackingMode, LeaseRequest, LoadedRow, WorkEntry, WorkOutcome,
+    WorkReport,
 };
 use ringlane_types::call::KeyCommand;
 use ringlane_types::codec;
@@ -36,15 +38,44 @@ mod waiters;
 const STEPS_MAX: usize = 1024;
 /// The most entries of one WORK_TAKE, which bounds its time.
 const ENTRIES_MAX: u32 = 8192;
+/// A replica that has not run for this long may have missed writes.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 const OWN: &str = "encoded by this core";
 
 impl Engine {
     /// Backs the keys with these prefixes. Call this before any item is loaded.
-    pub fn back_keys(&mut self, prefixes: Vec<BackedPrefix>) {
-        self.storage.shard.back_keys(prefixes);
-        self.backing = Some(Box::default());
+    pub fn back_keys(&mut self, written: Vec<BackedPrefix>, followed: &[String]) {
+        self.storage.shard.back_keys(written);
+        followed.iter().for_each(|prefix| self.storage.shard.expect_followed(prefix));
+        self.enable_backing();
+    }
+
+    fn enable_backing(&mut self) {
+        self.backing.get_or_insert_default();
         self.transaction_rules.has_backed_keys = true;
         self.record_adjustments();
+    }
+
+    /// Applies the value of a WORK_FOLLOW.
+    ///
+    /// # Errors
+    /// If it is malformed, or does not fit this node. Nothing changes then.
+    pub fn follow(
+        &mut self,
+        value: &[u8],
+        is_clustered: bool,
+        now: Instant,
+    ) -> Result<(), BackingError> {
+        let declared = read_followed(value).ok_or(BackingError::Declaration)?;
+        if declared.is_empty() {
+            return Ok(());
+        } else if self.storage.coordinator().is_some_and(|it| !it.admits_backed_keys()) {
+            return Err(BackingError::NotFinalized);
+        } else if !self.storage.shard.follow(&declared, is_clustered, now) {
+            return Err(BackingError::Declaration);
+        }
+        self.enable_backing();
+        Ok(())
     }
 
     /// Whether any keys are backed.
@@ -56,13 +87,13 @@ impl Engine {
     /// Whether the key of a request, with the shard's number for its database, is backed.
     #[inline]
     pub(crate) fn is_backed(&self, request: &Request<'_>) -> bool {
-        self.backing.is_some() && self.write_mode(request.key, request.hash).is_some()
+        self.backing.is_some() && self.backing_mode(request.key, request.hash).is_some()
     }
 
     #[cold]
     #[inline(never)]
-    pub(crate) fn write_mode(&self, key: &[u8], hash: KeyHash) -> Option<WriteMode> {
-        self.storage.shard.write_mode(key, hash)
+    pub(crate) fn backing_mode(&self, key: &[u8], hash: KeyHash) -> Option<BackingMode> {
+        self.storage.shard.backing_mode(key, hash)
     }
 
     fn waiters(&mut self) -> &mut Waiters {
@@ -116,7 +147,24 @@ impl Engine {
             // A coordinator would delete the old value, which may be dirty.
             store.refusal_removes = false;
         }
-        self.waiters().add(Some(requester), consistency, &request, now);
+        let consistency = match self.storage.coordinator() {
+            Some(it) if is_invalidation(&request) => it.consistency_of_invalidations(),
+            _ => consistency,
+        };
+        let has_writes = self.backing_mode(request.key, request.hash) != Some(BackingMode::Follow);
+        self.waiters().add(Some(requester), consistency, &request, has_writes, now);
+    }
+
+    /// Drops the clean items of which this core may have missed changes.
+    fn review_copies(&mut self, now: Instant) {
+        let last = self.waiters().advanced_at.replace(now);
+        let has_paused = last.is_some_and(|last| now.since(last) > PAUSE_MAX);
+        if let Some(coordinator) = self.coordinator_mut()
+            && (coordinator.take_missed_writes() || has_paused && !coordinator.has_groups())
+        {
+            self.storage.shard.drop_backed(now);
+        }
+        self.storage.shard.review_followed(now);
     }
 
     /// Continues the requests for backed keys. Returns whether more can be done at once.
@@ -125,14 +173,11 @@ impl Engine {
             let is_finalized = coordinator.admits_backed_keys();
             self.storage.shard.set_finalized(is_finalized);
         }
+        self.review_copies(now);
         for (key, report) in self.take_reports() {
             if let Some(report) = WorkReport::read(&report) {
                 let hash = self.storage.shard.hash_key(key.get());
-                self.storage.shard.apply_report(
-                    (&key.bytes, hash),
-                    (report.outcome, report.version),
-                    now,
-                );
+                self.storage.shard.apply_report((&key.bytes, hash), &report, now);
                 self.waiters().apply_report(hash, &report);
             }
         }
@@ -200,7 +245,7 @@ impl Engine {
         self.waiters().keep_scratch(bytes);
     }
 
-    /// Handles the encoded response to the request of waiter `id`. A fill ends its load.
+    /// Handles the encoded response to the request of waiter `id`. A fill or an invalidation ends a load.
     fn end_attempt(
         &mut self,
         id: u64,
@@ -210,8 +255,14 @@ impl Engine {
     ) {
         let Some(message) = self.waiters().on_response(id, response, now) else { return };
         let request = &codec::decode_request(&message).expect(OWN);
-        let row = match request.operation {
-            Operation::Call(call) if call.function == KeyCommand::Fill => call.arguments.0,
+        let version = match request.operation {
+            Operation::Call(call) if call.function == KeyCommand::Fill => {
+                LoadedRow::read(call.arguments.0).expect(OWN).version
+            }
+            _ if is_invalidation(request) => match codec::decode_response(response).expect(OWN) {
+                Response::Stored { cas: lease @ 1.., .. } => lease,
+                _ => return,
+            },
             _ => return,
         };
         let (outcome, reason): (_, &[u8]) = match codec::decode_response(response).expect(OWN) {
@@ -219,7 +270,6 @@ impl Engine {
             Response::OutOfMemory => (WorkOutcome::Rejected, b"the cache is out of memory"),
             _ => (WorkOutcome::Loaded, b""),
         };
-        let version = LoadedRow::read(row).expect(OWN).version;
         self.report(request, &WorkReport { outcome, version, reason }, now, links);
     }
 
@@ -235,13 +285,12 @@ impl Engine {
             return BackingError::Loading.response();
         }
         let (key, hash) = (request.key, request.hash);
-        let is_newest =
-            self.storage.shard.apply_report((key, hash), (report.outcome, report.version), now);
+        let is_newest = self.storage.shard.apply_report((key, hash), report, now);
         // A newer write may include a rejected one, so its outcome decides for both.
-        if is_newest || report.outcome != WorkOutcome::Rejected {
+        if is_newest || !matches!(report.outcome, WorkOutcome::Rejected | WorkOutcome::Conflict) {
             self.waiters().apply_report(hash, report);
             let is_awaited = report.outcome != WorkOutcome::Committed
-                || self.write_mode(key, hash) == Some(WriteMode::Through);
+                || self.backing_mode(key, hash) == Some(BackingMode::Through);
             self.storage.coordinate(now, links, |coordinator, turn| {
                 let mut bytes = Vec::new();
                 report.write(&mut bytes);
@@ -291,12 +340,18 @@ impl Engine {
             now,
             |key, version| is_decided(coordinator, key, version),
             |entry| {
-                write_entry(entry, &mut entries);
+                let plain = WorkEntry { condition: None, is_repeated: false, ..*entry };
+                write_entry(if query.wants_conditions { entry } else { &plain }, &mut entries);
                 entries.len() < RESPONSE_BYTES
             },
         );
         entries
     }
+}
+
+fn is_invalidation(request: &Request<'_>) -> bool {
+    matches!(request.operation, Operation::Call(call)
+        if call.function == KeyCommand::Lease && call.arguments.0 == LeaseRequest::INVALIDATE)
 }
 
 /// Whether a record may reach the database, as far as a cluster is concerned.

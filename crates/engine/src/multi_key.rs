@@ -18,7 +18,7 @@ use crate::{Awaited, BoundedOutput, Engine, Outbox, Session};
 use ringlane_protocol::pipeline::{Allowed, Claim, Completion, Order, Pipeline};
 use ringlane_protocol::resp::RespCommand;
 use ringlane_protocol::{Context, Output, ReplyContext};
-use ringlane_types::backing::WriteMode;
+use ringlane_types::backing::BackingMode;
 use ringlane_types::call::Arguments;
 use ringlane_types::codec;
 use ringlane_types::command::Access;
@@ -96,8 +96,8 @@ impl Engine {
     #[cold]
     fn must_wait_by_key(&self, asked: MultiKey<'_>, database: Database) -> bool {
         asked.keys(database).any(|key| {
-            let mode = self.write_mode(key.bytes, self.stored_hash(key));
-            mode.is_some_and(|it| asked.command != RespCommand::MSet || it == WriteMode::Through)
+            let mode = self.backing_mode(key.bytes, self.stored_hash(key));
+            mode.is_some_and(|it| asked.command != RespCommand::MSet || it == BackingMode::Through)
         })
     }
 

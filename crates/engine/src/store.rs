@@ -228,6 +228,10 @@ impl ReplicaStore for ShardStore<'_> {
         self.shard.is_backed(key)
     }
 
+    fn forbids_copies(&self, key: Key<'_>) -> bool {
+        self.shard.forbids_copies(key)
+    }
+
     fn scan(
         &mut self,
         cursor: u64,

@@ -27,12 +27,14 @@ mod decimal;
 mod expiry;
 mod hyperloglog;
 mod incr_ex;
+mod row_fields;
 mod strings;
 mod subsequence;
 
 pub use bits::{combine_bits, fault_of_bounds};
 pub use decimal::sum as sum_of_decimals;
 pub use hyperloglog::HyperLogLog;
+pub use row_fields::{read_row_fields, reads_row_fields};
 pub use strings::Comparison;
 pub use strings::range_reply_bytes;
 pub use subsequence::{COMMON_STEPS_MAX, COMMON_TOO_LONG, common_steps, common_subsequence};

@@ -92,6 +92,8 @@ pub enum AdminCommand<'b> {
     BeginTracking,
     /// The compact protocol's WORK_TAKE: hand out this core's dirty records and loads.
     TakeWork(crate::compact::work::WorkQuery),
+    /// The compact protocol's WORK_FOLLOW, with its [prefixes](crate::compact::work::read_followed).
+    Follow(&'b [u8]),
     /// Authenticate the client: [`Decoder::admit`](crate::Decoder::admit) if a user has these
     /// credentials, [`AdminReply::LoginRefused`] otherwise. HELLO gets its usual reply.
     LogIn {

@@ -14,10 +14,14 @@ use crate::index::Entry;
 use crate::item::{self, Head, STALE, WON};
 use crate::items::linking::{Content, Put};
 use crate::keyspace::keyspace;
+use crate::observers::bases::{Basis, VERSION_GAP};
 use crate::observers::dirty::{DirtyEntry, DirtyQueue, LEASE};
+use crate::observers::prefixes::Prefixes;
+use ringlane_functions::reads_row_fields;
 use ringlane_types::ValueType;
 use ringlane_types::backing::{
-    BackedPrefix, BackingError, BackingResponse, DIRTY, LoadedRow, WriteMode, is_dirty,
+    BackedPrefix, BackingError, BackingMode, BackingResponse, DIRTY, FOLLOWED_FLAGS, LeaseRequest,
+    LoadedRow, is_dirty,
 };
 use ringlane_types::call::KeyCommand;
 use ringlane_types::command::Access;
@@ -27,8 +31,9 @@ use ringlane_types::program::EventOverride;
 use ringlane_types::request::{Body, Delete, Get, Marks, Operation, Purpose, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::{codec, placeholder};
-use tracking::{is_lease, real_deadline, shifted};
+use tracking::{digest_of, is_lease, real_deadline, shifted};
 
+mod following;
 mod tracking;
 mod work;
 
@@ -41,11 +46,26 @@ const AWAITED_PATIENCE: Duration = Duration::from_millis(100);
 /// The capacity that the buffer for responses keeps.
 const RESPONSE_BYTES_KEPT: usize = 16 << 10;
 
+/// Why a request does not execute.
+struct Refusal {
+    error: BackingError,
+    /// The version to wait for, or 0.
+    version: u64,
+    /// The version of an item that counts as missing.
+    outdated: Option<u64>,
+}
+
+impl From<BackingError> for Refusal {
+    fn from(error: BackingError) -> Self {
+        Self { error, version: 0, outdated: None }
+    }
+}
+
 impl Shard {
-    /// Backs the keys of database 0 that have these prefixes. The shard must be empty.
+    /// Backs the keys of database 0 that have these prefixes. The shard must have none of them.
     pub fn back_keys(&mut self, prefixes: Vec<BackedPrefix>) {
         let hasher = self.items.hash_secret().table_hasher();
-        self.observers.dirty = Some(Box::new(DirtyQueue::new(prefixes, hasher)));
+        self.observers.dirty = Some(Box::new(DirtyQueue::new(Prefixes::new(prefixes), hasher)));
         self.has_work = true;
     }
 
@@ -60,7 +80,7 @@ impl Shard {
     }
 
     /// The mode of a key; `None` if it is not backed.
-    pub fn write_mode(&self, key: &[u8], hash: KeyHash) -> Option<WriteMode> {
+    pub fn backing_mode(&self, key: &[u8], hash: KeyHash) -> Option<BackingMode> {
         let queue = self.observers.dirty.as_ref()?;
         queue.mode_of(key).filter(|_| hash.database() == queue.database)
     }
@@ -75,7 +95,7 @@ impl Shard {
         let ignores_key = matches!(request.operation,
             Operation::Call(call) if matches!(call.function, ContinueReply | ElementBytesMax));
         let is_bypassed = std::mem::take(&mut self.queue().is_bypassed);
-        let mode = self.write_mode(request.key, request.hash);
+        let mode = self.backing_mode(request.key, request.hash);
         self.queue().diverted = mode.filter(|_| !is_bypassed && !ignores_key);
         self.queue().diverted.is_some()
     }
@@ -90,23 +110,21 @@ impl Shard {
     pub(crate) fn execute_backed(
         &mut self,
         request: &Request<'_>,
-        mode: WriteMode,
+        mode: BackingMode,
         now: Instant,
     ) -> Response<'_> {
-        let (request, found) = match self.admit_backed(request, now) {
+        let (request, found) = match self.admit_backed(request, mode, now) {
             Ok(admitted) => admitted,
-            Err((error, version)) => {
-                if let Operation::Store(store) = request.operation
-                    && let Body::Staged(staged) = store.value
-                {
-                    self.items.discard(staged, &mut self.observers);
-                }
-                return Response::Backing(BackingResponse { error, version, detail: &[] });
-            }
+            Err(refusal) => return self.refuse_backed(request, refusal),
         };
+        if let (Operation::Call(call), Some(head)) = (request.operation, found)
+            && reads_row_fields(call.function)
+        {
+            return self.read_fields(&call, &head, now);
+        }
         let was_dirty = found.is_some_and(|head| is_dirty(head.marks));
         let is_read = !request.operation.may_change();
-        if is_read && !(was_dirty && mode == WriteMode::Through) {
+        if is_read && !(was_dirty && mode == BackingMode::Through) {
             return self.read_backed(&request, was_dirty, now);
         }
         let mut encoded = std::mem::take(&mut self.queue().response);
@@ -117,7 +135,7 @@ impl Shard {
                 codec::append_response(&self.read_backed(&request, true, now), &mut encoded);
                 false
             }
-            false => self.change_backed(&request, found, &mut encoded, now),
+            false => self.change_backed(&request, mode, found, &mut encoded, now),
         };
         let awaited = self.await_commit(&request, mode, now);
         let queue = self.queue();
@@ -135,32 +153,56 @@ impl Shard {
         }
     }
 
-    /// Returns the request as it executes, and the item or placeholder of its key.
-    ///
-    /// # Errors
-    /// Why it does not execute, with the version of a load in progress.
+    fn refuse_backed(&mut self, request: &Request<'_>, refusal: Refusal) -> Response<'_> {
+        if let Operation::Store(store) = request.operation
+            && let Body::Staged(staged) = store.value
+        {
+            self.items.discard(staged, &mut self.observers);
+        }
+        let Refusal { error, version, outdated } = refusal;
+        let detail = &mut self.queue().response;
+        detail.clear();
+        detail.extend(outdated.into_iter().flat_map(u64::to_le_bytes));
+        Response::Backing(BackingResponse { error, version, detail })
+    }
+
+    /// Returns the request as it executes, and the item or placeholder of its key. That is outdated
+    /// only if the request does not depend on it.
     fn admit_backed<'r>(
         &mut self,
         request: &Request<'r>,
+        mode: BackingMode,
         now: Instant,
-    ) -> Result<(Request<'r>, Option<Head>), (BackingError, u64)> {
+    ) -> Result<(Request<'r>, Option<Head>), Refusal> {
         if self.loading_filter.is_some() {
-            return Err((BackingError::Loading, 0));
+            return Err(BackingError::Loading.into());
         } else if !self.queue().is_finalized {
-            return Err((BackingError::NotFinalized, 0));
+            return Err(BackingError::NotFinalized.into());
         }
-        let operation = normalized(request.operation, now).ok_or((BackingError::Unsupported, 0))?;
+        // The process may have been paused.
+        self.review_followed(now);
+        let operation = admitted(request.operation, mode, now)?;
         let (request, effect) = (Request { operation, ..*request }, Effect::of(&operation));
         let limit = self.items.slab().limit_bytes() as u64 / DIRTY_SHARE;
-        if effect >= Effect::Row && self.queue().bytes() >= limit {
-            return Err((BackingError::BacklogFull, 0));
+        if effect >= Effect::Row && mode != BackingMode::Follow && self.queue().bytes() >= limit {
+            return Err(BackingError::BacklogFull.into());
         }
         let found = self.find_backed(&request, now).map(|(_, head)| head);
-        let lease = found.filter(|head| is_lease(head, &self.items));
-        if matches!(effect, Effect::Cache | Effect::Row) && (found.is_none() || lease.is_some()) {
-            return Err((BackingError::NotCached, lease.map_or(0, |head| head.version)));
+        let missing = Refusal::from(BackingError::NotCached);
+        match found {
+            _ if matches!(effect, Effect::Load | Effect::Blind) => Ok((request, found)),
+            None => Err(missing),
+            Some(head) if self.is_outdated(request.key, &head) => {
+                Err(Refusal { outdated: Some(head.version), ..missing })
+            }
+            Some(head)
+                if is_lease(&head, &self.items)
+                    || effect == Effect::Row && self.queue().bases.is_refuted(request.hash) =>
+            {
+                Err(Refusal { version: head.version, ..missing })
+            }
+            Some(_) => Ok((request, found)),
         }
-        Ok((request, found))
     }
 
     /// The live item or placeholder of a key.
@@ -169,15 +211,21 @@ impl Shard {
         self.find_settled(&Request { operation, ..*request }, now).ok()
     }
 
-    /// Executes a read, and hides what makes its item dirty.
+    /// Executes a read, and hides what makes its item dirty or a followed row.
     fn read_backed(&mut self, request: &Request<'_>, is_dirty: bool, now: Instant) -> Response<'_> {
         self.bypass_backing();
         let mut response = self.execute(request, now);
-        if is_dirty && let Response::Hit(hit) = &mut response {
-            hit.deadline = real_deadline(hit.deadline, now);
-            hit.deadline_before = hit.deadline;
-            hide_marks(&mut response);
+        match &mut response {
+            Response::Hit(hit) if is_dirty => {
+                hit.deadline = real_deadline(hit.deadline, now);
+                hit.deadline_before = hit.deadline;
+            }
+            Response::Hit(hit) if hit.flags == FOLLOWED_FLAGS && hit.marks.has(Marks::STALE) => {
+                hit.flags = 0;
+            }
+            _ => return response,
         }
+        hide_marks(&mut response);
         response
     }
 
@@ -185,10 +233,10 @@ impl Shard {
     fn await_commit(
         &mut self,
         request: &Request<'_>,
-        mode: WriteMode,
+        mode: BackingMode,
         now: Instant,
     ) -> Option<u64> {
-        let entry = self.queue().get(request.hash).filter(|_| mode == WriteMode::Through)?;
+        let entry = self.queue().get(request.hash).filter(|_| mode == BackingMode::Through)?;
         let is_lease_or_fill = Effect::of(&request.operation) == Effect::Load;
         let (_, head) = self.items.find_any(request.key, request.hash)?;
         if is_lease_or_fill || head.item != entry.item {
@@ -207,13 +255,15 @@ impl Shard {
     fn change_backed(
         &mut self,
         request: &Request<'_>,
+        mode: BackingMode,
         found: Option<Head>,
         encoded: &mut Vec<u8>,
         now: Instant,
     ) -> bool {
         if !self.versions.has_tombstones() {
             // The row outlives this process.
-            self.versions.raise_versions(0, now, &self.counters);
+            let least = self.versions.next_version() + VERSION_GAP;
+            self.versions.raise_versions(least, now, &self.counters);
         }
         self.observers.record_request(request, now, &mut self.items, &self.versions);
         let was_held = self.items.are_changes_held();
@@ -221,20 +271,35 @@ impl Shard {
         let has_written = match request.operation {
             Operation::Call(call) if Effect::of(&request.operation) == Effect::Load => {
                 self.observers.notify_request(EventOverride::Not);
-                let response = match LoadedRow::read(call.arguments.0) {
-                    Some(row) if call.function == KeyCommand::Fill => {
-                        self.fill_row(request, &row, now)
+                let arguments = call.arguments.0;
+                let response = match (LoadedRow::read(arguments), LeaseRequest::read(arguments)) {
+                    (Some(row), _) if call.function == KeyCommand::Fill => {
+                        self.fill_row(request, mode, &row, now)
                     }
-                    _ => self.take_lease(request, found, now),
+                    (_, LeaseRequest::Invalidate) => self.invalidate_row(request, found, now),
+                    (_, LeaseRequest::Take { outdated }) => {
+                        self.take_lease(request, found, outdated, now)
+                    }
                 };
+                codec::append_response(&response, encoded);
+                false
+            }
+            _ if mode == BackingMode::Follow => {
+                let was_cached = found.is_some_and(|head| {
+                    !head.is_placeholder(self.items.memory())
+                        && !self.is_outdated(request.key, &head)
+                });
+                self.evict_copy(request, now);
+                let response = if was_cached { Response::Deleted } else { Response::NotFound };
                 codec::append_response(&response, encoded);
                 false
             }
             _ => self.write_backed(request, found, encoded, now),
         };
         // A lease that is still there has been queued, here or on another replica.
-        let is_waiting = found.is_some_and(|head| is_lease(&head, &self.items))
-            && matches!(request.operation, Operation::Call(it) if it.function == KeyCommand::Lease);
+        let is_waiting = self.items.find_any(request.key, request.hash).is_some_and(|(_, head)| {
+            is_lease(&head, &self.items) && found.is_some_and(|it| it.version == head.version)
+        });
         if !is_waiting {
             keyspace!(self).track_backed(request.key, request.hash, true, now);
         }
@@ -298,9 +363,22 @@ impl Shard {
         {
             item::set_marks(self.items.memory_mut(), head.item, head.marks | DIRTY);
             self.map_deadline(&head, |it| shifted(it, now), now);
+            if has_written {
+                self.record_basis(request, found.filter(|_| !was_dirty), head.version);
+            }
         }
         found.iter().for_each(|head| self.items.unpin(head.item, &mut self.observers));
         has_written
+    }
+
+    /// Records what a write of `version` depends on. It has replaced the pinned clean item `copy`, if any.
+    fn record_basis(&mut self, request: &Request<'_>, copy: Option<Head>, version: u64) {
+        if Effect::of(&request.operation) == Effect::Blind {
+            self.queue().bases.overwrite(request.hash, version);
+        } else if let Some(copy) = copy {
+            let basis = Basis::of_copy(digest_of(&copy, &self.items));
+            self.queue().bases.set(request.hash, basis);
+        }
     }
 
     /// Changes the deadline of an indexed item, if it has one.
@@ -349,15 +427,40 @@ impl Shard {
         self.put_over(request, found, &put, true, now).map(|_| version)
     }
 
-    /// Takes the lease of a row that is neither cached nor being loaded. The response names the
-    /// lease, or is `Exists` if the row is cached.
-    fn take_lease(
+    /// Drops the copy of a row that has changed. The response has the version of the lease that this
+    /// has ended, or 0. A dirty item stays until its commit.
+    fn invalidate_row(
         &mut self,
         request: &Request<'_>,
         found: Option<Head>,
         now: Instant,
     ) -> Response<'static> {
-        let version = match found {
+        if !self.queue().prefixes.of(request.key).is_some_and(|prefix| prefix.is_followed()) {
+            return BackingError::NotBacked.response();
+        }
+        self.counters.followed_invalidations += 1;
+        let lease = found.filter(|head| is_lease(head, &self.items));
+        if self.queue().get(request.hash).is_none() {
+            self.evict_copy(request, now);
+        }
+        Response::Stored { cas: lease.map_or(0, |head| head.version), value_bytes: 0 }
+    }
+
+    /// Takes the lease of a row that is neither cached nor being loaded. The response names the
+    /// lease, or is `Exists` if the row is cached. Another replica has dropped the items up to the
+    /// version `outdated`.
+    fn take_lease(
+        &mut self,
+        request: &Request<'_>,
+        found: Option<Head>,
+        outdated: u64,
+        now: Instant,
+    ) -> Response<'static> {
+        let counts = |head: &Head| {
+            (head.version > outdated || is_dirty(head.marks))
+                && !self.is_outdated(request.key, head)
+        };
+        let version = match found.filter(counts) {
             Some(head) if is_lease(&head, &self.items) => head.version,
             Some(_) => return Response::Exists,
             // The row lacks the write of an orphan.
@@ -379,10 +482,12 @@ impl Shard {
     fn fill_row(
         &mut self,
         request: &Request<'_>,
+        mode: BackingMode,
         row: &LoadedRow<'_>,
         now: Instant,
     ) -> Response<'static> {
         match self.find_backed(request, now) {
+            Some((_, head)) if self.is_outdated(request.key, &head) => return Response::NotFound,
             Some((_, head)) if head.version == row.version && is_lease(&head, &self.items) => {}
             Some(_) => return Response::Exists,
             None => return Response::NotFound,
@@ -397,6 +502,9 @@ impl Shard {
             None => default.map_or(Deadline::NEVER, |ttl| Deadline::at(now.after(ttl))),
         };
         let stored = match row.value {
+            Some(value) if mode == BackingMode::Follow => {
+                self.put_backed(request, (FOLLOWED_FLAGS, STALE, value), deadline, now)
+            }
             Some(value) => self.put_backed(request, (row.flags, 0, value), deadline, now),
             None => self.put_placeholder(request, STALE, deadline, now),
         };
@@ -408,7 +516,7 @@ impl Shard {
 /// What an operation may change, and whether it needs the row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Effect {
-    /// Takes or fills a lease.
+    /// Takes, fills or ends a lease.
     Load,
     /// Reads, or changes only the deadline, which no row has.
     Cache,
@@ -430,6 +538,26 @@ impl Effect {
             _ if operation.may_change() => Self::Row,
             _ => Self::Cache,
         }
+    }
+}
+
+/// Returns the operation as it executes in a mode.
+fn admitted(
+    operation: Operation<'_>,
+    mode: BackingMode,
+    now: Instant,
+) -> Result<Operation<'_>, BackingError> {
+    let normal = normalized(operation, now);
+    if mode != BackingMode::Follow {
+        return normal.ok_or(BackingError::Unsupported);
+    }
+    match (normal, operation) {
+        (_, Operation::Call(call)) if reads_row_fields(call.function) => Ok(operation),
+        (Some(it @ Operation::Delete(Delete { compare: None, .. })), _) => Ok(it),
+        (Some(it), _) if !it.may_change() || Effect::of(&it) == Effect::Load => Ok(it),
+        (None, Operation::Get(_)) => Err(BackingError::Unsupported),
+        _ if operation.may_change() => Err(BackingError::ReadOnly),
+        _ => Err(BackingError::Unsupported),
     }
 }
 

@@ -71,5 +71,13 @@ counters! {
         tombstones_dropped,
         /// Writes to backed keys that the database has refused, on each replica that held them.
         dirty_rejected,
+        /// Writes to backed keys that were computed from an outdated row, on each replica that held them.
+        dirty_conflicts,
+        /// Changes of rows that a sidecar has reported.
+        followed_invalidations,
+        /// Times that a core has dropped a followed prefix.
+        followed_drops,
+        /// Times that it has done so because no sidecar confirmed that it is up to date.
+        followed_lapses,
     }
 }

@@ -37,6 +37,7 @@
 
 use ringlane_types::Memory;
 use ringlane_types::ValueType;
+use ringlane_types::backing::is_followed_row;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, Key, MEMCACHED_KEY_BYTES_MAX};
 use ringlane_types::placeholder::is_placeholder;
@@ -313,6 +314,11 @@ impl Head {
     /// Whether the item is a lease's [placeholder](ringlane_types::placeholder).
     pub(super) fn is_placeholder(&self, memory: &Memory) -> bool {
         is_placeholder(self.marks, self.flags(memory), self.value_bytes(memory))
+    }
+
+    /// Whether the item is a row of the mode `follow`.
+    pub(super) fn is_followed_row(&self, memory: &Memory) -> bool {
+        is_followed_row(self.marks, self.flags(memory))
     }
 
     /// The type of its value.

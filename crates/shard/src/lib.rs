@@ -108,7 +108,7 @@ use collection::checkpoint::Checkpoints;
 use collection::field_expiry::FieldExpiry;
 use counters::Counters;
 use index::Entry;
-use item::{HAS_TTL, Head};
+use item::{HAS_TTL, Head, STALE, WON};
 use items::Items;
 use items::linking::RemovalReason;
 use keyspace::keyspace;
@@ -382,8 +382,8 @@ impl Shard {
         if head.has(HAS_TTL) && self.items.deadline_of(&head).is_past(now) {
             return Err(self.retire(request.hash, entry, &head, RemovalReason::Expired));
         }
-        if head.is_placeholder(self.items.memory()) {
-            match request.operation.encounter(head.version) {
+        if head.has(STALE | WON) {
+            match self.encounter(request, &head) {
                 Encounter::Finds => return Ok((entry, head)),
                 Encounter::Misses => {}
                 Encounter::Revokes => self.changing(|shard| {
@@ -394,6 +394,23 @@ impl Shard {
             return Err(Absent::Missing);
         }
         Ok((entry, head))
+    }
+
+    /// What a request makes of an item that may be a placeholder or a followed row.
+    #[inline(never)]
+    fn encounter(&self, request: &Request<'_>, head: &Head) -> Encounter {
+        let memory = self.items.memory();
+        if head.is_placeholder(memory) {
+            request.operation.encounter(head.version)
+        } else if !head.is_followed_row(memory)
+            || self.backing_mode(request.key, request.hash).is_some()
+        {
+            Encounter::Finds
+        } else if request.operation.may_change() {
+            Encounter::Revokes
+        } else {
+            Encounter::Misses
+        }
     }
 
     #[cold]

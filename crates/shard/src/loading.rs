@@ -139,6 +139,7 @@ impl Shard {
         (self.loading_filter, self.has_work) = (loading_filter, true);
         self.counters = Counters { evictions: self.counters.evictions, ..counters };
         self.versions.set_change_count(changes, &self.counters);
+        self.drop_backed(now);
     }
 
     /// Loads a record. A key's records must come in file order.
@@ -152,10 +153,14 @@ impl Shard {
         hash: KeyHash,
         now: Instant,
     ) -> LoadOutcome {
+        if self.observers.dirty.is_none() {
+            return self.load_part(record, hash, now);
+        }
+        let key = (record.key.bytes, hash);
+        let basis = record.item.and_then(|item| self.inherited_basis(key, item.marks, now));
         keyspace!(self).release_dirty(hash);
         let outcome = self.load_part(record, hash, now);
-        let is_own = !self.versions.has_tombstones();
-        keyspace!(self).track_backed(record.key.bytes, hash, is_own, now);
+        self.track_received(key, basis, !self.versions.has_tombstones(), now);
         outcome
     }
 

@@ -18,6 +18,7 @@ use ringlane_types::request::ItemRef;
 use snapshot::Saving;
 use withheld::Withheld;
 
+pub(crate) mod bases;
 mod block_undo;
 pub(crate) mod changes;
 pub(crate) mod dirty;
@@ -25,6 +26,7 @@ pub(crate) mod evicted;
 mod exports;
 pub(crate) mod journal;
 mod missing_keys;
+pub(crate) mod prefixes;
 pub(crate) mod reply_cursor;
 pub(crate) mod snapshot;
 mod withheld;

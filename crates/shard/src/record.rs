@@ -87,12 +87,28 @@ impl Shard {
         item: Option<&LiveRecord<'_>>,
         now: Instant,
     ) -> Result<(), PutRecordError> {
-        let outcome = self.changing(|shard| shard.replace_record((key, hash), version, item, now));
-        keyspace!(self).track_backed(key, hash, false, now);
+        if self.observers.dirty.is_some() {
+            return self.put_backed_record((key, hash), version, item, now);
+        }
+        self.changing(|shard| shard.replace_record((key, hash), version, item, now))
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn put_backed_record(
+        &mut self,
+        key: (&[u8], KeyHash),
+        version: u64,
+        item: Option<&LiveRecord<'_>>,
+        now: Instant,
+    ) -> Result<(), PutRecordError> {
+        let basis = item.and_then(|item| self.inherited_basis(key, item.marks, now));
+        let outcome = self.changing(|shard| shard.replace_record(key, version, item, now));
+        self.track_received(key, basis, false, now);
         outcome
     }
 
-    #[inline]
+    #[inline(always)]
     fn replace_record(
         &mut self,
         (key, hash): (&[u8], KeyHash),

@@ -55,7 +55,9 @@ impl Shard {
     /// Applies a batch of replayed changes, and returns the number of changes that did not fit. The
     /// change feed reports none of them.
     pub fn replay_changes(&mut self, batch: &[u8], now: Instant) -> u64 {
-        self.replay_each(batch, false, now, |shard, change| shard.replay(change, now))
+        let left_out = self.replay_each(batch, false, now, |shard, it| shard.replay(it, now));
+        self.drop_backed(now);
+        left_out
     }
 
     /// Applies a leader's records at the `time` of its log, without logging them.
@@ -140,7 +142,7 @@ impl Shard {
     /// Whether a database backs `key`.
     pub fn is_backed(&self, key: Key<'_>) -> bool {
         self.observers.dirty.is_some()
-            && self.write_mode(key.bytes, self.items.hash_key(key)).is_some()
+            && self.backing_mode(key.bytes, self.items.hash_key(key)).is_some()
     }
 
     /// Keeps a running snapshot at its moment, although a delta changes an item without a request.

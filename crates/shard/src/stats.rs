@@ -13,7 +13,7 @@ use ringlane_types::time::Instant;
 const AGE_SAMPLES: usize = 64;
 
 counters! {
-    /// The state of a shard. All add up across cores.
+    /// The state of a shard. All add up across cores, except those of followed prefixes.
     pub struct Gauges {
         /// Live items.
         items,
@@ -53,6 +53,12 @@ counters! {
         dirty_items,
         /// Bytes of those records, with their bookkeeping.
         dirty_bytes,
+        /// Prefixes whose changes a sidecar follows.
+        followed_prefixes,
+        /// The age of their oldest confirmation.
+        followed_lag_millis,
+        /// Bytes of write-ahead log that the database keeps for the sidecar.
+        followed_retained_wal_bytes,
     }
 }
 
@@ -129,6 +135,7 @@ impl Shard {
         let page_bytes = self.items.slab().page_bytes() as u64;
         let index_pages = self.items.index().page_count() as u64;
         let buckets = self.items.index().bucket_count() as u64;
+        let following = self.following();
         Gauges {
             items: self.items.flush().live(Databases::ALL),
             item_bytes: self.items.item_bytes(),
@@ -155,6 +162,9 @@ impl Shard {
             tombstones: self.versions.tombstone_count(),
             dirty_items: self.dirty_usage().0,
             dirty_bytes: self.dirty_usage().1,
+            followed_prefixes: following.prefixes,
+            followed_lag_millis: following.lag.as_millis() as u64,
+            followed_retained_wal_bytes: following.retained_wal_bytes,
         }
     }
 

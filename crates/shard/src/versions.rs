@@ -17,7 +17,7 @@ pub(crate) mod tombstone;
 
 /// CAS tokens reserved per millisecond of wall-clock time: after loading, new tokens start at or
 /// above the time multiplied by this number.
-const VERSIONS_PER_MILLISECOND: u64 = 1 << 20;
+pub(crate) const VERSIONS_PER_MILLISECOND: u64 = 1 << 20;
 
 /// The versions of one shard's keys, beyond those in the items' headers.
 pub(crate) struct Versions {

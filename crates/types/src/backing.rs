@@ -10,9 +10,11 @@
 //! | Dirty deletion | A [placeholder](crate::placeholder) with all marks of [`DIRTY`] |
 //! | Row being loaded | A placeholder with only the won mark |
 //! | Missing row | A placeholder with only the stale mark |
+//! | Followed row | A string with only the stale mark, and the client flags [`FOLLOWED_FLAGS`] |
 //!
 //! Clients cannot set these marks, because backed keys have no leases. No code needs to know that a
-//! dirty record must not expire, because its deadline is decades away.
+//! dirty record must not expire, because its deadline is decades away. A followed row is a miss on
+//! a node that does not know its prefix yet, and so hears of no changes.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -21,7 +23,13 @@ use std::time::Duration;
 
 pub use crate::backing_errors::{BackingError, BackingResponse};
 use crate::request::{Marks, Response, Value};
+use crate::time::Deadline;
 use crate::wire::{Reader, Writer};
+pub use condition::{RowCondition, RowState, row_digest, value_digest};
+pub use following::{BackingMode, FOLLOWED_FLAGS, FollowedPrefix, LeaseRequest, is_followed_row};
+
+mod condition;
+mod following;
 
 /// The stored marks that together make a record dirty.
 pub const DIRTY: u8 = Marks::STALE_BIT | Marks::WON_BIT | Marks::BINARY_KEY_BIT;
@@ -85,12 +93,6 @@ impl fmt::Display for BackedPrefix {
     }
 }
 
-/// The mode of the longest prefix that `key` begins with.
-pub fn mode_of(prefixes: &[BackedPrefix], key: &[u8]) -> Option<WriteMode> {
-    let matching = prefixes.iter().filter(|it| key.starts_with(it.prefix.as_bytes()));
-    matching.max_by_key(|it| it.prefix.len()).map(|it| it.mode)
-}
-
 /// What the database must do for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -116,6 +118,10 @@ pub struct WorkEntry<'b> {
     pub version: u64,
     /// The value of a store.
     pub value: Value<'b>,
+    /// What the row must hold for a store or a deletion that was computed from it.
+    pub condition: Option<RowCondition>,
+    /// Whether this write, or one that was merged into it, may have been handed out before.
+    pub is_repeated: bool,
 }
 
 /// How the work for one version of a key has ended.
@@ -128,6 +134,8 @@ pub enum WorkOutcome {
     Rejected = 2,
     /// The load has ended.
     Loaded = 3,
+    /// The row does not meet the write's [condition](RowCondition).
+    Conflict = 4,
 }
 
 /// A sidecar's report: the arguments of [`KeyCommand::Report`](crate::call::KeyCommand::Report),
@@ -138,7 +146,7 @@ pub struct WorkReport<'b> {
     pub outcome: WorkOutcome,
     /// The version of the entry.
     pub version: u64,
-    /// The database's message for a rejection.
+    /// The database's message for a rejection, a [`Commit`], or the row's version for a conflict.
     pub reason: &'b [u8],
 }
 
@@ -155,8 +163,39 @@ impl<'b> WorkReport<'b> {
         use WorkOutcome::*;
         let mut reader = Reader::new(bytes);
         let (code, version) = (reader.u8().ok()?, reader.u64().ok()?);
-        let outcome = [Committed, Rejected, Loaded].into_iter().find(|it| *it as u8 == code)?;
+        let outcomes = [Committed, Rejected, Loaded, Conflict];
+        let outcome = outcomes.into_iter().find(|it| *it as u8 == code)?;
         Some(Self { outcome, version, reason: reader.rest() })
+    }
+
+    /// The details of a commit.
+    pub fn commit(&self) -> Commit {
+        let mut reader = Reader::new(self.reason);
+        let deadline = reader.u64().map_or(Deadline::NEVER, Deadline::from_millis);
+        Commit { deadline, digest: reader.u64().ok() }
+    }
+
+    /// The version of the row in a conflict; `None` if the write may be committed nevertheless.
+    pub fn row_version(&self) -> Option<u64> {
+        Reader::new(self.reason).u64().ok().filter(|version| *version != u64::MAX)
+    }
+}
+
+/// What a sidecar adds to the report of a commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Commit {
+    /// When the clean item expires at the latest.
+    pub deadline: Deadline,
+    /// The [digest](row_digest) of the row, which the database may have normalized.
+    pub digest: Option<u64>,
+}
+
+impl Commit {
+    /// Encodes it as the reason of a [`WorkReport`].
+    pub fn to_bytes(self) -> Vec<u8> {
+        let has_details = !self.deadline.is_never() || self.digest.is_some();
+        let deadline = has_details.then_some(self.deadline.as_millis());
+        deadline.into_iter().chain(self.digest).flat_map(u64::to_le_bytes).collect()
     }
 }
 
@@ -241,11 +280,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_prefix_decides() {
+    fn the_mode_follows_the_last_equals_sign() {
         let prefixes = ["a=b=through", "a=behind"].map(|it| it.parse::<BackedPrefix>().unwrap());
         assert_eq!(prefixes[0].to_string(), "a=b=through");
-        let modes = ["a=bc", "a=", "b"].map(|key| mode_of(&prefixes, key.as_bytes()));
-        assert_eq!(modes, [Some(WriteMode::Through), Some(WriteMode::Behind), None]);
+        assert_eq!(prefixes.map(|it| it.mode), [WriteMode::Through, WriteMode::Behind]);
         assert!(["a", "=behind", "a=aside"].iter().all(|it| it.parse::<BackedPrefix>().is_err()));
     }
 

@@ -25,7 +25,8 @@ macro_rules! errors {
 }
 
 errors! {
-    /// The row must be loaded first. The version is that of a load in progress, or 0.
+    /// The row must be loaded first. The version is that of a load in progress, or 0. The detail
+    /// is the version of an outdated item, if there is one.
     NotCached = 1, "a backed key is not cached: read it first, outside MULTI and scripts; nothing \
         was performed";
     /// The response in the detail holds once the version is committed. The request changed no row.
@@ -67,6 +68,11 @@ errors! {
         outside MULTI and scripts";
     /// MSETNX.
     Conditions = 17, "MSETNX cannot check the rows of backed keys: use SET with NX";
+    /// A write to a followed key.
+    ReadOnly = 18, "a followed key is read-only: change its row in the database";
+    /// A sidecar's declaration that does not fit the node.
+    Declaration = 19, "cannot follow these prefixes: through and behind must match --backed, follow \
+        must lie outside of --backed, and a node has at most 64 prefixes";
 }
 
 /// The response to a request that has to wait for the database, or has failed because of it.

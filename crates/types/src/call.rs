@@ -288,7 +288,7 @@ functions! {
     ContinueReply = 24, Read;
     /// Removes a key, or only a string that meets a condition.
     DelEx = 25, Write, FREES;
-    /// Takes the lease under which the row of a backed key is loaded.
+    /// [Takes or ends](crate::backing::LeaseRequest) the lease under which a row is loaded.
     Lease = 26, Write;
     /// Stores a [loaded row](crate::backing::LoadedRow) under its lease.
     Fill = 27, Write;

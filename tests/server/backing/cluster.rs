@@ -8,7 +8,8 @@ use super::sidecar::Sidecar;
 use super::{BACKED, assert_lines, assert_refused, begin};
 use crate::snapshots::redis;
 
-const THREE_COPIES: [&str; 6] = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];
+pub const THREE_COPIES: [&str; 6] =
+    ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"];
 
 fn form(count: usize, flags: &[&str]) -> Cluster {
     Cluster::form(count, &[&BACKED, flags].concat())

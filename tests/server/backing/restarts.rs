@@ -30,7 +30,14 @@ fn check(server: &Server, sidecar: &mut Sidecar) {
     let rows = Vec::from_iter(taken.iter().map(|it| (it.kind, &*it.key, &*it.value)));
     assert_eq!(rows, [(Store, "b:brief", "2"), (Delete, "b:gone", ""), (Store, "b:kept", "3")]);
     taken.iter().for_each(|work| _ = sidecar.commit(work));
-    converse(server, &[("GET b:clean", "1"), ("INCR b:kept", ":4")]);
+    // Either row may have changed while the node was down.
+    for (command, key, row, reply) in
+        [("GET", "b:clean", "9", "$1 9"), ("INCR", "b:kept", "3", ":4")]
+    {
+        let mut client = super::begin(server.address(), &format!("{command} {key}"));
+        sidecar.load(key, Some(row));
+        super::assert_lines(&mut client, reply);
+    }
     assert!(sidecar.expect(Store, "b:kept", "4").version > taken[2].version);
 }
 

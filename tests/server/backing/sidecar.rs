@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 
 use ringlane_harness::wait_for;
 use ringlane_protocol::compact::client::Frame;
-use ringlane_protocol::compact::work::{WorkQuery, read_entries};
+use ringlane_protocol::compact::work::{WorkQuery, read_core_time, read_entries, write_followed};
 use ringlane_protocol::compact::{Opcode, Status, Topology};
-use ringlane_types::backing::WorkKind;
+use ringlane_types::backing::{FollowedPrefix, RowCondition, WorkKind, row_digest};
 
 use crate::compact_features::wire::{Wire, connect, on};
 
@@ -16,8 +16,18 @@ pub struct Work {
     pub kind: WorkKind,
     pub value: String,
     pub version: u64,
+    pub condition: Option<RowCondition>,
+    pub is_repeated: bool,
     /// The connection that has taken it.
     pub wire: usize,
+}
+
+impl Work {
+    /// Whether the write may replace a row with this version and value.
+    pub fn admits(&self, version: u64, row: Option<&str>) -> bool {
+        let digest = row_digest(row.map(str::as_bytes));
+        self.condition.is_none_or(|it| it.admits(Some(version), digest))
+    }
 }
 
 /// One connection for each core of each node.
@@ -39,7 +49,8 @@ impl Sidecar {
 
     /// The work that is due.
     pub fn take(&mut self) -> Vec<Work> {
-        let value = &WorkQuery { entries_max: 1000, is_urgent: false }.to_bytes();
+        let query = WorkQuery { entries_max: 1000, is_urgent: false, wants_conditions: true };
+        let value = &query.to_bytes();
         let (mut taken, text) = (Vec::new(), |bytes: &[u8]| String::from_utf8_lossy(bytes).into());
         for (wire, client) in self.0.iter_mut().enumerate() {
             let reply =
@@ -49,6 +60,8 @@ impl Sidecar {
                 kind: it.kind,
                 value: text(&it.value.to_vec()),
                 version: it.version,
+                condition: it.condition,
+                is_repeated: it.is_repeated,
                 wire,
             }));
         }
@@ -77,9 +90,34 @@ impl Sidecar {
     }
 
     fn report(&mut self, opcode: Opcode, work: &Work, value: &[u8]) -> Status {
+        self.send(work, Frame { value, ..Frame::new(opcode, 1) })
+    }
+
+    /// Sends a report with the key and the version of `work`.
+    pub fn send(&mut self, work: &Work, report: Frame<'_>) -> Status {
         let wire = &mut self.0[work.wire];
-        wire.send(&[Frame { version: Some(work.version), value, ..on(opcode, &work.key) }]);
+        wire.send(&[Frame { key: work.key.as_bytes(), version: Some(work.version), ..report }]);
         wire.reply().status
+    }
+
+    pub fn conflict(&mut self, work: &Work, row_version: u64) -> Status {
+        self.report(Opcode::WorkConflict, work, &row_version.to_le_bytes())
+    }
+
+    pub fn invalidate(&mut self, key: &str) -> Status {
+        self.0[0].send(&[on(Opcode::WorkInvalidate, key)]);
+        self.0[0].reply().status
+    }
+
+    /// Declares a prefix to all cores, and returns the time of the last.
+    pub fn follow(&mut self, prefix: FollowedPrefix<'_>) -> Result<u64, Status> {
+        let mut value = Vec::new();
+        write_followed(&prefix, &mut value);
+        self.0.iter_mut().try_fold(0, |_, wire| {
+            wire.send(&[Frame { value: &value, ..Frame::new(Opcode::WorkFollow, 1) }]);
+            let reply = wire.reply();
+            read_core_time(&reply.value).filter(|_| reply.status == Status::Ok).ok_or(reply.status)
+        })
     }
 
     pub fn commit(&mut self, work: &Work) -> Status {

@@ -179,6 +179,9 @@ fn refused_work(opcode: Opcode) -> Frame<'static> {
     match opcode {
         Opcode::WorkTake => Frame { value: &[0; 5], ..Frame::new(opcode, 0) },
         Opcode::WorkFill => Frame { value: &[0], ..report },
+        Opcode::WorkFollow => Frame { value: &[0], ..Frame::new(opcode, 0) },
+        Opcode::WorkInvalidate => Frame { version: None, ..report },
+        Opcode::WorkConflict => Frame { value: &[0; 8], ..report },
         _ => report,
     }
 }
@@ -251,9 +254,13 @@ fn frames(opcode: Opcode) -> (Vec<u8>, Option<usize>) {
             ([set, loud].concat(), Some(HEAD + LONG))
         }
         Opcode::Flush => (flood(encoded(Frame { flags: QUIET, ..Frame::new(opcode, 0) })), Some(0)),
-        Opcode::WorkTake | Opcode::WorkDone | Opcode::WorkReject | Opcode::WorkFill => {
-            (flood(encoded(refused_work(opcode))), None)
-        }
+        Opcode::WorkTake
+        | Opcode::WorkDone
+        | Opcode::WorkReject
+        | Opcode::WorkFill
+        | Opcode::WorkFollow
+        | Opcode::WorkInvalidate
+        | Opcode::WorkConflict => (flood(encoded(refused_work(opcode))), None),
         Opcode::Stats => (encoded(Frame::new(opcode, 0)).repeat(100), None),
     }
 }

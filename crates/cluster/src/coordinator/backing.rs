@@ -4,13 +4,48 @@
 //! A dirty record is replicated like any other. A report needs no quorum and no new version: a
 //! replica that misses it hands the record out again, and the database ignores the repetition.
 
+use std::collections::BTreeSet;
+
 use super::{Coordinator, Effects};
+use crate::identity::NodeKey;
 use crate::message::NodeMessage;
 use crate::version::Version;
 use ringlane_types::backing::LINK_VERSION;
 use ringlane_types::key::Key;
+use ringlane_types::request::Consistency;
+
+/// Notices when a link returns to a member that has kept running, and so may have taken writes alone.
+#[derive(Debug, Default)]
+pub(super) struct Partings {
+    /// The members to which a link has closed.
+    parted: BTreeSet<NodeKey>,
+    has_reunion: bool,
+}
+
+impl Partings {
+    pub(super) fn link_down(&mut self, node: NodeKey) {
+        self.parted.insert(node);
+    }
+
+    pub(super) fn link_up(&mut self, node: NodeKey, is_same_boot: bool) {
+        self.has_reunion |= self.parted.remove(&node) && is_same_boot;
+    }
+}
 
 impl Coordinator {
+    /// Whether this core may have missed writes since the last call. A replicated log misses none.
+    pub fn take_missed_writes(&mut self) -> bool {
+        std::mem::take(&mut self.partings.has_reunion) && !self.settings.has_groups()
+    }
+
+    /// The consistency of a write that every later read must see.
+    pub fn consistency_of_invalidations(&self) -> Consistency {
+        match self.settings.has_groups() || self.settings.quorums().is_strict() {
+            true => Consistency::Configured,
+            false => Consistency::All,
+        }
+    }
+
     /// Whether the cluster is not known to allow a rollback to a release without backed keys.
     pub fn admits_backed_keys(&self) -> bool {
         self.view().is_none() || self.topology.has_link_version(LINK_VERSION)

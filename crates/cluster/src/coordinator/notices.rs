@@ -196,7 +196,9 @@ impl Coordinator {
         }
         match event {
             LinkEvent::Up { peer, facts } => {
-                if self.topology.meet(peer.node, facts) == Meeting::Restarted {
+                let meeting = self.topology.meet(peer.node, facts);
+                self.partings.link_up(peer.node, meeting == Meeting::Known);
+                if meeting == Meeting::Restarted {
                     self.intents.drop_messages_of(peer.node);
                     self.tag_lock.forget(peer.node);
                     self.scheduler.on_links_gone(|it| it.node == peer.node, &mut self.operations);
@@ -210,6 +212,9 @@ impl Coordinator {
             }
             LinkEvent::Down { peer, boot } => {
                 let Some(left) = self.topology.link_down(peer.node, boot) else { return };
+                if !self.topology.is_outsider(peer.node) {
+                    self.partings.link_down(peer.node);
+                }
                 self.scheduler.on_links_gone(|it| it == peer, &mut self.operations);
                 if left == 0 {
                     self.intents.drop_messages_of(peer.node);

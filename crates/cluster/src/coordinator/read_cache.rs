@@ -95,6 +95,9 @@ impl ReadCache {
         assert!(!settings.replication.is_strict(), "strict clusters never use copies");
         let reply_limit = task.reply_limit();
         let Some(copy) = self.hot_keys.copy(task.key.get(), turn.now) else { return false };
+        if requester.core == ClientRef::FOR_BACKING && turn.store.forbids_copies(task.key.get()) {
+            return false;
+        }
         task.set_replied();
         if reply_limit.is_limited()
             && let Ok(Response::Hit(hit)) = codec::decode_response(copy)

@@ -208,6 +208,12 @@ pub static DATABASES: Syntax<Databases> = text(
 );
 pub static BACKED: Syntax<BackedPrefix> =
     text("PREFIX=MODE", |text, _| text.parse(), BackedPrefix::to_string).with_form(ValueForm::List);
+pub static FOLLOWED: Syntax<String> = text(
+    "PREFIX",
+    |text, _| if text.contains('\0') { Err("contains NUL".into()) } else { Ok(text.into()) },
+    String::clone,
+)
+.with_form(ValueForm::List);
 pub static DELIMITER: Syntax<u8> =
     text("CHAR", |text, _| parsers::delimiter(text), |&byte| char::from(byte).into());
 pub static EVENTS: Syntax<KeyspaceEvents> =

@@ -46,6 +46,8 @@ pub(crate) enum CommandPlan {
     Move(u32),
     /// The work for a sidecar.
     TakeWork(ringlane_protocol::compact::work::WorkQuery),
+    /// A sidecar's declaration of followed prefixes.
+    Follow(Vec<u8>),
     /// No reply: the connection closes and the node stops.
     Stop,
 }

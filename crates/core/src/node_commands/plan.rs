@@ -64,6 +64,7 @@ pub(crate) fn plan_command(
         AdminCommand::MoveToCore(core) => plan_move(cx, index, core.into()),
         AdminCommand::BeginTracking => plan_tracking(cx, index),
         AdminCommand::TakeWork(query) => CommandPlan::TakeWork(query),
+        AdminCommand::Follow(prefixes) => CommandPlan::Follow(prefixes.to_vec()),
         AdminCommand::Resp(query) if !form.has_reply() && query.only_reads() => {
             CommandPlan::Data(Vec::new())
         }

@@ -138,6 +138,7 @@ pub(crate) fn check_admin(
         // The admin port's code checks the permission.
         AdminCommand::Page { .. } => return Ok(()),
         AdminCommand::FlushAll { databases, .. } => all_keys(databases, KeyUse::Write),
+        AdminCommand::Follow(_) => all_keys(Databases::FIRST, KeyUse::Write),
         AdminCommand::Watch { .. } => all_keys(Databases::ALL, KeyUse::Read),
         AdminCommand::Dump { .. } | AdminCommand::CacheDump { .. } | AdminCommand::TakeWork(_) => {
             all_keys(Databases::FIRST, KeyUse::Read)

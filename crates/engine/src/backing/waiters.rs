@@ -5,8 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::is_invalidation;
 use crate::placement::is_report;
 use ringlane_cluster::coordinator::ClientRef;
 use ringlane_types::backing::{BackingError, BackingResponse, WorkOutcome, WorkReport};
@@ -26,6 +28,8 @@ const BYTES_MAX: usize = 64 << 20;
 const WAITER_BYTES: usize = 512;
 /// The capacity that a buffer keeps between uses.
 const BYTES_KEPT: usize = 256 << 10;
+/// The conflicts of a key that are kept for requests whose responses they have overtaken.
+const CONFLICTS_KEPT: usize = 8;
 const OWN: &str = "encoded or checked by this core";
 
 /// A request in progress.
@@ -48,6 +52,8 @@ struct Waiter {
     reports: u64,
     /// The last lease that it has waited for, which may be rejected while it is repeated.
     lease: u64,
+    /// The version of an item that it has found outdated, and that its lease must replace.
+    outdated: u64,
 }
 
 enum Stage {
@@ -68,6 +74,10 @@ struct KeyWaiters {
     committed: u64,
     /// The newest rejected version, with the reason.
     rejected: (u64, Vec<u8>),
+    /// The versions that were computed from an outdated row, and have not been stored.
+    conflicts: VecDeque<RangeInclusive<u64>>,
+    /// The newest version that conflicts, but may have been stored by an earlier attempt.
+    doubted: u64,
     is_leasing: bool,
 }
 
@@ -90,6 +100,8 @@ pub(crate) struct Waiters {
     reply_bytes: Vec<u8>,
     replies: Vec<(ClientRef, usize)>,
     pub(super) scratch: Vec<u8>,
+    /// When the requests were last continued.
+    pub(super) advanced_at: Option<Instant>,
 }
 
 impl Waiters {
@@ -105,16 +117,19 @@ impl Waiters {
         self.arrived.push_back((id, response.to_vec()));
     }
 
-    /// Queues a request, or refuses it for lack of memory.
+    /// Queues a request, or refuses it for lack of memory. A deletion concerns the row only if the
+    /// key `has_writes`.
     pub(super) fn add(
         &mut self,
         requester: Option<ClientRef>,
         consistency: Consistency,
         request: &Request<'_>,
+        has_writes: bool,
         now: Instant,
     ) {
+        let is_from_sidecar = is_report(request) || is_invalidation(request);
         if let Some(requester) = requester
-            && self.bytes > if is_report(request) { 2 * BYTES_MAX } else { BYTES_MAX }
+            && self.bytes > if is_from_sidecar { 2 * BYTES_MAX } else { BYTES_MAX }
         {
             let bytes =
                 codec::append_response(&BackingError::Overloaded.response(), &mut self.reply_bytes);
@@ -123,8 +138,8 @@ impl Waiters {
         let (mut message, hash) = (codec::encoded_request(request), request.hash);
         let is_deletion =
             matches!(request.operation, Operation::Delete(it) if it.compare.is_none());
-        let deletion = (is_deletion && !self.is_sidecar_silent)
-            .then(|| mem::replace(&mut message, codec::encoded_request(&lease_of(request))));
+        let deletion = (is_deletion && has_writes && !self.is_sidecar_silent)
+            .then(|| mem::replace(&mut message, codec::encoded_request(&lease_of(request, &[]))));
         let waiter = Waiter {
             requester,
             consistency,
@@ -138,6 +153,7 @@ impl Waiters {
             pause: FIRST_PAUSE,
             reports: 0,
             lease: 0,
+            outdated: 0,
         };
         self.last_id += 1;
         self.bytes += waiter.bytes;
@@ -250,6 +266,7 @@ impl Waiters {
         }
         let stage = match decoded {
             Response::Backing(it) if it.error == BackingError::NotCached => {
+                waiter.outdated = it.detail.first_chunk().map_or(0, |it| u64::from_le_bytes(*it));
                 Stage::Loading(it.version)
             }
             _ if waiter.deletion.is_some() => {
@@ -279,9 +296,10 @@ impl Waiters {
     fn take_lease(&mut self, id: u64, now: Instant) {
         let (waiter, key) = self.waiter(id);
         if matches!(waiter.stage, Stage::Loading(0)) && !mem::replace(&mut key.is_leasing, true) {
-            let message = mem::take(&mut waiter.message);
-            let request = lease_of(&codec::decode_request(&message).expect(OWN));
-            self.add(None, Consistency::Configured, &request, now);
+            let (message, outdated) =
+                (mem::take(&mut waiter.message), waiter.outdated.to_le_bytes());
+            let request = lease_of(&codec::decode_request(&message).expect(OWN), &outdated);
+            self.add(None, Consistency::Configured, &request, false, now);
             self.give_back(id, message);
         }
     }
@@ -322,6 +340,13 @@ impl Waiters {
             WorkOutcome::Rejected if report.version > key.rejected.0 => {
                 key.rejected = (report.version, report.reason.to_vec());
             }
+            WorkOutcome::Conflict => match report.row_version() {
+                Some(row) => {
+                    key.conflicts.push_front(row + 1..=report.version);
+                    key.conflicts.truncate(CONFLICTS_KEPT);
+                }
+                None => key.doubted = key.doubted.max(report.version),
+            },
             WorkOutcome::Rejected | WorkOutcome::Loaded => {}
         }
         self.ids_of(hash).into_iter().for_each(|id| _ = self.review(id));
@@ -342,6 +367,16 @@ impl Waiters {
             Stage::Committing { version, is_write: false, .. } if version == rejected => {
                 self.repeat(id);
             }
+            Stage::Committing { version, .. }
+                if key.conflicts.iter().any(|versions| versions.contains(&version)) =>
+            {
+                self.repeat(id);
+            }
+            Stage::Committing { version, is_write, .. } if version <= key.doubted => match is_write
+            {
+                true => self.fail(id, BackingError::CommitUnknown, b""),
+                false => self.repeat(id),
+            },
             Stage::Committing { version, .. } if version <= key.committed => {
                 if let Stage::Committing { response, .. } = self.enter(id, Stage::Running, None) {
                     self.end(id, &response);
@@ -404,7 +439,7 @@ impl Waiters {
 }
 
 /// The request for the lease of the same key.
-fn lease_of<'r>(request: &Request<'r>) -> Request<'r> {
-    let operation = Operation::Call(Call::new(KeyCommand::Lease, Arguments::default()));
+fn lease_of<'r>(request: &Request<'r>, outdated: &'r [u8]) -> Request<'r> {
+    let operation = Operation::Call(Call::new(KeyCommand::Lease, Arguments(outdated)));
     Request { operation, ..*request }
 }

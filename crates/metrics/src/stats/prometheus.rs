@@ -157,7 +157,19 @@ fn totals(snapshot: &Snapshot<'_>, page: &mut Page) {
     counters.each(&mut counter);
     connections.each(&mut counter);
     messages.each(&mut counter);
-    gauges.each(|name, help, value| page.single(name, Kind::Gauge, help, value));
+    let most = |of: fn(&Gauges) -> u64| {
+        snapshot.cores.iter().map(|core| of(&core.gauges)).max().unwrap_or(0)
+    };
+    gauges.followed_prefixes = most(|it| it.followed_prefixes);
+    gauges.followed_retained_wal_bytes = most(|it| it.followed_retained_wal_bytes);
+    let lag = std::time::Duration::from_millis(most(|it| it.followed_lag_millis));
+    gauges.each(|name, help, value| {
+        if name != "followed_lag_millis" {
+            page.single(name, Kind::Gauge, help, value);
+        }
+    });
+    let help = "Time since a sidecar was last known to be up to date with a followed prefix.";
+    page.single("followed_lag_seconds", Kind::Gauge, help, Seconds(lag));
     let age = snapshot.cores.iter().map(|core| core.dirty_age).max().unwrap_or_default();
     let help = "Time that the oldest write to a backed key has waited for the database.";
     page.single("dirty_age_seconds", Kind::Gauge, help, Seconds(age));

@@ -86,10 +86,12 @@ pub mod features {
     pub const OUTCOMES: u32 = 16;
     /// Host names in HELLO's reply.
     pub const HOST_NAMES: u32 = 32;
-    /// All features that need no setting.
+    /// All features for applications.
     pub const ALL: u32 = 63;
     /// The WORK commands and push, on a node with backed keys.
     pub const BACKING: u32 = 64;
+    /// WORK_FOLLOW, WORK_INVALIDATE and the conditions of writes, for sidecars.
+    pub const FOLLOWING: u32 = 128;
 }
 
 /// In the consistency field of a request: the reply must report how many replicas agreed.
@@ -259,7 +261,7 @@ opcodes! {
         key KEY, value NO_VALUE, allowed KEYED, needed 0;
     /// Reads a value, and takes a lease if it is missing, stale or about to expire.
     LeaseGet "LEASE_GET" = 0x8d, Read, access Write, in READ_WRITE,
-        key KEY, value (0, 8), allowed CONSISTENCY | ANY_ORDER, needed TTL;
+        key KEY, value (0, 8), allowed CONSISTENCY | ANY_ORDER | VERSION, needed TTL;
     /// Reads a value, and asks for an invalidation when it changes.
     TrackedGet "TRACKED_GET" = 0x8e, Read, access Read, in READ,
         key KEY, value NO_VALUE, allowed CONSISTENCY | DETAILS | ANY_ORDER, needed 0;
@@ -322,13 +324,22 @@ opcodes! {
         key NO_KEY, value (5, 5), allowed 0, needed 0;
     /// Reports that the database has committed a version.
     WorkDone "WORK_DONE" = 0xa9, Report, access Write, in ADMIN,
-        key KEY, value NO_VALUE, allowed ANY_ORDER | QUIET, needed VERSION;
+        key KEY, value (0, 8), allowed ANY_ORDER | QUIET | TTL, needed VERSION;
     /// Reports that the database has refused a write or a load.
     WorkReject "WORK_REJECT" = 0xaa, Report, access Write, in ADMIN,
         key KEY, value (0, 65535), allowed ANY_ORDER | QUIET, needed VERSION;
     /// Delivers the result of a load.
     WorkFill "WORK_FILL" = 0xab, Report, access Write, in ADMIN,
         key KEY, value (1, ANY_VALUE), allowed ANY_ORDER | QUIET | CLIENT_FLAGS | TTL, needed VERSION;
+    /// Declares to this core the prefixes whose changes a sidecar follows.
+    WorkFollow "WORK_FOLLOW" = 0xac, Node, access None, in ADMIN,
+        key NO_KEY, value (0, 16384), allowed 0, needed 0;
+    /// Reports that a row has changed.
+    WorkInvalidate "WORK_INVALIDATE" = 0xad, Report, access Write, in ADMIN,
+        key KEY, value NO_VALUE, allowed ANY_ORDER | QUIET, needed 0;
+    /// Reports that a write was computed from an outdated row.
+    WorkConflict "WORK_CONFLICT" = 0xae, Report, access Write, in ADMIN,
+        key KEY, value (8, 8), allowed ANY_ORDER | QUIET, needed VERSION;
 }
 
 const BY_CODE: [u8; 128] = {

@@ -1,10 +1,13 @@
 //! Keeps the queue of work for the database in step with the records of backed keys.
 
+use crate::Shard;
 use crate::item::{Head, STALE};
 use crate::items::Items;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Keyspace, keyspace};
+use crate::observers::bases::Basis;
 use crate::observers::dirty::{DirtyEntry, first_due};
-use ringlane_types::backing::{DIRTY_SHIFT, WriteMode, is_dirty};
+use ringlane_types::ValueType;
+use ringlane_types::backing::{DIRTY_SHIFT, WriteMode, is_dirty, row_digest, value_digest};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::time::{Deadline, Instant};
 
@@ -13,6 +16,14 @@ const SHIFT_MILLIS: u64 = DIRTY_SHIFT.as_millis() as u64;
 /// Whether the item stands for a row that is being loaded.
 pub(super) fn is_lease(head: &Head, items: &Items) -> bool {
     !head.has(STALE) && head.is_placeholder(items.memory())
+}
+
+/// The digest of the row for which an item stands.
+pub(super) fn digest_of(head: &Head, items: &Items) -> u64 {
+    match head.is_placeholder(items.memory()) {
+        true => row_digest(None),
+        false => value_digest(&items.value_of(head)),
+    }
 }
 
 /// The deadline with which an item that expires at `real` is stored while it is dirty.
@@ -27,6 +38,49 @@ pub(super) fn real_deadline(stored: Deadline, now: Instant) -> Deadline {
         return stored;
     }
     Deadline::from_millis(stored.as_millis().saturating_sub(SHIFT_MILLIS).max(now.as_millis() + 1))
+}
+
+impl Shard {
+    /// The basis of a record with these `marks` that is about to be received from another node, or
+    /// from storage.
+    pub(crate) fn inherited_basis(
+        &self,
+        (key, hash): (&[u8], KeyHash),
+        marks: u8,
+        now: Instant,
+    ) -> Option<Basis> {
+        let queue = self.observers.dirty.as_ref().filter(|_| is_dirty(marks))?;
+        if let Some(entry) = queue.get(hash) {
+            return queue.bases.inherit(hash, entry.version);
+        }
+        let (_, head) = self.items.find_any(key, hash)?;
+        // Other prefixes are dropped during every replay.
+        let is_followed = queue.prefixes.of(key)?.is_followed();
+        let is_copy = !(is_followed && self.is_outdated(key, &head))
+            && self.items.type_of(&head) == ValueType::String
+            && self.items.is_alive(&head, now)
+            && !is_lease(&head, &self.items);
+        is_copy.then(|| Basis::of_replaced(head.version, digest_of(&head, &self.items)))
+    }
+
+    /// Queues a record that has just been received, with its [basis](Shard::inherited_basis).
+    pub(crate) fn track_received(
+        &mut self,
+        (key, hash): (&[u8], KeyHash),
+        basis: Option<Basis>,
+        is_own: bool,
+        now: Instant,
+    ) {
+        let had_entry = self.queue().get(hash).is_some();
+        keyspace!(self).track_backed(key, hash, is_own, now);
+        let Some(entry) = self.queue().get(hash) else { return };
+        let is_rolled_back = !had_entry && self.queue().bases.contains(hash);
+        let head = self.items.find_any(key, hash).map(|(_, head)| head);
+        if let Some(head) = head.filter(|head| head.item == entry.item && !is_rolled_back) {
+            let digest = digest_of(&head, &self.items);
+            self.queue().bases.receive(hash, basis, entry.version, digest);
+        }
+    }
 }
 
 impl Keyspace<'_> {
@@ -46,7 +100,10 @@ impl Keyspace<'_> {
         let Some(mode) = queue.mode_of(key) else { return };
         let (former, due) = (queue.get(hash), first_due(is_own, now));
         let head = self.items.find_any(key, hash).map(|(_, head)| head);
-        let Some(head) = head.filter(|head| is_dirty(head.marks)) else {
+        head.iter().for_each(|head| queue.observe(head.version));
+        queue.has_copies |= head.is_some_and(|head| !is_lease(&head, self.items));
+        let Some((head, mode)) = head.filter(|head| is_dirty(head.marks)).zip(mode.for_writes())
+        else {
             if let Some(head) = head.filter(|head| is_lease(head, self.items))
                 && hash.database() == queue.database
             {
@@ -79,6 +136,9 @@ impl Keyspace<'_> {
         };
         let is_own = is_own || former.is_some_and(|it| it.is_own && mode == WriteMode::Behind);
         queue.insert(hash, DirtyEntry { is_own, ..entry });
+        if former.is_none() {
+            queue.bases.restore(hash, head.version);
+        }
         self.items.pin_exempt(head.item);
         former
             .iter()

@@ -2,18 +2,21 @@
 
 use std::time::Duration;
 
-use super::tracking::{is_lease, real_deadline};
+use super::tracking::{digest_of, is_lease, real_deadline};
 use crate::Shard;
 use crate::item::{self, Head};
 use crate::keyspace::{keyspace, naming};
+use crate::observers::bases::Terms;
 use crate::observers::dirty::{DirtyEntry, Load, PATIENCE, first_due};
 use crate::versions::tokens::item_of;
 use ringlane_journal::{Delta, JournalRecord, KeyState};
-use ringlane_types::backing::{DIRTY, WorkEntry, WorkKind, WorkOutcome, WriteMode, is_dirty};
+use ringlane_types::backing::{
+    Commit, DIRTY, WorkEntry, WorkKind, WorkOutcome, WorkReport, WriteMode, is_dirty,
+};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::request::Value;
-use ringlane_types::time::Instant;
+use ringlane_types::time::{Deadline, Instant};
 
 /// The most entries that one search for work skips, because their writes are undecided.
 const SKIPPED_MAX: usize = 1024;
@@ -70,7 +73,10 @@ impl Shard {
                 self.queue().insert(hash, DirtyEntry { due, ..entry });
                 count -= 1;
                 let head = Head::read(self.items.memory(), entry.item);
-                if !take(&WorkEntry { version: entry.version, ..self.entry_of(&head) }) {
+                let (version, digest) = (entry.version, digest_of(&head, &self.items));
+                let Terms { condition, is_repeated } =
+                    self.queue().bases.hand_out(hash, version, digest);
+                if !take(&WorkEntry { version, condition, is_repeated, ..self.entry_of(&head) }) {
                     return;
                 }
             }
@@ -84,7 +90,8 @@ impl Shard {
             (true, true) => (WorkKind::Delete, 0, Value::Whole(b"")),
             (true, false) => (WorkKind::Load, 0, Value::Whole(b"")),
         };
-        WorkEntry { kind, key: head.key(memory), flags, version: head.version, value }
+        let (key, version) = (head.key(memory), head.version);
+        WorkEntry { kind, key, flags, version, value, condition: None, is_repeated: false }
     }
 
     /// Returns up to `count` loads that are due, with their leases. Drops those that have ended.
@@ -149,11 +156,12 @@ impl Shard {
     pub fn apply_report(
         &mut self,
         (key, hash): (&[u8], KeyHash),
-        (outcome, version): (WorkOutcome, u64),
+        report: &WorkReport<'_>,
         now: Instant,
     ) -> bool {
+        let WorkReport { outcome, version, .. } = *report;
         let is_committed = match outcome {
-            _ if self.write_mode(key, hash).is_none() => return true,
+            _ if self.backing_mode(key, hash).is_none() => return true,
             WorkOutcome::Loaded => return true,
             outcome => outcome == WorkOutcome::Committed,
         };
@@ -167,10 +175,18 @@ impl Shard {
                 let is_waiting = entry.mode == WriteMode::Behind || !entry.is_own;
                 let due = if is_waiting { first_due(entry.is_own, now) } else { entry.due };
                 self.queue().insert(hash, DirtyEntry { since: now, due, ..entry });
+                if is_committed {
+                    self.queue().bases.commit(hash, version, report.commit().digest);
+                } else if outcome == WorkOutcome::Conflict {
+                    self.queue().bases.refute(hash, version, report.row_version().is_none());
+                }
                 return false;
             }
             Some(entry) if is_committed || entry.version == version => {
-                self.counters.dirty_rejected += u64::from(!is_committed);
+                let is_conflict = outcome == WorkOutcome::Conflict;
+                let is_repeated = is_conflict && entry.mode == WriteMode::Through;
+                self.counters.dirty_conflicts += u64::from(is_conflict);
+                self.counters.dirty_rejected += u64::from(!is_committed && !is_repeated);
                 keyspace!(self).release_dirty(hash);
             }
             _ => {}
@@ -185,7 +201,7 @@ impl Shard {
         let is_dirty = is_dirty(head.marks);
         if is_committed && head.version == version {
             if is_dirty {
-                self.mark_clean((key, hash), &head, now);
+                self.mark_clean((key, hash), &head, report.commit(), now);
             }
         } else if head.version == version || is_committed && (head.version < version || !is_dirty) {
             // A newer clean record may have been loaded before this commit.
@@ -194,14 +210,29 @@ impl Shard {
         true
     }
 
-    fn mark_clean(&mut self, key: (&[u8], KeyHash), head: &Head, now: Instant) {
-        if head.is_placeholder(self.items.memory()) {
+    fn mark_clean(&mut self, key: (&[u8], KeyHash), head: &Head, commit: Commit, now: Instant) {
+        // The invalidation of a later change may have found the item dirty.
+        let is_followed = self.queue().prefixes.of(key.0).is_some_and(|it| it.is_followed());
+        if is_followed
+            || head.is_placeholder(self.items.memory())
+            || commit.digest.is_some_and(|digest| digest != digest_of(head, &self.items))
+        {
             return self.drop_cached(key, head, now);
         }
-        self.changing(|shard| {
+        let latest = commit.deadline.max(Deadline::from_millis(now.as_millis() + 1));
+        let deadline = real_deadline(self.items.deadline_of(head), now).min(latest);
+        let head = &self.changing(|shard| {
             item::set_marks(shard.items.memory_mut(), head.item, head.marks & !DIRTY);
-            shard.map_deadline(head, |it| real_deadline(it, now), now);
+            let head = Head::read(shard.items.memory(), head.item);
+            if deadline.is_never() {
+                return head;
+            }
+            shard.allocator.set_deadline(key.1, &head, deadline, now, &mut keyspace!(shard))
         });
+        if self.items.deadline_of(head).is_never() && !deadline.is_never() {
+            // There is no memory for a deadline.
+            return self.drop_cached(key, head, now);
+        }
         self.observers.journal_delta(&naming(key), None, Some(head.version), &self.items);
     }
 
@@ -230,26 +261,33 @@ impl Shard {
         match *state {
             KeyState::Gone(None) => keyspace!(self).release_dirty(hash),
             KeyState::Gone(Some(version)) => self.withdraw_write(hash, version),
-            KeyState::Amended(Delta { before, after, call: None, .. }) if before == Some(after) => {
-                self.apply_report((key.bytes, hash), (WorkOutcome::Committed, after), now);
+            KeyState::Amended(Delta { before, after, deadline, call: None, .. })
+                if before == Some(after) =>
+            {
+                let reason = &Commit { deadline, digest: None }.to_bytes();
+                let report = WorkReport { outcome: WorkOutcome::Committed, version: after, reason };
+                self.apply_report((key.bytes, hash), &report, now);
             }
             KeyState::Item(..) | KeyState::Amended(_) => {}
         }
     }
 
-    /// Queues the dirty records of inherited memory.
+    /// Queues the dirty records of inherited memory, and drops its clean ones.
     pub(crate) fn track_inherited(&mut self, now: Instant) {
         let mut cursor = self.observers.dirty.is_some().then_some(0);
         while let Some(from) = cursor {
-            let mut keys = Vec::new();
+            let (mut keys, mut versions) = (Vec::new(), Vec::new());
             cursor = self.scan_records(from, SCAN_STEP, now, |key, record| {
+                versions.push(record.version);
                 keys.extend(record.item.filter(|it| is_dirty(it.marks)).map(|_| KeyBuf::from(key)));
             });
+            versions.into_iter().for_each(|version| self.queue().observe(version));
             for key in keys {
                 let (hash, is_own) = (self.items.hash_key(key.get()), !self.has_tombstones());
-                keyspace!(self).track_backed(&key.bytes, hash, is_own, now);
+                self.track_received((&key.bytes, hash), None, is_own, now);
             }
         }
+        self.drop_backed(now);
     }
 
     /// Empties the queue of a shard that closes, or begins a copy. The records stay dirty.

@@ -8,7 +8,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use ringlane_types::backing::{BackedPrefix, WriteMode, mode_of};
+use super::bases::Bases;
+use super::prefixes::Prefixes;
+use ringlane_types::backing::{BackingMode, WriteMode};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Database;
 use ringlane_types::request::ItemRef;
@@ -18,8 +20,8 @@ use ringlane_types::time::Instant;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
 /// How long the lease of a load lasts.
 pub(crate) const LEASE: Duration = Duration::from_secs(10);
-/// The heap memory of an entry and its pin.
-const ENTRY_BYTES: u64 = 192;
+/// The heap memory of an entry, its pin and a usual basis.
+const ENTRY_BYTES: u64 = 320;
 /// The most loads in the queue. A further one displaces the first, whose readers time out.
 const LOADS_MAX: usize = 1 << 17;
 /// The entries for which an empty queue keeps capacity.
@@ -50,7 +52,16 @@ pub(crate) type Load = (Instant, u64, u64);
 
 /// The backed keys of one shard.
 pub(crate) struct DirtyQueue {
-    prefixes: Vec<BackedPrefix>,
+    pub(crate) prefixes: Prefixes,
+    /// The highest version that a backed key has had here.
+    pub(crate) newest: u64,
+    /// When the followed prefixes were last reviewed.
+    pub(crate) reviewed_at: Instant,
+    /// Whether clients may have cached rows since they were last notified of a drop.
+    pub(crate) has_copies: bool,
+    /// Whether a prefix was dropped since then.
+    pub(crate) has_dropped: bool,
+    pub(crate) bases: Bases,
     /// The shard's number for the database that clients know as 0.
     pub(crate) database: Database,
     /// Whether no rollback to an older release is possible.
@@ -58,7 +69,7 @@ pub(crate) struct DirtyQueue {
     /// The next request executes as if its key were not backed.
     pub(crate) is_bypassed: bool,
     /// The mode of the request that is about to execute as one for a backed key.
-    pub(crate) diverted: Option<WriteMode>,
+    pub(crate) diverted: Option<BackingMode>,
     /// The encoded response to the last such request.
     pub(crate) response: Vec<u8>,
     entries: HashMap<KeyHash, DirtyEntry, ahash::RandomState>,
@@ -70,9 +81,14 @@ pub(crate) struct DirtyQueue {
 }
 
 impl DirtyQueue {
-    pub(crate) fn new(prefixes: Vec<BackedPrefix>, hasher: ahash::RandomState) -> Self {
+    pub(crate) fn new(prefixes: Prefixes, hasher: ahash::RandomState) -> Self {
         Self {
             prefixes,
+            newest: 0,
+            reviewed_at: Instant::default(),
+            has_copies: true,
+            has_dropped: false,
+            bases: Bases::new(hasher.clone()),
             database: Database::FIRST,
             is_finalized: true,
             is_bypassed: false,
@@ -87,8 +103,16 @@ impl DirtyQueue {
     }
 
     /// The mode of `key`, in whichever database.
-    pub(crate) fn mode_of(&self, key: &[u8]) -> Option<WriteMode> {
-        mode_of(&self.prefixes, key)
+    pub(crate) fn mode_of(&self, key: &[u8]) -> Option<BackingMode> {
+        self.prefixes.of(key).map(|prefix| prefix.mode)
+    }
+
+    /// Records the version of a backed key.
+    pub(crate) fn observe(&mut self, version: u64) {
+        // Before its prefix was backed, a client may have chosen a token that no clock reaches.
+        if version < 1 << 62 {
+            self.newest = self.newest.max(version);
+        }
     }
 
     pub(crate) fn get(&self, hash: KeyHash) -> Option<DirtyEntry> {
@@ -116,6 +140,7 @@ impl DirtyQueue {
     pub(crate) fn remove(&mut self, hash: KeyHash) -> Option<DirtyEntry> {
         let entry = self.entries.remove(&hash)?;
         self.unlist(hash, &entry);
+        self.bases.remove(hash, entry.version, ENTRIES_KEPT);
         if self.entries.is_empty() {
             self.entries.shrink_to(ENTRIES_KEPT);
         }
@@ -158,6 +183,7 @@ impl DirtyQueue {
 
     /// Makes everything due, after the clock was set back to `now`.
     pub(crate) fn rewind(&mut self, now: Instant) {
+        self.prefixes.rewind(now);
         for (hash, entry) in Vec::from_iter(self.entries.iter().map(|(hash, it)| (*hash, *it))) {
             self.insert(hash, DirtyEntry { since: entry.since.min(now), due: now, ..entry });
         }

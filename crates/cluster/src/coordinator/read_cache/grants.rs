@@ -117,7 +117,8 @@ pub(super) fn fits_a_lease(key: Key<'_>, record: &Record<'_>) -> bool {
         && !record.is_collection()
         // Only the store knows for which reads a placeholder is a miss, and hides dirty marks.
         && !matches!(record.content, crate::record::Content::Live(live) if live.is_placeholder()
-            || ringlane_types::backing::is_dirty(live.marks))
+            || ringlane_types::backing::is_dirty(live.marks)
+            || ringlane_types::backing::is_followed_row(live.marks, live.flags))
 }
 
 impl ReadCache {
@@ -218,6 +219,7 @@ impl ReadCache {
             || has_groups && !shared.topology.leading.serves(point)
             || duration > LEASE_MAX
             || shared.topology.pending_transfer(point, 0).is_some()
+            || turn.store.forbids_copies(key)
         {
             return;
         }

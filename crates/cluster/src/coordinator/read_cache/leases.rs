@@ -167,7 +167,8 @@ impl ReadCache {
         assert!(lease.until.since(now) <= settings.duration, "no longer than it was granted");
         let mut response = response_of(&lease.record.get(), key, now);
         // A backed key without a record may have a row.
-        if matches!(response, Response::Miss) && requester.core == ClientRef::FOR_BACKING
+        if requester.core == ClientRef::FOR_BACKING
+            && (matches!(response, Response::Miss) || turn.store.forbids_copies(key))
             || task.asked.kind == Kind::LeaseRead && !suits_meta_get(task, &mut response)
         {
             return false;

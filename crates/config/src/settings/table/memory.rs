@@ -7,6 +7,11 @@ use crate::values::{MemorySize, mebibytes};
 const BACKED_PREFIXES: Storage =
     Storage::new(&BACKED, Store::Config(|config, values| config.backed = BACKED.all(values)));
 
+const FOLLOWED_PREFIXES: Storage = Storage::new(
+    &FOLLOWED,
+    Store::Config(|config, values| config.set_followed_prefixes(&FOLLOWED.all(values))),
+);
+
 pub(super) static ROWS: &[Setting] = &[
     setting("memory", Memory, field!(memory_bytes, SIZE).load(shown_limit))
         .short('m')
@@ -164,6 +169,15 @@ pub(super) static ROWS: &[Setting] = &[
         )
         .line_with("backed", |config| {
             let prefixes: Vec<_> = config.backed.iter().map(BACKED.format).collect();
+            (!prefixes.is_empty()).then(|| prefixes.join(", "))
+        }),
+    setting("follow", Keys, FOLLOWED_PREFIXES)
+        .help(
+            "Read-only keys that `ringlane-store` loads from a table and keeps current. Repeatable. \
+             Without it, they are ordinary keys from a start until the sidecar connects",
+        )
+        .line_with("followed", |config| {
+            let prefixes = config.followed_prefixes();
             (!prefixes.is_empty()).then(|| prefixes.join(", "))
         }),
     setting("scripts", Scripts, field!(scripts.are_on, ON_OR_OFF))

@@ -73,7 +73,10 @@ impl Planner<'_> {
                 };
                 take_word(commands, position).expect("pairs");
                 if *database == Database::FIRST
-                    && self.shard.write_mode(key, self.router.stored_hash(Key::from(key))).is_some()
+                    && self
+                        .shard
+                        .backing_mode(key, self.router.stored_hash(Key::from(key)))
+                        .is_some()
                 {
                     execution.refuse(&BackingError::Conditions.coded());
                     return true;

@@ -495,7 +495,7 @@ fn admin_step<'b>(
     form: CompactForm,
     database: Database,
     consumed: usize,
-    (key, fields, value): (&'b [u8], &Fields, &[u8]),
+    (key, fields, value): (&'b [u8], &Fields, &'b [u8]),
     context: &Context<'b>,
 ) -> Step<'b> {
     let command = match form.opcode {
@@ -507,6 +507,7 @@ fn admin_step<'b>(
             AdminCommand::FlushAll { databases, at: context.now.after(delay) }
         }
         Opcode::Stats => AdminCommand::Stats { argument: key },
+        Opcode::WorkFollow => AdminCommand::Follow(value),
         Opcode::WorkTake => {
             AdminCommand::TakeWork(WorkQuery::from_bytes(*value.first_chunk().expect("validated")))
         }

@@ -1,12 +1,13 @@
-//! Decodes a sidecar's reports (WORK_DONE, WORK_REJECT and WORK_FILL) into key commands.
+//! Decodes a sidecar's reports on single keys into key commands.
 
 use super::super::{CompactForm, Opcode};
 use super::error::FrameError;
 use super::operation::{Fields, reply_context, request};
 use crate::{Context, Step};
-use ringlane_types::backing::{LoadedRow, WorkOutcome, WorkReport};
+use ringlane_types::backing::{Commit, LeaseRequest, LoadedRow, WorkOutcome, WorkReport};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::request::Operation;
+use ringlane_types::time::Deadline;
 
 /// Returns the step of a report whose key has arrived.
 #[cold]
@@ -18,7 +19,7 @@ pub(super) fn report_step<'b>(
     input: &'b [u8],
     context: &Context<'b>,
 ) -> Result<Step<'b>, FrameError> {
-    let version = fields.version.expect("the opcode requires it");
+    let version = fields.version.unwrap_or(0);
     let is_fill = form.opcode == Opcode::WorkFill;
     let row_bytes = u64::from(value_bytes).saturating_sub(1);
     // A row that cannot be cached is not buffered, and fails its load.
@@ -36,9 +37,21 @@ pub(super) fn report_step<'b>(
         let (flags, ttl_millis) = (fields.client_flags, fields.ttl_millis);
         LoadedRow { version, flags, ttl_millis, value }.write(&mut arguments);
         KeyCommand::Fill
+    } else if form.opcode == Opcode::WorkInvalidate {
+        arguments.extend_from_slice(LeaseRequest::INVALIDATE);
+        KeyCommand::Lease
+    } else if form.opcode == Opcode::WorkDone {
+        let digest = match value {
+            [] => None,
+            _ => Some(u64::from_le_bytes(value.try_into().or(Err(FrameError::ValueLength))?)),
+        };
+        let deadline = Deadline::from_ttl_millis(fields.ttl_millis.unwrap_or(0), context.now);
+        let reason = &Commit { deadline, digest }.to_bytes();
+        WorkReport { outcome: WorkOutcome::Committed, version, reason }.write(&mut arguments);
+        KeyCommand::Report
     } else {
         let outcome = match form.opcode {
-            Opcode::WorkDone => WorkOutcome::Committed,
+            Opcode::WorkConflict => WorkOutcome::Conflict,
             _ => WorkOutcome::Rejected,
         };
         let reason = if is_too_large { b"it is above --max-item-size" } else { value };
