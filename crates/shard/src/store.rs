@@ -91,6 +91,7 @@ impl Shard {
         if let Some((_, head)) = found
             && matches!(store.mode, StoreMode::Append | StoreMode::Prepend)
             && head.is_placeholder(self.items.memory())
+            && !store.renews_lease()
         {
             // The bytes become the value, which must not inherit the placeholder's client flags.
             let (deadline, compare) =
@@ -127,6 +128,9 @@ impl Shard {
             Decision::Refuse(reply) => {
                 self.items.drop_content(content, &mut self.observers);
                 Ok(reply)
+            }
+            Decision::Join(head) if store.renews_lease() => {
+                Ok(self.renew_lease(request, store, &head, now))
             }
             Decision::Join(head) => {
                 if store.mode == StoreMode::Append {
@@ -169,6 +173,25 @@ impl Shard {
             }
             Err(()) => self.refuse(request, store, true, now),
         }
+    }
+
+    /// Executes a [renewal](Store::renewal) whose version matches.
+    #[cold]
+    fn renew_lease(
+        &mut self,
+        request: &Request<'_>,
+        store: &Store<'_>,
+        head: &Head,
+        now: Instant,
+    ) -> Response<'static> {
+        let (mut item, value_bytes) = (head.item, head.value_bytes(self.items.memory()) as u32);
+        if head.is_placeholder(self.items.memory()) && !store.deadline.is_past(now) {
+            let keys = &mut keyspace!(self);
+            item = self.allocator.set_deadline(request.hash, head, store.deadline, now, keys).item;
+        }
+        let cas = self.versions.take_cas();
+        item::set_version(self.items.memory_mut(), item, cas);
+        Response::Stored { cas, value_bytes }
     }
 
     /// Returns the response to a store whose value could not be staged.
@@ -243,6 +266,12 @@ impl Shard {
         };
         if store.mode == StoreMode::Add {
             self.allocator.use_item(&old, now, &mut self.items);
+            return Decision::Refuse(Response::NotStored);
+        }
+        let memory = self.items.memory();
+        if self.items.type_of(&old) == ValueType::String
+            && store.misses_absence(old.flags(memory), old.value_bytes(memory))
+        {
             return Decision::Refuse(Response::NotStored);
         }
         let mut stale = false;

@@ -170,6 +170,7 @@ impl KeyEvent {
     /// Returns the event for an operation that has changed an item.
     pub fn of(operation: &Operation<'_>) -> Self {
         match operation {
+            Operation::Store(store) if store.renews_lease() => Self::Expire,
             Operation::Store(Store { mode: StoreMode::Append | StoreMode::Prepend, .. }) => {
                 Self::Append
             }

@@ -13,11 +13,15 @@
 //! | `md` | A deadline, unless it invalidates or empties |
 //! | `ma` | A comparison, with 0 if the client gave none |
 //! | MARK_STALE, which is otherwise `md I` | The new CAS token 0 |
+//! | The renewal of a lease, which otherwise appends nothing | The client flags [`FLAGS`] |
 
-use crate::request::{Hit, Marks, Operation, Purpose, StoreMode};
+use crate::request::{Hit, Marks, Operation, Purpose, Store, StoreMode};
+use crate::time::Deadline;
 
 /// The client flags with which a placeholder is stored. No client is shown them.
 pub const FLAGS: u32 = 0xf1ea_5ed7;
+/// The client flags of the empty item with which the client library caches an absence.
+pub const ABSENCE_FLAGS: u32 = 1 << 27;
 
 /// Whether a string with these stored marks, client flags and length is a placeholder.
 #[inline]
@@ -51,6 +55,7 @@ impl Operation<'_> {
             Operation::Get(_) => Encounter::Misses,
             Operation::Store(store) => match (store.mode, store.compare) {
                 _ if store.refusal_removes => Encounter::Finds,
+                (_, Some(given)) if store.renews_lease() => guarded(given),
                 (StoreMode::Set, None) => Encounter::Finds,
                 (StoreMode::Set | StoreMode::Replace, Some(given)) => guarded(given),
                 _ => Encounter::Revokes,
@@ -70,6 +75,33 @@ impl Operation<'_> {
             _ if self.may_change() => Encounter::Revokes,
             _ => Encounter::Misses,
         }
+    }
+}
+
+impl Store<'_> {
+    /// Renews the lease of the item that has `version`. The item gets a new version and keeps its
+    /// marks. Only a placeholder gets the `deadline`.
+    pub const fn renewal(version: u64, deadline: Deadline) -> Self {
+        let (mode, compare) = (StoreMode::Append, Some(version));
+        Self { mode, flags: FLAGS, deadline, compare, refusal_removes: false, ..Self::set(b"") }
+    }
+
+    /// Whether this is a [renewal](Self::renewal).
+    #[inline]
+    pub fn renews_lease(&self) -> bool {
+        self.mode == StoreMode::Append && self.flags == FLAGS && !self.refusal_removes
+    }
+
+    /// Whether the store needs an existing value, and the item with these client flags and this
+    /// length only records an absence.
+    #[inline]
+    pub fn misses_absence(&self, flags: u32, value_bytes: usize) -> bool {
+        flags == ABSENCE_FLAGS
+            && value_bytes == 0
+            && matches!(self.mode, StoreMode::Replace | StoreMode::Append | StoreMode::Prepend)
+            && self.compare.is_none()
+            && self.vivify.is_none()
+            && !self.refusal_removes
     }
 }
 

@@ -167,6 +167,9 @@ impl Act<'_> {
         let older = compare.is_some_and(|token| token < self.cas && store.accept_older && !joins);
         let refusal = match (store.mode, self.live) {
             (StoreMode::Add, Some(_)) => Some(Response::NotStored),
+            (_, Some(old)) if store.misses_absence(old.flags, old.value.len()) => {
+                Some(Response::NotStored)
+            }
             (_, Some(_)) if compare.is_some_and(|token| token != self.cas) && !older => {
                 Some(Response::Exists)
             }
@@ -179,6 +182,12 @@ impl Act<'_> {
         };
         if let Some(refusal) = refusal {
             return self.reply(&refusal);
+        }
+        if let Some(old) = self.live.filter(|_| store.renews_lease()) {
+            let deadline = if old.is_placeholder() { store.deadline } else { old.deadline };
+            self.change(Live { deadline, ..old });
+            let value_bytes = old.value.len() as u32;
+            return self.reply(&Response::Stored { cas: self.new_cas(), value_bytes });
         }
         let mut new = Live {
             form: Form::STRING,

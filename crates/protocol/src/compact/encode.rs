@@ -110,7 +110,8 @@ fn encode_any(form: CompactForm, response: &Response<'_>, now: Instant, out: &mu
         Response::Hit(hit) => (Status::Ok, found(form, hit, now)),
         Response::Miss | Response::NotFound => (Status::NotFound, Facts::default()),
         Response::Stored { cas, .. } => {
-            (Status::Ok, Facts { version: details.then_some(*cas), ..Facts::default() })
+            let has_version = details || form.opcode == Opcode::LeaseGet;
+            (Status::Ok, Facts { version: has_version.then_some(*cas), ..Facts::default() })
         }
         Response::Number(arithmetic) => {
             number = arithmetic.value.to_le_bytes();

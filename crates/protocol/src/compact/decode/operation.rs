@@ -90,7 +90,10 @@ pub(super) fn operation<'b>(
     let deadline = fields.deadline(context);
     let get = match opcode {
         Opcode::Get | Opcode::TrackedGet => Get::default(),
-        Opcode::LeaseGet => lease_get(deadline, value)?,
+        Opcode::LeaseGet => match (lease_get(deadline, value)?, fields.version.zip(deadline)) {
+            (get, None) => get,
+            (_, Some((version, end))) => return Ok(Operation::Store(Store::renewal(version, end))),
+        },
         Opcode::MarkStale => {
             // Token 0 lets the shard choose: see `ringlane_types::placeholder`.
             let (compare, cas) = (fields.version, Some(0));
