@@ -106,6 +106,21 @@ def test_loads(connect, url):
     assert cache.get_or_load("a", lambda: 1 / 0, 60, stale_if_error=60) == 1
 
 
+def test_a_loader_that_outlasts_its_lease_is_cached(url: str) -> None:
+    async def slow() -> bytes:
+        await asyncio.sleep(2)
+        return b"v"
+
+    async def load() -> None:
+        async with AsyncClient(url) as cache:
+            other = asyncio.to_thread(blocking.get_or_load, "a", lambda: asyncio.run(slow()), 60, lease=1.5)
+            await asyncio.gather(other, cache.get_or_load("b", slow, 60, lease=1.5))
+
+    with Client(url) as blocking:
+        asyncio.run(load())
+        assert blocking.get_many(["a", "b"]) == {"a": b"v", "b": b"v"}
+
+
 def test_a_cached_absence_is_a_missing_key(connect, url):
     cache = connect(url)
     assert cache.get_or_load("k", lambda: None, ttl=90, absent_ttl=90) is None

@@ -1,10 +1,11 @@
 //! The blocking client: a pool of connections, whose I/O runs on the callers' threads.
 //!
 //! A thread holds the lock only to use the state machine. It takes the sockets that are lent to its
-//! call out of the table, and returns them together with the bytes that it has read. No thread runs
+//! call out of the table, and returns them together with the bytes that it has read. No thread reads
 //! in the background, so idle connections are checked before a write and before a near cache hit.
 
 mod link;
+mod renewer;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::thread::{self, Thread};
@@ -22,6 +23,7 @@ use crate::machine::{
 };
 use crate::value::{FromValue, ToValue};
 use link::{Link, SLICE};
+use renewer::Renewer;
 
 /// How recently idle connections must have been checked for invalidations, and for their end.
 const SWEEP_FOR_NEAR: Duration = Duration::from_millis(1);
@@ -80,6 +82,17 @@ impl State {
                 Event::Resolve => self.must_resolve = true,
                 Event::Write(_) | Event::Alarm(_) => {}
             }
+        }
+    }
+
+    /// Handles the events, and whatever is due.
+    #[inline]
+    fn catch_up(&mut self, now: Duration) {
+        self.handle_events();
+        if self.machine.alarm().is_some_and(|alarm| alarm <= now) {
+            self.sweep(now);
+            self.machine.tick(now);
+            self.handle_events();
         }
     }
 
@@ -159,7 +172,7 @@ impl Shared {
     }
 
     fn load(
-        &self,
+        self: &Arc<Self>,
         keys: Vec<Vec<u8>>,
         options: LoadOptions,
         mut loader: impl FnMut(&[usize]) -> Loaded,
@@ -171,10 +184,13 @@ impl Shared {
             let Progress::Load(positions) = progress else {
                 return Ok(driven.machine.take(ticket).expect("the call is done"));
             };
+            let interval = driven.machine.renewal_interval(ticket);
             drop(driven);
             let guard = Unwinding { shared: self, ticket };
+            let renewer = interval.and_then(|interval| Renewer::start(self, ticket, interval));
             let process = std::process::id();
             let values = loader(&positions);
+            drop(renewer);
             std::mem::forget(guard);
             if process != std::process::id() {
                 let message = "the loader forked, and the load belongs to the parent";
@@ -194,12 +210,7 @@ impl Shared {
     ) -> Result<(MutexGuard<'s, State>, Progress)> {
         let mut checked_at = now;
         loop {
-            state.handle_events();
-            if state.machine.alarm().is_some_and(|alarm| alarm <= now) {
-                state.sweep(now);
-                state.machine.tick(now);
-                state.handle_events();
-            }
+            state.catch_up(now);
             match state.machine.progress(ticket) {
                 Progress::Pending => {}
                 progress => return Ok((state, progress)),
@@ -216,28 +227,39 @@ impl Shared {
                 checked_at = now;
                 continue;
             }
-            let limit = state.machine.alarm().map_or(SLICE, |alarm| alarm.saturating_sub(now));
-            let mut links = SmallVec::<[(ConnectionId, Box<Link>); 2]>::new();
-            for at in 0..state.machine.borrowed(ticket).len() {
-                let id = state.machine.borrowed(ticket)[at];
-                if let Some(mut link) = state.take_link(id) {
-                    state.machine.take_output(id, link.transport.requests());
-                    links.push((id, link));
-                }
-            }
-            if links.is_empty() {
-                let count = state.parked.len().max(ticket.index() + 1);
-                state.parked.resize(count, None);
-                state.parked[ticket.index()] = Some(thread::current());
-                drop(state);
-                thread::park_timeout(limit.min(5 * SLICE));
-                (now, state) = (self.origin.elapsed(), self.lock());
-                state.parked[ticket.index()] = None;
-            } else {
-                drop(state);
-                (state, now) = self.exchange(links, limit);
+            (state, now) = self.wait(state, ticket, now);
+        }
+    }
+
+    /// Does one round of a call's I/O, or waits for a connection. Returns the new time.
+    #[inline]
+    fn wait<'s>(
+        &'s self,
+        mut state: MutexGuard<'s, State>,
+        ticket: Ticket,
+        now: Duration,
+    ) -> (MutexGuard<'s, State>, Duration) {
+        let limit = state.machine.alarm().map_or(SLICE, |alarm| alarm.saturating_sub(now));
+        let mut links = SmallVec::<[(ConnectionId, Box<Link>); 2]>::new();
+        for at in 0..state.machine.borrowed(ticket).len() {
+            let id = state.machine.borrowed(ticket)[at];
+            if let Some(mut link) = state.take_link(id) {
+                state.machine.take_output(id, link.transport.requests());
+                links.push((id, link));
             }
         }
+        if !links.is_empty() {
+            drop(state);
+            return self.exchange(links, limit);
+        }
+        let count = state.parked.len().max(ticket.index() + 1);
+        state.parked.resize(count, None);
+        state.parked[ticket.index()] = Some(thread::current());
+        drop(state);
+        thread::park_timeout(limit.min(5 * SLICE));
+        let (now, mut state) = (self.origin.elapsed(), self.lock());
+        state.parked[ticket.index()] = None;
+        (state, now)
     }
 
     /// Writes, waits for at most about `limit`, and reads. `links` is not empty.

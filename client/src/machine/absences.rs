@@ -1,6 +1,6 @@
 //! Makes writes treat a cached absence as a missing key.
 //!
-//! To the server, an absence is an empty item: it blocks ADD, is no number, and takes a new TTL. A
+//! To these commands an absence is an empty item: it blocks ADD, is no number, and takes a TTL. A
 //! write whose result may stem from one takes a *detour*. EXISTS identifies the item, DELETE removes
 //! an absence under its version, and a write that the absence has blocked is repeated once.
 

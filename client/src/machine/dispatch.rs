@@ -172,7 +172,9 @@ impl Machine {
         use Operation::{Get, GetAndDelete, GetAndTouch, LeaseGet};
         match (&result, step.request.operation) {
             (Err(_), _) => self.counters.errors += 1,
-            (Ok(response), Get | GetAndTouch | GetAndDelete | LeaseGet { .. }) => {
+            (Ok(response), Get | GetAndTouch | GetAndDelete | LeaseGet { .. })
+                if step.request.version.is_none() || step.request.operation == GetAndDelete =>
+            {
                 let is_hit = response.is_ok() && !response.is_absence();
                 self.counters.hits += u64::from(is_hit);
                 self.counters.misses += u64::from(!is_hit);
@@ -244,6 +246,7 @@ impl Machine {
 fn is_cacheable(request: &Request) -> bool {
     matches!(request.operation, Operation::Get | Operation::LeaseGet { .. })
         && request.consistency.is_none()
+        && request.version.is_none()
 }
 
 fn unknown_outcome(reason: &str) -> Error {

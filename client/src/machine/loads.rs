@@ -7,6 +7,9 @@
 //! An item is stored for its TTL plus a *grace* period, in which it counts as expired but can still
 //! be served during a refresh or after a failed load. The server does not time the lease of a
 //! refresh, so a caller that finds it expired releases it in its holder's place.
+//!
+//! While a loader runs, its leases are renewed. Each renewal gives the item a new version, under
+//! which the result is stored, so a write or deletion at any time during the load still wins.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -20,6 +23,11 @@ use super::{Event, Machine, Progress, Sharing, State, Step, Ticket, closed, part
 use crate::compression::flags;
 use crate::error::{Error, ErrorKind, Result};
 
+/// The renewals within the time of one lease, so that one of them may fail.
+const RENEWALS_PER_LEASE: u32 = 3;
+/// The most renewals for one run of a loader, so that a hung one blocks no key forever.
+const RENEWALS_MAX: u32 = 30 * RENEWALS_PER_LEASE;
+
 /// The options of `get_or_load`. A `Duration` converts to the defaults with that TTL.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
@@ -27,6 +35,7 @@ pub struct LoadOptions {
     /// The time for which a loaded value is fresh. Zero means forever.
     pub ttl: Duration,
     /// The time after which another caller may take over a load or a refresh. Default: 10 s.
+    /// While the loader runs, the lease is renewed for up to 30 times as long.
     pub lease: Duration,
     /// The first wait for another process' load. It doubles up to 16 times this. Default: 100 ms.
     pub retry: Duration,
@@ -128,6 +137,9 @@ pub(super) struct Load {
     /// The entries that the current requests, or the loader, are for.
     round: Vec<usize>,
     is_loading: bool,
+    /// The entries that the current requests renew.
+    renewing: Vec<usize>,
+    renewals_left: u32,
     began: u64,
     gives_up: Duration,
     wakes_at: Option<Duration>,
@@ -144,6 +156,7 @@ struct Entry {
     version: Option<u64>,
     /// The previous value, and when it was read.
     old: Option<(Response, Duration)>,
+    is_renewable: bool,
     polls: u32,
     /// The result reflects all writes that ended before this time of [`Loads::clock`].
     as_of: u64,
@@ -173,6 +186,30 @@ impl Load {
 
     fn positions(&self, is_it: impl Fn(&Phase) -> bool) -> Vec<usize> {
         (0..self.entries.len()).filter(|&at| is_it(&self.entries[at].phase)).collect()
+    }
+
+    /// The entries of the running loader whose leases are to be renewed.
+    fn renewable(&self) -> impl Iterator<Item = usize> + '_ {
+        let round = if self.is_loading && self.renewals_left > 0 { &self.round[..] } else { &[] };
+        round.iter().copied().filter(|&at| self.entries[at].is_renewable)
+    }
+
+    /// Applies the results of the renewals. The loader may have ended meanwhile.
+    fn read_renewals(&mut self, steps: impl IntoIterator<Item = Step>) {
+        for (at, step) in self.renewing.drain(..).zip(steps) {
+            let entry = &mut self.entries[at];
+            match step.state {
+                State::Done(Ok(response)) if response.is_ok() && response.version.is_some() => {
+                    entry.version = response.version;
+                    if let Phase::Store(Some(request), _) = &mut entry.phase {
+                        request.version = response.version;
+                    }
+                }
+                State::Done(Err(error)) if error.is_transient() => {}
+                // The key has been written, or the server cannot renew.
+                _ => entry.is_renewable = false,
+            }
+        }
     }
 }
 
@@ -228,14 +265,23 @@ impl Machine {
         }
         let call = self.admit(now)?;
         let phase = || Phase::Ask(Duration::ZERO);
-        let entry =
-            |key| Entry { key, phase: phase(), version: None, old: None, polls: 0, as_of: 0 };
+        let entry = |key| Entry {
+            key,
+            phase: phase(),
+            version: None,
+            old: None,
+            is_renewable: false,
+            polls: 0,
+            as_of: 0,
+        };
         self.loads.clock += 1;
         self.calls[call].load = Some(Box::new(Load {
             options,
             entries: keys.into_iter().map(entry).collect(),
             round: Vec::new(),
             is_loading: false,
+            renewing: Vec::new(),
+            renewals_left: 0,
             began: self.loads.clock,
             gives_up: self.now.saturating_add(options.wait),
             wakes_at: None,
@@ -321,12 +367,70 @@ impl Machine {
         }
     }
 
-    /// Takes the next action of a load that is running neither requests nor its loader.
+    /// The time between the renewals of a call whose loader runs, if it has a lease to renew.
+    pub(crate) fn renewal_interval(&self, ticket: Ticket) -> Option<Duration> {
+        let load = self.calls.get(ticket.0)?.load.as_deref()?;
+        load.renewable().next().map(|_| load.options.lease / RENEWALS_PER_LEASE)
+    }
+
+    /// Renews the leases of a pooled call. Its I/O must be done while it [`Self::is_renewing`].
+    pub(crate) fn renew(&mut self, ticket: Ticket, now: Duration) {
+        self.set_time(now);
+        if self.renewal_interval(ticket).is_some() && !self.is_renewing(ticket) {
+            self.send_renewals(ticket.0);
+            self.run_deferred();
+        }
+    }
+
+    pub(crate) fn is_renewing(&self, ticket: Ticket) -> bool {
+        self.calls.get(ticket.0).is_some_and(|call| call.unfinished > 0)
+    }
+
+    /// Sends the renewals that are due, and sets the alarm for the next ones.
+    fn renew_in_time(&mut self, call: Key) {
+        let (now, interval) = (self.now, self.renewal_interval(Ticket(call)));
+        let load = self.load_of(call);
+        let is_due = load.wakes_at.is_some_and(|at| at <= now);
+        let planned = load.wakes_at.filter(|_| !is_due);
+        load.wakes_at = interval.map(|it| planned.unwrap_or(now.saturating_add(it)));
+        match load.wakes_at {
+            Some(_) if is_due => self.send_renewals(call),
+            Some(at) => self.arm(at),
+            None => {}
+        }
+    }
+
+    fn send_renewals(&mut self, call: Key) {
+        let load = self.load_of(call);
+        load.renewing = load.renewable().collect();
+        load.renewals_left -= 1;
+        let requests = load.renewing.iter().map(|&at| {
+            let (entry, refresh_below) = (&load.entries[at], Duration::ZERO);
+            let mut request = Request::new(Operation::LeaseGet { refresh_below }, &entry.key);
+            (request.ttl, request.version) = (Some(load.options.lease), entry.version);
+            request.consistency = load.options.consistency;
+            request
+        });
+        let requests = requests.collect();
+        self.send_round(call, requests);
+    }
+
+    /// Takes the next action of a load that is running no requests.
     pub(super) fn advance_load(&mut self, call: Key) {
         let Some(running) = self.calls.get_mut(call).filter(|it| it.unfinished == 0) else {
             return;
         };
-        let Some(load) = running.load.as_deref_mut().filter(|it| !it.is_loading) else { return };
+        let Some(load) = running.load.as_deref_mut() else { return };
+        if !load.renewing.is_empty() {
+            load.read_renewals(std::mem::take(&mut running.steps));
+        }
+        if load.is_loading {
+            // Nobody does the I/O of a pooled call while its thread runs the loader.
+            if self.sharing == Sharing::Multiplexed {
+                self.renew_in_time(call);
+            }
+            return;
+        }
         load.wakes_at = None;
         let (round, steps) = (std::mem::take(&mut load.round), std::mem::take(&mut running.steps));
         for (at, step) in round.into_iter().zip(steps) {
@@ -578,11 +682,17 @@ impl Machine {
             Phase::Fallback(_) => has_permit,
             phase => matches!(phase, Phase::Won),
         });
-        load.round.iter().for_each(|&at| load.entries[at].as_of = clock);
-        load.is_loading = !load.round.is_empty();
+        for &at in &load.round {
+            let entry = &mut load.entries[at];
+            entry.as_of = clock;
+            entry.is_renewable = matches!(entry.phase, Phase::Won) && entry.version.is_some();
+        }
+        (load.is_loading, load.renewals_left) = (!load.round.is_empty(), RENEWALS_MAX);
         let count = load.round.len();
         if count > 0 {
             self.counters.loads += count as u64;
+            // That sets the alarm for the first renewal.
+            self.loads.runnable.push_back(call);
             self.events.push_back(Event::Ready(Ticket(call)));
         }
         count > 0

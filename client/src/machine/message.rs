@@ -25,6 +25,7 @@ pub enum Operation {
     /// Reads an item's TTL.
     Ttl,
     /// Reads a value, or takes the lease to load it. The request's TTL is the lease's duration.
+    /// With a version, it renews the lease instead.
     LeaseGet {
         /// The caller also wins the lease if the item expires sooner than this.
         refresh_below: Duration,
@@ -253,7 +254,7 @@ impl Response {
         self.value[..].try_into().ok().map(u64::from_le_bytes)
     }
 
-    /// Whether the item records that a loader found nothing. Appending to it makes it a value.
+    /// Whether the item records that a loader found nothing. Redis' APPEND makes it a value.
     #[inline]
     pub(super) fn is_absence(&self) -> bool {
         self.flags & flags::ABSENT != 0 && self.value.is_empty()

@@ -355,6 +355,47 @@ fn a_cancelled_loader_releases_its_lease_to_a_follower() {
 }
 
 #[test]
+fn a_lease_is_renewed_until_that_is_refused_or_has_lasted_too_long() {
+    const VERSION: u8 = 0x04;
+    const WON: u8 = 0x40;
+    for (status, expected) in [(Status::Ok, 90), (Status::NotStored, 1), (Status::Invalid, 1)] {
+        let mut bench = Bench::new(1, Sharing::Multiplexed, |_| {});
+        let options = LoadOptions::new(MS).lease(30 * MS);
+        bench.machine.load(vec![b"k".into()], options, bench.now).unwrap();
+        bench.run();
+        bench.reply_with(VERSION | WON, Status::NotFound, &[1; 8], b"");
+        let mut renewals = 0;
+        for _ in 0..200 {
+            bench.pass(10);
+            if !bench.sent.is_empty() {
+                bench.reply_with(VERSION, status, &[2; 8], b"");
+                renewals += 1;
+            }
+        }
+        assert_eq!(renewals, expected, "{status:?}");
+    }
+}
+
+#[test]
+fn a_loaded_value_waits_for_the_renewal_in_progress() {
+    let mut bench = Bench::new(1, Sharing::Multiplexed, |_| {});
+    let options = LoadOptions::new(MS).lease(30 * MS);
+    let ticket = bench.machine.load(vec![b"k".into()], options, bench.now).unwrap();
+    bench.run();
+    bench.reply_with(0x44, Status::NotFound, &[1; 8], b"");
+    bench.pass(10);
+    bench.machine.loaded(ticket, Ok(vec![Some(b"v".into())]), bench.now);
+    bench.run();
+    assert_eq!((bench.sent.len(), bench.sent[0].1), (1, Opcode::LeaseGet));
+    bench.reply_with(0x04, Status::Ok, &[2; 8], b"");
+    let store = &bench.machine.calls[ticket.0].steps[0].request;
+    assert_eq!(
+        (store.operation, store.version),
+        (Operation::Set, Some(u64::from_le_bytes([2; 8])))
+    );
+}
+
+#[test]
 fn loaders_are_bounded_while_the_cache_is_down() {
     let mut bench = Bench::new(1, Sharing::Multiplexed, |config| config.fallback_loads_max = 2);
     bench.refuses = true;

@@ -160,9 +160,11 @@ both!(a_cached_absence_is_a_missing_key, |open, run| {
         assert!(run!(cache.add(absent("b"), 1)).unwrap() && !run!(cache.add("b", 2)).unwrap());
         assert_eq!(run!(cache.incr(absent("c"), 2)).unwrap(), 2);
         assert_eq!(run!(cache.decr(absent("d"), 2)).unwrap(), 0);
-        assert!(run!(cache.append(absent("e"), 3)).unwrap() && run!(cache.exists("e")).unwrap());
+        assert!(!run!(cache.append(absent("e"), 3)).unwrap());
+        assert!(!run!(cache.prepend("e", 3)).unwrap() && !run!(cache.replace("e", 3)).unwrap());
         let values = run!(cache.get_many(["b", "c", "d", "e"])).unwrap();
-        assert_eq!(values, [1, 2, 0, 3].map(Some));
+        assert_eq!(values, [Some(1), Some(2), Some(0), None]);
+        assert!(is_stored("e"), "the absence stays cached");
         let (key, counter) = (absent("f"), &other);
         std::thread::scope(|scope| {
             for _ in 0..8 {
@@ -191,6 +193,55 @@ fn the_refresh_of_a_dead_caller_is_taken_over() {
             assert_eq!(cache.get(key).execute().unwrap(), Some(2));
         }
     }
+}
+
+/// The version of a key's placeholder or item, which must be leased.
+fn leased_version(cache: &ringlane_client::blocking::Client, key: &str) -> u64 {
+    let read = Request::new(Operation::LeaseGet { refresh_below: HOUR }, key.as_bytes());
+    let response = cache.request(read.with_ttl(HOUR)).execute().unwrap();
+    assert!(!response.has_won, "the lease of {key} has ended");
+    response.version.unwrap()
+}
+
+/// Returns after so many renewals that the first lease would have expired.
+fn outlast_lease(cache: &ringlane_client::blocking::Client, keys: &[&str]) {
+    for _ in 0..4 {
+        let before = Vec::from_iter(keys.iter().map(|key| leased_version(cache, key)));
+        let is_renewed = |(key, old): (&&str, &u64)| leased_version(cache, key) != *old;
+        wait_for("a renewal", || keys.iter().zip(&before).all(is_renewed));
+    }
+}
+
+#[test]
+fn a_slow_loader_keeps_its_leases_and_a_deletion_still_wins() {
+    let (server, cluster) = (server(&[]), Cluster::form(3, &QUORUMS));
+    for address in [server.address(), cluster.nodes[0].address()] {
+        let (cache, other) = (connect(patient(address)), connect(patient(address)));
+        cache.set("marked", 0).execute().unwrap();
+        cache.mark_stale("marked").execute().unwrap();
+        let keys = ["missing", "marked", "deleted"];
+        let loader = |missing: Vec<&'static str>| {
+            assert_eq!(missing, keys);
+            outlast_lease(&other, &keys);
+            other.delete("deleted").execute().unwrap();
+            Loaded::Ok(keys.map(|key| (key, 1_u32)))
+        };
+        cache.get_or_load_many(&keys, unhurried().lease(HOUR / 1800), loader).unwrap();
+        assert_eq!(other.get_many(keys).execute().unwrap(), [Some(1), Some(1), None]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_loader_keeps_its_lease_on_tokio() {
+    let server = server(&[]);
+    let cache = Client::connect(patient(server.address())).await.unwrap();
+    let other = connect(patient(server.address()));
+    let loader = || async {
+        let slow = tokio::task::spawn_blocking(move || outlast_lease(&other, &["k"]));
+        slow.await.map(|()| 1_u32)
+    };
+    cache.get_or_load("k", unhurried().lease(HOUR / 1800), loader).await.unwrap();
+    assert_eq!(cache.get::<u32>("k").await.unwrap(), Some(1));
 }
 
 #[test]
