@@ -21,6 +21,8 @@ const LOCK_TIMEOUT: Duration = Duration::from_millis(20);
 /// The longest wait of a locked row for a connection, and then for its lock. Its node hands it out
 /// again after this time.
 const LOCKED_ROW_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most attempts within that time. One ends early if the lock's holder changes the row.
+const LOCKED_ROW_ATTEMPTS: usize = 8;
 /// After a failed attempt to connect, jobs fail at once for this long.
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -86,7 +88,14 @@ impl Database {
         let Ok(_permit) = timeout(LOCKED_ROW_TIMEOUT, self.locked.permits.acquire()).await else {
             return Outcome::Locked;
         };
-        self.execute_on(&self.locked, job, std::slice::from_mut(record)).await.outcomes.remove(0)
+        let (began, records) = (Instant::now(), std::slice::from_mut(record));
+        for _ in 0..LOCKED_ROW_ATTEMPTS {
+            let outcome = self.execute_on(&self.locked, job, records).await.outcomes.remove(0);
+            if outcome != Outcome::Locked || began.elapsed() >= LOCKED_ROW_TIMEOUT {
+                return outcome;
+            }
+        }
+        Outcome::Locked
     }
 
     async fn execute_on(&self, pool: &Pool, job: Job, records: &mut [Record]) -> Report {

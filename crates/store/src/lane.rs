@@ -24,7 +24,7 @@ use crate::leader::Leadership;
 use crate::link::{Link, Message, malformed, silent, unbacked};
 use crate::retry::{Backoff, warn_rarely};
 use crate::schedule::Schedule;
-use crate::work::{Action, Job, Outcome, Record, printable, sort_writes};
+use crate::work::{Action, Job, Outcome, Record, SOLE_DELIVERY, printable, sort_writes};
 
 /// The longest wait for a core's work, which follows the acknowledgements of the last batch.
 const TAKE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -67,6 +67,8 @@ pub struct Lane {
     /// that a later write cannot overtake one that waits.
     locked_behind: HashSet<Vec<u8>>,
     has_batch: bool,
+    /// The time of the last request for work.
+    taken_at: Instant,
     /// The keys and versions of urgent jobs. A node hands a slow one out again.
     in_progress: HashSet<(Vec<u8>, u64)>,
 }
@@ -85,6 +87,7 @@ impl Lane {
             locked: JoinSet::new(),
             locked_behind: HashSet::new(),
             has_batch: false,
+            taken_at: Instant::now(),
             in_progress,
         }
     }
@@ -94,19 +97,22 @@ impl Lane {
         let (shared, mut backoff) = (self.shared.clone(), Backoff::up_to(RECONNECT_MAX));
         while !*shared.stop.borrow() {
             let began = Instant::now();
-            let served =
-                match Link::open(&shared.config.cache, &self.partition.target, self.core).await {
-                    Ok(link) if link.backed.is_empty() => Err(unbacked()),
-                    Ok(mut link) => self.serve(&mut link).await,
-                    Err(failure) => Err(failure),
-                };
-            let Err(failure) = served else { return };
+            let Err(failure) = self.connect_and_serve().await else { return };
             warn_rarely!("node {}, core {}: {failure}", self.partition.id, self.core);
             if began.elapsed() > RECONNECT_MAX {
                 backoff.reset();
             }
             sleep(backoff.delay()).await;
         }
+    }
+
+    async fn connect_and_serve(&mut self) -> Result<(), Failure> {
+        let config = self.shared.config.clone();
+        let mut link = Link::open(&config.cache, &self.partition.target, self.core).await?;
+        if !crate::follow::declare(&mut link, &config).await? && link.backed.is_empty() {
+            return Err(unbacked());
+        }
+        self.serve(&mut link).await
     }
 
     async fn serve(&mut self, link: &mut Link) -> Result<(), Failure> {
@@ -165,7 +171,9 @@ impl Lane {
 
     fn take(&mut self, link: &mut Link, now: Instant) {
         let is_urgent = self.is_urgent || !self.shared.leadership.drains(&self.partition.id);
-        let value = WorkQuery { entries_max: self.entries_max(), is_urgent }.to_bytes();
+        let entries_max = self.entries_max();
+        let value = WorkQuery { entries_max, is_urgent, wants_conditions: true }.to_bytes();
+        self.taken_at = now;
         link.send(Frame { value: &value, ..Frame::new(Opcode::WorkTake, 0) });
         self.schedule.requested(now);
     }
@@ -194,8 +202,15 @@ impl Lane {
                 }
                 continue;
             };
-            let (key, version, flags) = (entry.key.to_vec(), entry.version, entry.flags);
-            let record = Record { key, version, flags, action, mapping };
+            let record = Record {
+                key: entry.key.to_vec(),
+                version: entry.version,
+                flags: entry.flags,
+                action,
+                mapping,
+                condition: entry.condition,
+                sole_until: (!entry.is_repeated).then(|| self.taken_at.into_std() + SOLE_DELIVERY),
+            };
             match record.action {
                 Action::Load => loads.push(record),
                 _ if link.is_through(&record.key) => through.push(record),

@@ -13,7 +13,7 @@ use ringlane_client::transport::Transport;
 use ringlane_client::{Config, driver};
 use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::opcode::request_flags::{ANY_ORDER, QUIET};
-use ringlane_protocol::compact::{Opcode, Push, Status, Topology, hello_value};
+use ringlane_protocol::compact::{Opcode, Push, Status, Topology, features, hello_value};
 use ringlane_types::backing::WriteMode;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -25,6 +25,10 @@ use crate::work::{Outcome, Record, printable};
 const READ_BYTES: usize = 64 << 10;
 /// The capacity that an empty input buffer keeps.
 const KEPT_BYTES_MAX: usize = 256 << 10;
+
+/// The requests whose replies nobody awaits.
+const REPORTS: [Opcode; 4] =
+    [Opcode::WorkDone, Opcode::WorkReject, Opcode::WorkConflict, Opcode::WorkFill];
 
 /// What a core sends.
 pub enum Message {
@@ -47,6 +51,8 @@ pub struct Link {
     last_fill: u32,
     /// The node's `--backed`.
     pub backed: Vec<(WriteMode, String)>,
+    /// The node's [`features`].
+    pub features: u32,
 }
 
 impl Link {
@@ -61,11 +67,13 @@ impl Link {
             fills: HashMap::new(),
             last_fill: 0,
             backed: Vec::new(),
+            features: 0,
         };
         let hello = hello_value(config.login.as_ref().map(Login::credentials).as_ref(), Some(0));
         let reply = link.call(Opcode::Hello, &hello, config.timeout).await?;
         let topology = Topology::from_bytes(&reply).map_err(malformed)?;
         link.backed = topology.backed.iter().map(|&(mode, prefix)| (mode, prefix.into())).collect();
+        link.features = topology.features;
         if topology.core != core {
             link.call(Opcode::Core, &core.to_le_bytes(), config.timeout).await?;
         }
@@ -104,12 +112,25 @@ impl Link {
         frame.encode(self.transport.requests());
     }
 
-    /// Queues the report of a record's outcome. A loaded row is cached for `ttl`.
+    /// Queues the report of a record's outcome. A loaded or written row is cached for `ttl`.
     pub fn report(&mut self, record: &Record, outcome: Outcome, ttl: Duration) {
         let frame = |opcode| keyed(opcode, &record.key, record.version);
+        let ttl_millis = Some(ttl.as_nanos().div_ceil(1_000_000) as u64);
         match outcome {
             Outcome::Pending | Outcome::Locked => {}
-            Outcome::Written(version) => self.send(keyed(Opcode::WorkDone, &record.key, version)),
+            Outcome::Written { version, digest } => {
+                let mut done = keyed(Opcode::WorkDone, &record.key, version);
+                let digest = digest.map(u64::to_le_bytes);
+                if self.features & features::FOLLOWING != 0 {
+                    (done.ttl_millis, done.value) = (ttl_millis, digest.as_slice().as_flattened());
+                }
+                self.send(done);
+            }
+            // Only a node that has sent a condition gets this report.
+            Outcome::Changed(version) => {
+                let value = &version.unwrap_or(u64::MAX).to_le_bytes();
+                self.send(Frame { value, ..frame(Opcode::WorkConflict) });
+            }
             Outcome::Rejected(message) => self.reject(&record.key, record.version, &message),
             Outcome::Loaded(None) => self.send(Frame { value: &[0], ..frame(Opcode::WorkFill) }),
             Outcome::Loaded(Some((value, client_flags))) => {
@@ -119,7 +140,7 @@ impl Link {
                     opaque: self.last_fill,
                     flags: ANY_ORDER,
                     client_flags,
-                    ttl_millis: Some(ttl.as_nanos().div_ceil(1_000_000) as u64),
+                    ttl_millis,
                     value: &[&[1], &value[..]].concat(),
                     ..frame(Opcode::WorkFill)
                 });
@@ -184,7 +205,7 @@ impl Link {
                     (opcode.spec().command.name, String::from_utf8_lossy(reply.value));
                 format!("the node has refused {name} ({status:?}) {text}").trim_end().to_owned()
             };
-            if ![Opcode::WorkDone, Opcode::WorkReject, Opcode::WorkFill].contains(&opcode) {
+            if !REPORTS.contains(&opcode) {
                 return match status {
                     Status::Ok => Ok(Some(Message::Reply(opcode, reply.value.to_vec()))),
                     Status::NotAllowed | Status::Unauthenticated => {

@@ -9,8 +9,10 @@ use tokio_postgres::types::Type;
 use crate::config::{Config, Mapping};
 use crate::connection::{Connection, Limits, Query};
 use crate::failure::{Failure, Kind};
+use crate::follow::Loader;
+use crate::judge::Effect;
 use crate::sql::{self, Table};
-use crate::statements::{Arrays, Effect, Found, Statements};
+use crate::statements::{Arrays, Found, Statements};
 use crate::work::Record;
 
 /// The advisory lock under which tables are created: "ringlane" in ASCII.
@@ -22,12 +24,14 @@ pub struct Session {
     connection: Connection,
     /// By the position of the mapping.
     prepared: HashMap<usize, Statements>,
+    followed: Loader,
 }
 
 impl Session {
     pub async fn open(config: &Arc<Config>, limits: Limits) -> Result<Self, Failure> {
         let connection = Connection::open(&config.database, limits).await?;
-        Ok(Self { config: config.clone(), connection, prepared: HashMap::new() })
+        let (prepared, followed) = Default::default();
+        Ok(Self { config: config.clone(), connection, prepared, followed })
     }
 
     pub fn is_closed(&self) -> bool {
@@ -41,12 +45,18 @@ impl Session {
     /// Prepares statements again at their next use, since a table may have changed.
     pub fn forget_statements(&mut self) {
         self.prepared.clear();
+        self.followed = Loader::default();
+    }
+
+    fn has_writes(&self) -> bool {
+        !self.config.mappings.iter().all(Mapping::is_followed)
     }
 
     /// Creates the tables that do not exist.
     pub async fn create_tables(&self) -> Result<(), Failure> {
         let lock = format!("SELECT pg_advisory_xact_lock({CREATION_LOCK})");
-        let mut statements = vec![lock, sql::create_rejects(&self.config.rejects)];
+        let mut statements = vec![lock];
+        statements.extend(self.has_writes().then(|| sql::create_rejects(&self.config.rejects)));
         statements
             .extend(self.config.mappings.iter().filter_map(Mapping::table).map(Table::create));
         let work = async {
@@ -63,6 +73,9 @@ impl Session {
     pub async fn check(&mut self) -> Result<Vec<Failure>, Failure> {
         let mut defects = Vec::new();
         for (at, mapping) in self.config.clone().mappings.iter().enumerate() {
+            if mapping.is_followed() {
+                continue;
+            }
             let named = |it: Failure| it.of(format_args!("prefix {:?}", mapping.prefix));
             self.prepare(at).await.map_err(named)?;
             let (connection, statements) = (&self.connection, &self.prepared[&at]);
@@ -73,14 +86,18 @@ impl Session {
                 result => result?,
             }
         }
-        self.reject(&[]).await?;
+        if self.has_writes() {
+            self.reject(&[]).await?;
+        }
         Ok(defects)
     }
 
     /// A warning for each prefix that refuses client flags. Call it after [`Self::check`].
     pub fn flags_warnings(&self) -> Vec<String> {
         let mappings = self.config.mappings.iter().enumerate();
-        mappings.filter_map(|(at, mapping)| self.prepared[&at].flags_warning(mapping)).collect()
+        mappings
+            .filter_map(|(at, mapping)| self.prepared.get(&at)?.flags_warning(mapping))
+            .collect()
     }
 
     /// Writes the records in one transaction, and returns the effect of each.
@@ -90,7 +107,11 @@ impl Session {
             self.prepare(run[0].mapping).await?;
         }
         let of = |at: usize| (&self.config.mappings[at], &self.prepared[&at]);
+        let is_own = |record: &Record| self.config.mappings[record.mapping].table().is_none();
         let work = async {
+            if records.iter().any(|it| it.condition.is_some() && is_own(it)) {
+                self.connection.execute(&Query::unnamed(sql::REPEATABLE_READ, &[]), &[]).await?;
+            }
             let mut effects = Vec::new();
             for run in &runs {
                 let (mapping, statements) = of(run[0].mapping);
@@ -98,8 +119,7 @@ impl Session {
             }
             Ok(effects)
         };
-        let (mapping, statements) = of(records[0].mapping);
-        match runs.len() > 1 || statements.needs_transaction(mapping, records) {
+        match runs.len() > 1 || records.iter().any(|it| it.condition.is_some() || is_own(it)) {
             true => self.connection.transaction(work).await,
             // A single statement is its own transaction, which saves two round trips.
             false => self.connection.limited(work).await,
@@ -123,6 +143,9 @@ impl Session {
     /// Loads the rows of one mapping in a pipeline. Each load can fail alone.
     pub async fn load(&mut self, run: &[Record]) -> Result<Vec<Result<Found, Failure>>, Failure> {
         let at = run[0].mapping;
+        if self.config.mappings[at].is_followed() {
+            return self.followed.load(&self.connection, &self.config.mappings[at], run).await;
+        }
         self.prepare(at).await?;
         let (connection, statements) = (&self.connection, &self.prepared[&at]);
         let keys: Vec<_> = run.iter().map(|it| self.config.mappings[at].row_key(&it.key)).collect();

@@ -42,6 +42,9 @@ pub const OBSTACLES: &str = "
     SELECT 'it has no partition' FROM pg_partitioned_table WHERE partrelid = $1::regclass
       AND NOT EXISTS (SELECT FROM pg_partition_tree(partrelid) WHERE isleaf)";
 
+/// Makes a write fail if its row has changed since the transaction has read it.
+pub const REPEATABLE_READ: &str = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ";
+
 /// PostgreSQL would truncate a longer name.
 const NAME_BYTES_MAX: usize = 63;
 
@@ -58,6 +61,11 @@ impl Name {
     /// `TABLE` or `SCHEMA.TABLE`.
     pub fn qualified(text: &str) -> Result<Self, String> {
         Self::of(text.splitn(2, '.'))
+    }
+
+    /// The last part, unquoted.
+    pub fn last(&self) -> &str {
+        self.0.last().expect("a name has a part")
     }
 
     fn of<'t>(parts: impl IntoIterator<Item = &'t str>) -> Result<Self, String> {
@@ -162,8 +170,10 @@ impl Table {
 
     /// Takes arrays of keys, values, versions and flags, and locks the rows in that order. A row is
     /// replaced only by a newer version. A deletion has the value NULL, and so leaves its version.
+    /// The keys in a fifth array are only inserted, since their rows were missing and have no lock.
     pub fn upsert(&self, shape: Shape) -> String {
         let Self { name, key, value, version, .. } = self;
+        let (key_type, value_type) = (shape.key, shape.value);
         let [column, source, update] = match shape.has_flags {
             true => [format!(", {FLAGS}"), ", f".into(), format!(", {FLAGS} = excluded.{FLAGS}")],
             false => Default::default(),
@@ -171,11 +181,24 @@ impl Table {
         format!(
             "INSERT INTO {name} AS stored ({key}, {value}, {version}{column}) \
              SELECT k, v, n{source} \
-             FROM unnest($1::{}[], $2::{}[], $3::bigint[], $4::bigint[]) AS batch (k, v, n, f) \
+             FROM unnest($1::{key_type}[], $2::{value_type}[], $3::bigint[], $4::bigint[]) \
+               AS batch (k, v, n, f) \
              ON CONFLICT ({key}) DO UPDATE \
              SET {value} = excluded.{value}, {version} = excluded.{version}{update} \
-             WHERE stored.{version} < excluded.{version} OR stored.{version} IS NULL",
-            shape.key, shape.value
+             WHERE (stored.{version} < excluded.{version} OR stored.{version} IS NULL) \
+               AND excluded.{key} NOT IN (SELECT unnest($5::{key_type}[]))"
+        )
+    }
+
+    /// Takes an array of keys, and locks their rows in that order. Returns the position from 1, the
+    /// value and the version of each row that exists.
+    pub fn lock(&self, shape: Shape) -> String {
+        let (Self { name, key, value, version, .. }, key_type) = (self, shape.key);
+        // The subquery is planned as one index lookup for each key, however small the table was.
+        format!(
+            "SELECT batch.n, found.* FROM unnest($1::{key_type}[]) WITH ORDINALITY AS batch (k, n), \
+             LATERAL (SELECT stored.{value}, stored.{version} FROM {name} AS stored \
+               WHERE stored.{key} = batch.k FOR NO KEY UPDATE) AS found"
         )
     }
 

@@ -1,12 +1,15 @@
 //! The statements of one prefix: they write and load rows, and find out what a write has done.
 
-use futures_util::future::join_all;
+use futures_util::TryFutureExt;
+use futures_util::future::{join_all, try_join};
+use ringlane_types::backing::{RowCondition, row_digest};
 use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, Type};
 
 use crate::config::{Mapping, Rows};
 use crate::connection::{Connection, Query, Value};
 use crate::failure::{Failure, Kind};
+use crate::judge::{Effect, RowState};
 use crate::parameter::Raw;
 use crate::sql::{self, Column, ColumnType};
 use crate::work::Record;
@@ -14,20 +17,8 @@ use crate::work::Record;
 /// A row's value and client flags, if it exists.
 pub type Found = Option<(Vec<u8>, u32)>;
 
-/// What a statement has done that has not failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[must_use]
-pub enum Effect {
-    /// The row holds the write.
-    Stored,
-    /// The row has this newer version.
-    Superseded(u64),
-    /// No row holds the write, and none is known to be newer.
-    Unmatched,
-}
-
 enum Writes {
-    Table { upsert: Query, key: ColumnType },
+    Table { upsert: Query, lock: Query, key: ColumnType },
     Own { store: Query, delete: Query },
 }
 
@@ -49,6 +40,7 @@ impl Statements {
             Err(Failure::new(Kind::Setup, message))
         };
         match rows {
+            Rows::Followed(_) => Err(Failure::new(Kind::Setup, "the prefix is read-only")),
             Rows::Table(table) => {
                 let column = |row: Row| Column {
                     name: row.get(0),
@@ -59,10 +51,11 @@ impl Statements {
                 let rows = connection.query(&columns, &[&table.name.to_string()]).await?;
                 let shape = table.shape(&rows.into_iter().map(column).collect::<Vec<_>>());
                 let shape = shape.map_err(|message| Failure::new(Kind::Setup, message))?;
-                let upsert = statement("upsert", &table.upsert(shape), 4).await?;
+                let upsert = statement("upsert", &table.upsert(shape), 5).await?;
+                let lock = statement("lock", &table.lock(shape), 1).await?;
                 let load = statement("select", &table.select(shape), 1).await?;
                 let version = Some(statement("select", &table.select_version(), 1).await?);
-                Ok(Self { writes: Writes::Table { upsert, key: shape.key }, load, version })
+                Ok(Self { writes: Writes::Table { upsert, lock, key: shape.key }, load, version })
             }
             Rows::Statements { store, delete, load, version } => {
                 let load = statement("load", load, 1).await?;
@@ -90,7 +83,7 @@ impl Statements {
     /// Whether client flags are both written and loaded.
     fn stores_flags(&self) -> bool {
         let (Writes::Table { upsert: store, .. } | Writes::Own { store, .. }) = &self.writes;
-        store.parameters.len() == 4 && self.load.columns.len() == 2
+        store.parameters.len() >= 4 && self.load.columns.len() == 2
     }
 
     /// A warning, if writes can be refused because of their client flags.
@@ -104,12 +97,6 @@ impl Statements {
             "prefix {prefix:?} cannot store client flags, so writes with flags other than \
              {accepted} will be rejected: {remedies}"
         ))
-    }
-
-    /// Whether [`Self::write`] can refuse a record after it has changed a row.
-    pub fn needs_transaction(&self, mapping: &Mapping, records: &[Record]) -> bool {
-        mapping.table().is_none()
-            && (records.len() > 1 || records.iter().any(|it| self.may_lose_flags(mapping, it)))
     }
 
     fn may_lose_flags(&self, mapping: &Mapping, record: &Record) -> bool {
@@ -147,58 +134,86 @@ impl Statements {
         Ok(())
     }
 
-    /// Writes the records in their order. Rows are read only if the row counts leave a doubt.
+    /// Writes the records in their order, except those whose rows have changed.
     pub async fn write(
         &self,
         connection: &Connection,
         mapping: &Mapping,
         records: &[Record],
     ) -> Result<Vec<Effect>, Failure> {
-        let flagged = || records.iter().enumerate().filter(|it| self.may_lose_flags(mapping, it.1));
-        if self.load.columns.len() == 1 && flagged().next().is_some() {
+        if self.load.columns.len() == 1 && records.iter().any(|it| self.may_lose_flags(mapping, it))
+        {
             return Err(flags_refusal(mapping));
         }
-        let changed = self.change_rows(connection, mapping, records).await?;
-        let mut effects = vec![Effect::Stored; records.len()];
-        let doubtful = (0..records.len()).filter(|&at| !changed[at]);
-        let inspections =
-            join_all(doubtful.map(|at| async move {
-                (at, self.inspect(connection, mapping, &records[at]).await)
-            }));
-        let mut failures = Vec::new();
-        for (at, result) in inspections.await {
-            match result {
-                Ok(effect) => effects[at] = effect,
-                // The rows may have been committed, so none of them is refused.
-                Err(failure) => failures.push(failure.of_no_row()),
-            }
+        let conditional = records.iter().enumerate().filter(|it| it.1.condition.is_some());
+        let (positions, keys): (Vec<_>, Vec<_>) =
+            conditional.map(|(at, record)| (at, Raw(mapping.row_key(&record.key)))).unzip();
+        let states = self.read_states(connection, &keys).await?;
+        let (mut stopped, mut missing) = (vec![None; records.len()], Vec::new());
+        for ((at, key), state) in positions.into_iter().zip(keys).zip(states) {
+            stopped[at] = state.stops(&records[at]);
+            missing.extend((!state.exists).then_some(key));
         }
-        // In a transaction, one failure makes the other statements fail as in an outage.
-        if let Some(cause) = failures.into_iter().min_by_key(|it| it.kind == Kind::Outage) {
-            return Err(cause);
-        }
-        // Without `$4`, `load` may still return the right flags, as a constant for example.
-        for (at, record) in flagged().collect::<Vec<_>>() {
-            let found = self.load(connection, mapping.row_key(&record.key)).await?;
-            if effects[at] == Effect::Stored && found.is_some_and(|it| it.1 != record.flags) {
-                return Err(flags_refusal(mapping));
-            }
-        }
-        Ok(effects)
+        let open: Vec<_> =
+            records.iter().zip(&stopped).filter(|it| it.1.is_none()).map(|it| it.0).collect();
+        let changed = self.change_rows(connection, mapping, &open, &missing).await?;
+        let effects = if mapping.table().is_some() && !changed.contains(&false) {
+            vec![Effect::Stored(None); open.len()]
+        } else {
+            let pairs = open.iter().zip(changed);
+            let checks = pairs.map(|(it, changed)| self.confirm(connection, mapping, it, changed));
+            all_or_cause(join_all(checks).await)?
+        };
+        let mut effects = effects.into_iter();
+        let effect = |it: Option<Effect>| it.or_else(|| effects.next()).expect("one for each");
+        Ok(stopped.into_iter().map(effect).collect())
     }
 
-    /// Returns for each record whether it is known to have changed its row.
+    /// Reads rows before their writes. The rows of a table are locked. Those of own statements are
+    /// unknown here, so their transaction must be [`sql::REPEATABLE_READ`].
+    async fn read_states(
+        &self,
+        connection: &Connection,
+        keys: &[Raw<'_>],
+    ) -> Result<Vec<RowState>, Failure> {
+        let (Writes::Table { lock, .. }, [_, ..]) = (&self.writes, keys) else {
+            let reads = keys.iter().map(|key| async move {
+                let (version, found) = try_join(
+                    self.read_version(connection, key.0),
+                    self.load(connection, key.0).map_err(|it| it.of("load")),
+                )
+                .await?;
+                let digest = row_digest(found.as_ref().map(|it| &it.0[..]));
+                Ok(RowState { version, digest, exists: found.is_some() || version > Some(0) })
+            });
+            return all_or_cause(join_all(reads).await);
+        };
+        let missing = RowState { version: Some(0), digest: row_digest(None), exists: false };
+        let mut states = vec![missing; keys.len()];
+        for row in connection.query(lock, &[&keys]).await? {
+            let digest = row_digest(row.try_get::<_, Option<Raw<'_>>>(1)?.map(|it| it.0));
+            let state = RowState { version: Some(version_at(&row, 2)), digest, exists: true };
+            states[row.try_get::<_, i64>(0)? as usize - 1] = state;
+        }
+        Ok(states)
+    }
+
+    /// Returns for each record whether it is known to have changed its row. In a table, the rows of
+    /// the `missing` keys are not replaced.
     async fn change_rows(
         &self,
         connection: &Connection,
         mapping: &Mapping,
-        records: &[Record],
+        records: &[&Record],
+        missing: &[Raw<'_>],
     ) -> Result<Vec<bool>, Failure> {
         let (store, delete) = match &self.writes {
             Writes::Own { store, delete } => (store, delete),
             Writes::Table { upsert, .. } => {
-                let arrays = Arrays::of(records.iter().map(|it| (mapping.row_key(&it.key), it)));
-                let count = connection.execute(upsert, &arrays.parameters()).await?;
+                let arrays = Arrays::of(records.iter().map(|it| (mapping.row_key(&it.key), *it)));
+                let [keys, values, versions, flags] = arrays.parameters();
+                let parameters: [Value<'_>; 5] = [keys, values, versions, flags, &missing];
+                let count = connection.execute(upsert, &parameters).await?;
                 return Ok(vec![count == records.len() as u64; records.len()]);
             }
         };
@@ -220,6 +235,35 @@ impl Statements {
         results.await.into_iter().collect()
     }
 
+    /// Finds out what a write has done. A value that own statements have stored is read back,
+    /// because they may have changed its form, and the next write is compared with that.
+    async fn confirm(
+        &self,
+        connection: &Connection,
+        mapping: &Mapping,
+        record: &Record,
+        has_changed: bool,
+    ) -> Result<Effect, Failure> {
+        let effect = match has_changed {
+            true => Effect::Stored(None),
+            // The rows may have been committed, so none of them is refused.
+            false => self.inspect(connection, mapping, record).await.map_err(Failure::of_no_row)?,
+        };
+        if effect != Effect::Stored(None) || mapping.table().is_some() || record.value().is_none() {
+            return Ok(effect);
+        }
+        let key = mapping.row_key(&record.key);
+        let found = self.load(connection, key).await.map_err(|it| it.of("load"))?;
+        // Without `$4`, `load` may still return the right flags, as a constant for example.
+        let has_other_flags = found.as_ref().is_some_and(|it| it.1 != record.flags);
+        if has_other_flags && self.may_lose_flags(mapping, record) {
+            return Err(flags_refusal(mapping));
+        }
+        // After an earlier delivery, the value may be that of another program.
+        let is_ours = has_changed || record.condition.is_some() || !record.may_be_stored();
+        Ok(Effect::Stored(is_ours.then(|| row_digest(found.as_ref().map(|it| &it.0[..])))))
+    }
+
     /// Compares a row with a write that may have changed nothing, as a repeated one does.
     async fn inspect(
         &self,
@@ -228,22 +272,33 @@ impl Statements {
         record: &Record,
     ) -> Result<Effect, Failure> {
         let key = mapping.row_key(&record.key);
-        if let Some(query) = &self.version {
-            let rows =
-                connection.query(query, &[&Raw(key)]).await.map_err(|it| it.of("version"))?;
-            let version = |row: &Row| u64::try_from(row.try_get::<_, i64>(0).ok()?).ok();
-            match rows.iter().filter_map(version).max() {
-                Some(version) if version == record.version => return Ok(Effect::Stored),
-                Some(version) if version > record.version => {
-                    return Ok(Effect::Superseded(version));
-                }
-                _ => {}
-            }
+        let version = self.read_version(connection, key).await?;
+        match version {
+            Some(version) if version == record.version => return Ok(Effect::Stored(None)),
+            Some(version) if version > record.version => return Ok(Effect::Superseded(version)),
+            _ => {}
         }
         let found = self.load(connection, key).await.map_err(|it| it.of("load"))?;
-        let is_same = found.as_ref().map(|it| &it.0[..]) == record.value()
+        let value = found.as_ref().map(|it| &it.0[..]);
+        let is_changed = |it: RowCondition| !it.admits(version, row_digest(value));
+        if mapping.table().is_some() && record.condition.is_some_and(is_changed) {
+            // Another program has inserted the row that was missing.
+            return Ok(Effect::Changed(version));
+        }
+        let is_same = value == record.value()
             && found.is_none_or(|it| it.1 == record.flags || !self.stores_flags());
-        Ok(if is_same { Effect::Stored } else { Effect::Unmatched })
+        Ok(if is_same { Effect::Stored(None) } else { Effect::Unmatched })
+    }
+
+    /// The [version](RowState::version) of a row.
+    async fn read_version(
+        &self,
+        connection: &Connection,
+        key: &[u8],
+    ) -> Result<Option<u64>, Failure> {
+        let Some(query) = &self.version else { return Ok(None) };
+        let rows = connection.query(query, &[&Raw(key)]).await.map_err(|it| it.of("version"))?;
+        Ok(Some(rows.iter().map(|row| version_at(row, 0)).max().unwrap_or(0)))
     }
 
     pub async fn load(&self, connection: &Connection, key: &[u8]) -> Result<Found, Failure> {
@@ -265,10 +320,25 @@ impl Statements {
     }
 }
 
+/// The version in a column; 0 for NULL or a negative number.
+fn version_at(row: &Row, column: usize) -> u64 {
+    row.try_get::<_, i64>(column).map_or(0, |version| version.max(0).cast_unsigned())
+}
+
+/// The results of a pipeline, or the failure that has caused the others. In a transaction, one
+/// failure makes the later statements fail as in an outage.
+fn all_or_cause<T>(results: Vec<Result<T, Failure>>) -> Result<Vec<T>, Failure> {
+    let failures = results.iter().filter_map(|result| result.as_ref().err());
+    match failures.min_by_key(|failure| failure.kind == Kind::Outage) {
+        Some(cause) => Err(cause.clone()),
+        None => results.into_iter().collect(),
+    }
+}
+
 fn flags_remedies(mapping: &Mapping) -> String {
     let remedy = match mapping.rows {
         Rows::Table(_) => "add the bigint column client_flags and restart ringlane-store",
-        Rows::Statements { .. } => "use $4 in store and return it from load",
+        _ => "use $4 in store and return it from load",
     };
     format!("{remedy}, or set discard-flags")
 }

@@ -74,6 +74,10 @@ impl Timers {
         now - timer.started
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     pub fn started(&self, id: Id) -> Option<Instant> {
         self.entries.get(&id).map(|timer| timer.started)
     }

@@ -1,14 +1,19 @@
 //! The work that a core hands out, and what becomes of it.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ringlane_cluster::version::Version;
+use ringlane_types::backing::RowCondition;
 
 /// The nodes' clocks differ by at most 30 s, and a client waits for at most 5 s.
 const SKEW_MAX: Duration = Duration::from_secs(60);
 
 /// How long a node lets a client wait for the database.
 pub const CLIENT_WAIT: Duration = Duration::from_secs(5);
+
+/// For this long after a request for work, no other sidecar has the same entries. A node hands an
+/// entry out again after twice this time.
+pub const SOLE_DELIVERY: Duration = Duration::from_secs(1);
 
 /// The kind of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,9 +40,18 @@ pub struct Record {
     pub action: Action,
     /// The position of its prefix in the configuration.
     pub mapping: usize,
+    /// The states of the row that the write may replace, if it was computed from the old value.
+    pub condition: Option<RowCondition>,
+    /// Until when this is the write's only delivery; `None` if it has had another.
+    pub sole_until: Option<Instant>,
 }
 
 impl Record {
+    /// Whether another delivery of this write may have been committed.
+    pub fn may_be_stored(&self) -> bool {
+        self.sole_until.is_none_or(|end| Instant::now() >= end)
+    }
+
     /// The value of its row; `None` for a deletion.
     pub fn value(&self) -> Option<&[u8]> {
         match &self.action {
@@ -55,7 +69,14 @@ pub enum Outcome {
     /// The same, because another transaction holds a lock.
     Locked,
     /// The row has this version: the record's or a newer one. Nodes drop older items.
-    Written(u64),
+    Written {
+        version: u64,
+        /// The digest of the value that the write has left, if that may differ from the record's.
+        digest: Option<u64>,
+    },
+    /// The write was computed from an older row, and has been left out. The row has this version;
+    /// `None` if it cannot show whether an earlier delivery was committed.
+    Changed(Option<u64>),
     /// The write or the load has failed with this message. Nodes drop the item.
     Rejected(String),
     /// The row's value and client flags, if it exists.
@@ -135,6 +156,8 @@ mod tests {
             flags: 0,
             action: Action::Delete,
             mapping: 0,
+            condition: None,
+            sole_until: None,
         };
         let mut records = [("b", 1), ("a", 2), ("b", 4), ("b", 3)].map(record).to_vec();
         sort_writes(&mut records);

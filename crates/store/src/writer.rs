@@ -4,7 +4,7 @@
 //! halves, until each failing row is alone. The pieces go to the end of a queue, so that the good
 //! rows are stored early, and parents before the next attempt of their children.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -12,15 +12,18 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use ringlane_cluster::version::Version;
 
 use crate::failure::{Failure, Kind};
+use crate::judge::Effect;
 use crate::retry::warn_rarely;
 use crate::session::Session;
-use crate::statements::Effect;
 use crate::waits::{Id, Waits};
-use crate::work::{CLIENT_WAIT, Job, Outcome, Record, Verdict, printable};
+use crate::work::{CLIENT_WAIT, Job, Outcome, Record, SOLE_DELIVERY, Verdict, printable};
 
 /// The lock timeouts after which a job leaves its remaining rows dirty. They suffice to isolate
 /// one row of the largest batch.
 const LOCK_TIMEOUTS_MAX: usize = 24;
+
+const CHANGED: &str = "the row has changed since the cache has read it";
+const MAY_BE_STORED: &str = "; the write may have been stored before that";
 
 pub struct Writer<'j> {
     job: Job,
@@ -34,6 +37,8 @@ pub struct Writer<'j> {
     /// Positions, with their errors.
     conflicting: Vec<(usize, String)>,
     refused: Vec<(usize, String)>,
+    /// The rows' versions for those refused records that end as [`Outcome::Changed`].
+    changed: BTreeMap<usize, Option<u64>>,
 }
 
 impl<'j> Writer<'j> {
@@ -45,7 +50,9 @@ impl<'j> Writer<'j> {
         waits: &'j Mutex<Waits>,
     ) -> Self {
         let locked = &lock(waits).locked;
-        records.sort_by_cached_key(|it| locked.started(Id::of_key(it)));
+        if !locked.is_empty() {
+            records.sort_by_cached_key(|it| locked.started(Id::of_key(it)));
+        }
         let first_locked = records.partition_point(|it| locked.started(Id::of_key(it)).is_none());
         let mut parts = VecDeque::from([0..first_locked, first_locked..records.len()]);
         parts.retain(|part| !part.is_empty());
@@ -60,6 +67,7 @@ impl<'j> Writer<'j> {
             lock_timeouts,
             conflicting,
             refused,
+            changed: BTreeMap::new(),
         }
     }
 
@@ -70,7 +78,7 @@ impl<'j> Writer<'j> {
         constraint_wait: Duration,
     ) -> Result<(), Failure> {
         self.commit_parts(session).await?;
-        if self.outcomes.iter().any(|it| matches!(it, Outcome::Written(_))) {
+        if self.outcomes.iter().any(|it| matches!(it, Outcome::Written { .. })) {
             // In the order of the writes, a chain of references needs only one more pass.
             self.conflicting.sort_by_key(|(at, _)| self.records[*at].version);
             self.parts.extend(self.conflicting.drain(..).map(|(at, _)| at..at + 1));
@@ -140,7 +148,18 @@ impl<'j> Writer<'j> {
             lock(self.waits).locked.stop(Id::of_key(&self.records[at]));
         }
         match effect {
-            Effect::Stored => self.outcomes[at] = Outcome::Written(self.records[at].version),
+            Effect::Stored(digest) => {
+                self.outcomes[at] = Outcome::Written { version: self.records[at].version, digest };
+            }
+            // The client still waits, and its node executes the command again.
+            Effect::Changed(version) if self.job == Job::WriteThrough => {
+                self.outcomes[at] = Outcome::Changed(version);
+            }
+            Effect::Changed(version) => {
+                let doubt = if version.is_none() { MAY_BE_STORED } else { "" };
+                self.refused.push((at, format!("{CHANGED}{doubt}")));
+                self.changed.insert(at, version);
+            }
             Effect::Superseded(version) => match self.superseded(&self.records[at], version) {
                 Ok(outcome) => self.outcomes[at] = outcome,
                 Err(error) => self.refused.push((at, error)),
@@ -156,25 +175,31 @@ impl<'j> Writer<'j> {
             warn_rarely!("a write of {} is superseded: {message}", printable(&record.key));
             Ok(Outcome::Rejected(message))
         };
-        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
-        match Verdict::of(record.version, version, now) {
-            Verdict::Current => {}
-            Verdict::Outdated => return dropped(conflict("is over a minute newer than the write")),
+        let is_batch = self.job == Job::Batch;
+        match Verdict::of(record.version, version, UNIX_EPOCH.elapsed().unwrap_or_default()) {
+            Verdict::Outdated if !is_batch => {
+                return dropped(conflict("is over a minute newer than the write"));
+            }
             Verdict::Blocked => return Err(conflict("lies in the future")),
+            Verdict::Current | Verdict::Outdated => {}
         }
         let (timers, id) = (&mut lock(self.waits).superseded, Id::of_write(record));
-        let millis = Version(version).millis();
-        let is_concurrent = millis == Version(record.version).millis();
-        let was_ahead = Duration::from_millis(millis) > now || timers.started(id).is_some();
-        if is_concurrent || (self.job == Job::Batch && !was_ahead) {
-            return Ok(Outcome::Written(version));
+        // Of two plain writes in one millisecond, either may count as the first. A write with a
+        // condition meets such a row if another program has raised the version after its commit.
+        if Version(version).millis() == Version(record.version).millis()
+            && (record.condition.is_none() || record.may_be_stored())
+            && timers.started(id).is_none()
+        {
+            return Ok(Outcome::Written { version, digest: None });
         }
         // The row may hold a later write of the cache, which includes this one. Its report then
-        // ends this write too, and a refusal would be false. Otherwise the client times out.
+        // ends this write too, and a refusal would be false. Otherwise the node hands it out again.
         match timers.run(id, Instant::now()) {
-            waited if waited <= CLIENT_WAIT => Ok(Outcome::Pending),
-            _ if self.job == Job::Batch => Err(conflict("lies in the future")),
-            _ => dropped(conflict("is newer than the write")),
+            waited if is_batch && waited > SOLE_DELIVERY => {
+                Err(conflict("is newer than the write"))
+            }
+            waited if waited > CLIENT_WAIT => dropped(conflict("is newer than the write")),
+            _ => Ok(Outcome::Pending),
         }
     }
 
@@ -199,7 +224,7 @@ impl<'j> Writer<'j> {
     }
 
     async fn reject(self, session: &Session) -> Result<(), Failure> {
-        let Self { records, outcomes, refused, .. } = self;
+        let Self { records, outcomes, refused, changed, .. } = self;
         let Some((first, error)) = refused.first() else { return Ok(()) };
         let rejects: Vec<_> =
             refused.iter().map(|(at, error)| (&records[*at], &error[..])).collect();
@@ -208,7 +233,10 @@ impl<'j> Writer<'j> {
             Ok(()) => {
                 let (count, key) = (refused.len(), printable(&records[*first].key));
                 warn_rarely!("rejected rows: {count}, among them {key}: {error}");
-                refused.into_iter().for_each(|(at, error)| outcomes[at] = Outcome::Rejected(error));
+                for (at, error) in refused {
+                    let version = changed.get(&at).copied();
+                    outcomes[at] = version.map_or(Outcome::Rejected(error), Outcome::Changed);
+                }
             }
             Err(failure) if failure.kind == Kind::Outage => return Err(failure),
             Err(failure) => warn_rarely!("refused rows stay dirty: {failure}"),

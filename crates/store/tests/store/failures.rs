@@ -63,7 +63,7 @@ fn write(url: &str, prefix: &str, acknowledged: &AtomicUsize, is_over: &AtomicBo
 }
 
 /// Ends the writers, also when the test fails.
-struct End<'a>(&'a AtomicBool);
+pub struct End<'a>(pub &'a AtomicBool);
 
 impl Drop for End<'_> {
     fn drop(&mut self) {
