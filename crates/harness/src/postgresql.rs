@@ -25,6 +25,37 @@ impl Postgresql {
     /// Creates and starts an instance. Returns an error for [`require!`](crate::require) if
     /// PostgreSQL is not installed.
     pub fn start() -> Result<Self, String> {
+        let mut server = Self::initialized()?;
+        server.restart();
+        Ok(server)
+    }
+
+    /// The same, with logical replication.
+    pub fn start_logical() -> Result<Self, String> {
+        let mut server = Self::initialized()?;
+        server.write_file("postgresql.conf", "wal_level = logical\n");
+        server.restart();
+        Ok(server)
+    }
+
+    /// Starts a physical standby of this server. `SELECT pg_promote()` makes it a primary.
+    pub fn start_standby(&self) -> Self {
+        let mut standby = Self::without_data().expect("the primary runs");
+        let flags = ["--no-sync", "--checkpoint=fast", "--write-recovery-conf", "-d", &self.url()];
+        output(standby.command("pg_basebackup").args(flags).arg("-D").arg(&standby.data));
+        standby.spawn().wait_for_log("ready to accept read");
+        standby
+    }
+
+    fn initialized() -> Result<Self, String> {
+        let server = Self::without_data()?;
+        let mut initdb = server.command("initdb");
+        initdb.args(["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8"]);
+        output(&mut initdb);
+        Ok(server)
+    }
+
+    fn without_data() -> Result<Self, String> {
         let programs = programs().ok_or("its programs were not found")?;
         crate::cpu::take_slot();
         let is_root = rustix::process::geteuid().is_root();
@@ -32,12 +63,7 @@ impl Postgresql {
         let (account, port) = (account.transpose()?, free_port());
         let name = format!("ringlane-postgresql-{}-{port}", std::process::id());
         let data = std::env::temp_dir().join(name);
-        let mut server = Self { programs, data, account, port, process: None };
-        let mut initdb = server.command("initdb");
-        initdb.args(["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8"]);
-        output(&mut initdb);
-        server.restart();
-        Ok(server)
+        Ok(Self { programs, data, account, port, process: None })
     }
 
     /// The URL of the database `postgres`. It stays the same after a restart.
@@ -72,10 +98,13 @@ impl Postgresql {
     /// Kills the server if it runs, starts it with its data, and waits until it accepts queries.
     pub fn restart(&mut self) {
         self.kill();
+        self.spawn().wait_for_log("ready to accept connections");
+    }
+
+    fn spawn(&mut self) -> &mut Process {
         let mut command = self.command("postgres");
         command.args(["-h", "127.0.0.1", "-p", &self.port.to_string(), "-k", "", "-F"]);
-        let process = self.process.insert(Process::spawn(&mut command));
-        process.wait_for_log("ready to accept connections");
+        self.process.insert(Process::spawn(&mut command))
     }
 
     fn command(&self, program: &str) -> Command {
