@@ -451,3 +451,31 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations: {summary: "The database has refused writes of bad: see the table of rejects."}
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringlane_followed_lag_seconds{instance="bad"}', values: 6x10}
+      - {series: 'ringlane_followed_lag_seconds{instance="good"}', values: 5x10}
+      - {series: 'ringlane_followed_lapses_total{instance="lapsing"}', values: 0+1x10}
+      - {series: 'ringlane_followed_lapses_total{instance="good"}', values: 7x8 8 8}
+    alert_rule_test:
+      - alertname: RinglaneFollowLagging
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: "bad does not hear of changes in PostgreSQL in time, and keeps dropping its rows."
+          - exp_labels: {instance: lapsing, severity: critical}
+            exp_annotations:
+              summary: "lapsing does not hear of changes in PostgreSQL in time, and keeps dropping its rows."
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_followed_retained_wal_bytes{instance="bad"}', values: 2147483648x11}
+      - {series: 'ringlane_followed_retained_wal_bytes{instance="good"}', values: 1073741824x11}
+    alert_rule_test:
+      - alertname: RinglaneFollowRetainsWal
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations: {summary: "The sidecar of bad makes PostgreSQL retain 2GiB of WAL."}

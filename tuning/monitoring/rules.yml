@@ -234,6 +234,20 @@ groups:
         annotations:
           summary: "Requests on {{ $labels.instance }} fail because the sidecar or the database is down or slow."
 
+      - alert: RinglaneFollowLagging
+        expr: increase(ringlane_followed_lapses_total[1m]) > 0 or ringlane_followed_lag_seconds > 5
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not hear of changes in PostgreSQL in time, and keeps dropping its rows."
+
+      - alert: RinglaneFollowRetainsWal
+        expr: ringlane_followed_retained_wal_bytes > 2 ^ 30
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The sidecar of {{ $labels.instance }} makes PostgreSQL retain {{ $value | humanize1024 }}B of WAL."
+
       - alert: RinglaneBackingRejects
         expr: increase(ringlane_dirty_rejected_total[5m]) > 0
         labels: {severity: critical}

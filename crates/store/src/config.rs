@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ringlane_client::Tls;
+use ringlane_types::backing::{PREFIX_BYTES_MAX, PREFIXES_MAX};
 use serde::Deserialize;
 
 use crate::connector::{Connector, read_pem};
@@ -33,6 +34,18 @@ pub struct Config {
     /// The size of each of the three connection pools.
     pub connections: usize,
     pub mappings: Vec<Mapping>,
+    pub following: Following,
+}
+
+/// The settings for logical replication.
+pub struct Following {
+    /// Replaces the usual connection, which may lead to a pooler or lack privileges.
+    database: Option<Connector>,
+    /// Like the publication, it consists of lower-case letters, digits and underscores.
+    pub slot: String,
+    pub publication: String,
+    /// How long the nodes serve rows without hearing that the stream is up to date.
+    pub lag_max: Duration,
 }
 
 /// The rows behind the keys of one prefix.
@@ -43,12 +56,16 @@ pub struct Mapping {
     pub discards_flags: bool,
     /// How long a loaded row is cached; zero means forever.
     pub ttl: Duration,
+    /// Whether changes by other programs invalidate the keys.
+    invalidates: bool,
     pub rows: Rows,
 }
 
 /// How rows are read and written.
 pub enum Rows {
     Table(Table),
+    /// Any table with a primary key. Its rows are read as JSON, and never written.
+    Followed(Name),
     /// The operator's statements, each for one key.
     Statements {
         store: String,
@@ -59,11 +76,14 @@ pub enum Rows {
     },
 }
 
-/// URLs that replace those of the file.
+/// URLs that replace those of the file, and prefixes that add to it.
 #[derive(Default)]
 pub struct Overrides {
     pub cache: Option<String>,
     pub database: Option<String>,
+    pub replication_database: Option<String>,
+    /// Each is `PREFIX=TABLE`.
+    pub follow: Vec<String>,
     /// Has the defaults for the database's URL.
     pub environment: Environment,
 }
@@ -83,13 +103,20 @@ struct File {
     timeout: Option<String>,
     constraint_wait: Option<String>,
     connections: Option<u32>,
+    replication_database: Option<String>,
+    slot: Option<String>,
+    publication: Option<String>,
+    max_lag: Option<String>,
     #[serde(default)]
     prefixes: BTreeMap<String, Section>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct Section {
+    follow: Option<String>,
+    #[serde(default)]
+    invalidate: bool,
     table: Option<String>,
     key_column: Option<String>,
     value_column: Option<String>,
@@ -108,18 +135,26 @@ struct Section {
 }
 
 impl Config {
-    /// Reads and validates a file.
-    pub fn read(path: &Path, overrides: Overrides) -> Result<Self, String> {
+    /// Reads and validates a file, if there is one.
+    pub fn read(path: Option<&Path>, overrides: Overrides) -> Result<Self, String> {
+        let Some(path) = path else { return Self::parse("", overrides) };
         let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
         let config = text.and_then(|text| Self::parse(&text, overrides));
         config.map_err(|error| format!("{}: {error}", path.display()))
     }
 
     fn parse(text: &str, overrides: Overrides) -> Result<Self, String> {
-        let file: File = toml::from_str(text).map_err(|error| {
+        let mut file: File = toml::from_str(text).map_err(|error| {
             let before = &text.as_bytes()[..error.span().map_or(0, |span| span.start)];
             format!("line {}: {}", before.split(|&byte| byte == b'\n').count(), error.message())
         })?;
+        for flag in &overrides.follow {
+            let (prefix, table) = flag.rsplit_once('=').ok_or("--follow needs PREFIX=TABLE")?;
+            let section = Section { follow: Some(table.into()), ..Section::default() };
+            if file.prefixes.insert(prefix.into(), section).is_some() {
+                return Err(format!("the prefix {prefix:?} is mapped twice"));
+            }
+        }
         let mapping = |(prefix, section): (String, Section)| {
             section.into_mapping(&prefix).map_err(|error| format!("prefix {prefix:?}: {error}"))
         };
@@ -132,9 +167,20 @@ impl Config {
         let url =
             url.ok_or("database is missing: give a URL such as postgresql://USER@HOST/NAME")?;
         let (authorities, identity) = (file.database_ca.as_deref(), file.database_cert.as_deref());
-        let database = Connector::new(&url, authorities, identity, &overrides.environment)?;
+        let connector =
+            |url: &str| Connector::new(url, authorities, identity, &overrides.environment);
+        let database = connector(&url)?;
+        let url = overrides.replication_database.or(file.replication_database);
+        let replication = url.as_deref().map(connector).transpose();
         let wait = file.constraint_wait.as_deref();
         let (milli, hour) = (Duration::from_millis(1), Duration::from_secs(3600));
+        let slot = identifier("slot", file.slot.as_deref().unwrap_or("ringlane"))?;
+        let following = Following {
+            database: replication.map_err(|error| format!("replication-{error}"))?,
+            publication: identifier("publication", file.publication.as_deref().unwrap_or(&slot))?,
+            lag_max: duration("max-lag", file.max_lag.as_deref(), "5s", 500 * milli..=hour)?,
+            slot,
+        };
         let rejects = Name::qualified(file.rejects.as_deref().unwrap_or("ringlane_rejects"));
         Ok(Self {
             cache: cache.map_err(|error| format!("cache: {error}"))?,
@@ -146,7 +192,22 @@ impl Config {
             constraint_wait: duration("constraint-wait", wait, "1m", Duration::ZERO..=hour)?,
             connections: count("connections", file.connections.unwrap_or(4), 1000)? as usize,
             mappings,
+            following,
         })
+    }
+
+    /// The connection for logical replication, and for changing the publication.
+    pub fn replication_database(&self) -> &Connector {
+        self.following.database.as_ref().unwrap_or(&self.database)
+    }
+
+    pub fn follows_changes(&self) -> bool {
+        self.followed().next().is_some()
+    }
+
+    /// The mappings that have a [followed table](Mapping::followed_table), with their positions.
+    pub fn followed(&self) -> impl Iterator<Item = (usize, &Mapping)> {
+        self.mappings.iter().enumerate().filter(|(_, mapping)| mapping.invalidates)
     }
 
     /// The position of the mapping with the longest prefix of `key`.
@@ -165,7 +226,22 @@ impl Mapping {
     pub fn table(&self) -> Option<&Table> {
         match &self.rows {
             Rows::Table(table) => Some(table),
-            Rows::Statements { .. } => None,
+            Rows::Followed(_) | Rows::Statements { .. } => None,
+        }
+    }
+
+    /// Whether the prefix has the read-only mode `follow`.
+    pub fn is_followed(&self) -> bool {
+        matches!(self.rows, Rows::Followed(_))
+    }
+
+    /// The table whose changes invalidate the keys, in any mode.
+    pub fn followed_table(&self) -> Option<&Name> {
+        match &self.rows {
+            Rows::Followed(name) | Rows::Table(Table { name, .. }) if self.invalidates => {
+                Some(name)
+            }
+            _ => None,
         }
     }
 }
@@ -177,7 +253,13 @@ impl Section {
             || self.key_type.is_some()
             || self.value_type.is_some();
         let column = |name: Option<String>, usual| Name::simple(name.as_deref().unwrap_or(usual));
+        let has_options = has_columns || self.version.is_some() || self.discard_flags;
         let rows = match (self.table, self.store, self.delete, self.load) {
+            (None, None, None, None) if self.follow.is_some() && !has_options => {
+                Rows::Followed(Name::qualified(self.follow.as_deref().unwrap_or_default())?)
+            }
+            _ if self.follow.is_some() => return Err("only ttl can be given with follow".into()),
+            (None, ..) if self.invalidate => return Err("invalidate needs a table".into()),
             (Some(table), None, None, None) if self.version.is_none() => Rows::Table(Table {
                 name: Name::qualified(&table)?,
                 key: column(self.key_column, "key")?,
@@ -190,16 +272,21 @@ impl Section {
                 Rows::Statements { store, delete, load, version: self.version }
             }
             _ => {
-                return Err("give either a table and its columns, or store, delete and load".into());
+                return Err("give either follow, or table, or store, delete and load".into());
             }
         };
         let ttls = Duration::ZERO..=Duration::from_secs(10 * 31_557_600);
         let ttl = duration("ttl", self.ttl.as_deref(), "1h", ttls)?;
+        let invalidates = self.invalidate || self.follow.is_some();
+        if invalidates && !(1..=PREFIX_BYTES_MAX).contains(&prefix.len()) {
+            return Err(format!("a prefix must have 1 to {PREFIX_BYTES_MAX} bytes"));
+        }
         Ok(Mapping {
             prefix: prefix.into(),
             strips_prefix: self.strip_prefix,
             discards_flags: self.discard_flags,
             ttl,
+            invalidates,
             rows,
         })
     }
@@ -209,6 +296,9 @@ impl Section {
 fn check_mappings(mappings: &[Mapping]) -> Result<(), String> {
     if mappings.is_empty() {
         return Err("no prefix is mapped: add a section such as [prefixes.\"user:\"]".into());
+    }
+    if mappings.iter().filter(|mapping| mapping.invalidates).count() > PREFIXES_MAX {
+        return Err(format!("at most {PREFIXES_MAX} prefixes can follow changes"));
     }
     for stripped in mappings.iter().filter(|mapping| mapping.strips_prefix) {
         let Some(Table { name, .. }) = stripped.table() else { continue };
@@ -237,6 +327,15 @@ fn cache(url: &str, tls: Option<Tls>) -> ringlane_client::Result<ringlane_client
     config.tls = tls.or(config.tls);
     config.tls.iter_mut().try_for_each(Tls::prepare)?;
     Ok(config)
+}
+
+/// PostgreSQL allows no other names for slots.
+fn identifier(name: &str, text: &str) -> Result<String, String> {
+    let is_allowed = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '_';
+    match (1..=63).contains(&text.len()) && text.chars().all(is_allowed) {
+        true => Ok(text.into()),
+        false => Err(format!("{name} must have 1 to 63 lower-case letters, digits or underscores")),
+    }
 }
 
 fn count(name: &str, value: u32, most: u32) -> Result<u32, String> {
@@ -303,6 +402,11 @@ mod tests {
             (format!("{DATABASE}{PREFIX}key-column = ''"), "is not a name"),
             (format!("{DATABASE}{PREFIX}value-type = 'xml'"), "line 4: unknown variant"),
             (format!("{DATABASE}{PREFIX}{shared}"), "share the table"),
+            (format!("{DATABASE}{PREFIX}follow = 't'"), "only ttl can be given with follow"),
+            (format!("{DATABASE}[prefixes.a]\ninvalidate = true"), "invalidate needs a table"),
+            (format!("{DATABASE}[prefixes.'']\nfollow = 't'"), "a prefix must have 1 to"),
+            (format!("{DATABASE}slot = 'a\"b'\n{PREFIX}"), "slot must have 1 to 63"),
+            (format!("{DATABASE}replication-database = 'hunter2'\n{PREFIX}"), "replication-data"),
         ] {
             let error = parse(&text).err().expect(&text);
             assert!(error.contains(expected) && !error.contains("hunter2"), "{text}: {error}");

@@ -13,11 +13,11 @@ use tokio::task::AbortHandle;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row, SimpleQueryMessage, Statement};
 
-use crate::connector::Connector;
+use crate::connector::{Connector, Route};
 use crate::failure::{Failure, Kind};
 
 /// The limit for connecting and logging in.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long after a statement's time limit the server must have reported it.
 const GRACE: Duration = Duration::from_secs(5);
 
@@ -78,6 +78,7 @@ pub struct Connection {
     socket: AbortHandle,
     pub limits: Limits,
     pub is_pooled: bool,
+    pub route: Route,
 }
 
 impl Drop for Connection {
@@ -90,8 +91,8 @@ impl Connection {
     pub async fn open(connector: &Connector, limits: Limits) -> Result<Self, Failure> {
         within(CONNECT_TIMEOUT, async {
             let options = format!("-c {}", limits.settings().join(" -c "));
-            let (client, socket) = connector.connect(&options).await?;
-            let mut connection = Self { client, socket, limits, is_pooled: true };
+            let (client, socket, route) = connector.connect(&options).await?;
+            let mut connection = Self { client, socket, limits, is_pooled: true, route };
             let replies = connection.client.simple_query(IS_DIRECT).await?;
             connection.is_pooled =
                 !replies.iter().any(|it| matches!(it, SimpleQueryMessage::Row(_)));
@@ -168,6 +169,15 @@ impl Connection {
         })
     }
 
+    /// Prepares a statement that has only built-in types, unless the connection is pooled.
+    pub async fn prepare_typed(&self, text: &str, parameters: &[Type]) -> Result<Query, Failure> {
+        let mut query = Query::unnamed(text, parameters);
+        if !self.is_pooled {
+            query.named = Some(self.client.prepare_typed(text, parameters).await?);
+        }
+        Ok(query)
+    }
+
     pub async fn query(&self, query: &Query, values: &[Value<'_>]) -> Result<Vec<Row>, Failure> {
         Ok(match &query.named {
             Some(statement) => self.client.query(statement, values).await?,
@@ -185,7 +195,8 @@ impl Connection {
     }
 }
 
-async fn within<T>(
+/// Fails as in an outage if `work` takes too long.
+pub async fn within<T>(
     limit: Duration,
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {

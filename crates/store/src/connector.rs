@@ -33,6 +33,19 @@ struct Host {
     refuses_options: AtomicBool,
 }
 
+/// The host and the TLS mode with which a connection has succeeded.
+#[derive(Clone, Copy)]
+pub struct Route {
+    host: usize,
+    mode: SslMode,
+}
+
+/// The settings of a [`Route`].
+pub struct Endpoint {
+    pub config: Config,
+    pub tls: Option<MakeRustlsConnect>,
+}
+
 impl Connector {
     /// `authorities` and `identity` are the PEM files that the sidecar's file names.
     pub fn new(
@@ -81,18 +94,25 @@ impl Connector {
         Ok(Self { hosts: hosts(parameters, modes, environment).ok_or(INVALID)?, tls })
     }
 
-    /// Returns a client and the task of its socket. `options` are added to the startup message,
-    /// unless the host refuses them.
-    pub async fn connect(&self, options: &str) -> Result<(Client, AbortHandle), Failure> {
+    pub fn endpoint(&self, route: Route) -> Endpoint {
+        let mut config = self.hosts[route.host].config.clone();
+        config.ssl_mode(route.mode);
+        Endpoint { config, tls: self.tls.clone() }
+    }
+
+    /// Returns a client, the task of its socket, and its route. `options` are added to the startup
+    /// message, unless the host refuses them.
+    pub async fn connect(&self, options: &str) -> Result<(Client, AbortHandle, Route), Failure> {
         let mut order: Vec<_> = (0..self.hosts.len()).collect();
         if self.hosts[0].config.get_load_balance_hosts() == LoadBalanceHosts::Random {
             let random = RandomState::new();
             order.sort_by_key(|at| random.hash_one(at));
         }
         let mut last = None;
-        for host in order.into_iter().map(|at| &self.hosts[at]) {
-            let first = match self.log_in(host, host.config.get_ssl_mode(), options).await {
-                Ok(connected) => return Ok(connected),
+        for at in order {
+            let (host, mode) = (&self.hosts[at], self.hosts[at].config.get_ssl_mode());
+            let first = match self.log_in(host, mode, options).await {
+                Ok((client, socket)) => return Ok((client, socket, Route { host: at, mode })),
                 Err(error) => error,
             };
             let fallback = host.fallback.filter(|_| may_depend_on_tls(&first));
@@ -102,11 +122,11 @@ impl Connector {
                 continue;
             };
             match self.log_in(host, mode, options).await {
-                Ok(connected) => {
+                Ok((client, socket)) => {
                     if mode == SslMode::Disable {
                         warn_rarely!("a connection to the database is not encrypted: {first}");
                     }
-                    return Ok(connected);
+                    return Ok((client, socket, Route { host: at, mode }));
                 }
                 Err(error) => last = Some(Failure::from(error).of(format_args!("{first}; then"))),
             }

@@ -18,7 +18,7 @@ pub enum Kind {
     Conflict,
     /// Another transaction holds a lock.
     Locked,
-    /// The statement has met a deadlock, a serialization failure or its time limit.
+    /// The statement has met a deadlock or its time limit.
     Busy,
     /// A table, a statement, a right or a login is wrong. Only the operator can change that.
     Setup,
@@ -31,11 +31,27 @@ pub enum Kind {
 pub struct Failure {
     pub kind: Kind,
     message: String,
+    sqlstate: Option<String>,
 }
 
 impl Failure {
     pub fn new(kind: Kind, message: impl fmt::Display) -> Self {
-        Self { kind, message: message.to_string().replace(char::is_control, " ") }
+        Self { kind, message: message.to_string().replace(char::is_control, " "), sqlstate: None }
+    }
+
+    /// An error that PostgreSQL has sent, from the given function of its source code.
+    pub fn of_server(code: &str, routine: Option<&str>, message: &str) -> Self {
+        let message: String = message.chars().take(MESSAGE_CHARACTERS_MAX).collect();
+        let kind = match classify(code, routine) {
+            Kind::Refused if BETWEEN_ROWS.contains(&code) => Kind::Conflict,
+            kind => kind,
+        };
+        let failure = Self::new(kind, format_args!("{message} (SQLSTATE {code})"));
+        Self { sqlstate: Some(code.into()), ..failure }
+    }
+
+    pub fn sqlstate(&self) -> Option<&str> {
+        self.sqlstate.as_deref()
     }
 
     /// Attributes a refusal to the statement, so that no row is rejected for it.
@@ -48,7 +64,8 @@ impl Failure {
 
     /// Puts what has failed before the message.
     pub fn of(self, subject: impl fmt::Display) -> Self {
-        Self::new(self.kind, format_args!("{subject}: {self}"))
+        let named = Self::new(self.kind, format_args!("{subject}: {self}"));
+        Self { sqlstate: self.sqlstate, ..named }
     }
 }
 
@@ -69,13 +86,13 @@ impl From<tokio_postgres::Error> for Failure {
             }
             return Self::new(Kind::Outage, message);
         };
-        let code = error.code().code();
-        let message: String = error.message().chars().take(MESSAGE_CHARACTERS_MAX).collect();
-        let kind = match classify(code, error.routine()) {
-            Kind::Refused if BETWEEN_ROWS.contains(&code) => Kind::Conflict,
-            kind => kind,
-        };
-        Self::new(kind, format_args!("{message} (SQLSTATE {code})"))
+        Self::of_server(error.code().code(), error.routine(), error.message())
+    }
+}
+
+impl From<pgwire_replication::PgWireError> for Failure {
+    fn from(error: pgwire_replication::PgWireError) -> Self {
+        Self::new(Kind::Outage, error)
     }
 }
 
@@ -101,7 +118,8 @@ fn classify(sqlstate: &str, routine: Option<&str>) -> Kind {
         }
         // Row-level security shares its code with missing privileges.
         (_, "42501") if routine == Some("ExecWithCheckOptions") => Kind::Refused,
-        (_, "55P03") => Kind::Locked,
+        // A serialization failure: the other transaction has changed the row meanwhile.
+        (_, "55P03" | "40001") => Kind::Locked,
         // Behind a pooler, another program may have left a statement of the same name.
         ("40" | "55", _) | (_, "57014" | "42P05") => Kind::Busy,
         // Class 25 includes a standby's refusal to write: a new connection may find the primary.

@@ -3,7 +3,7 @@
 //! The nodes keep the queue, so the sidecar stores nothing and can be killed at any time. It takes
 //! work from each core ([`lane`]), executes it ([`database`]) and reports each outcome. Work that
 //! is not reported is handed out again. All of this runs on one thread, so a write-through passes
-//! between no threads.
+//! between no threads. It also [follows](follow) the changes that other programs make.
 
 mod config;
 mod connection;
@@ -11,6 +11,8 @@ mod connector;
 mod conninfo;
 mod database;
 mod failure;
+mod follow;
+mod judge;
 mod lane;
 mod leader;
 mod link;
@@ -40,14 +42,17 @@ use crate::lane::Shared;
 use crate::leader::Leadership;
 use crate::sidecar::Purpose;
 
-/// Loads and stores the keys that Ringlane's nodes have in --backed, in PostgreSQL
+/// Connects Ringlane's nodes to PostgreSQL: loads rows, stores writes and follows changes
 #[derive(Parser)]
 #[command(version, after_help = "PGPASSWORD and other PG variables complete the database's URL.")]
 struct Arguments {
     /// TOML file that maps prefixes to tables or statements
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
-    /// Create the tables that do not exist, and exit
+    #[arg(long, value_name = "FILE", required_unless_present = "follow")]
+    config: Option<PathBuf>,
+    /// Cache the rows of a table under a prefix, and follow their changes; can be repeated
+    #[arg(long, value_name = "PREFIX=TABLE")]
+    follow: Vec<String>,
+    /// Create the tables that do not exist, publish the followed ones, and exit
     #[arg(long)]
     create_tables: bool,
     /// Check the file against the database and the nodes, and exit
@@ -59,6 +64,10 @@ struct Arguments {
     /// URL of the database, in place of the file's
     #[arg(long, value_name = "URL", env = "RINGLANE_STORE_DATABASE", hide_env_values = true)]
     database: Option<String>,
+    /// URL of the database for logical replication, in place of the file's
+    #[arg(long, value_name = "URL", env = "RINGLANE_STORE_REPLICATION_DATABASE")]
+    #[arg(hide_env_values = true)]
+    replication_database: Option<String>,
     #[command(flatten)]
     etcd: ringlane_etcd::Options,
     /// What is logged: error, warn or info
@@ -84,12 +93,12 @@ fn main() -> ExitCode {
 }
 
 async fn run(arguments: Arguments) -> Result<(), ringlane_client::BoxError> {
-    let Arguments { cache, database, .. } = arguments;
+    let Arguments { cache, database, replication_database, follow, .. } = arguments;
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
         .collect();
-    let overrides = Overrides { cache, database, environment };
-    let config = Arc::new(Config::read(&arguments.config, overrides)?);
+    let overrides = Overrides { cache, database, replication_database, follow, environment };
+    let config = Arc::new(Config::read(arguments.config.as_deref(), overrides)?);
     let leadership = Leadership::start(&arguments.etcd)?;
     if arguments.create_tables {
         sidecar::create_tables(&config).await?;

@@ -1,5 +1,7 @@
-//! Checks the database and the nodes, then keeps two lanes running for each core of each node.
+//! Checks the database and the nodes, then keeps two lanes running for each core of each node, and
+//! the stream of changes.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,12 +10,14 @@ use ringlane_client::Client;
 use ringlane_client::machine::Target;
 use ringlane_protocol::compact::Opcode;
 use ringlane_protocol::compact::work::WorkQuery;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::config::Config;
 use crate::connection::Limits;
 use crate::failure::{Failure, Kind};
+use crate::follow::{self, Status};
 use crate::lane::{Lane, Partition, Shared};
 use crate::link::{Link, unbacked};
 use crate::retry::{Backoff, warn_rarely};
@@ -92,9 +96,18 @@ async fn check_database(config: &Arc<Config>, purpose: Purpose) -> Result<Vec<St
             // The application may only read this prefix, and the others need their sidecar.
             log::warn!("{defect}");
         }
+        if config.follows_changes() {
+            follow::check_loads(config).await?;
+            match purpose {
+                Purpose::CreateTables => follow::publish(config).await?,
+                Purpose::Check => follow::check_stream(config).await?,
+                // Rows can be loaded without the stream, which logs its own problems.
+                Purpose::Serve => {}
+            }
+        }
         Ok(session.flags_warnings())
     };
-    checked.await.map_err(|failure| match failure.to_string().contains("SQLSTATE 42P01") {
+    checked.await.map_err(|failure| match failure.sqlstate() == Some("42P01") {
         true => failure.of("a table is missing (see --create-tables)"),
         false => failure.of("database"),
     })
@@ -109,15 +122,20 @@ async fn check_node(config: &Config, target: &Target) -> Result<Vec<String>, Fai
             return Err(Failure::new(Kind::Setup, message));
         }
     }
-    if !link.backed.is_empty() {
+    follow::check_node(&link, config)?;
+    let followed = config.followed().map(|(_, mapping)| mapping.prefix.clone());
+    let followed: Vec<_> = followed.collect();
+    if !followed.is_empty() {
+        link.call(Opcode::WorkFollow, &[], config.cache.timeout).await?;
+    } else if !link.backed.is_empty() {
         link.call(
             Opcode::WorkTake,
-            &WorkQuery { entries_max: 0, is_urgent: true }.to_bytes(),
+            &WorkQuery { entries_max: 0, is_urgent: true, wants_conditions: false }.to_bytes(),
             config.cache.timeout,
         )
         .await?;
     }
-    Ok(link.backed.into_iter().map(|(_, prefix)| prefix).collect())
+    Ok(link.backed.into_iter().map(|(_, prefix)| prefix).chain(followed).collect())
 }
 
 /// Serves all nodes until the stop. At start it waits for the database and the nodes, and fails if
@@ -135,7 +153,7 @@ pub async fn serve(shared: Arc<Shared>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Starts and ends lanes as nodes come and go. Returns only if the check at start fails.
+/// Returns only if the check at start fails.
 async fn track(shared: &Arc<Shared>, nodes: &mut Vec<(Partition, JoinSet<()>)>) -> Failure {
     let mut backoff = Backoff::up_to(START_BACKOFF_MAX);
     let client = loop {
@@ -146,8 +164,23 @@ async fn track(shared: &Arc<Shared>, nodes: &mut Vec<(Partition, JoinSet<()>)>) 
         }
         sleep(backoff.delay()).await;
     };
+    let status = watch::Sender::new(Status::default());
+    let targets = || partitions(&client).into_iter().map(|it| it.target).collect::<Vec<_>>();
+    tokio::select! {
+        never = follow::run(&shared.config, &targets, &status) => match never {},
+        never = track_nodes(shared, &client, &status, nodes) => match never {},
+    }
+}
+
+/// Starts and ends lanes as nodes come and go.
+async fn track_nodes(
+    shared: &Arc<Shared>,
+    client: &Client,
+    status: &watch::Sender<Status>,
+    nodes: &mut Vec<(Partition, JoinSet<()>)>,
+) -> Infallible {
     loop {
-        let current = partitions(&client);
+        let current = partitions(client);
         nodes.retain(|(partition, _)| {
             let stays = current.contains(partition);
             if !stays {
@@ -157,7 +190,7 @@ async fn track(shared: &Arc<Shared>, nodes: &mut Vec<(Partition, JoinSet<()>)>) 
         });
         for partition in &current {
             if nodes.iter().all(|(served, _)| served != partition) {
-                nodes.push((partition.clone(), start_lanes(shared, partition)));
+                nodes.push((partition.clone(), start_lanes(shared, partition, status)));
             }
         }
         shared.leadership.campaign(&current.iter().map(|it| &it.id[..]).collect::<Vec<_>>());
@@ -169,12 +202,28 @@ async fn track(shared: &Arc<Shared>, nodes: &mut Vec<(Partition, JoinSet<()>)>) 
     }
 }
 
-fn start_lanes(shared: &Arc<Shared>, partition: &Partition) -> JoinSet<()> {
+fn start_lanes(
+    shared: &Arc<Shared>,
+    partition: &Partition,
+    status: &watch::Sender<Status>,
+) -> JoinSet<()> {
     let Partition { id, target, cores } = partition;
     log::info!("serving node {id} (address {}, cores {cores})", target.address);
     let lane =
         |core, is_urgent| Lane::new(shared.clone(), partition.clone(), core, is_urgent).run();
-    (0..*cores).flat_map(|core| [lane(core, true), lane(core, false)]).collect()
+    let mut tasks: JoinSet<()> =
+        (0..*cores).flat_map(|core| [lane(core, true), lane(core, false)]).collect();
+    for core in (0..*cores).filter(|_| shared.config.follows_changes()) {
+        let (shared, target, status) = (shared.clone(), target.clone(), status.subscribe());
+        tasks.spawn(async move {
+            let mut stop = shared.stop.clone();
+            tokio::select! {
+                never = follow::inform(&shared.config, &target, core, status) => match never {},
+                _ = stop.wait_for(|is_stopping| *is_stopping) => {}
+            }
+        });
+    }
+    tasks
 }
 
 /// The nodes that are not dead.

@@ -11,7 +11,7 @@ use ringlane_harness::{Process, free_port, has_tool, private_file, require, resp
 use crate::setup::{File, TABLES, drain, node, set_all, wait_for_rows, while_locked};
 
 /// Starts PgBouncer in transaction mode, and returns it with its URL.
-fn pgbouncer(database: &Postgresql, settings: &str) -> Option<(Process, String)> {
+pub fn pgbouncer(database: &Postgresql, settings: &str) -> Option<(Process, String)> {
     let program = ["pgbouncer", "/usr/sbin/pgbouncer"].into_iter().find(|it| has_tool(it))?;
     let (port, target) = (free_port(), database.query("SHOW port"));
     let text = format!(
@@ -29,7 +29,7 @@ fn pgbouncer(database: &Postgresql, settings: &str) -> Option<(Process, String)>
 }
 
 #[test]
-fn pgbouncer_in_transaction_mode_works_and_its_sessions_stay_unchanged() {
+pub fn pgbouncer_in_transaction_mode_works_and_its_sessions_stay_unchanged() {
     require!(has_tool("psql"), "psql");
     let (database, node) = (require!(Postgresql::start(), "PostgreSQL"), node(&[]));
     // The driver prepares statements of its own to look up such a type.

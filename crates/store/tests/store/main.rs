@@ -1,12 +1,18 @@
 //! Tests `ringlane-store` with real nodes, a real PostgreSQL and a real etcd.
 
+mod changes;
 mod compatibility;
 mod connections;
 mod election;
 mod failures;
+mod followed;
+mod following_faults;
+mod following_rows;
+mod following_stream;
 mod manual;
 mod modes;
 mod refusals;
+mod rivals;
 mod rows;
 mod setup;
 mod startup;

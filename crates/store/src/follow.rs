@@ -1,0 +1,108 @@
+//! Follows PostgreSQL's logical replication, and invalidates the rows that change.
+//!
+//! ```text
+//! replication -> pgoutput -> changes -> (visible to loads?) -> backlog -> nodes: WORK_INVALIDATE
+//!                 tables: DDL, by polling the catalog -------------^  `-> nodes: WORK_FOLLOW
+//! ```
+//!
+//! Only keys are taken from the stream; rows always come from a [load](loader). Safety does not
+//! depend on this process: a core drops a prefix unless it keeps hearing that the stream is up to
+//! date, and whenever the prefix's *generation* changes. Each stream begins with new generations, so
+//! a lost slot, a failover and a new sidecar need no handling of their own.
+
+mod backlog;
+mod catalog;
+mod changes;
+mod key;
+mod loader;
+mod login;
+mod nodes;
+mod pgoutput;
+mod replication;
+mod server;
+mod sql;
+mod stream;
+mod tables;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+pub use self::backlog::Status;
+use self::catalog::{Description, LIMITS};
+pub use self::loader::Loader;
+use self::nodes::Targets;
+pub use self::nodes::{check_node, declare, inform};
+use self::server::{Server, Source};
+use crate::config::Config;
+use crate::connection::Connection;
+use crate::failure::{Failure, Kind};
+use crate::retry::{Backoff, warn_rarely};
+
+/// The longest pause between two attempts to start a stream.
+const RESTART_MAX: Duration = Duration::from_secs(1);
+
+/// Follows the changes whenever this sidecar can have the slot.
+pub async fn run(
+    config: &Arc<Config>,
+    targets: Targets<'_>,
+    status: &watch::Sender<Status>,
+) -> Infallible {
+    if !config.follows_changes() {
+        return std::future::pending().await;
+    }
+    let mut backoff = Backoff::up_to(RESTART_MAX);
+    loop {
+        let Err(failure) = stream::follow(config, targets, status).await;
+        if status.send_replace(Status::default()).confirmed.is_some() {
+            log::warn!("the stream of changes has ended: {failure}");
+            backoff.reset();
+        } else {
+            warn_rarely!("cannot follow changes, so rows are cached only for max-lag: {failure}");
+        }
+        sleep(backoff.delay()).await;
+    }
+}
+
+/// Fails if a table of the mode `follow` cannot be loaded.
+pub async fn check_loads(config: &Config) -> Result<(), Failure> {
+    let connection = Connection::open(&config.database, LIMITS).await?;
+    for (_, mapping) in config.followed().filter(|(_, mapping)| mapping.is_followed()) {
+        let checked = loader::check(&connection, mapping.followed_table().expect("it is followed"));
+        checked.await.map_err(|it| it.of(format_args!("prefix {:?}", mapping.prefix)))?;
+    }
+    Ok(())
+}
+
+/// Publishes the followed tables that can be published.
+pub async fn publish(config: &Config) -> Result<(), Failure> {
+    let connection = Connection::open(&config.database, LIMITS).await?;
+    catalog::publish(config, catalog::publishable(&connection, config).await?).await
+}
+
+/// Fails with all that keeps the changes from being streamed.
+pub async fn check_stream(config: &Config) -> Result<(), Failure> {
+    let server = Server::open(config).await?;
+    let (mut problems, mut tables) = (Vec::new(), Vec::new());
+    let streamed = async { server.position_for(&Source::open(config).await?).await };
+    problems.extend(streamed.await.err().map(|failure| failure.to_string()));
+    for (_, mapping) in config.followed() {
+        let description = Description::read(&server.connection, config, mapping).await?;
+        let named = |obstacle: &String| format!("prefix {:?}: {obstacle}", mapping.prefix);
+        problems.extend(description.obstacles.iter().map(named));
+        tables.extend_from_slice(description.publishable());
+    }
+    let owner = Connection::open(config.replication_database(), LIMITS).await?;
+    match catalog::publishing_statement(&owner, &config.following.publication, tables).await {
+        Ok(Some(statement)) => log::info!("the sidecar will execute {statement}"),
+        Ok(None) => {}
+        Err(failure) => problems.push(failure.to_string()),
+    }
+    match problems.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::new(Kind::Setup, problems.join("; ")).of("cannot follow changes")),
+    }
+}
