@@ -45,7 +45,9 @@ pub fn encode(
         {
             write_hit(form, hit, out);
         }
-        Response::Stored { .. } if form.entry == Entry::Only && !details => {
+        Response::Stored { .. }
+            if form.entry == Entry::Only && !details && form.opcode != Opcode::LeaseGet =>
+        {
             if form.flags & request_flags::QUIET == 0 {
                 out.bytes(&header(form, 0, Status::Ok, 0, 0));
             }
