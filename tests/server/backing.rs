@@ -213,7 +213,7 @@ fn waits_end_with_errors_and_lost_work_is_handed_out_again() {
     assert_refused(writer.line(), "outcome unknown");
     assert_refused(reader.line(), "still awaits the database");
     assert_refused(counter.line(), "not loaded in time");
-    assert_eq!(sidecar.take_all(2)[1], work);
+    assert_eq!(sidecar.take_all(2)[1], sidecar::Work { is_repeated: true, ..work });
 }
 
 #[test]

@@ -14,14 +14,14 @@ use crate::index::Entry;
 use crate::item::{self, Head, STALE, WON};
 use crate::items::linking::{Content, Put};
 use crate::keyspace::keyspace;
-use crate::observers::bases::{Basis, VERSION_GAP};
+use crate::observers::bases::Basis;
 use crate::observers::dirty::{DirtyEntry, DirtyQueue, LEASE};
 use crate::observers::prefixes::Prefixes;
 use ringlane_functions::reads_row_fields;
 use ringlane_types::ValueType;
 use ringlane_types::backing::{
     BackedPrefix, BackingError, BackingMode, BackingResponse, DIRTY, FOLLOWED_FLAGS, LeaseRequest,
-    LoadedRow, is_dirty,
+    LoadedRow, RowState, is_dirty,
 };
 use ringlane_types::call::KeyCommand;
 use ringlane_types::command::Access;
@@ -262,7 +262,7 @@ impl Shard {
     ) -> bool {
         if !self.versions.has_tombstones() {
             // The row outlives this process.
-            let least = self.versions.next_version() + VERSION_GAP;
+            let least = self.versions.next_version() + RowState::VERSION_GAP;
             self.versions.raise_versions(least, now, &self.counters);
         }
         self.observers.record_request(request, now, &mut self.items, &self.versions);

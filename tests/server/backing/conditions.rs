@@ -161,6 +161,22 @@ fn a_restored_write_keeps_its_condition() {
 }
 
 #[test]
+fn the_next_leader_checks_a_row_that_an_earlier_write_through_has_stored() {
+    let mut cluster = Cluster::form_log(3, &BACKED);
+    let (leader, mut sidecar) = (cluster.leader(), Sidecar::of(&cluster.addresses()));
+    let address = cluster.nodes[leader].address();
+    cache(address, &mut sidecar, "t:n", "5");
+    let _one = begin(address, "INCR t:n");
+    let older = sidecar.expect(Store, "t:n", "6");
+    let _other = begin(address, "INCR t:n");
+    sidecar.expect(Store, "t:n", "7");
+
+    cluster.nodes[leader].kill();
+    let work = Sidecar::of(&cluster.addresses()).expect(Store, "t:n", "7");
+    assert!(work.admits(older.version, Some("6")) && !work.admits(older.version, Some("500")));
+}
+
+#[test]
 fn the_next_leader_keeps_a_condition_and_a_ttl() {
     let mut cluster = Cluster::form_log(3, &BACKED);
     let (leader, mut sidecar) = (cluster.leader(), Sidecar::of(&cluster.addresses()));

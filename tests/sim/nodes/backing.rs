@@ -6,6 +6,7 @@
 //! - A read returns the last acknowledged write, or one whose outcome is unknown.
 //! - So does the row, at once for write-through, and otherwise when no record is dirty any more.
 //! - A counter that all clients increment loses no acknowledged increment.
+//! - Nor does a write-through counter that another program increments too, and it repeats none.
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
@@ -17,7 +18,7 @@ use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::work::{WorkQuery, read_entries};
 use ringlane_protocol::compact::{Opcode, Push, Status};
 use ringlane_simulation::Shape;
-use ringlane_types::backing::WorkKind;
+use ringlane_types::backing::{RowCondition, WorkKind, row_digest};
 
 use super::client::encode;
 use super::workload::Coverage;
@@ -26,6 +27,9 @@ use crate::{for_seeds, setting};
 
 const MS: Duration = Duration::from_millis(1);
 const COUNTER: &str = "b:counter";
+/// The counter to which another program adds [`RIVAL_STEP`], without raising the row's version.
+const SHARED: &str = "t:shared";
+const RIVAL_STEP: u64 = 1_000_000;
 const KEYS: [&str; 4] = ["b:0", "b:1", "t:2", "t:3"];
 /// The opaque of a WORK_TAKE. Reports have 0.
 const TAKE: u32 = 1;
@@ -39,6 +43,8 @@ enum Sabotage {
     SkipCommits,
     /// The sidecar reports that the counter has no row.
     MissRows,
+    /// The sidecar does not check conditions.
+    IgnoreConditions,
 }
 
 #[derive(Debug)]
@@ -46,6 +52,7 @@ enum Call {
     Read,
     Write(Content),
     Count,
+    Share,
 }
 
 #[derive(Default)]
@@ -79,6 +86,7 @@ struct Job {
     key: String,
     value: String,
     version: u64,
+    condition: Option<RowCondition>,
 }
 
 pub struct Backing {
@@ -91,6 +99,9 @@ pub struct Backing {
     writers: [Writer; KEYS.len()],
     /// The counter after the increments that were acknowledged, and after those that were sent.
     counted: (u64, u64),
+    /// The same for the shared counter, and the other program's part of it.
+    shared: (u64, u64),
+    rival_sum: u64,
     lanes: BTreeMap<(usize, usize), Lane>,
     jobs: Vec<Job>,
     rows: BTreeMap<String, (u64, Content)>,
@@ -103,6 +114,11 @@ impl Backing {
         for at in 0..world.nodes.len() {
             let cores = world.nodes[at].as_ref().map_or(0, |it| it.cores().count());
             (0..cores).for_each(|core| self.take_work(world, (at, core)));
+        }
+        if self.is_faulty() {
+            let sum = self.number(SHARED) + RIVAL_STEP;
+            self.rows.entry(SHARED.into()).or_default().1 = Some(sum.to_string());
+            self.rival_sum += RIVAL_STEP;
         }
         for job in Vec::from_iter(self.jobs.extract_if(.., |job| job.due <= now)) {
             self.execute(world, &job);
@@ -140,7 +156,8 @@ impl Backing {
             lane.input.drain(..length);
         }
         if !std::mem::replace(&mut lane.is_taking, true) {
-            let value = &WorkQuery { entries_max: 3, is_urgent: false }.to_bytes();
+            let value =
+                &WorkQuery { entries_max: 3, is_urgent: false, wants_conditions: true }.to_bytes();
             send(world, &lane, Frame { value, ..Frame::new(Opcode::WorkTake, TAKE) });
         }
         self.lanes.insert(id, lane);
@@ -160,6 +177,7 @@ impl Backing {
                     key,
                     value,
                     version: entry.version,
+                    condition: entry.condition,
                 });
             }
         }
@@ -177,6 +195,13 @@ impl Backing {
             let content = row.1.as_deref().filter(|_| !is_missed);
             loaded = [&[content.is_some().into()], content.unwrap_or("").as_bytes()].concat();
             (report.opcode, report.ttl_millis) = (Opcode::WorkFill, Some(300));
+        } else if row.0 < *version
+            && self.sabotage != Some(Sabotage::IgnoreConditions)
+            && let digest = row_digest(row.1.as_deref().map(str::as_bytes))
+            && job.condition.is_some_and(|it| !it.admits(Some(row.0), digest))
+        {
+            self.coverage.count("Conflict");
+            (report.opcode, loaded) = (Opcode::WorkConflict, row.0.to_le_bytes().into());
         } else if row.0 < *version && self.sabotage != Some(Sabotage::SkipCommits) {
             *row = (*version, (*kind == WorkKind::Store).then(|| value.clone()));
         }
@@ -208,12 +233,14 @@ impl Backing {
             && let Some(socket) = world.connect_client(at)
         {
             let (key, value) = (KEYS[number], world.net.now().as_micros().to_string());
-            let (call, command) = match self.random.random_range(0..8) {
+            let (call, command) = match self.random.random_range(0..10) {
                 0..3 => (Call::Read, format!("GET {key}")),
                 3..6 => (Call::Write(Some(value.clone())), format!("SET {key} {value} PX 100")),
                 6 => (Call::Write(None), format!("DEL {key}")),
-                _ => (Call::Count, format!("INCR {COUNTER}")),
+                7 => (Call::Count, format!("INCR {COUNTER}")),
+                _ => (Call::Share, format!("INCR {SHARED}")),
             };
+            self.shared.1 += u64::from(matches!(call, Call::Share));
             self.counted.1 += u64::from(matches!(call, Call::Count));
             world.trace(|| format!("n{at} gets {command}"));
             world.net.write(&socket, &encode(&[command]));
@@ -229,6 +256,7 @@ impl Backing {
             Call::Write(content) if has_failed => writer.unknown.push(content),
             _ if has_failed => {}
             Call::Count => self.counted.0 += 1,
+            Call::Share => self.shared.0 += 1,
             Call::Read => writer.check("a read", &(line != "$-1").then(|| line.into()))?,
             Call::Write(content) => {
                 writer.acknowledged = content;
@@ -244,13 +272,21 @@ impl Backing {
         self.rows.get(key).and_then(|row| row.1.clone())
     }
 
+    fn number(&self, key: &str) -> u64 {
+        self.row(key).map_or(0, |it| it.parse().expect("a number"))
+    }
+
     fn check_row(&self, number: usize) -> Result<(), String> {
         self.writers[number].check(&format!("the row of {}", KEYS[number]), &self.row(KEYS[number]))
     }
 
     fn check_rows(&self) -> Result<(), String> {
         (0..KEYS.len()).try_for_each(|number| self.check_row(number))?;
-        let count = self.row(COUNTER).map_or(0, |it| it.parse().expect("a number"));
+        let (count, sum) = (self.number(COUNTER), self.number(SHARED));
+        let (least, most) = (self.rival_sum + self.shared.0, self.rival_sum + self.shared.1);
+        if !(least..=most).contains(&sum) {
+            return Err(format!("the shared row is {sum}, not {least} to {most}: some are lost"));
+        }
         let is_right = (self.counted.0..=self.counted.1).contains(&count);
         is_right.then_some(()).ok_or(format!("the counter is {count}, not {:?}", self.counted))
     }
@@ -288,6 +324,8 @@ fn play(mut world: World, seed: u64, sabotage: Option<Sabotage>) -> Result<Cover
         is_busy: true,
         writers: Default::default(),
         counted: (1000, 1000),
+        shared: (0, 0),
+        rival_sum: 0,
         lanes: BTreeMap::new(),
         jobs: Vec::new(),
         rows: [(COUNTER.into(), (0, Some("1000".into())))].into(),
@@ -326,13 +364,18 @@ fn check_seeds(run: fn(u64) -> Result<Coverage, String>) {
     let (first, mut total) = (setting("RINGLANE_SIM_FIRST").unwrap_or(1), Coverage::default());
     for_seeds(first, count, run, |it| total.add(&it));
     println!("{count} seeds: {total:?}");
-    assert!(count < 4 || ["Store", "Delete", "Load"].iter().all(|what| total.has(what)));
+    assert!(
+        count < 4 || ["Store", "Delete", "Load", "Conflict"].iter().all(|what| total.has(what))
+    );
 }
 
 #[test]
-fn a_skipped_commit_or_a_false_miss_is_caught() {
-    for (sabotage, complaint) in [(Sabotage::SkipCommits, "lost"), (Sabotage::MissRows, "counter")]
-    {
+fn a_skipped_commit_a_false_miss_or_an_ignored_condition_is_caught() {
+    for (sabotage, complaint) in [
+        (Sabotage::SkipCommits, "lost"),
+        (Sabotage::MissRows, "counter"),
+        (Sabotage::IgnoreConditions, "shared"),
+    ] {
         let mut failures = (0..10).filter_map(|seed| run(2 * seed + 1, Some(sabotage)).err());
         assert!(failures.any(|why| why.contains(complaint)), "{sabotage:?} goes unnoticed");
     }

@@ -11,7 +11,7 @@ use crate::observers::dirty::{DirtyEntry, Load, PATIENCE, first_due};
 use crate::versions::tokens::item_of;
 use ringlane_journal::{Delta, JournalRecord, KeyState};
 use ringlane_types::backing::{
-    Commit, DIRTY, WorkEntry, WorkKind, WorkOutcome, WorkReport, WriteMode, is_dirty,
+    Commit, DIRTY, RowState, WorkEntry, WorkKind, WorkOutcome, WorkReport, WriteMode, is_dirty,
 };
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KeyBuf;
@@ -75,7 +75,7 @@ impl Shard {
                 let head = Head::read(self.items.memory(), entry.item);
                 let (version, digest) = (entry.version, digest_of(&head, &self.items));
                 let Terms { condition, is_repeated } =
-                    self.queue().bases.hand_out(hash, version, digest);
+                    self.queue().bases.hand_out(hash, mode, RowState { version, digest });
                 if !take(&WorkEntry { version, condition, is_repeated, ..self.entry_of(&head) }) {
                     return;
                 }

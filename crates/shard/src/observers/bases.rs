@@ -11,11 +11,10 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
-use ringlane_types::backing::{RowCondition, RowState};
+use ringlane_types::backing::{RowCondition, RowState, WriteMode};
 use ringlane_types::hash::KeyHash;
 
-/// The least distance between the versions of two writes. Other programs may add to a row's version.
-pub(crate) const VERSION_GAP: u64 = 64;
+const VERSION_GAP: u64 = RowState::VERSION_GAP;
 
 /// What the row of a dirty record may hold.
 #[derive(Clone)]
@@ -134,14 +133,21 @@ impl Bases {
     }
 
     /// Records that a sidecar takes this version.
-    pub(crate) fn hand_out(&mut self, hash: KeyHash, version: u64, digest: u64) -> Terms {
+    pub(crate) fn hand_out(&mut self, hash: KeyHash, mode: WriteMode, state: RowState) -> Terms {
+        let RowState { version, digest } = state;
         let basis = self.by_key.entry(hash).or_insert(Basis::exempting(0..version));
         if basis.blind.is_some() {
             *basis = Basis::exempting(0..version);
         }
+        // The database may have normalized an earlier version that this shard has only received. That
+        // must not cost an acknowledged write.
+        let is_checked = |it: &RowState| {
+            mode == WriteMode::Through || it.version == 0 || !basis.exempt.contains(&it.version)
+        };
+        let states = Vec::from_iter(basis.states.iter().copied().filter(is_checked));
+        let is_free = basis.exempt == (0..version) && states.iter().all(|it| it.version >= version);
         let terms = Terms {
-            condition: (basis.exempt != (0..version))
-                .then(|| RowCondition::new(basis.exempt.clone(), &basis.states)),
+            condition: (!is_free).then(|| RowCondition::new(basis.exempt.clone(), &states)),
             is_repeated: basis.states.iter().any(|state| state.version != 0),
         };
         basis.add(version, digest);

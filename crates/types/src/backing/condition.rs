@@ -33,10 +33,21 @@ pub struct RowState {
     pub digest: u64,
 }
 
+impl RowState {
+    /// The least distance between the versions of two writes. Other programs may add to a row's version.
+    pub const VERSION_GAP: u64 = 64;
+
+    /// Whether a row with this version was last written by the cache in this state.
+    fn precedes(&self, row_version: u64) -> bool {
+        self.version != 0 && row_version.wrapping_sub(self.version) < Self::VERSION_GAP
+    }
+}
+
 /// The states of a row that a write may replace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowCondition {
-    /// A row with a version from the first up to the second may hold anything.
+    /// A row with a version from the first up to the second may hold anything, unless a state
+    /// has that version.
     exempt: [u64; 2],
     count: u8,
     states: [RowState; Self::STATES_MAX],
@@ -63,7 +74,8 @@ impl RowCondition {
         let exempt = self.exempt[0]..self.exempt[1];
         // A row that is really deleted has lost its version.
         let version = row_version.filter(|_| row_digest != 0).unwrap_or(u64::MAX);
-        row_version.map_or(!exempt.is_empty(), |version| exempt.contains(&version))
+        let is_known = |version| self.states().iter().any(|it| it.precedes(version));
+        row_version.map_or(!exempt.is_empty(), |it| exempt.contains(&it) && !is_known(it))
             || self.states().iter().any(|it| it.digest == row_digest && it.version <= version)
     }
 
@@ -105,5 +117,7 @@ mod tests {
         let loose = RowCondition::new(3..5, &states);
         let admitted = [Some(2), Some(3), Some(5), None].map(|it| loose.admits(it, other));
         assert_eq!(admitted, [false, true, false, true]);
+        let around = RowCondition::new(0..99, &states);
+        assert_eq!([6, 8, 71].map(|it| around.admits(Some(it), other)), [true, false, true]);
     }
 }
