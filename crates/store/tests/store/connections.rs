@@ -29,7 +29,7 @@ pub fn pgbouncer(database: &Postgresql, settings: &str) -> Option<(Process, Stri
 }
 
 #[test]
-pub fn pgbouncer_in_transaction_mode_works_and_its_sessions_stay_unchanged() {
+fn pgbouncer_in_transaction_mode_works_and_its_sessions_stay_unchanged() {
     require!(has_tool("psql"), "psql");
     let (database, node) = (require!(Postgresql::start(), "PostgreSQL"), node(&[]));
     // The driver prepares statements of its own to look up such a type.
