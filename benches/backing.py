@@ -82,11 +82,9 @@ class Bench:
     """PostgreSQL, one node and one sidecar."""
 
     def __init__(self, given: argparse.Namespace, stack: ExitStack) -> None:
-        self.given, self.stack, self.programs = given, stack, postgresql_programs()
-        self.work = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=given.directory)))
+        self.prepare(given, stack)
         # The seconds from the end of each write-behind load until no item was dirty.
         self.drains: list[float] = []
-        self.pids: dict[str, int] = {}
         # The microseconds of CPU time for each write of these loads, by program.
         self.costs: dict[str, list[float]] = {}
         self.url, self.port = self.start_postgresql(), free_port()
@@ -102,13 +100,18 @@ class Bench:
         self.start(sidecar)
         wait_for("the sidecar", lambda: self.ask("set t:ready 0 0 1\r\n1") == "STORED")
 
+    def prepare(self, given: argparse.Namespace, stack: ExitStack) -> None:
+        self.given, self.stack, self.programs = given, stack, postgresql_programs()
+        self.work = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=given.directory)))
+        self.pids: dict[str, int] = {}
+
     def start(self, command: list[Any], stop: int = signal.SIGTERM, **options: Any) -> None:
         process = subprocess.Popen([str(word) for word in command], **options)
         self.pids[command[0].name] = process.pid
         self.stack.callback(process.wait)
         self.stack.callback(process.send_signal, stop)
 
-    def start_postgresql(self) -> str:
+    def start_postgresql(self, *flags: str) -> str:
         # PostgreSQL refuses to run as root.
         account: dict[str, Any] = {"cwd": "/"}
         if os.geteuid() == 0:
@@ -116,7 +119,7 @@ class Bench:
             shutil.chown(self.work, "postgres")
         data, port = self.work / "data", free_port()
         run(self.programs / "initdb", "-D", data, "--auth=trust", "-U", "postgres", "-E", "UTF8", **account)
-        server = [self.programs / "postgres", "-D", data, "-h", "127.0.0.1", "-p", port, "-k", ""]
+        server = [self.programs / "postgres", "-D", data, "-h", "127.0.0.1", "-p", port, "-k", "", *flags]
         self.start(server, signal.SIGINT, stderr=subprocess.DEVNULL, **account)
         url = f"postgresql://postgres@127.0.0.1:{port}/postgres"
         probe = [str(self.programs / "pg_isready"), "-q", "-d", url]
