@@ -198,8 +198,8 @@ impl SharedNode {
         let page_pool = page_pool(&config, &host, layout.is_pooled);
         let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();
         let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());
-        let detail = config.prefix_delimiter.is_some();
-        let clock = Clock::start(host.clone());
+        let (detail, clock) = (config.prefix_delimiter.is_some(), Clock::start(host.clone()));
+        let journal = config.journal.as_ref().map(|it| SharedJournal::new(it, config.core_count()));
         let users = config.auth_file.as_ref().map(|file| file.users.clone());
         Self {
             shard_capacity_bytes: config.shard_capacity_bytes(layout),
@@ -215,10 +215,7 @@ impl SharedNode {
             save_backlogs: SaveBacklogs::default(),
             backups: Box::default(),
             scripts,
-            journal: config
-                .journal
-                .as_ref()
-                .map(|it| Arc::new(SharedJournal::new(it, config.core_count()))),
+            journal: journal.map(Arc::new),
             replication: replicated_log.map(|it| Arc::new(SharedReplication::new(it, &config))),
             connections_numbered: replicated_log.map_or(0, |_| host.random() % FIRST_IDS).into(),
             logs_changes: replicated_log.is_some() || config.journal.is_some(),

@@ -213,11 +213,9 @@ fn frames(opcode: Opcode) -> (Vec<u8>, Option<usize>) {
     match opcode {
         Opcode::Hello => (flood(encoded(Frame::new(opcode, 0))), None),
         Opcode::Noop => (flood(encoded(Frame::new(opcode, 0))), Some(FLOOD * HEAD)),
-        Opcode::Select => {
-            (flood(encoded(Frame { value: &[0], ..Frame::new(opcode, 0) })), Some(FLOOD * HEAD))
-        }
-        Opcode::Core => {
-            (flood(encoded(Frame { value: &[0, 0], ..Frame::new(opcode, 0) })), Some(FLOOD * HEAD))
+        Opcode::Select | Opcode::Core => {
+            let value: &[u8] = if opcode == Opcode::Core { &[0, 0] } else { &[0] };
+            (flood(encoded(Frame { value, ..Frame::new(opcode, 0) })), Some(FLOOD * HEAD))
         }
         // The reply carries the version.
         Opcode::LeaseGet => {

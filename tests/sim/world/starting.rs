@@ -52,9 +52,8 @@ impl World {
         let skew = self.options.skew_max;
         let skew = if skew == 0 { 0 } else { self.random.random_range(-skew..=skew) };
         // A restart has a later boot even on a clock that is behind: see `Boot`.
-        let boot =
-            Boot(self.now.as_millis().max(self.nodes.get(at).map_or(0, |node| node.boot.0 + 1)));
-        let seed = self.random.random();
+        let least = self.nodes.get(at).map_or(0, |node| node.boot.0 + 1);
+        let (boot, seed) = (Boot(self.now.as_millis().max(least)), self.random.random());
         // Memory that outlives a process has its secret.
         let former = self.nodes.get(at).filter(|_| self.options.keeps_data);
         let former = former.filter(|_| self.options.collections && self.options.keeps_memory);

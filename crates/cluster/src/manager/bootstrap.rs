@@ -190,6 +190,11 @@ impl ClusterManager {
             self.bootstrap = Some(bootstrap);
             return;
         }
+        self.create_cluster(has_groups, now, effects);
+    }
+
+    /// Creates a cluster, from the stored data of the nodes that have met if there is any.
+    fn create_cluster(&mut self, has_groups: bool, now: Instant, effects: &mut Vec<ManagerEffect>) {
         assert!(self.consensus.roster().is_none() && !self.leaving, "a member founds no cluster");
         let (member, random) = (self.own_entry(), self.seed.random());
         log(effects, false, member.key.0, format!("bootstrapping a cluster as {}", member.id));

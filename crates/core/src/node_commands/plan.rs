@@ -85,13 +85,11 @@ pub(crate) fn plan_command(
             CommandPlan::Reply(AdminReply::Done)
         }
         AdminCommand::MemoryLimit { mebibytes } => plan_memory_limit(cx.node, mebibytes),
-        AdminCommand::Shutdown { .. } if !permissions.shutdown => {
-            CommandPlan::Reply(AdminReply::ShutdownNotEnabled)
-        }
-        AdminCommand::Shutdown { mode_is_known: false } => {
-            CommandPlan::Reply(AdminReply::ShutdownModeUnknown)
-        }
-        AdminCommand::Shutdown { mode_is_known: true } => CommandPlan::Stop,
+        AdminCommand::Shutdown { mode_is_known } => match (permissions.shutdown, mode_is_known) {
+            (false, _) => CommandPlan::Reply(AdminReply::ShutdownNotEnabled),
+            (true, false) => CommandPlan::Reply(AdminReply::ShutdownModeUnknown),
+            (true, true) => CommandPlan::Stop,
+        },
         AdminCommand::Dump { .. } if !cx.node.knobs().crawler => {
             CommandPlan::Reply(AdminReply::CrawlerDisabled)
         }
