@@ -1,7 +1,9 @@
 //! SYNC returns one RDB file for a whole cluster, from any node, or an error.
 
-use std::net::SocketAddr;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
+use std::time::Duration;
 
 use ringlane_harness::backup::{
     FILLERS, assert_one_moment, assert_whole_transactions, fetch, fetch_when_steady, fill, load,
@@ -87,6 +89,34 @@ fn with_groups_every_node_and_router_serves_one_moment() {
     assert_eq!(count(&cluster), before);
     cluster.nodes[1].kill();
     assert_refused(cluster.nodes[0].address(), &directory, "TRYAGAIN");
+}
+
+#[test]
+fn with_groups_no_file_holds_a_part_of_a_flush() {
+    const KEYS: usize = 60;
+    let cluster = Cluster::form(3, &strict(&["-m", "64", "-t", "1"]));
+    let (mut client, mut files) = (cluster.nodes[0].client(), 0);
+    for round in 0..100 {
+        (0..KEYS)
+            .for_each(|key| client.send(&resp::command(&["SET", &format!("part:{key}"), "v"])));
+        (0..KEYS).for_each(|_| assert_eq!(client.line(), "+OK"));
+        let mut backup = TcpStream::connect(cluster.nodes[1].address()).unwrap();
+        backup.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        backup.write_all(&resp::command(&["SYNC"])).unwrap();
+        std::thread::sleep(Duration::from_millis(round % 5));
+        let is_flushed = client.ask("FLUSHALL") == "+OK";
+        // The node closes after a file, and QUIT closes after a refusal.
+        let _ = backup.write_all(&resp::command(&["QUIT"]));
+        let mut reply = Vec::new();
+        let is_file =
+            backup.read_to_end(&mut reply).is_ok() && reply.trim_ascii().starts_with(b"$");
+        if is_file && is_flushed {
+            let keys = reply.windows(5).filter(|it| it == b"part:").count();
+            assert!(keys == 0 || keys == KEYS, "round {round}: {keys} keys");
+            files += 1;
+        }
+    }
+    assert!(files > 0);
 }
 
 #[test]

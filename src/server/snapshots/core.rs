@@ -95,6 +95,8 @@ pub(in crate::server) struct CoreSnapshots {
     backlog: SaveBacklog,
     /// Requests wait for [`Order::Release`].
     holds_requests: bool,
+    /// The number of that pause, unless a flush was in progress when it began.
+    sole_pause: Option<u64>,
     /// They have been released, and the core has had no turn since.
     has_released: bool,
 }
@@ -145,6 +147,7 @@ impl CoreSnapshots {
                 save: None,
                 backlog: SaveBacklog::Short,
                 holds_requests: false,
+                sole_pause: None,
                 has_released: false,
             },
         )
@@ -234,15 +237,22 @@ impl CoreSnapshots {
         if let Some(coordinator) = coordinator {
             coordinator.begin_flush_pause(None, now);
             self.holds_requests = coordinator.has_groups();
+            self.sole_pause = coordinator.sole_flush_pause(now);
             self.save = Some(Save { is_delayed: true, ..Save::new(to) });
         }
     }
 
-    /// Ends that pause. False if it has timed out before.
+    /// Ends that pause. False if it has timed out before, or has overlapped a flush, which other
+    /// nodes may have applied on the other side of their snapshot's beginning.
     fn release(&mut self, engine: &mut Engine, now: Instant) -> bool {
         let was_holding = mem::take(&mut self.holds_requests);
         self.has_released |= was_holding;
-        !was_holding || engine.coordinator_mut().is_some_and(|it| it.end_flush_pause(None, now))
+        !was_holding
+            || engine.coordinator_mut().is_some_and(|it| {
+                let is_alone =
+                    self.sole_pause.is_some() && self.sole_pause == it.sole_flush_pause(now);
+                it.end_flush_pause(None, now) && is_alone
+            })
     }
 
     fn abandon(&mut self, engine: &mut Engine, now: Instant) {

@@ -379,6 +379,19 @@ fn a_follower_of_a_replica_writes_into_the_selected_database() {
 }
 
 #[test]
+fn a_strict_follower_of_a_replica_that_has_lost_its_primary_fails() {
+    let Some(primary) = source("cut-primary", &[]) else { return };
+    let (replica, server) = (replica_of(&primary, "cut-replica"), plain_node());
+    let mut follower =
+        start_follower(&server, &["--peer", &replica.address().to_string(), "--strict"]);
+    follower.wait_for_log("following");
+    primary.signal("KILL");
+    follower.wait_for_log("a replica without its primary");
+    follower.signal("INT");
+    assert!(!follower.wait().success(), "{}", follower.log());
+}
+
+#[test]
 fn failover_never_chooses_a_follower() {
     let Some(primary) = source("failover-primary", &[]) else { return };
     let (server, client) = (plain_node(), &mut primary.connect());

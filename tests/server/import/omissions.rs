@@ -9,7 +9,7 @@ use ringlane_harness::{Server, free_port, reference, wait_for};
 use super::contents::{LIBRARY, call, run_all};
 use super::{assert_refused, plain_node, succeed, warm};
 use crate::lifecycle::scratch;
-use crate::snapshots::{converse, fill, start, stop, text};
+use crate::snapshots::{converse, fill, run, start, stop, text};
 
 /// Creates a user with these restrictions, and returns its login file.
 pub(super) fn limited_user(server: &Server, name: &str, rules: &str) -> String {
@@ -97,7 +97,32 @@ fn what_a_peer_withholds_is_reported() {
     let reason = "left out key key of database 0: NOPERM";
     for_both_commands("withheld", &source, |line| assert_strict_refuses(line, reason));
     run_all(client, &[&format!("REPLICAOF 127.0.0.1 {}", free_port())]);
-    assert_incomplete("withheld", &source[..2], "a replica without its primary");
+    let reason = "a replica without its primary";
+    for_both_commands("withheld", &source[..2], |line| assert_strict_refuses(line, reason));
+}
+
+#[test]
+fn a_cluster_whose_dead_member_had_the_only_copies_is_incomplete() {
+    let mut cluster = Cluster::form(3, &["-m", "64", "-t", "1"]);
+    let [one, other] = [0, 1].map(|at| cluster.nodes[at].address().to_string());
+    assert_refused(&["verify", "--address", &one, "--peer", &other], "in its cluster");
+    cluster.nodes[2].kill();
+    cluster.wait_state(2, "dead");
+    let reason = "lacks the keys of its dead members";
+    assert_incomplete("dead-member", &["--peer", &one], reason);
+    let node = plain_node();
+    let (code, said) = run(&["verify", "--address", &node.address().to_string(), "--peer", &one]);
+    assert!(code == Some(2) && said.contains(reason), "{code:?}: {said}");
+}
+
+#[test]
+fn a_node_that_gives_every_key_a_ttl_is_reported_and_cannot_follow() {
+    let Some(peer) = reference::redis(&[]) else { return };
+    let server = Server::start(&["-t", "1", "-m", "8", "--default-ttl", "3600"]);
+    let [node, peer] = [&server, &peer].map(|it| it.address().to_string());
+    let line = ["warm", "--address", &node, "--peer", &peer];
+    assert_strict_refuses(&line, "expire after 3600 s");
+    assert_refused(&[&line[..], &["--follow"]].concat(), "has --default-ttl");
 }
 
 #[test]
@@ -135,4 +160,8 @@ fn a_strict_export_fails_without_a_key_or_the_log_of_a_stopped_node() {
     stop(start(&directory, &logged));
     assert_strict_refuses(&export, "field TTLs need --format");
     succeed(&[&export[..], &["--format", "valkey-9", "--strict"]].concat());
+    let server = start(&directory, &logged);
+    assert_eq!(server.connect().ask("set flagged 7 0 1\r\nx"), "STORED");
+    stop(server);
+    assert_strict_refuses(&[&export[..], &["--format", "valkey-9"]].concat(), "client flags");
 }

@@ -97,7 +97,9 @@ pub(super) fn export(
     require_replaceable()?;
     new.commit().map_err(|error| unwritable(&error))?;
     if flagged > 0 {
-        notes += &format!("{flagged} strings have lost their memcached client flags\n");
+        let loss = format!("{flagged} strings have lost their memcached client flags");
+        notes += &format!("{loss}\n");
+        tally.record_gap(loss);
     }
     if disputed > 0 {
         notes += &format!(

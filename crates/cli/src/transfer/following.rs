@@ -17,6 +17,7 @@ use signal_hook::flag;
 
 use super::node::Node;
 use super::peer::keyspace_line;
+use super::survey::{Survey, lost_primary};
 use super::{REPORT_EVERY, SourceArguments, unreadable};
 use crate::client::{Port, resp};
 use applying::Applier;
@@ -74,6 +75,10 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
     if !kind.is_shard {
         require_empty(&mut node)?;
     }
+    if let Some(warning) = node.default_ttl_warning()? {
+        return Err(format!("{warning}: turn that off until you have moved"));
+    }
+    let survey = kind.is_shard.then(|| Survey::of(port)).transpose().map_err(failed)?;
     let evicted_before = node.evicted_keys()?;
     let mut feed = Feed::begin(port).map_err(failed)?;
     let Loaded { tally: loaded, volatile, selected } = load(&mut feed, port, source, &mut node)?;
@@ -102,11 +107,18 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
         follower.turn()?;
     }
     follower.require_no_eviction()?;
-    let Applier { applied, tally, .. } = &follower.applier;
+    let Applier { applied, tally, primary, .. } = &mut follower.applier;
+    // A source that has stopped by now has sent all that it had.
+    let gap = survey.and_then(|it| it.later_gap(port).ok()?);
+    let doubt = primary.info().ok().and_then(|info| lost_primary(port, &info));
+    doubt.iter().for_each(|doubt| eprintln!("warning: {doubt}"));
     let summary = format!(
         "{loaded}\nfollowed to offset {}: {applied} writes applied; keys copied again: {tally}",
         follower.exact
     );
+    if let Some(gap) = gap.or(doubt.filter(|_| source.strict)) {
+        return Err(format!("{gap}: {summary}"));
+    }
     match loaded.has_differences() || tally.has_differences() {
         true => Err(format!("the node differs from {port}: {summary}")),
         false => Ok(summary + "\n"),
@@ -224,6 +236,10 @@ impl Follower<'_> {
         let tally = Some(&applier.tally).filter(|it| it.has_differences());
         let rest = tally.map(|tally| format!("; copies: {tally}")).unwrap_or_default();
         eprintln!("lag {lag}, {doubtful} keys to copy again, {applied} writes applied{rest}");
+        let info = applier.primary.info().unwrap_or_default();
+        if let Some(doubt) = lost_primary(applier.primary.port, &info) {
+            eprintln!("warning: {doubt}");
+        }
         self.reported = Instant::now();
     }
 

@@ -53,6 +53,19 @@ impl<'a> Node<'a> {
         Ok(info.text().lines().find_map(count).unwrap_or(0))
     }
 
+    /// Says so if the node would give a TTL to keys without one. `None` if this user may not ask.
+    pub(super) fn default_ttl_warning(&mut self) -> Result<Option<String>, String> {
+        let ask = |wire: &mut Wire| resp::ask(wire, &[b"CONFIG", b"GET", b"default-ttl"]);
+        let seconds = self.with(Database::FIRST, ask)?.list().get(1).map(RedisReply::text);
+        let seconds = seconds.and_then(|it| it.parse::<u64>().ok()).filter(|it| *it > 0);
+        Ok(seconds.map(|seconds| {
+            format!(
+                "{} has --default-ttl, so keys without a TTL expire after {seconds} s",
+                self.port
+            )
+        }))
+    }
+
     /// Sends commands that must not be repeated.
     pub(super) fn execute_once(
         &mut self,

@@ -15,11 +15,12 @@ pub(super) fn read_all(ports: &[Port<'_>], transfer: &mut Transfer<'_>) -> Resul
     let gaps = surveys.iter().flat_map(|it| it.gaps.clone());
     gaps.for_each(|gap| transfer.tally.count_source_gap(gap));
     // One command for each shard is a valid way to copy a cluster.
-    missing_shards(&surveys).into_iter().for_each(|gap| transfer.tally.count_gap(gap));
+    let doubts = surveys.iter().flat_map(|it| it.doubts.clone()).chain(missing_shards(&surveys));
+    doubts.for_each(|doubt| transfer.tally.count_gap(doubt));
     transfer.expected += surveys.iter().flat_map(|it| it.databases.values()).sum::<u64>();
     ports.iter().zip(&surveys).try_for_each(|(port, survey)| read(*port, survey, transfer))?;
     for (port, survey) in ports.iter().zip(&surveys) {
-        let gap = survey.resharding(*port).map_err(|error| unreadable(*port, &error))?;
+        let gap = survey.later_gap(*port).map_err(|error| unreadable(*port, &error))?;
         gap.into_iter().for_each(|gap| transfer.tally.count_source_gap(gap));
     }
     Ok(())

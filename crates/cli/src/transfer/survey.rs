@@ -17,7 +17,10 @@ pub(super) struct Survey {
     pub(super) databases: BTreeMap<u64, u64>,
     /// `Some` for a node of a Redis Cluster.
     pub(super) shard: Option<Shard>,
+    /// The server hides keys that it has.
     pub(super) gaps: Vec<String>,
+    /// It shows all its keys, but those may not be all that the user means.
+    pub(super) doubts: Vec<String>,
 }
 
 /// A node's part of a Redis Cluster.
@@ -36,17 +39,16 @@ impl Survey {
         let wire = &mut resp::open(port, 0)?;
         let info = demand(wire, &[b"INFO"])?.text();
         let databases = BTreeMap::from_iter(info.lines().filter_map(keyspace_line));
-        let mut survey = Self { info, databases, shard: None, gaps: Vec::new() };
+        let mut survey =
+            Self { info, databases, shard: None, gaps: Vec::new(), doubts: Vec::new() };
         if survey.field("loading") == Some("1") {
             return Err(io::Error::other("it is still loading"));
         }
-        if survey.field("master_link_status") == Some("down") {
-            let gap = format!("{port} is a replica without its primary, and may lack writes");
-            survey.gaps.push(gap);
-        }
+        survey.doubts.extend(lost_primary(port, &survey.info));
+        survey.gaps.extend(dead_members(port, &survey.info));
         if survey.field("cluster_enabled") == Some("1") {
             match resp::ask(wire, &[b"CLUSTER", b"NODES"])? {
-                RedisReply::Error(why) => survey.gaps.push(format!(
+                RedisReply::Error(why) => survey.doubts.push(format!(
                     "{port} has only a part of its cluster's keys, and refuses CLUSTER NODES ({})",
                     printable(&why)
                 )),
@@ -98,10 +100,10 @@ impl Survey {
         Ok(Ok(codes.map(|pair| pair[1].bytes().to_vec()).collect()))
     }
 
-    /// Whether both surveys are of one process.
-    pub(super) fn is_of_same_process(&self, other: &Self) -> bool {
+    /// Whether both surveys are of one process, or of one Ringlane cluster.
+    pub(super) fn is_of_same_keys(&self, other: &Self) -> bool {
         let is_same = |name| self.field(name).is_some() && self.field(name) == other.field(name);
-        ["run_id", "process_id"].into_iter().all(is_same)
+        ["run_id", "process_id"].into_iter().all(is_same) || is_same("ringlane_first_member")
     }
 
     /// Whether the server is responsible for `key`.
@@ -112,13 +114,31 @@ impl Survey {
         })
     }
 
-    /// The gap that exists if keys may have moved between the nodes of a Redis Cluster since this survey.
-    pub(super) fn resharding(&self, port: Port<'_>) -> io::Result<Option<String>> {
+    /// The gap that exists if the cluster has lost a member or moved slots since this survey.
+    pub(super) fn later_gap(&self, port: Port<'_>) -> io::Result<Option<String>> {
+        if self.field("ringlane_keys_missing") == Some("0") {
+            let info = demand(&mut resp::open(port, 0)?, &[b"INFO"])?.text();
+            if let Some(gap) = dead_members(port, &info) {
+                return Ok(Some(gap));
+            }
+        }
         let Some(before) = &self.shard else { return Ok(None) };
         let now = Shard::parse(&demand(&mut resp::open(port, 0)?, &[b"CLUSTER", b"NODES"])?.text());
         let has_moved = before.is_migrating || now.is_migrating || before.slots != now.slots;
         Ok(has_moved.then(|| format!("slots of {port} have moved meanwhile, with their keys")))
     }
+}
+
+/// The doubt that exists if this INFO is that of a replica without its primary.
+pub(super) fn lost_primary(port: Port<'_>, info: &str) -> Option<String> {
+    info.contains("\nmaster_link_status:down")
+        .then(|| format!("{port} is a replica without its primary, and may lack writes"))
+}
+
+/// The gap that exists if this INFO is that of a Ringlane cluster in which keys have no live replica.
+fn dead_members(port: Port<'_>, info: &str) -> Option<String> {
+    info.contains("\nringlane_keys_missing:1")
+        .then(|| format!("the cluster of {port} lacks the keys of its dead members"))
 }
 
 /// The gap that exists if the `surveys` cover only a part of a Redis Cluster.

@@ -69,6 +69,11 @@ impl Tally {
 
     pub(crate) fn count_gap(&mut self, gap: String) {
         eprintln!("warning: {gap}");
+        self.record_gap(gap);
+    }
+
+    /// Counts a gap that the command's report names.
+    pub(crate) fn record_gap(&mut self, gap: String) {
         self.gaps.push(gap);
     }
 

@@ -95,8 +95,11 @@ pub(crate) fn verify(mut arguments: VerifyArguments) -> Result<ExitCode, String>
     let dialling = arguments.access.dialling();
     let peers = arguments.peer.iter().map(|it| Side::open(Port::Client(it, &dialling), false));
     let peers = peers.collect::<Result<Vec<_>, _>>()?;
-    if let Some(peer) = peers.iter().find(|it| it.survey.is_of_same_process(&node.survey)) {
-        return Err(format!("--peer {} is the node itself: name the source", peer.port));
+    if let Some(peer) = peers.iter().find(|it| it.survey.is_of_same_keys(&node.survey)) {
+        return Err(format!(
+            "--peer {} is the node itself, or in its cluster: name the source",
+            peer.port
+        ));
     }
     if missing_shards([&node.survey]).is_some() {
         return Err(format!("{address} lists only its own slots: use the node's main port"));
@@ -123,14 +126,15 @@ pub(crate) fn verify(mut arguments: VerifyArguments) -> Result<ExitCode, String>
 
 impl Verification<'_> {
     fn run(mut self) -> Result<ExitCode, String> {
-        for gap in self.peers.iter().chain([&self.node]).flat_map(|it| &it.survey.gaps) {
+        let surveys = self.peers.iter().chain([&self.node]).map(|it| &it.survey);
+        for gap in surveys.flat_map(|it| it.gaps.iter().chain(&it.doubts)) {
             self.findings.record_gap(gap);
         }
         self.compare_libraries()?;
         self.scan_pass("the source", &Vec::from_iter((0..self.peers.len()).map(Some)))?;
         self.scan_pass("the node", &[None])?;
         for Side { port, survey, .. } in &self.peers {
-            let gap = survey.resharding(*port).map_err(|error| unreadable(*port, &error))?;
+            let gap = survey.later_gap(*port).map_err(|error| unreadable(*port, &error))?;
             gap.iter().for_each(|gap| self.findings.record_gap(gap));
         }
         Ok(self.findings.conclude())

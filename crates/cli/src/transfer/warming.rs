@@ -51,5 +51,8 @@ pub(crate) fn warm(mut arguments: WarmArguments) -> Result<String, String> {
     if evicted > 0 && source.keys.is_none() {
         tally.count_gap(format!("{port} has evicted {evicted} keys meanwhile: raise its --memory"));
     }
+    if source.keys.is_none() && source.ttl.is_none() {
+        node.default_ttl_warning()?.into_iter().for_each(|gap| tally.count_gap(gap));
+    }
     tally.conclude(format!("{tally}\n"), source.strict)
 }

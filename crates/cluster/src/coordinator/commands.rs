@@ -104,6 +104,11 @@ impl Coordinator {
         }
     }
 
+    /// A number that stays the same for as long as one pause lasts and no other overlaps it.
+    pub fn sole_flush_pause(&self, now: Instant) -> Option<u64> {
+        self.barriers.sole_pause(now)
+    }
+
     /// Ends that pause. False if there was none, or it has not lasted.
     pub fn end_flush_pause(&mut self, origin: Option<Peer>, now: Instant) -> bool {
         let has_lasted = self.barriers.end_pause(origin, now);

@@ -57,6 +57,8 @@ pub(super) struct Barriers {
     /// The flushes that have ended after their first barrier, until the other nodes have been notified.
     cancelled: usize,
     pauses: Vec<Pause>,
+    /// How many pauses have ever begun.
+    pauses_begun: u64,
     uncommitted: Vec<HeldReply>,
 }
 
@@ -133,6 +135,13 @@ impl Barriers {
     pub(super) fn pause(&mut self, origin: Option<Peer>, now: Instant) {
         self.pauses.retain(|pause| now < pause.until);
         self.pauses.push(Pause { origin, until: now.after(PAUSE_MAX) });
+        self.pauses_begun += 1;
+    }
+
+    /// The number of pauses that have ever begun, if exactly one is in progress.
+    pub(super) fn sole_pause(&self, now: Instant) -> Option<u64> {
+        let in_progress = self.pauses.iter().filter(|pause| now < pause.until);
+        (in_progress.count() == 1).then_some(self.pauses_begun)
     }
 
     /// Ends the pause for a flush of `origin`. False if it has not lasted until now.

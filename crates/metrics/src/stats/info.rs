@@ -4,6 +4,7 @@
 //! omitted. The version is the Redis release whose commands Ringlane follows; Ringlane's own
 //! version is a separate field.
 
+use ringlane_cluster::membership::Health;
 use ringlane_config::IoBackEnd;
 use ringlane_types::channel::ChannelKind;
 use std::fmt::Write;
@@ -399,6 +400,19 @@ fn latencies(snapshot: &Snapshot<'_>, text: &mut String) {
 
 fn cluster(snapshot: &Snapshot<'_>, text: &mut String) {
     lines! { text: cluster_enabled = u8::from(snapshot.redis_cluster), }
+    let Some((view, config)) = snapshot.cluster.zip(snapshot.config.cluster.as_ref()) else {
+        return;
+    };
+    let Some(first) = view.ring_nodes.first() else { return };
+    // A strict cluster refuses a listing instead.
+    let dead =
+        view.ring_nodes.iter().filter(|it| it.health == Health::Dead && it.weight > 0).count();
+    let lacks_keys =
+        !config.replication.is_strict() && dead >= config.replication.replicas().into();
+    lines! { text:
+        ringlane_first_member = super::slot_map::redis_id(&format!("{} {}", first.id, first.boot.0)),
+        ringlane_keys_missing = u8::from(lacks_keys),
+    }
 }
 
 fn keyspace(snapshot: &Snapshot<'_>, text: &mut String) {

@@ -19,7 +19,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The records are sent in replies of this size, of which so many may wait.
 const REPLY_BYTES: usize = 256 << 10;
 const REPLIES_MAX: usize = 2;
-const TOO_SLOW: &str = "a script or a node has kept the snapshots from beginning together";
+const TOO_SLOW: &str = "a script, a flush or a node has kept the snapshots from beginning together";
 
 /// The share of one backup.
 struct Task<'c> {
