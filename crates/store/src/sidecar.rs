@@ -97,7 +97,13 @@ async fn check_database(config: &Arc<Config>, purpose: Purpose) -> Result<Vec<St
             log::warn!("{defect}");
         }
         if config.follows_changes() {
-            follow::check_loads(config).await?;
+            match follow::check_loads(config).await {
+                // The other prefixes need their sidecar.
+                Err(defect) if purpose == Purpose::Serve && defect.kind == Kind::Setup => {
+                    log::warn!("{defect}");
+                }
+                checked => checked?,
+            }
             match purpose {
                 Purpose::CreateTables => follow::publish(config).await?,
                 Purpose::Check => follow::check_stream(config).await?,

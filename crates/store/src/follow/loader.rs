@@ -99,6 +99,9 @@ impl Statements {
             if result.as_ref().is_err_and(|it| it.sqlstate() == Some("25P02")) {
                 *result = connection.limited(self.load(connection, key)).await;
             }
+            if result.as_ref().is_err_and(is_untranslatable) && !can_encode(connection, key).await {
+                *result = Ok(None);
+            }
             match result {
                 Err(failure) if is_invalid_key(failure) => *result = Ok(None),
                 // The remaining loads would each wait for the same lock.
@@ -125,10 +128,22 @@ impl Statements {
     }
 }
 
+fn is_untranslatable(failure: &Failure) -> bool {
+    failure.sqlstate() == Some("22P05")
+}
+
+/// Whether the database's encoding may have the characters of a key.
+async fn can_encode(connection: &Connection, key: &[u8]) -> bool {
+    let (query, key) = (Query::unnamed("SELECT $1", &[Type::TEXT]), String::from_utf8_lossy(key));
+    let echoed = connection.limited(connection.execute(&query, &[&key])).await;
+    !echoed.as_ref().is_err_and(is_untranslatable)
+}
+
 /// Whether a key is no value of its type or domain. Some types report that as a syntax error.
-/// Keys are valid UTF-8 here, so 22021 concerns the row.
+/// Errors of encodings may concern the row.
 fn is_invalid_key(failure: &Failure) -> bool {
     failure.sqlstate().is_some_and(|code| {
-        (code.starts_with("22") && code != "22021") || ["23514", "42601", "42622"].contains(&code)
+        (code.starts_with("22") && !["22021", "22P05"].contains(&code))
+            || ["23514", "42601", "42622"].contains(&code)
     })
 }

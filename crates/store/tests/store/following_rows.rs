@@ -155,6 +155,39 @@ fn each_change_invalidates_its_keys_under_every_replica_identity_and_in_partitio
 }
 
 #[test]
+fn a_row_that_is_no_utf8_is_an_error_and_a_key_outside_the_encoding_is_a_miss() {
+    let database = require!(Postgresql::start_logical(), "PostgreSQL");
+    database.query("CREATE DATABASE old ENCODING WIN1252 TEMPLATE template0");
+    let url = database.url().replace("/postgres", "/old").replace("/old@", "/postgres@");
+    let schema = "CREATE TABLE words (id text PRIMARY KEY, word text);
+                  INSERT INTO words VALUES ('a', chr(129)), ('é', chr(129)), ('ü', 'ß')";
+    Program::connect(&url).unwrap().execute(schema).unwrap();
+    let setup = Followed::on(database, &url, "encoding", PATIENT, &["words"]);
+    for key in ["words:a", "words:é"] {
+        assert!(setup.get(key).starts_with('-'), "{key}");
+    }
+    assert_eq!(setup.get("words:ж"), MISS);
+    assert_eq!(setup.get("words:ü"), r#"{"id":"ü","word":"ß"}"#);
+    Program::connect(&url).unwrap().execute("DELETE FROM words WHERE id = 'ü'").unwrap();
+    setup.wait_for_value("words:ü", MISS);
+}
+
+#[test]
+fn a_missing_table_does_not_keep_a_sidecar_from_starting() {
+    let schema = format!("{ITEMS} CREATE TABLE gone (id int PRIMARY KEY)");
+    let started = Followed::start("gone", &schema, PATIENT, &["gone", "items"]);
+    let mut setup = require!(started, "PostgreSQL");
+    setup.sidecar.signal("TERM");
+    setup.sidecar.wait();
+    setup.query("DROP TABLE gone");
+    setup.sidecar = setup.file.serve(&[]);
+    setup.sidecar.wait_for_log("\"gone\" does not exist");
+    setup.sidecar.wait_for_log("following \"items\"");
+    assert!(setup.get("gone:1").starts_with('-'));
+    setup.change("items:1", "UPDATE items SET n = 1", &item(1, 1));
+}
+
+#[test]
 fn a_tracking_client_hears_of_a_change() {
     let setup = require!(Followed::start("tracking", ITEMS, PATIENT, &["items"]), "PostgreSQL");
     let mut client = setup.node.connect();
