@@ -119,7 +119,8 @@ impl Session {
             }
             Ok(effects)
         };
-        match runs.len() > 1 || records.iter().any(|it| it.condition.is_some() || is_own(it)) {
+        let reads_back = of(records[0].mapping).1.reads_back;
+        match runs.len() > 1 || reads_back || records.iter().any(|it| it.condition.is_some()) {
             true => self.connection.transaction(work).await,
             // A single statement is its own transaction, which saves two round trips.
             false => self.connection.limited(work).await,

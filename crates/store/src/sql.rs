@@ -42,6 +42,10 @@ pub const OBSTACLES: &str = "
     SELECT 'it has no partition' FROM pg_partitioned_table WHERE partrelid = $1::regclass
       AND NOT EXISTS (SELECT FROM pg_partition_tree(partrelid) WHERE isleaf)";
 
+/// Returns a row if the table `$1` has a `BEFORE` row trigger, whose type has the bits 3.
+pub const REWRITERS: &str = "SELECT 1 FROM pg_trigger WHERE tgtype & 3 = 3 \
+    AND (tgrelid = $1::regclass OR tgrelid IN (SELECT relid FROM pg_partition_tree($1::regclass)))";
+
 /// Makes a write fail if its row has changed since the transaction has read it.
 pub const REPEATABLE_READ: &str = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ";
 

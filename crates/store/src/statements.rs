@@ -26,6 +26,9 @@ pub struct Statements {
     writes: Writes,
     load: Query,
     version: Option<Query>,
+    /// Whether rows are read back in the transaction that writes them, because own statements or
+    /// triggers may change a value.
+    pub reads_back: bool,
 }
 
 impl Statements {
@@ -55,7 +58,10 @@ impl Statements {
                 let lock = statement("lock", &table.lock(shape), 1).await?;
                 let load = statement("select", &table.select(shape), 1).await?;
                 let version = Some(statement("select", &table.select_version(), 1).await?);
-                Ok(Self { writes: Writes::Table { upsert, lock, key: shape.key }, load, version })
+                let triggers = Query::unnamed(sql::REWRITERS, &[Type::TEXT]);
+                let triggers = connection.query(&triggers, &[&table.name.to_string()]).await?;
+                let writes = Writes::Table { upsert, lock, key: shape.key };
+                Ok(Self { writes, load, version, reads_back: !triggers.is_empty() })
             }
             Rows::Statements { store, delete, load, version } => {
                 let load = statement("load", load, 1).await?;
@@ -75,7 +81,7 @@ impl Statements {
                 if version.iter().any(|it| it.columns != [Type::INT8]) {
                     return Err(Failure::new(Kind::Setup, "version must return one bigint"));
                 }
-                Ok(Self { writes: Writes::Own { store, delete }, load, version })
+                Ok(Self { writes: Writes::Own { store, delete }, load, version, reads_back: true })
             }
         }
     }
@@ -157,13 +163,25 @@ impl Statements {
         let open: Vec<_> =
             records.iter().zip(&stopped).filter(|it| it.1.is_none()).map(|it| it.0).collect();
         let changed = self.change_rows(connection, mapping, &open, &missing).await?;
-        let effects = if mapping.table().is_some() && !changed.contains(&false) {
+        let has_changed_all = !changed.contains(&false);
+        let mut effects = if mapping.table().is_some() && has_changed_all {
             vec![Effect::Stored(None); open.len()]
         } else {
             let pairs = open.iter().zip(changed);
             let checks = pairs.map(|(it, changed)| self.confirm(connection, mapping, it, changed));
             all_or_cause(join_all(checks).await)?
         };
+        if mapping.table().is_some() && self.reads_back {
+            let keys: Vec<_> = open.iter().map(|it| Raw(mapping.row_key(&it.key))).collect();
+            let states = self.read_states(connection, &keys).await?;
+            for ((effect, record), state) in effects.iter_mut().zip(&open).zip(states) {
+                // After an earlier delivery, the value may be that of another program.
+                let is_ours = has_changed_all || record.condition.is_some();
+                if *effect == Effect::Stored(None) && is_ours {
+                    *effect = Effect::Stored(Some(state.digest));
+                }
+            }
+        }
         let mut effects = effects.into_iter();
         let effect = |it: Option<Effect>| it.or_else(|| effects.next()).expect("one for each");
         Ok(stopped.into_iter().map(effect).collect())

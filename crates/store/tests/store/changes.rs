@@ -211,6 +211,21 @@ fn a_value_that_the_database_reformats_is_no_conflict() {
 }
 
 #[test]
+fn a_value_that_a_trigger_rewrites_is_no_conflict() {
+    let schema = "CREATE TABLE behind (key text PRIMARY KEY, value text, version bigint);
+        CREATE FUNCTION tidy() RETURNS trigger LANGUAGE plpgsql AS
+          $$ BEGIN NEW.value = trim(NEW.value); RETURN NEW; END $$;
+        CREATE TRIGGER tidy BEFORE INSERT OR UPDATE ON behind FOR EACH ROW EXECUTE FUNCTION tidy()";
+    let admin = Admin::new();
+    let setup = require!(Setup::start("rewritten", schema, TABLES, &admin.flags()), "PostgreSQL");
+    for tail in ["a ", "b ", "c "] {
+        assert!(setup.redis(&["APPEND", "b:1", tail]).starts_with(':'));
+        admin.wait_until_clean();
+    }
+    assert_eq!([setup.query("SELECT value FROM behind"), setup.query(REJECTS)], ["abc", ""]);
+}
+
+#[test]
 fn written_keys_obey_the_ttl_of_their_prefix() {
     let rest = format!("{TABLES}[prefixes.'t:brief']\ntable = 'through'\nttl = '50ms'");
     let admin = Admin::new();

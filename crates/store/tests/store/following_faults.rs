@@ -114,7 +114,7 @@ impl Load {
     /// Returns a row's number, and checks that no earlier read had a higher one.
     fn read(&self, client: &Client, id: u64) -> ringlane_client::Result<Option<u64>> {
         let floor = self.seen.lock().unwrap().get(&id).copied().unwrap_or(0);
-        let row: Option<String> = client.get(&format!("items:{id}")).execute()?;
+        let row: Option<String> = client.get(format!("items:{id}")).execute()?;
         self.reads.fetch_add(1, SeqCst);
         Ok(row.map(|row| {
             let number = row.strip_prefix(&format!(r#"{{"id":{id},"n":"#)).expect(&row);
