@@ -71,6 +71,8 @@ enum Stage {
 struct KeyWaiters {
     ids: BTreeSet<u64>,
     reports: u64,
+    /// The newest lease. A write that was built on its row includes no older write that was refused.
+    reloaded: u64,
     committed: u64,
     /// The newest rejected version, with the reason.
     rejected: (u64, Vec<u8>),
@@ -312,7 +314,8 @@ impl Waiters {
         key.reports += u64::from(matches!(response, Response::Exists));
         self.end(id, b"");
         for id in self.ids_of(hash) {
-            if let (waiter, Response::Backing(it)) = (self.waiter(id).0, response) {
+            if let ((waiter, key), Response::Backing(it)) = (self.waiter(id), response) {
+                key.reloaded = key.reloaded.max(it.version);
                 waiter.lease = waiter.lease.max(it.version);
                 if let Stage::Loading(lease @ 0) = &mut waiter.stage {
                     *lease = it.version;
@@ -347,7 +350,8 @@ impl Waiters {
                 }
                 None => key.doubted = key.doubted.max(report.version),
             },
-            WorkOutcome::Rejected | WorkOutcome::Loaded => {}
+            WorkOutcome::Loaded => key.reloaded = key.reloaded.max(report.version),
+            WorkOutcome::Rejected => {}
         }
         self.ids_of(hash).into_iter().for_each(|id| _ = self.review(id));
     }
@@ -372,11 +376,16 @@ impl Waiters {
             {
                 self.repeat(id);
             }
-            Stage::Committing { version, is_write, .. } if version <= key.doubted => match is_write
+            // A commit after a reload says nothing of an earlier write whose report was lost.
+            Stage::Committing { version, is_write, .. }
+                if version <= key.doubted
+                    || version < key.reloaded && key.reloaded < key.committed =>
             {
-                true => self.fail(id, BackingError::CommitUnknown, b""),
-                false => self.repeat(id),
-            },
+                match is_write {
+                    true => self.fail(id, BackingError::CommitUnknown, b""),
+                    false => self.repeat(id),
+                }
+            }
             Stage::Committing { version, .. } if version <= key.committed => {
                 if let Stage::Committing { response, .. } = self.enter(id, Stage::Running, None) {
                     self.end(id, &response);
