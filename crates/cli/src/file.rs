@@ -229,6 +229,7 @@ mod tests {
             disable-evictions = true
             default-ttl = 3600
             backed = ["user:=behind"]
+            follow = ["item:"]
             disable-cas = true
             disable-flush-all = true
             enable-shutdown = true
