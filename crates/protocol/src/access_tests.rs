@@ -230,7 +230,7 @@ fn frame(spec: &OpcodeSpec, option: u8) -> Vec<u8> {
         ttl_millis: (fields & TTL != 0).then_some(8),
         version: (fields & VERSION != 0).then_some(8),
         key: if spec.key_bytes_min == 0 { b"" } else { b"k" },
-        value: &[1, 0, 0, 0, 0][..spec.value_bytes_min as usize],
+        value: &[1, 0, 0, 0, 0, 0, 0, 0][..spec.value_bytes_min as usize],
         ..Frame::new(spec.opcode, 0)
     };
     let mut bytes = Vec::new();
