@@ -11,9 +11,10 @@ use ringlane_client::Tls;
 use ringlane_types::backing::{PREFIX_BYTES_MAX, PREFIXES_MAX};
 use serde::Deserialize;
 
-use crate::connector::{Connector, read_pem};
+use crate::connector::Connector;
 use crate::conninfo::Environment;
 use crate::sql::{ColumnType, Name, Table};
+use crate::tls::read_pem;
 
 /// A node hands out no more records at once.
 const BATCH_SIZE_MAX: u32 = 8192;

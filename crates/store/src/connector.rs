@@ -2,10 +2,8 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use ringlane_client::Tls;
 use tokio::task::AbortHandle;
 use tokio_postgres::config::{LoadBalanceHosts, SslMode};
 use tokio_postgres::error::SqlState;
@@ -15,6 +13,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use crate::conninfo::{Environment, Parameters, find_password, read_password_file};
 use crate::failure::Failure;
 use crate::retry::warn_rarely;
+use crate::tls::{self, Verification};
 
 const SOCKET_DIRECTORY: &str = "/var/run/postgresql";
 const INVALID: &str = "database is not a valid URL, or a PG variable is invalid: use \
@@ -65,7 +64,8 @@ impl Connector {
         let [root, certificate, key] =
             ["sslrootcert", "sslcert", "sslkey"].map(|it| parameters.remove(it).map(PathBuf::from));
         let is_system = root.as_deref() == Some(Path::new("system"));
-        let mut modes = match parameters.remove("sslmode").as_deref() {
+        let mode = parameters.remove("sslmode");
+        let mut modes = match mode.as_deref() {
             None if is_system => (SslMode::Require, None),
             Some("disable") => (SslMode::Disable, None),
             Some("allow") => (SslMode::Disable, Some(SslMode::Require)),
@@ -76,13 +76,22 @@ impl Connector {
                 return Err(format!("database: sslmode must be {modes}"));
             }
         };
-        let authorities = authorities.or(root.as_deref().filter(|_| !is_system));
+        let file = authorities.or(root.as_deref().filter(|_| !is_system));
+        let verification = match (mode.as_deref(), file) {
+            (Some("verify-ca"), Some(file)) => Verification::Authority(file),
+            (Some("verify-ca" | "verify-full"), _) => Verification::Full(file),
+            // Unlike in libpq, these have always verified the server, and set-ups rely on it.
+            (Some("require"), _) if fallback.is_none() => Verification::Full(file),
+            _ if is_system || authorities.or(identity).is_some() => Verification::Full(file),
+            (_, Some(file)) => Verification::Authority(file),
+            (_, None) => Verification::None,
+        };
         let identity = match identity {
             Some(path) => vec![path.to_owned()],
             None => certificate.into_iter().chain(key).collect(),
         };
         let is_plain = modes == (SslMode::Disable, None);
-        let tls = match (!is_plain).then(|| tls(authorities, &identity)).transpose() {
+        let tls = match (!is_plain).then(|| tls::connector(verification, &identity)).transpose() {
             Ok(tls) => tls,
             Err(error) if modes.1.is_some() => {
                 log::warn!("connections to the database are not encrypted: {error}");
@@ -176,23 +185,6 @@ fn may_depend_on_tls(error: &Error) -> bool {
 /// of the database, for lack of resources, and while it starts or stops.
 fn may_depend_on_options(error: &Error) -> bool {
     error.code().is_some_and(|it| !matches!(it.code().get(..2), Some("28" | "3D" | "53" | "57")))
-}
-
-fn tls(authorities: Option<&Path>, identity: &[PathBuf]) -> Result<MakeRustlsConnect, String> {
-    let mut tls = Tls::default();
-    if let Some(path) = authorities {
-        tls = tls.authorities(read_pem(path)?);
-    }
-    if !identity.is_empty() {
-        let parts = identity.iter().map(|path| read_pem(path)).collect::<Result<Vec<_>, _>>()?;
-        tls = tls.identity(parts.join(&b'\n'));
-    }
-    let config = Arc::unwrap_or_clone(tls.client_config().map_err(|error| error.to_string())?);
-    Ok(MakeRustlsConnect::new(config))
-}
-
-pub fn read_pem(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
 /// Splits the lists of hosts and ports, since the password and the use of TLS depend on the host.

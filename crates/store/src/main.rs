@@ -23,6 +23,7 @@ mod session;
 mod sidecar;
 mod sql;
 mod statements;
+mod tls;
 mod waits;
 mod work;
 mod writer;

@@ -111,13 +111,20 @@ fn sslmode_and_the_variables_of_libpq_select_the_connection() {
         ("PGSSLROOTCERT", &ca),
     ];
     let (verified, untrusted) = (("PGSSLMODE", "verify-full"), ("PGSSLROOTCERT", &other_ca[..]));
-    let connected = "the tables exist";
+    let (no_root, connected) = (("PGSSLROOTCERT", ""), "the tables exist");
     for (url, variables, expected) in [
         ("tls@", &[][..], connected),
         ("tls@127.0.0.1?sslmode=allow", &[], connected),
         ("tls@?sslmode=disable", &[verified], "no encryption"),
         ("plain@", &[], "is not encrypted"),
         ("plain@", &[verified], "ERROR] database: no pg_hba.conf entry"),
+        ("tls@", &[no_root], connected),
+        ("tls@?sslmode=prefer", &[no_root], connected),
+        ("tls@", &[no_root, ("PGSSLMODE", "require")], connected),
+        ("tls@?sslmode=require", &[no_root], "ERROR] database: "),
+        ("tls@", &[no_root, ("PGSSLMODE", "verify-ca")], "ERROR] database: "),
+        ("tls@", &[untrusted, ("PGSSLMODE", "require")], "ERROR] database: error performing TLS"),
+        ("tls@wrong?hostaddr=127.0.0.1&sslmode=verify-ca", &[], connected),
         ("", &[untrusted], "is not encrypted"),
         ("", &[untrusted, ("PGSSLMODE", "prefer")], "is not encrypted"),
         ("?sslmode=prefer", &[untrusted], "ERROR] database: error performing TLS"),
