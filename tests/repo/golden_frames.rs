@@ -756,7 +756,8 @@ fn row(spec: &OpcodeSpec) -> String {
     let key = lengths(spec.key_bytes_min.into(), spec.key_bytes_max.into());
     let value = match spec.opcode {
         Opcode::Incr | Opcode::Decr => "none, 8 or 16".to_string(),
-        Opcode::LeaseGet | Opcode::WorkDone => "none or 8".to_string(),
+        Opcode::LeaseGet => "none or 8".to_string(),
+        Opcode::WorkDone => "none, 8 or 16".to_string(),
         Opcode::WorkFill => "1 or more".to_string(),
         _ => lengths(spec.value_bytes_min.into(), spec.value_bytes_max.into()),
     };

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod conditions;
+mod copied_conditions;
 mod following;
 mod replicated_log;
 mod restarts;

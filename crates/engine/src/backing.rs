@@ -183,6 +183,7 @@ impl Engine {
         }
         self.waiters().poll(now);
         for _ in 0..STEPS_MAX {
+            self.send_conditions(now, links);
             if let Some((id, response)) = self.waiters().arrived.pop_front() {
                 self.end_attempt(id, &response, now, links);
             } else if let Some((id, consistency, message)) = self.waiters().next_ready(now) {
@@ -191,7 +192,18 @@ impl Engine {
                 return self.has_replies();
             }
         }
+        self.send_conditions(now, links);
         true
+    }
+
+    /// Sends or asks for the conditions of this turn's records, so that they leave with those records.
+    fn send_conditions(&mut self, now: Instant, links: &mut (impl PeerOutbox + ?Sized)) {
+        while let Some(notice) = self.storage.shard.next_condition_notice() {
+            let report = (Key::from(&notice.key[..]), &notice.report[..]);
+            self.storage.coordinate(now, links, |coordinator, turn| {
+                coordinator.spread_report(report, notice.is_for_all, turn.effects);
+            });
+        }
     }
 
     /// Executes the encoded request of waiter `id`, or passes it to the coordinator.

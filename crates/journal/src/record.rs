@@ -21,7 +21,8 @@
 //! a command applied to a collection.
 //!
 //! Since format 2, one combination of marks makes an item [dirty](ringlane_types::backing), and a
-//! `delta` that keeps the version and has no command records its commit to the database.
+//! `delta` that keeps the version and has no command records its commit to the database. Another mark
+//! makes an `item` the condition of the next one.
 //!
 //! Since format 3, a `delta` can also apply to a string, with SETRANGE or without a command, and a
 //! standalone node logs all its `libraries` after each change to one. `drop` removes the keys of one of several

@@ -14,9 +14,9 @@ use crate::index::Entry;
 use crate::item::{self, Head, STALE, WON};
 use crate::items::linking::{Content, Put};
 use crate::keyspace::keyspace;
-use crate::observers::bases::Basis;
-use crate::observers::dirty::{DirtyEntry, DirtyQueue, LEASE};
+use crate::observers::dirty::{Audience, DirtyEntry, DirtyQueue, LEASE};
 use crate::observers::prefixes::Prefixes;
+pub use conditions::ConditionNotice;
 use ringlane_functions::reads_row_fields;
 use ringlane_types::ValueType;
 use ringlane_types::backing::{
@@ -31,8 +31,9 @@ use ringlane_types::program::EventOverride;
 use ringlane_types::request::{Body, Delete, Get, Marks, Operation, Purpose, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::{codec, placeholder};
-use tracking::{digest_of, is_lease, real_deadline, shifted};
+use tracking::{is_lease, real_deadline, shifted};
 
+mod conditions;
 mod following;
 mod tracking;
 mod work;
@@ -85,7 +86,7 @@ impl Shard {
         queue.mode_of(key).filter(|_| hash.database() == queue.database)
     }
 
-    fn queue(&mut self) -> &mut DirtyQueue {
+    pub(crate) fn queue(&mut self) -> &mut DirtyQueue {
         self.observers.dirty.as_mut().expect("keys are backed")
     }
 
@@ -96,8 +97,10 @@ impl Shard {
             Operation::Call(call) if matches!(call.function, ContinueReply | ElementBytesMax));
         let is_bypassed = std::mem::take(&mut self.queue().is_bypassed);
         let mode = self.backing_mode(request.key, request.hash);
-        self.queue().diverted = mode.filter(|_| !is_bypassed && !ignores_key);
-        self.queue().diverted.is_some()
+        let queue = self.queue();
+        queue.diverted = mode.filter(|_| !is_bypassed && !ignores_key);
+        queue.is_unseen &= queue.diverted.is_some();
+        queue.diverted.is_some()
     }
 
     /// Makes the next request execute as if its key were not backed.
@@ -113,10 +116,14 @@ impl Shard {
         mode: BackingMode,
         now: Instant,
     ) -> Response<'_> {
+        let is_seen = !std::mem::take(&mut self.queue().is_unseen);
         let (request, found) = match self.admit_backed(request, mode, now) {
             Ok(admitted) => admitted,
             Err(refusal) => return self.refuse_backed(request, refusal),
         };
+        if is_seen && mode != BackingMode::Follow && self.row_effect(&request) != Effect::Blind {
+            self.items.keys_in_use.record_read(request.hash);
+        }
         if let (Operation::Call(call), Some(head)) = (request.operation, found)
             && reads_row_fields(call.function)
         {
@@ -153,6 +160,14 @@ impl Shard {
         }
     }
 
+    /// The effect of a request. A transaction that has read a key may have computed any write from it.
+    fn row_effect(&self, request: &Request<'_>) -> Effect {
+        match Effect::of(&request.operation) {
+            Effect::Blind if self.items.keys_in_use.was_read(request.hash) => Effect::Row,
+            effect => effect,
+        }
+    }
+
     fn refuse_backed(&mut self, request: &Request<'_>, refusal: Refusal) -> Response<'_> {
         if let Operation::Store(store) = request.operation
             && let Body::Staged(staged) = store.value
@@ -182,7 +197,8 @@ impl Shard {
         // The process may have been paused.
         self.review_followed(now);
         let operation = admitted(request.operation, mode, now)?;
-        let (request, effect) = (Request { operation, ..*request }, Effect::of(&operation));
+        let request = Request { operation, ..*request };
+        let effect = self.row_effect(&request);
         let limit = self.items.slab().limit_bytes() as u64 / DIRTY_SHARE;
         if effect >= Effect::Row && mode != BackingMode::Follow && self.queue().bytes() >= limit {
             return Err(BackingError::BacklogFull.into());
@@ -190,6 +206,9 @@ impl Shard {
         let found = self.find_backed(&request, now).map(|(_, head)| head);
         let missing = Refusal::from(BackingError::NotCached);
         match found {
+            _ if effect == Effect::Cache && self.is_occupied(mode, found) => {
+                Err(BackingError::Occupied.into())
+            }
             _ if matches!(effect, Effect::Load | Effect::Blind) => Ok((request, found)),
             None => Err(missing),
             Some(head) if self.is_outdated(request.key, &head) => {
@@ -197,7 +216,7 @@ impl Shard {
             }
             Some(head)
                 if is_lease(&head, &self.items)
-                    || effect == Effect::Row && self.queue().bases.is_refuted(request.hash) =>
+                    || effect == Effect::Row && self.is_unfounded(request.hash, &head) =>
             {
                 Err(Refusal { version: head.version, ..missing })
             }
@@ -268,6 +287,7 @@ impl Shard {
         self.observers.record_request(request, now, &mut self.items, &self.versions);
         let was_held = self.items.are_changes_held();
         self.items.hold_changes(true);
+        let is_occupied = self.is_occupied(mode, found);
         let has_written = match request.operation {
             Operation::Call(call) if Effect::of(&request.operation) == Effect::Load => {
                 self.observers.notify_request(EventOverride::Not);
@@ -276,6 +296,10 @@ impl Shard {
                     (Some(row), _) if call.function == KeyCommand::Fill => {
                         self.fill_row(request, mode, &row, now)
                     }
+                    (_, LeaseRequest::Invalidate) if is_occupied => {
+                        Response::Stored { cas: 0, value_bytes: 0 }
+                    }
+                    (_, LeaseRequest::Take { .. }) if is_occupied => Response::Exists,
                     (_, LeaseRequest::Invalidate) => self.invalidate_row(request, found, now),
                     (_, LeaseRequest::Take { outdated }) => {
                         self.take_lease(request, found, outdated, now)
@@ -290,18 +314,24 @@ impl Shard {
                         && !self.is_outdated(request.key, &head)
                 });
                 self.evict_copy(request, now);
-                let response = if was_cached { Response::Deleted } else { Response::NotFound };
+                let response =
+                    if was_cached || is_occupied { Response::Deleted } else { Response::NotFound };
                 codec::append_response(&response, encoded);
                 false
             }
             _ => self.write_backed(request, found, encoded, now),
         };
         // A lease that is still there has been queued, here or on another replica.
-        let is_waiting = self.items.find_any(request.key, request.hash).is_some_and(|(_, head)| {
-            is_lease(&head, &self.items) && found.is_some_and(|it| it.version == head.version)
-        });
-        if !is_waiting {
+        let left = self.items.find_any(request.key, request.hash).map(|(_, head)| head);
+        let is_new = left.map(|it| it.version) != found.map(|it| it.version);
+        if is_new || !left.is_some_and(|head| is_lease(&head, &self.items)) {
             keyspace!(self).track_backed(request.key, request.hash, true, now);
+        }
+        if let Some(head) = left.filter(|_| is_new || has_written) {
+            self.queue().record_write(request.hash, head.version);
+            if self.has_coordinators() {
+                self.queue().notify(request.hash, Audience::Replicas);
+            }
         }
         self.items.hold_changes(was_held);
         has_written
@@ -320,6 +350,7 @@ impl Shard {
             // The operation cannot overwrite a pinned item, which can also be linked again.
             self.items.pin_exempt(head.item);
             if was_dirty {
+                self.keep_for_rollback(request.hash, head);
                 self.map_deadline(head, |it| real_deadline(it, now), now);
             }
         }
@@ -335,6 +366,7 @@ impl Shard {
         let had_value = found.is_some_and(|head| !head.is_placeholder(self.items.memory()));
         let is_deletion =
             matches!(request.operation, Operation::Delete(it) if it.compare.is_none());
+        let mut lacks_memory = false;
         let has_written = match self.find_backed(request, now) {
             Some(_) if is_deletion => unreachable!("a plain deletion leaves nothing"),
             Some((_, head)) => {
@@ -342,14 +374,8 @@ impl Shard {
                 effect >= Effect::Row && !is_same
             }
             None if is_deletion || had_value && effect >= Effect::Row && !has_failed => {
-                let is_stored =
-                    self.put_placeholder(request, STALE, Deadline::NEVER, now).is_some();
-                if !is_stored {
-                    encoded.clear();
-                    codec::append_response(&Response::OutOfMemory, encoded);
-                    self.relink(request, found, now);
-                }
-                is_stored
+                lacks_memory = self.put_placeholder(request, STALE, Deadline::NEVER, now).is_none();
+                true
             }
             // An expiry time in the past drops a clean item.
             None if effect == Effect::Cache && had_value && !was_dirty => false,
@@ -358,27 +384,33 @@ impl Shard {
                 false
             }
         };
-        if (has_written || was_dirty)
+        let is_dirty = has_written || was_dirty;
+        lacks_memory = lacks_memory || is_dirty && !self.mark_dirty(request, found, now);
+        if lacks_memory {
+            encoded.clear();
+            codec::append_response(&Response::OutOfMemory, encoded);
+            self.relink(request, found, now);
+        }
+        if (was_dirty || is_dirty && !lacks_memory)
             && let Some((_, head)) = self.find_backed(request, now)
         {
-            item::set_marks(self.items.memory_mut(), head.item, head.marks | DIRTY);
             self.map_deadline(&head, |it| shifted(it, now), now);
-            if has_written {
-                self.record_basis(request, found.filter(|_| !was_dirty), head.version);
-            }
         }
         found.iter().for_each(|head| self.items.unpin(head.item, &mut self.observers));
-        has_written
+        has_written && !lacks_memory
     }
 
-    /// Records what a write of `version` depends on. It has replaced the pinned clean item `copy`, if any.
-    fn record_basis(&mut self, request: &Request<'_>, copy: Option<Head>, version: u64) {
-        if Effect::of(&request.operation) == Effect::Blind {
-            self.queue().bases.overwrite(request.hash, version);
-        } else if let Some(copy) = copy {
-            let basis = Basis::of_copy(digest_of(&copy, &self.items));
-            self.queue().bases.set(request.hash, basis);
-        }
+    /// Gives its marks and its condition to the item that a request has left in place of the pinned `old`.
+    #[must_use = "there may be no memory for the condition"]
+    fn mark_dirty(&mut self, request: &Request<'_>, old: Option<Head>, now: Instant) -> bool {
+        let Some((_, head)) = self.find_backed(request, now) else { return true };
+        item::set_marks(self.items.memory_mut(), head.item, head.marks | DIRTY);
+        let is_same = old.is_some_and(|old| old.item == head.item);
+        let source = old.filter(|_| is_same || self.row_effect(request) != Effect::Blind);
+        let condition =
+            source.and_then(|old| self.condition_after(request.hash, &old, head.version, now));
+        // An item with only a new deadline can keep its condition.
+        self.set_condition((request.key, request.hash), condition.as_ref(), now) || is_same
     }
 
     /// Changes the deadline of an indexed item, if it has one.

@@ -30,6 +30,7 @@ use saved_marks::SavedMarks;
 
 pub(crate) mod accounting;
 mod clear;
+pub(crate) mod conditions;
 mod expiry;
 mod index_size;
 mod invariants;

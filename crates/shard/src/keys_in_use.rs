@@ -3,8 +3,8 @@
 //! A key is named by its hash, because a write may replace its item. Each key belongs to one
 //! transaction, whose keys form a chain through the table, so a transaction allocates nothing.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 
 use ahash::RandomState;
 use ringlane_types::Budget;
@@ -19,12 +19,15 @@ const KEYS_KEPT: usize = 4096;
 pub(crate) struct KeysInUse {
     /// Each key, with the key that its transaction has added before.
     previous: HashMap<KeyHash, Option<KeyHash>, RandomState>,
+    /// The backed keys among them that their transactions have read.
+    read: HashSet<KeyHash, RandomState>,
     has_overflowed: bool,
 }
 
 impl KeysInUse {
     pub(crate) fn new(hasher: RandomState) -> Self {
-        Self { previous: HashMap::with_hasher(hasher), has_overflowed: false }
+        let read = HashSet::with_hasher(hasher.clone());
+        Self { previous: HashMap::with_hasher(hasher), read, has_overflowed: false }
     }
 
     #[inline]
@@ -34,6 +37,27 @@ impl KeysInUse {
 
     pub(crate) fn contains(&self, hash: KeyHash) -> bool {
         self.has_overflowed || self.previous.contains_key(&hash)
+    }
+
+    /// Records the read of a key, if a transaction uses it.
+    pub(crate) fn record_read(&mut self, hash: KeyHash) {
+        if self.previous.contains_key(&hash) {
+            self.read.insert(hash);
+        }
+    }
+
+    /// Whether the transaction that uses a key may have read it.
+    pub(crate) fn was_read(&self, hash: KeyHash) -> bool {
+        self.has_overflowed && !self.previous.contains_key(&hash) || self.read.contains(&hash)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn forget_read(&mut self, hash: KeyHash) {
+        self.read.remove(&hash);
+        if self.read.is_empty() {
+            self.read.shrink_to(KEYS_KEPT);
+        }
     }
 
     /// Adds a key to the chain that ends with `last`, unless it is in use already.
@@ -51,6 +75,9 @@ impl KeysInUse {
     pub(crate) fn release(&mut self, last: &mut Option<KeyHash>, budget: &mut Budget) -> bool {
         while let Some(hash) = last.filter(|_| budget.take_one()) {
             *last = self.previous.remove(&hash).expect("only its chain removes a key");
+            if !self.read.is_empty() {
+                self.forget_read(hash);
+            }
         }
         if self.is_empty() && self.previous.capacity() > 2 * KEYS_KEPT {
             self.has_overflowed = false;
@@ -71,7 +98,7 @@ mod tests {
         (0..KEYS_MAX as u64).for_each(|bits| keys.insert(KeyHash::from_bits(bits), &mut last));
         assert!(!keys.contains(other));
         keys.insert(KeyHash::from_bits(KEYS_MAX as u64), &mut last);
-        assert!(keys.contains(other));
+        assert!(keys.contains(other) && keys.was_read(other));
         assert!(!keys.release(&mut last, &mut Budget::new(10)));
         assert!(keys.release(&mut last, &mut { Budget::UNLIMITED }));
         assert!(keys.is_empty() && !keys.contains(other));

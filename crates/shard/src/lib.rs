@@ -76,6 +76,7 @@ mod warm_restart;
 pub use allocator::compaction::Overdraft;
 pub use allocator::pages::ReassignOutcome;
 pub use allocator::staging::{StageRefusal, Staging};
+pub use backing::ConditionNotice;
 pub use collection::{AmendError, CollectionEffect};
 pub use config::{Eviction, LfuConfig, ShardConfig};
 pub use continuation::Continuation;

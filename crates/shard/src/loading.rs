@@ -15,6 +15,7 @@ use crate::keyspace::{keyspace, naming};
 use crate::loading_filter::LoadingFilter;
 use ringlane_snapshot::{SavedItem, SavedRecord, SavedRecords, saved_elements};
 use ringlane_types::ValueType;
+use ringlane_types::backing::{is_condition, is_dirty};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::command::Access;
 use ringlane_types::data::DataWriter;
@@ -153,14 +154,35 @@ impl Shard {
         hash: KeyHash,
         now: Instant,
     ) -> LoadOutcome {
-        if self.observers.dirty.is_none() {
-            return self.load_part(record, hash, now);
+        let condition = record.item.filter(|item| is_condition(item.value_type, item.marks));
+        match (condition, &mut self.observers.dirty) {
+            (None, None) => return self.load_part(record, hash, now),
+            (None, Some(_)) => return self.load_backed(record, hash, now),
+            (Some(item), Some(queue)) => queue.expect_condition(hash, item.version, record.content),
+            (Some(_), None) => {}
         }
-        let key = (record.key.bytes, hash);
-        let basis = record.item.and_then(|item| self.inherited_basis(key, item.marks, now));
+        LoadOutcome::Done
+    }
+
+    #[inline(never)]
+    fn load_backed(
+        &mut self,
+        record: &SavedRecord<'_>,
+        hash: KeyHash,
+        now: Instant,
+    ) -> LoadOutcome {
+        let key = record.key.bytes;
         keyspace!(self).release_dirty(hash);
-        let outcome = self.load_part(record, hash, now);
-        self.track_received(key, basis, !self.versions.has_tombstones(), now);
+        let mut outcome = self.load_part(record, hash, now);
+        if let Some(item) = record.item.filter(|item| item.is_last && is_dirty(item.marks)) {
+            let condition = self.queue().take_expected(hash, item.version);
+            if !self.set_condition((key, hash), condition.as_ref(), now) {
+                keyspace!(self).remove_record(key, hash);
+                outcome = LoadOutcome::NoSpace;
+            }
+        }
+        let is_own = !self.versions.has_tombstones();
+        keyspace!(self).track_backed(key, hash, is_own, now);
         outcome
     }
 

@@ -18,7 +18,6 @@ use ringlane_types::request::ItemRef;
 use snapshot::Saving;
 use withheld::Withheld;
 
-pub(crate) mod bases;
 mod block_undo;
 pub(crate) mod changes;
 pub(crate) mod dirty;

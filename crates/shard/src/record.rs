@@ -11,9 +11,11 @@ use crate::Shard;
 use crate::config::{Eviction, ShardConfig};
 use crate::items::linking::{Content, Put};
 use crate::keyspace::{keyspace, naming};
+use crate::observers::dirty::Audience;
 use crate::versions::records::{LiveRecord, RECORD_MARKS};
 use crate::versions::tokens::{Owner, asked_for, compare_versions, item_of};
 use crate::versions::tombstone::TombstonePolicy;
+use ringlane_types::backing::{CONDITION, RowCondition};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{Body, Operation, Request, Response, Value};
 use ringlane_types::time::Instant;
@@ -102,9 +104,22 @@ impl Shard {
         item: Option<&LiveRecord<'_>>,
         now: Instant,
     ) -> Result<(), PutRecordError> {
-        let basis = item.and_then(|item| self.inherited_basis(key, item.marks, now));
-        let outcome = self.changing(|shard| shard.replace_record(key, version, item, now));
-        self.track_received(key, basis, false, now);
+        let (bytes, hash) = key;
+        let condition = item
+            .filter(|item| item.marks & CONDITION != 0)
+            .map(|_| self.queue().take_expected(hash, version).unwrap_or(RowCondition::UNKNOWN));
+        let outcome = self.changing(|shard| {
+            shard.replace_record(key, version, item, now)?;
+            if shard.set_condition(key, condition.as_ref(), now) {
+                return Ok(());
+            }
+            keyspace!(shard).drop_record(bytes, hash);
+            Err(PutRecordError::OutOfMemory)
+        });
+        keyspace!(self).track_backed(bytes, hash, false, now);
+        if condition == Some(RowCondition::UNKNOWN) {
+            self.queue().notify(hash, Audience::All);
+        }
         outcome
     }
 

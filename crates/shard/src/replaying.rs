@@ -23,7 +23,7 @@ use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeySta
 use ringlane_ring::KeySet;
 use ringlane_snapshot::{SavedItem, SavedRecord};
 use ringlane_types::ValueType;
-use ringlane_types::backing::is_dirty;
+use ringlane_types::backing::{CONDITION, is_dirty};
 use ringlane_types::key::{Databases, Key, KeyBuf};
 use ringlane_types::request::{Delete, Operation, Request, Response, Value};
 use ringlane_types::time::{Deadline, Instant};
@@ -217,7 +217,9 @@ impl Shard {
                 self.observers.resume_feed(feed);
                 self.observers.resolve_changes(&self.items, &self.versions);
                 // Such a removal is an eviction, which only its own node reports.
-                if !matches!(state, KeyState::Gone(None)) {
+                let is_eviction = matches!(state, KeyState::Gone(None));
+                if !is_eviction && !matches!(state, KeyState::Item(it, _) if it.marks == CONDITION)
+                {
                     self.observers.record_replica(
                         key.bytes,
                         self.items.hash_key(key),
@@ -374,7 +376,7 @@ impl Shard {
         content: &[u8],
         now: Instant,
     ) -> LoadOutcome {
-        if self.versions.has_tombstones() && value_type == ValueType::String {
+        if self.versions.has_tombstones() && value_type == ValueType::String && marks != CONDITION {
             // An earlier step of the same transaction has had the same version.
             self.overdue.iter_mut().for_each(|overdue| forget(overdue, key));
             let live = LiveRecord { deadline, flags, marks, token, value: Value::Whole(content) };

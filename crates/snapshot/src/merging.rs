@@ -8,6 +8,7 @@
 
 use std::collections::HashMap;
 
+use ringlane_types::backing::is_condition;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Instant;
 
@@ -54,6 +55,9 @@ impl MergeChoice {
         record: &SavedRecord<'_>,
         now: Instant,
     ) -> bool {
+        // A condition precedes its item.
+        let is_ahead = record.item.is_some_and(|item| is_condition(item.value_type, item.marks));
+        let number = number + u64::from(is_ahead);
         record.item.is_some_and(|item| !item.deadline.is_past(now))
             && self
                 .chosen

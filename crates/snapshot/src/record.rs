@@ -10,7 +10,8 @@
 //! or the scores (little-endian doubles) and members of a sorted set. Later records of a key
 //! override earlier records.
 //!
-//! Since format 3, one combination of marks makes a record [dirty](ringlane_types::backing).
+//! Since format 3, one combination of marks makes a record [dirty](ringlane_types::backing). Another mark
+//! makes it the condition of the next one.
 
 use ringlane_types::ValueType;
 use ringlane_types::key::{Database, Key};

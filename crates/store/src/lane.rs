@@ -12,7 +12,7 @@ use ringlane_client::machine::Target;
 use ringlane_protocol::compact::Opcode;
 use ringlane_protocol::compact::client::Frame;
 use ringlane_protocol::compact::work::{RESPONSE_BYTES, WorkQuery, read_entries};
-use ringlane_types::backing::WorkKind;
+use ringlane_types::backing::{WorkKind, WriteMode};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -213,7 +213,7 @@ impl Lane {
             };
             match record.action {
                 Action::Load => loads.push(record),
-                _ if link.is_through(&record.key) => through.push(record),
+                _ if link.mode_of(&record.key) == Some(WriteMode::Through) => through.push(record),
                 _ => batch.push(record),
             }
         }

@@ -14,7 +14,7 @@ use ringlane_client::{Config, driver};
 use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::opcode::request_flags::{ANY_ORDER, QUIET};
 use ringlane_protocol::compact::{Opcode, Push, Status, Topology, features, hello_value};
-use ringlane_types::backing::WriteMode;
+use ringlane_types::backing::{RowState, WriteMode, row_digest};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
@@ -80,11 +80,10 @@ impl Link {
         Ok(link)
     }
 
-    /// Whether clients wait for the commit of `key`.
-    pub fn is_through(&self, key: &[u8]) -> bool {
+    /// The mode of `key`, or of all keys with this prefix; `None` outside of `--backed`.
+    pub fn mode_of(&self, key: &[u8]) -> Option<WriteMode> {
         let matching = self.backed.iter().filter(|(_, prefix)| key.starts_with(prefix.as_bytes()));
-        let longest = matching.max_by_key(|(_, prefix)| prefix.len());
-        longest.is_some_and(|(mode, _)| *mode == WriteMode::Through)
+        matching.max_by_key(|(_, prefix)| prefix.len()).map(|(mode, _)| *mode)
     }
 
     /// Sends a request without a key, and returns the value of its reply. All earlier requests have
@@ -120,9 +119,13 @@ impl Link {
             Outcome::Pending | Outcome::Locked => {}
             Outcome::Written { version, digest } => {
                 let mut done = keyed(Opcode::WorkDone, &record.key, version);
-                let digest = digest.map(u64::to_le_bytes);
+                // The node may no longer know the value on which later writes build.
+                let is_exact = record.condition.is_some() && version == record.version;
+                let digest = digest.or_else(|| is_exact.then(|| row_digest(record.value())));
+                let first_write = record.condition.map_or(0, |it| it.first_write(record.version));
+                let value = [digest.unwrap_or(RowState::ANY), first_write].map(u64::to_le_bytes);
                 if self.features & features::FOLLOWING != 0 {
-                    (done.ttl_millis, done.value) = (ttl_millis, digest.as_slice().as_flattened());
+                    (done.ttl_millis, done.value) = (ttl_millis, value.as_flattened());
                 }
                 self.send(done);
             }

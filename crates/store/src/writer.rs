@@ -10,6 +10,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use ringlane_cluster::version::Version;
+use ringlane_types::backing::RowCondition;
 
 use crate::failure::{Failure, Kind};
 use crate::judge::Effect;
@@ -23,6 +24,7 @@ use crate::work::{CLIENT_WAIT, Job, Outcome, Record, SOLE_DELIVERY, Verdict, pri
 const LOCK_TIMEOUTS_MAX: usize = 24;
 
 const CHANGED: &str = "the row has changed since the cache has read it";
+const UNCHECKED: &str = "no node is left that knows which row the write was computed from";
 const MAY_BE_STORED: &str = "; the write may have been stored before that";
 
 pub struct Writer<'j> {
@@ -157,7 +159,9 @@ impl<'j> Writer<'j> {
             }
             Effect::Changed(version) => {
                 let doubt = if version.is_none() { MAY_BE_STORED } else { "" };
-                self.refused.push((at, format!("{CHANGED}{doubt}")));
+                let is_unknown = self.records[at].condition == Some(RowCondition::UNKNOWN);
+                let cause = if is_unknown { UNCHECKED } else { CHANGED };
+                self.refused.push((at, format!("{cause}{doubt}")));
                 self.changed.insert(at, version);
             }
             Effect::Superseded(version) => match self.superseded(&self.records[at], version) {

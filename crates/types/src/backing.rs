@@ -15,17 +15,27 @@
 //! Clients cannot set these marks, because backed keys have no leases. No code needs to know that a
 //! dirty record must not expire, because its deadline is decades away. A followed row is a miss on
 //! a node that does not know its prefix yet, and so hears of no changes.
+//!
+//! A dirty record that was computed from its row has a [condition](RowCondition). Release 0.2.0 can
+//! read each form of it, and ignores it:
+//!
+//! | Place | Condition |
+//! | --- | --- |
+//! | Memory | In the item's chunk, behind the item |
+//! | Snapshot, log | A string with only the mark [`CONDITION`], which the next record of its key replaces |
+//! | Link of coordinators | A [report](WorkOutcome::Condition). The record has the mark [`CONDITION`] too |
 
 use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use crate::ValueType;
 pub use crate::backing_errors::{BackingError, BackingResponse};
 use crate::request::{Marks, Response, Value};
 use crate::time::Deadline;
 use crate::wire::{Reader, Writer};
-pub use condition::{RowCondition, RowState, row_digest, value_digest};
+pub use condition::{ConditionBuffer, RowCondition, RowState, row_digest, value_digest};
 pub use following::{BackingMode, FOLLOWED_FLAGS, FollowedPrefix, LeaseRequest, is_followed_row};
 
 mod condition;
@@ -33,6 +43,8 @@ mod following;
 
 /// The stored marks that together make a record dirty.
 pub const DIRTY: u8 = Marks::STALE_BIT | Marks::WON_BIT | Marks::BINARY_KEY_BIT;
+/// The mark of a record that has a condition, or is one. No item stores it.
+pub const CONDITION: u8 = 1;
 /// How much later than its real deadline a dirty record expires, and the longest TTL of one.
 pub const DIRTY_SHIFT: Duration = Duration::from_secs(30 * 365 * 86_400);
 /// The first link version whose nodes know of backed keys.
@@ -43,11 +55,18 @@ pub const PREFIX_BYTES_MAX: usize = 128;
 pub const PREFIXES_MAX: usize = 64;
 /// The longest message of a database that reaches a client.
 pub const REASON_BYTES_MAX: usize = 256;
+const _: () = assert!(size_of::<ConditionBuffer>() <= REASON_BYTES_MAX);
 
 /// Whether a record with these stored marks awaits its commit to the database.
 #[inline]
 pub const fn is_dirty(marks: u8) -> bool {
     marks & DIRTY == DIRTY
+}
+
+/// Whether a record of a snapshot or a log is the condition of the next one.
+#[inline]
+pub fn is_condition(value_type: ValueType, marks: u8) -> bool {
+    marks == CONDITION && value_type == ValueType::String
 }
 
 /// When a write is acknowledged.
@@ -136,6 +155,9 @@ pub enum WorkOutcome {
     Loaded = 3,
     /// The row does not meet the write's [condition](RowCondition).
     Conflict = 4,
+    /// The work has not ended. A replica sends the write's condition as the reason, or asks for it
+    /// with an empty one.
+    Condition = 5,
 }
 
 /// A sidecar's report: the arguments of [`KeyCommand::Report`](crate::call::KeyCommand::Report),
@@ -163,7 +185,7 @@ impl<'b> WorkReport<'b> {
         use WorkOutcome::*;
         let mut reader = Reader::new(bytes);
         let (code, version) = (reader.u8().ok()?, reader.u64().ok()?);
-        let outcomes = [Committed, Rejected, Loaded, Conflict];
+        let outcomes = [Committed, Rejected, Loaded, Conflict, Condition];
         let outcome = outcomes.into_iter().find(|it| *it as u8 == code)?;
         Some(Self { outcome, version, reason: reader.rest() })
     }
@@ -172,7 +194,7 @@ impl<'b> WorkReport<'b> {
     pub fn commit(&self) -> Commit {
         let mut reader = Reader::new(self.reason);
         let deadline = reader.u64().map_or(Deadline::NEVER, Deadline::from_millis);
-        Commit { deadline, digest: reader.u64().ok() }
+        Commit::read(deadline, reader)
     }
 
     /// The version of the row in a conflict; `None` if the write may be committed nevertheless.
@@ -188,14 +210,24 @@ pub struct Commit {
     pub deadline: Deadline,
     /// The [digest](row_digest) of the row, which the database may have normalized.
     pub digest: Option<u64>,
+    /// The [oldest write](RowCondition::first_write) that the row includes or has overwritten.
+    pub first_write: u64,
 }
 
 impl Commit {
+    /// Decodes the optional fields.
+    pub fn read(deadline: Deadline, mut reader: Reader<'_>) -> Self {
+        let digest = reader.u64().ok().filter(|digest| *digest != RowState::ANY);
+        Self { deadline, digest, first_write: reader.u64().unwrap_or(0) }
+    }
+
     /// Encodes it as the reason of a [`WorkReport`].
     pub fn to_bytes(self) -> Vec<u8> {
-        let has_details = !self.deadline.is_never() || self.digest.is_some();
-        let deadline = has_details.then_some(self.deadline.as_millis());
-        deadline.into_iter().chain(self.digest).flat_map(u64::to_le_bytes).collect()
+        if self.deadline.is_never() && self.digest.is_none() && self.first_write == 0 {
+            return Vec::new();
+        }
+        let digest = self.digest.unwrap_or(RowState::ANY);
+        [self.deadline.as_millis(), digest, self.first_write].map(u64::to_le_bytes).concat()
     }
 }
 

@@ -71,8 +71,11 @@ errors! {
     /// A write to a followed key.
     ReadOnly = 18, "a followed key is read-only: change its row in the database";
     /// A sidecar's declaration that does not fit the node.
-    Declaration = 19, "cannot follow these prefixes: through and behind must match --backed, follow \
-        must lie outside of --backed, and a node has at most 64 prefixes";
+    Declaration = 19, "cannot follow these prefixes: through and behind must lie within --backed, \
+        follow must lie outside of it, and a node has at most 64 prefixes";
+    /// A followed key holds a value that a client has written.
+    Occupied = 20, "the key was written before its prefix was followed: delete it to read the row, \
+        or follow another prefix";
 }
 
 /// The response to a request that has to wait for the database, or has failed because of it.

@@ -7,7 +7,7 @@ use ringlane_harness::{Server, wait_for};
 use ringlane_protocol::compact::client::Frame;
 use ringlane_protocol::compact::{Opcode, Status};
 use ringlane_types::backing::WorkKind::{Delete, Load, Store};
-use ringlane_types::backing::row_digest;
+use ringlane_types::backing::{RowState, row_digest};
 
 use super::sidecar::Sidecar;
 use super::{BACKED, assert_lines, assert_refused, assert_waits, begin, start};
@@ -16,7 +16,7 @@ use crate::lifecycle::scratch;
 use crate::snapshots::{converse, redis, text};
 
 /// Caches a row.
-fn cache(address: SocketAddr, sidecar: &mut Sidecar, key: &str, row: &str) {
+pub fn cache(address: SocketAddr, sidecar: &mut Sidecar, key: &str, row: &str) {
     let mut client = begin(address, &format!("STRLEN {key}"));
     sidecar.load(key, Some(row));
     assert_lines(&mut client, &format!(":{}", row.len()));
@@ -32,6 +32,7 @@ fn check_repetition([first, second]: [SocketAddr; 2], sidecar: &mut Sidecar) {
     assert!(!older.admits(0, Some("500")) && !newer.admits(0, Some("500")));
     assert!(newer.admits(0, Some("5")) && newer.admits(older.version, Some("6")));
     assert!(!newer.admits(0, Some("6")), "another program has added 1");
+    assert!(!newer.admits(older.version, Some("5")), "another program has subtracted 1");
 
     assert_eq!(sidecar.conflict(&older, 0), Status::Exists);
     assert_waits(&one);
@@ -192,4 +193,68 @@ fn the_next_leader_keeps_a_condition_and_a_ttl() {
     assert!(work.admits(0, Some("5")) && !work.admits(0, Some("500")));
     let ttl = redis(&mut plain_client(cluster.addresses()[0]), "TTL b:clean");
     assert!((800..=900).contains(&ttl[1..].parse().unwrap_or(0)), "{ttl}");
+}
+
+#[test]
+fn a_commit_confirms_no_write_that_it_does_not_include() {
+    let (server, mut sidecar) = start(&[]);
+    cache(server.address(), &mut sidecar, "t:n", "5");
+    let mut client = begin(server.address(), "INCR t:n");
+    let mut work = sidecar.expect(Store, "t:n", "6");
+    // What a node sees if it has missed the conflict of this write, and the load after it.
+    work.version += 1000;
+    let value = &[RowState::ANY, work.version].map(u64::to_le_bytes).concat();
+    sidecar.send(&work, Frame { value, ..Frame::new(Opcode::WorkDone, 1) });
+    assert_refused(client.line(), "outcome unknown");
+}
+
+/// Runs transactions on a cached row with the value 5, each on a key of its own.
+fn check_transactions(addresses: &[SocketAddr]) {
+    let (address, sidecar) = (addresses[0], &mut Sidecar::of(addresses));
+    let add = "EVAL return(redis.call('SET',KEYS[1],redis.call('GET',KEYS[1])+1)) 1 #";
+    let cases = [
+        ("WATCH #;GET #;MULTI;SET # 6;EXEC", "+OK $1 5 +OK +QUEUED *1 +OK", true),
+        ("WATCH #;MULTI;DEL #;EXEC", "+OK +OK +QUEUED *1 :1", true),
+        ("MULTI;GET #;SET # 6;EXEC", "+OK +QUEUED +QUEUED *2 $1 5 +OK", true),
+        (add, "+OK", true),
+        ("BITOP NOT # #", ":1", true),
+        ("RENAME # plain#", "+OK", true),
+        ("GET #;SET # 6", "$1 5 +OK", false),
+        ("MULTI;GET #;EXEC;MSET # 6 plain# 1", "+OK +QUEUED *1 $1 5 +OK", false),
+        ("MULTI;SET # 6;GET #;SET # 7;EXEC", "+OK +QUEUED +QUEUED +QUEUED *3 +OK $1 6 +OK", false),
+        ("MULTI;SET # 6;EVAL return(1) 1 #;EXEC", "+OK +QUEUED +QUEUED *2 +OK :1", false),
+        ("EVAL return(redis.call('SET',KEYS[1],6)) 1 #", "+OK", false),
+    ];
+    for (number, (commands, replies, is_checked)) in cases.into_iter().enumerate() {
+        let key = &format!("b:{{{number}}}");
+        cache(address, sidecar, key, "5");
+        assert_lines(&mut begin(address, &commands.replace('#', key)), replies);
+        let work = sidecar.take_all(1).remove(0);
+        assert_eq!(
+            ["5", "500"].map(|it| work.admits(0, Some(it))),
+            [true, !is_checked],
+            "{commands}"
+        );
+        sidecar.commit(&work);
+    }
+
+    cache(address, sidecar, "b:{n}", "5");
+    let mut client = begin(address, "INCR b:{n};MULTI;SET b:{n} 0;SET b:{n} 1;INCR b:{n}cold;EXEC");
+    assert_lines(&mut client, ":6 +OK +QUEUED +QUEUED +QUEUED");
+    assert_refused(client.line(), "read it first");
+    let restored = sidecar.expect(Store, "b:{n}", "6");
+    assert_eq!(["5", "500"].map(|it| restored.admits(0, Some(it))), [true, false]);
+}
+
+#[test]
+fn a_transaction_that_has_read_a_key_is_checked_against_its_row() {
+    for cores in ["1", "2"] {
+        check_transactions(&[start(&["--cores", cores]).0.address()]);
+    }
+}
+
+#[test]
+fn so_it_is_in_a_cluster() {
+    let cluster = Cluster::form(3, &[&BACKED[..], &super::cluster::THREE_COPIES].concat());
+    check_transactions(&cluster.addresses());
 }

@@ -7,8 +7,6 @@
 //! - So does the row, at once for write-through, and otherwise when no record is dirty any more.
 //! - A counter that all clients increment loses no acknowledged increment.
 //! - Nor does a write-through counter that another program increments too, and it repeats none.
-//!   That program stops before a node crashes, because a copied dirty record has no basis, and can
-//!   overwrite its change (docs/backing.md). Seed 86 shows that if the program goes on.
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
@@ -20,7 +18,7 @@ use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::work::{WorkQuery, read_entries};
 use ringlane_protocol::compact::{Opcode, Push, Status};
 use ringlane_simulation::Shape;
-use ringlane_types::backing::{RowCondition, WorkKind, row_digest};
+use ringlane_types::backing::{RowCondition, RowState, WorkKind, row_digest};
 
 use super::client::encode;
 use super::workload::Coverage;
@@ -104,7 +102,6 @@ pub struct Backing {
     /// The same for the shared counter, and the other program's part of it.
     shared: (u64, u64),
     rival_sum: u64,
-    has_rival: bool,
     lanes: BTreeMap<(usize, usize), Lane>,
     jobs: Vec<Job>,
     rows: BTreeMap<String, (u64, Content)>,
@@ -118,7 +115,7 @@ impl Backing {
             let cores = world.nodes[at].as_ref().map_or(0, |it| it.cores().count());
             (0..cores).for_each(|core| self.take_work(world, (at, core)));
         }
-        if self.is_faulty() && self.has_rival {
+        if self.is_faulty() {
             let sum = self.number(SHARED) + RIVAL_STEP;
             self.rows.entry(SHARED.into()).or_default().1 = Some(sum.to_string());
             self.rival_sum += RIVAL_STEP;
@@ -189,7 +186,9 @@ impl Backing {
     fn execute(&mut self, world: &World, job: &Job) {
         let Job { kind, key, value, version, .. } = job;
         self.coverage.count(&format!("{kind:?}"));
-        let (row, mut loaded) = (self.rows.entry(key.clone()).or_default(), Vec::new());
+        let row = self.rows.entry(key.clone()).or_default();
+        let first_write = job.condition.map_or(0, |it| it.first_write(*version));
+        let mut loaded = [RowState::ANY, first_write].map(u64::to_le_bytes).concat();
         world
             .trace(|| format!("{:?}: {kind:?} {key} {value} at {version} finds {row:?}", job.lane));
         let mut report = Frame::new(Opcode::WorkDone, 0);
@@ -329,7 +328,6 @@ fn play(mut world: World, seed: u64, sabotage: Option<Sabotage>) -> Result<Cover
         counted: (1000, 1000),
         shared: (0, 0),
         rival_sum: 0,
-        has_rival: true,
         lanes: BTreeMap::new(),
         jobs: Vec::new(),
         rows: [(COUNTER.into(), (0, Some("1000".into())))].into(),
@@ -337,7 +335,6 @@ fn play(mut world: World, seed: u64, sabotage: Option<Sabotage>) -> Result<Cover
     let count = world.nodes.len();
     let faults = if count > 1 { ["partition", "pause", "reset", "crash"] } else { ["stall"; 4] };
     for (turn, fault) in faults.into_iter().enumerate() {
-        world.backing.as_mut().expect("set above").has_rival = fault != "crash";
         world.pass_up_to(if count > 1 { 1000 } else { 4000 })?;
         // Most faults of the log matter only at its leader.
         let leader = world.leaders().pop().filter(|_| seed >> (1 + turn) & 1 == 0);
@@ -361,6 +358,11 @@ fn every_acknowledged_write_arrives_or_is_superseded() {
 #[test]
 fn every_acknowledged_write_arrives_from_the_replicated_log() {
     check_seeds(run_on_log);
+}
+
+#[test]
+fn every_acknowledged_write_arrives_from_groups() {
+    check_seeds(|seed| play(World::with_backed_keys(2 * seed, Shape::with_groups)?, seed, None));
 }
 
 fn check_seeds(run: fn(u64) -> Result<Coverage, String>) {

@@ -28,8 +28,9 @@ const BYTES_MAX: usize = 64 << 20;
 const WAITER_BYTES: usize = 512;
 /// The capacity that a buffer keeps between uses.
 const BYTES_KEPT: usize = 256 << 10;
-/// The conflicts of a key that are kept for requests whose responses they have overtaken.
-const CONFLICTS_KEPT: usize = 8;
+/// The commits, and the conflicts, of a key that are kept for requests whose responses they have
+/// overtaken. A request that misses its own ends with an unknown outcome.
+const REPORTS_KEPT: usize = 64;
 const OWN: &str = "encoded or checked by this core";
 
 /// A request in progress.
@@ -71,9 +72,9 @@ enum Stage {
 struct KeyWaiters {
     ids: BTreeSet<u64>,
     reports: u64,
-    /// The newest lease. A write that was built on its row includes no older write that was refused.
-    reloaded: u64,
-    committed: u64,
+    /// The versions that commits have included or overwritten. A commit that builds on a reloaded row
+    /// says nothing of an earlier write whose report was lost.
+    commits: VecDeque<RangeInclusive<u64>>,
     /// The newest rejected version, with the reason.
     rejected: (u64, Vec<u8>),
     /// The versions that were computed from an outdated row, and have not been stored.
@@ -314,8 +315,7 @@ impl Waiters {
         key.reports += u64::from(matches!(response, Response::Exists));
         self.end(id, b"");
         for id in self.ids_of(hash) {
-            if let ((waiter, key), Response::Backing(it)) = (self.waiter(id), response) {
-                key.reloaded = key.reloaded.max(it.version);
+            if let ((waiter, _), Response::Backing(it)) = (self.waiter(id), response) {
                 waiter.lease = waiter.lease.max(it.version);
                 if let Stage::Loading(lease @ 0) = &mut waiter.stage {
                     *lease = it.version;
@@ -335,23 +335,25 @@ impl Waiters {
 
     /// Ends or repeats the requests that have waited for a report on the key with this hash.
     pub(super) fn apply_report(&mut self, hash: KeyHash, report: &WorkReport<'_>) {
-        self.is_sidecar_silent = false;
+        self.is_sidecar_silent &= report.outcome == WorkOutcome::Condition;
         let Some(key) = self.by_key.get_mut(&hash.to_bits()) else { return };
         key.reports += 1;
         match report.outcome {
-            WorkOutcome::Committed => key.committed = key.committed.max(report.version),
+            WorkOutcome::Committed => {
+                key.commits.push_front(report.commit().first_write..=report.version);
+                key.commits.truncate(REPORTS_KEPT);
+            }
             WorkOutcome::Rejected if report.version > key.rejected.0 => {
                 key.rejected = (report.version, report.reason.to_vec());
             }
             WorkOutcome::Conflict => match report.row_version() {
                 Some(row) => {
                     key.conflicts.push_front(row + 1..=report.version);
-                    key.conflicts.truncate(CONFLICTS_KEPT);
+                    key.conflicts.truncate(REPORTS_KEPT);
                 }
                 None => key.doubted = key.doubted.max(report.version),
             },
-            WorkOutcome::Loaded => key.reloaded = key.reloaded.max(report.version),
-            WorkOutcome::Rejected => {}
+            WorkOutcome::Loaded | WorkOutcome::Rejected | WorkOutcome::Condition => {}
         }
         self.ids_of(hash).into_iter().for_each(|id| _ = self.review(id));
     }
@@ -376,17 +378,14 @@ impl Waiters {
             {
                 self.repeat(id);
             }
-            // A commit after a reload says nothing of an earlier write whose report was lost.
-            Stage::Committing { version, is_write, .. }
-                if version <= key.doubted
-                    || version < key.reloaded && key.reloaded < key.committed =>
+            Stage::Committing { version, is_write, .. } if version <= key.doubted => match is_write
             {
-                match is_write {
-                    true => self.fail(id, BackingError::CommitUnknown, b""),
-                    false => self.repeat(id),
-                }
-            }
-            Stage::Committing { version, .. } if version <= key.committed => {
+                true => self.fail(id, BackingError::CommitUnknown, b""),
+                false => self.repeat(id),
+            },
+            Stage::Committing { version, .. }
+                if key.commits.iter().any(|versions| versions.contains(&version)) =>
+            {
                 if let Stage::Committing { response, .. } = self.enter(id, Stage::Running, None) {
                     self.end(id, &response);
                 }

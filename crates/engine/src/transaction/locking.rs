@@ -55,6 +55,11 @@ impl Participant<'_> {
                     transaction.verdict = Verdict::Changed;
                     return Ok(());
                 }
+                if self.storage.shard.backing_mode(request.key, request.hash).is_some() {
+                    // The client has read the key, and may have computed its writes from it.
+                    let operation = Operation::Get(Get::INSPECT);
+                    self.storage.shard.execute(&Request { operation, ..request }, now);
+                }
                 if let WatchedState::Item(_, deadline) = found {
                     transaction.times.record_watched(deadline);
                 }
@@ -91,7 +96,7 @@ impl Participant<'_> {
     /// Returns the state of a request's key, and the length of its value.
     fn look_at(&mut self, request: &Request<'_>, now: Instant) -> (WatchedState, usize) {
         let request = Request { operation: Operation::Get(Get::INSPECT), ..*request };
-        match self.storage.shard.execute(&request, now) {
+        match self.storage.shard.execute_unseen(&request, now) {
             Response::Hit(hit) => {
                 (WatchedState::Item(hit.cas, hit.deadline), hit.value_bytes as usize)
             }

@@ -324,7 +324,7 @@ opcodes! {
         key NO_KEY, value (5, 5), allowed 0, needed 0;
     /// Reports that the database has committed a version.
     WorkDone "WORK_DONE" = 0xa9, Report, access Write, in ADMIN,
-        key KEY, value (0, 8), allowed ANY_ORDER | QUIET | TTL, needed VERSION;
+        key KEY, value (0, 16), allowed ANY_ORDER | QUIET | TTL, needed VERSION;
     /// Reports that the database has refused a write or a load.
     WorkReject "WORK_REJECT" = 0xaa, Report, access Write, in ADMIN,
         key KEY, value (0, 65535), allowed ANY_ORDER | QUIET, needed VERSION;

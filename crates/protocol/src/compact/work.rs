@@ -4,7 +4,7 @@
 //! ```text
 //! request  most entries u32 | flags u8
 //! entry    kind u8 | key length u16 | value length u32 | client flags u32 | version u64 | key | value
-//!          [| exempt from u64 | exempt until u64 | count u8 | (version u64 | digest u64)...]
+//!          [| count u8 | (version u64 | digest u64)...]
 //! prefix   mode u8 | lag u32 | generation u64 | confirmed u64 | retained u64 | length u8 | prefix
 //! ```
 
@@ -136,8 +136,7 @@ mod tests {
     fn entries_are_read_only_if_they_are_whole() {
         let (kind, value) = (WorkKind::Store, Value::Whole(b"value"));
         let mut bytes = Vec::new();
-        let (condition, is_repeated) =
-            (Some(RowCondition::new(1..2, &[Default::default(); 2])), true);
+        let (condition, is_repeated) = (Some(RowCondition::of_row(7)), true);
         let key = b"key";
         let entry = WorkEntry { kind, key, flags: 7, version: 9, value, condition, is_repeated };
         write_entry(&entry, &mut bytes);

@@ -102,6 +102,13 @@ impl Shard {
             || !head.is_placeholder(memory) && head.is_followed_row(memory) != is_read_only
     }
 
+    /// Whether a followed key holds no copy of a row, but data that only a client may remove.
+    pub(super) fn is_occupied(&self, mode: BackingMode, found: Option<Head>) -> bool {
+        let memory = self.items.memory();
+        let is_copy = |head: &Head| head.is_placeholder(memory) || head.is_followed_row(memory);
+        mode == BackingMode::Follow && found.is_some_and(|it| is_dirty(it.marks) || !is_copy(&it))
+    }
+
     /// Whether a cached reply or a read lease could outlive the drop of a backed key.
     pub fn forbids_copies(&self, key: Key<'_>) -> bool {
         let Some(queue) = self.observers.dirty.as_ref().filter(|_| self.is_backed(key)) else {

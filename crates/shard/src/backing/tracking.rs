@@ -1,12 +1,9 @@
 //! Keeps the queue of work for the database in step with the records of backed keys.
 
-use crate::Shard;
 use crate::item::{Head, STALE};
 use crate::items::Items;
-use crate::keyspace::{Keyspace, keyspace};
-use crate::observers::bases::Basis;
+use crate::keyspace::Keyspace;
 use crate::observers::dirty::{DirtyEntry, first_due};
-use ringlane_types::ValueType;
 use ringlane_types::backing::{DIRTY_SHIFT, WriteMode, is_dirty, row_digest, value_digest};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::time::{Deadline, Instant};
@@ -38,49 +35,6 @@ pub(super) fn real_deadline(stored: Deadline, now: Instant) -> Deadline {
         return stored;
     }
     Deadline::from_millis(stored.as_millis().saturating_sub(SHIFT_MILLIS).max(now.as_millis() + 1))
-}
-
-impl Shard {
-    /// The basis of a record with these `marks` that is about to be received from another node, or
-    /// from storage.
-    pub(crate) fn inherited_basis(
-        &self,
-        (key, hash): (&[u8], KeyHash),
-        marks: u8,
-        now: Instant,
-    ) -> Option<Basis> {
-        let queue = self.observers.dirty.as_ref().filter(|_| is_dirty(marks))?;
-        if let Some(entry) = queue.get(hash) {
-            return queue.bases.inherit(hash, entry.version);
-        }
-        let (_, head) = self.items.find_any(key, hash)?;
-        // Other prefixes are dropped during every replay.
-        let is_followed = queue.prefixes.of(key)?.is_followed();
-        let is_copy = !(is_followed && self.is_outdated(key, &head))
-            && self.items.type_of(&head) == ValueType::String
-            && self.items.is_alive(&head, now)
-            && !is_lease(&head, &self.items);
-        is_copy.then(|| Basis::of_replaced(head.version, digest_of(&head, &self.items)))
-    }
-
-    /// Queues a record that has just been received, with its [basis](Shard::inherited_basis).
-    pub(crate) fn track_received(
-        &mut self,
-        (key, hash): (&[u8], KeyHash),
-        basis: Option<Basis>,
-        is_own: bool,
-        now: Instant,
-    ) {
-        let had_entry = self.queue().get(hash).is_some();
-        keyspace!(self).track_backed(key, hash, is_own, now);
-        let Some(entry) = self.queue().get(hash) else { return };
-        let is_rolled_back = !had_entry && self.queue().bases.contains(hash);
-        let head = self.items.find_any(key, hash).map(|(_, head)| head);
-        if let Some(head) = head.filter(|head| head.item == entry.item && !is_rolled_back) {
-            let digest = digest_of(&head, &self.items);
-            self.queue().bases.receive(hash, basis, entry.version, digest);
-        }
-    }
 }
 
 impl Keyspace<'_> {
@@ -120,25 +74,30 @@ impl Keyspace<'_> {
         if is_same {
             return;
         }
-        let entry = DirtyEntry {
-            item: head.item,
-            version: head.version,
-            item_bytes: head.shape(self.items.memory()).item_bytes() as u32,
-            mode,
-            is_own,
-            since: former.map_or(now, |it| it.since),
-            due: match former {
-                None => due,
-                // A sidecar may still be writing the former version.
-                Some(it) if it.is_own && mode == WriteMode::Behind => it.due,
-                Some(it) => it.due.min(due),
+        let (item, item_bytes) = (head.item, head.shape(self.items.memory()).item_bytes() as u32);
+        let entry = match former {
+            Some(it) if it.version == head.version => DirtyEntry { item, item_bytes, ..it },
+            _ => DirtyEntry {
+                item,
+                version: head.version,
+                item_bytes,
+                mode,
+                is_own,
+                since: former.map_or(now, |it| it.since),
+                due: match former {
+                    None => due,
+                    // The conditions of later writes admit this version only if it has waited.
+                    Some(_) if !is_own && mode == WriteMode::Behind => due,
+                    // A sidecar may still be writing the former version.
+                    Some(it) if it.is_own && mode == WriteMode::Behind => it.due,
+                    Some(it) => it.due.min(due),
+                },
+                written_at: now,
+                may_be_stored: true,
+                is_refuted: false,
             },
         };
-        let is_own = is_own || former.is_some_and(|it| it.is_own && mode == WriteMode::Behind);
-        queue.insert(hash, DirtyEntry { is_own, ..entry });
-        if former.is_none() {
-            queue.bases.restore(hash, head.version);
-        }
+        queue.insert(hash, entry);
         self.items.pin_exempt(head.item);
         former
             .iter()

@@ -6,12 +6,11 @@ use super::tracking::{digest_of, is_lease, real_deadline};
 use crate::Shard;
 use crate::item::{self, Head};
 use crate::keyspace::{keyspace, naming};
-use crate::observers::bases::Terms;
-use crate::observers::dirty::{DirtyEntry, Load, PATIENCE, first_due};
+use crate::observers::dirty::{Audience, DirtyEntry, Load, PATIENCE, first_due};
 use crate::versions::tokens::item_of;
 use ringlane_journal::{Delta, JournalRecord, KeyState};
 use ringlane_types::backing::{
-    Commit, DIRTY, RowState, WorkEntry, WorkKind, WorkOutcome, WorkReport, WriteMode, is_dirty,
+    Commit, DIRTY, RowCondition, WorkEntry, WorkKind, WorkOutcome, WorkReport, WriteMode, is_dirty,
 };
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KeyBuf;
@@ -70,12 +69,15 @@ impl Shard {
         for mode in [WriteMode::Through, WriteMode::Behind].into_iter().take(2 - is_urgent as usize)
         {
             for (hash, entry) in self.due_records(mode, count, now, &is_decided) {
-                self.queue().insert(hash, DirtyEntry { due, ..entry });
+                self.queue().insert(hash, DirtyEntry { due, may_be_stored: true, ..entry });
                 count -= 1;
                 let head = Head::read(self.items.memory(), entry.item);
-                let (version, digest) = (entry.version, digest_of(&head, &self.items));
-                let Terms { condition, is_repeated } =
-                    self.queue().bases.hand_out(hash, mode, RowState { version, digest });
+                let (version, condition) = (entry.version, self.items.condition(&head));
+                let is_repeated =
+                    entry.may_be_stored || condition.is_some_and(|it| it.has_stored_writes());
+                if condition == Some(RowCondition::UNKNOWN) {
+                    self.queue().notify(hash, Audience::All);
+                }
                 if !take(&WorkEntry { version, condition, is_repeated, ..self.entry_of(&head) }) {
                     return;
                 }
@@ -168,18 +170,18 @@ impl Shard {
         self.items.run_deferred_free(&mut self.observers);
         self.observers.journal_last_change(&mut self.items, &self.versions);
         self.observers.resolve_changes(&self.items, &self.versions);
+        if outcome == WorkOutcome::Condition {
+            self.receive_condition((key, hash), report, now);
+            return true;
+        }
         let entry = self.queue().get(hash);
         match entry {
             Some(entry) if entry.version > version => {
                 // A write-through record is handed out as soon as it is written.
                 let is_waiting = entry.mode == WriteMode::Behind || !entry.is_own;
                 let due = if is_waiting { first_due(entry.is_own, now) } else { entry.due };
-                self.queue().insert(hash, DirtyEntry { since: now, due, ..entry });
-                if is_committed {
-                    self.queue().bases.commit(hash, version, report.commit().digest);
-                } else if outcome == WorkOutcome::Conflict {
-                    self.queue().bases.refute(hash, version, report.row_version().is_none());
-                }
+                let is_refuted = self.narrow_condition(&entry, report);
+                self.queue().insert(hash, DirtyEntry { since: now, due, is_refuted, ..entry });
                 return false;
             }
             Some(entry) if is_committed || entry.version == version => {
@@ -264,7 +266,7 @@ impl Shard {
             KeyState::Amended(Delta { before, after, deadline, call: None, .. })
                 if before == Some(after) =>
             {
-                let reason = &Commit { deadline, digest: None }.to_bytes();
+                let reason = &Commit { deadline, digest: None, first_write: 0 }.to_bytes();
                 let report = WorkReport { outcome: WorkOutcome::Committed, version: after, reason };
                 self.apply_report((key.bytes, hash), &report, now);
             }
@@ -284,7 +286,7 @@ impl Shard {
             versions.into_iter().for_each(|version| self.queue().observe(version));
             for key in keys {
                 let (hash, is_own) = (self.items.hash_key(key.get()), !self.has_tombstones());
-                self.track_received((&key.bytes, hash), None, is_own, now);
+                keyspace!(self).track_backed(&key.bytes, hash, is_own, now);
             }
         }
         self.drop_backed(now);

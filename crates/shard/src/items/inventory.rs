@@ -24,7 +24,7 @@ use ringlane_types::request::{ItemRef, Span};
 /// How many chunks ahead a scan prefetches headers.
 const CHUNKS_AHEAD: usize = 12;
 /// Minimum length of a chained value. The memory size divided by this bounds chain numbers.
-const CHAINED_BYTES_MIN: usize = 512;
+pub(crate) const CHAINED_BYTES_MIN: usize = 512;
 
 /// A set of chunks: a bit for each.
 #[derive(Clone)]

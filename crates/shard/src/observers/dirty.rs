@@ -5,12 +5,11 @@
 //! evicted nor moved. The pin also keeps the value of a record that a flush, a range transfer or a
 //! newer clean record removes before its commit. Such an *orphan* is still handed out.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
-use super::bases::Bases;
 use super::prefixes::Prefixes;
-use ringlane_types::backing::{BackingMode, WriteMode};
+use ringlane_types::backing::{BackingMode, RowCondition, WriteMode};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Database;
 use ringlane_types::request::ItemRef;
@@ -20,12 +19,15 @@ use ringlane_types::time::Instant;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
 /// How long the lease of a load lasts.
 pub(crate) const LEASE: Duration = Duration::from_secs(10);
-/// The heap memory of an entry, its pin and a usual basis.
+/// The memory of an entry, its pin and a usual condition.
 const ENTRY_BYTES: u64 = 320;
 /// The most loads in the queue. A further one displaces the first, whose readers time out.
 const LOADS_MAX: usize = 1 << 17;
 /// The entries for which an empty queue keeps capacity.
 const ENTRIES_KEPT: usize = 1 << 16;
+/// The expected condition of a key without an entry outlasts this many later ones. Beyond that, it
+/// may have to be asked for.
+const EXPECTED_MAX: usize = 4096;
 
 /// A dirty record.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +42,27 @@ pub(crate) struct DirtyEntry {
     pub(crate) since: Instant,
     /// When the record is handed out next.
     pub(crate) due: Instant,
+    /// When this version arrived.
+    pub(crate) written_at: Instant,
+    /// Whether any node or process may have handed this version out.
+    pub(crate) may_be_stored: bool,
+    /// Whether the row is known not to meet the record's condition.
+    pub(crate) is_refuted: bool,
+}
+
+/// The nodes that get the condition of a record, or the request for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Audience {
+    Replicas,
+    All,
+}
+
+/// The condition of a record that is about to be stored.
+struct Expected {
+    version: u64,
+    encoded: Vec<u8>,
+    /// How many were expected before it.
+    number: usize,
 }
 
 /// When the sidecars get work that has arrived `now`. Those of other replicas wait their turn.
@@ -61,13 +84,18 @@ pub(crate) struct DirtyQueue {
     pub(crate) has_copies: bool,
     /// Whether a prefix was dropped since then.
     pub(crate) has_dropped: bool,
-    pub(crate) bases: Bases,
+    expected: HashMap<KeyHash, Expected, ahash::RandomState>,
+    expected_count: usize,
+    /// The entries whose conditions are to be sent or asked for.
+    notices: BTreeMap<u64, Audience>,
     /// The shard's number for the database that clients know as 0.
     pub(crate) database: Database,
     /// Whether no rollback to an older release is possible.
     pub(crate) is_finalized: bool,
     /// The next request executes as if its key were not backed.
     pub(crate) is_bypassed: bool,
+    /// No client sees the result of the next request.
+    pub(crate) is_unseen: bool,
     /// The mode of the request that is about to execute as one for a backed key.
     pub(crate) diverted: Option<BackingMode>,
     /// The encoded response to the last such request.
@@ -88,10 +116,13 @@ impl DirtyQueue {
             reviewed_at: Instant::default(),
             has_copies: true,
             has_dropped: false,
-            bases: Bases::new(hasher.clone()),
+            expected: HashMap::with_hasher(hasher.clone()),
+            expected_count: 0,
+            notices: BTreeMap::new(),
             database: Database::FIRST,
             is_finalized: true,
             is_bypassed: false,
+            is_unseen: false,
             diverted: None,
             response: Vec::new(),
             entries: HashMap::with_hasher(hasher),
@@ -140,7 +171,7 @@ impl DirtyQueue {
     pub(crate) fn remove(&mut self, hash: KeyHash) -> Option<DirtyEntry> {
         let entry = self.entries.remove(&hash)?;
         self.unlist(hash, &entry);
-        self.bases.remove(hash, entry.version, ENTRIES_KEPT);
+        self.cancel_notice(hash);
         if self.entries.is_empty() {
             self.entries.shrink_to(ENTRIES_KEPT);
         }
@@ -151,6 +182,48 @@ impl DirtyQueue {
         self.due[entry.mode as usize - 1].remove(&(entry.due, hash.to_bits()));
         self.by_age.remove(&(entry.since, hash.to_bits()));
         self.bytes -= ENTRY_BYTES + u64::from(entry.item_bytes);
+    }
+
+    /// Records that this shard has just written the version of an entry.
+    pub(crate) fn record_write(&mut self, hash: KeyHash, version: u64) {
+        if let Some(entry) = self.entries.get_mut(&hash).filter(|it| it.version == version) {
+            entry.may_be_stored = false;
+        }
+    }
+
+    /// Keeps an encoded condition for the record of `version`.
+    pub(crate) fn expect_condition(&mut self, hash: KeyHash, version: u64, encoded: &[u8]) {
+        let number = self.expected_count;
+        if self.expected.len() >= 2 * (self.entries.len() + EXPECTED_MAX) {
+            let is_recent = |it: &Expected| number - it.number <= EXPECTED_MAX;
+            self.expected.retain(|hash, it| is_recent(it) || self.entries.contains_key(hash));
+            self.expected.shrink_to_fit();
+        }
+        self.expected_count += 1;
+        self.expected.insert(hash, Expected { version, encoded: encoded.to_vec(), number });
+    }
+
+    /// Takes the condition that was kept for the record of `version`.
+    pub(crate) fn take_expected(&mut self, hash: KeyHash, version: u64) -> Option<RowCondition> {
+        let expected = self.expected.remove(&hash).filter(|it| it.version == version)?;
+        Some(RowCondition::decode(&expected.encoded).unwrap_or(RowCondition::UNKNOWN))
+    }
+
+    /// Has the condition of an entry sent to other nodes, or asked for if it is unknown.
+    pub(crate) fn notify(&mut self, hash: KeyHash, audience: Audience) {
+        if self.entries.contains_key(&hash) {
+            let widest = self.notices.entry(hash.to_bits()).or_insert(audience);
+            *widest = audience.max(*widest);
+        }
+    }
+
+    pub(crate) fn cancel_notice(&mut self, hash: KeyHash) {
+        self.notices.remove(&hash.to_bits());
+    }
+
+    pub(crate) fn next_notice(&mut self) -> Option<(DirtyEntry, Audience)> {
+        let (bits, audience) = self.notices.pop_first()?;
+        Some((self.entries[&KeyHash::from_bits(bits)], audience))
     }
 
     pub(crate) fn add_load(&mut self, load: Load, now: Instant) {
@@ -188,5 +261,20 @@ impl DirtyQueue {
             self.insert(hash, DirtyEntry { since: entry.since.min(now), due: now, ..entry });
         }
         self.loads = self.loads.iter().map(|(_, hash, version)| (now, *hash, *version)).collect();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conditions_whose_records_never_arrive_are_dropped_oldest_first() {
+        let mut queue = DirtyQueue::new(Prefixes::default(), ahash::RandomState::with_seed(1));
+        let keys = Vec::from_iter((0..5 * EXPECTED_MAX as u64).map(KeyHash::from_bits));
+        keys.iter().for_each(|hash| queue.expect_condition(*hash, 7, &[0; 16]));
+        assert!(queue.expected.len() <= 2 * EXPECTED_MAX);
+        assert_eq!(queue.take_expected(keys[0], 7), None);
+        assert_eq!(queue.take_expected(keys[4 * EXPECTED_MAX], 7), Some(RowCondition::of_row(0)));
     }
 }

@@ -26,6 +26,7 @@ use ringlane_collections::{BlockReader, Collection};
 use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
 use ringlane_snapshot::put_element;
 use ringlane_types::ValueType;
+use ringlane_types::backing::CONDITION;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, Key};
@@ -211,7 +212,7 @@ impl Observers {
     }
 
     /// Registers a key that is about to get another replica's record.
-    pub(super) fn journal_replica(
+    pub(crate) fn journal_replica(
         &mut self,
         key: &[u8],
         hash: KeyHash,
@@ -490,6 +491,9 @@ fn put_outcome(
     let item @ JournalItem { value_type, version, deadline, marks, .. } =
         journal_item(stored, live);
     if value_type == ValueType::String {
+        if marks & CONDITION != 0 {
+            put_condition(key, pending.hash, item, out, items);
+        }
         item.put(key, out, |out| live.value.parts().for_each(|it| out.extend_from_slice(it)));
     } else if let Some(Some((before, _))) = pending.before.filter(|_| pending.keeps_elements) {
         let delta = Delta { before: Some(before), after: version, deadline, marks, call: None };
@@ -498,6 +502,16 @@ fn put_outcome(
         let (_, head) = items.find_any(key.bytes, pending.hash).expect("it has a record");
         put_collection(key, item, (&head, 0), out, items);
     }
+}
+
+/// Appends the condition of a dirty item, which must follow.
+#[cold]
+#[inline(never)]
+fn put_condition(key: Key<'_>, hash: KeyHash, item: JournalItem, out: &mut Vec<u8>, items: &Items) {
+    let (_, head) = items.find_any(key.bytes, hash).expect("it has a record");
+    let condition = items.encoded_condition(&head).expect("the record has the mark");
+    let item = JournalItem { marks: CONDITION, flags: 0, deadline: Deadline::NEVER, ..item };
+    item.put(key, out, |out| out.extend_from_slice(condition));
 }
 
 /// Appends a collection after its first `known` blocks, a block in each part.

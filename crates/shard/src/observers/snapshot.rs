@@ -26,7 +26,7 @@ use ringlane_types::key::Databases;
 use ringlane_types::request::{ItemRef, Request};
 use ringlane_types::time::Instant;
 use rolling::Rolling;
-use saved_records::save_token;
+use saved_records::{save_condition, save_token};
 
 pub(crate) mod frozen;
 mod moment;
@@ -335,6 +335,7 @@ fn put_part(
 ) -> Option<usize> {
     let memory = items.memory();
     let mut saved = SavedItem { is_first: from == 0, ..saved_item(head, now, items) };
+    save_condition(head, &saved, summary, out, items);
     let (start, mut next) = (out.len(), None);
     saved.put(head.full_key(memory), out, |out| {
         if saved.value_type == ValueType::String {

@@ -5,6 +5,7 @@ use super::tombstone::Tombstone;
 use crate::item::{BINARY_KEY, Head, STALE, WON};
 use crate::items::Items;
 use ringlane_types::ValueType;
+use ringlane_types::backing::{CONDITION, is_dirty};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
 use ringlane_types::placeholder::is_placeholder;
@@ -35,7 +36,7 @@ pub struct LiveRecord<'s> {
     pub deadline: Deadline,
     /// Client flags.
     pub flags: u32,
-    /// Stale and won marks, in the shard's encoding; others are ignored.
+    /// Stale and won marks, in the shard's encoding, and [`CONDITION`]; others are ignored.
     pub marks: u8,
     /// The CAS token that a client has chosen, which clients see instead of the version.
     pub token: Option<u64>,
@@ -146,10 +147,11 @@ impl Versions {
             self.tombstones.as_ref()?.remains(version, used, now)?;
             return Some(StoredRecord { version, item: None, used, value_type });
         }
+        let has_condition = is_dirty(head.marks) && items.encoded_condition(head).is_some();
         let item = LiveRecord {
             deadline,
             flags: head.flags(items.memory()),
-            marks: head.marks & RECORD_MARKS,
+            marks: head.marks & RECORD_MARKS | if has_condition { CONDITION } else { 0 },
             token: self.token_of(head, items),
             value: items.value_of(head),
         };

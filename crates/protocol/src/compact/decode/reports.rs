@@ -8,6 +8,7 @@ use ringlane_types::backing::{Commit, LeaseRequest, LoadedRow, WorkOutcome, Work
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::request::Operation;
 use ringlane_types::time::Deadline;
+use ringlane_types::wire::Reader;
 
 /// Returns the step of a report whose key has arrived.
 #[cold]
@@ -41,12 +42,11 @@ pub(super) fn report_step<'b>(
         arguments.extend_from_slice(LeaseRequest::INVALIDATE);
         KeyCommand::Lease
     } else if form.opcode == Opcode::WorkDone {
-        let digest = match value {
-            [] => None,
-            _ => Some(u64::from_le_bytes(value.try_into().or(Err(FrameError::ValueLength))?)),
-        };
+        if !value.len().is_multiple_of(size_of::<u64>()) {
+            return Err(FrameError::ValueLength);
+        }
         let deadline = Deadline::from_ttl_millis(fields.ttl_millis.unwrap_or(0), context.now);
-        let reason = &Commit { deadline, digest }.to_bytes();
+        let reason = &Commit::read(deadline, Reader::new(value)).to_bytes();
         WorkReport { outcome: WorkOutcome::Committed, version, reason }.write(&mut arguments);
         KeyCommand::Report
     } else {

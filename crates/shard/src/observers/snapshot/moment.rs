@@ -305,6 +305,7 @@ impl PinnedString {
         let (start, range) = (out.len(), self.written..self.length.min(self.written + PART_BYTES));
         (self.saved.is_first, self.saved.is_last) = (range.start == 0, range.end == self.length);
         self.written = range.end;
+        super::save_condition(head, &self.saved, summary, out, items);
         self.saved.put(head.full_key(items.memory()), out, |out| {
             super::put_range(head, range, out, items);
             self.saved.is_last

@@ -1,7 +1,7 @@
-//! Saves the extra snapshot data of a replicated shard: tombstones and client-chosen CAS
-//! tokens.
+//! Saves the extra snapshot data: the tombstones and client-chosen CAS tokens of a replicated shard,
+//! and the [conditions](ringlane_types::backing) of dirty items.
 //!
-//! Neither needs its own record kind. A tombstone is saved as an empty, expired value, and a token
+//! None needs its own record kind. A tombstone is saved as an empty, expired value, and a token
 //! as an empty additional part with a different version. A standalone node that loads these records
 //! drops the tombstone and takes the token as the item's CAS token, which is their correct meaning
 //! on such a node.
@@ -11,6 +11,7 @@ use crate::items::Items;
 use crate::versions::Versions;
 use ringlane_snapshot::{CoreSummary, SavedItem, SavedRecord};
 use ringlane_types::ValueType;
+use ringlane_types::backing::{CONDITION, is_dirty};
 use ringlane_types::key::Key;
 use ringlane_types::time::{Deadline, Instant};
 
@@ -81,6 +82,25 @@ pub(super) fn save_token(
     if let Some(version) = versions.token_of(head, items) {
         let token = SavedItem { is_first: false, is_last: false, version, ..saved };
         put(head.full_key(items.memory()), token, summary, out);
+    }
+}
+
+/// Appends the condition of a dirty item, if the part that is `saved` next is its first.
+#[inline]
+pub(super) fn save_condition(
+    head: &Head,
+    saved: &SavedItem,
+    summary: &mut CoreSummary,
+    out: &mut Vec<u8>,
+    items: &Items,
+) {
+    if is_dirty(saved.marks)
+        && saved.is_first
+        && let Some(content) = items.encoded_condition(head)
+    {
+        let item = Some(SavedItem { is_first: false, is_last: false, marks: CONDITION, ..*saved });
+        SavedRecord { key: head.full_key(items.memory()), item, content }.put(out);
+        summary.records += 1;
     }
 }
 
