@@ -71,7 +71,7 @@ pub async fn check(config: &Arc<Config>, purpose: Purpose) -> Result<Client, Fai
     }
     // No error, because the sidecar must know a new prefix before the nodes restart with it.
     for mapping in &config.mappings {
-        if !backed.contains(&mapping.prefix) {
+        if !backed.iter().any(|prefix| mapping.prefix.starts_with(prefix)) {
             log::warn!("no node has the prefix {:?} in --backed", mapping.prefix);
         }
     }
@@ -123,8 +123,9 @@ async fn check_database(config: &Arc<Config>, purpose: Purpose) -> Result<Vec<St
 async fn check_node(config: &Config, target: &Target) -> Result<Vec<String>, Failure> {
     let mut link = Link::open(&config.cache, target, 0).await?;
     for (_, prefix) in &link.backed {
-        if !config.mappings.iter().any(|mapping| mapping.prefix == *prefix) {
-            let message = format!("the file has no section [prefixes.{prefix:?}]");
+        if !config.mappings.iter().any(|mapping| mapping.prefix.starts_with(prefix)) {
+            let message =
+                format!("the file has no section [prefixes.{prefix:?}], nor one within it");
             return Err(Failure::new(Kind::Setup, message));
         }
     }

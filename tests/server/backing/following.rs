@@ -47,6 +47,12 @@ fn check_following(addresses: &[SocketAddr]) {
     let sidecar = &mut Sidecar::of(addresses);
     assert_ne!(sidecar.invalidate("f:3"), Status::Ok);
     sidecar.follow(ROWS).unwrap();
+    // Neither a read nor a change of its row discards what a client has written.
+    assert_eq!(sidecar.invalidate("f:1"), Status::Ok);
+    for read in ["GET f:1", "HGET f:2 a"] {
+        assert_refused(begin(first, read).line(), "before its prefix was followed");
+    }
+    assert_lines(&mut begin(first, "DEL f:1;DEL f:2"), ":1 :1");
     load(first, sidecar, "f:1", r#"{"n":1}"#);
     load(last, sidecar, "f:2", "{}");
     for &address in addresses {
@@ -195,6 +201,8 @@ fn a_restarted_node_serves_no_stored_row() {
     stop(server);
     let server = Server::start(&[&flags[..], &["--follow", "f:"]].concat());
     assert_refused(redis(&mut plain_client(server.address()), "SET f:1 x"), "read-only");
+    assert_refused(begin(server.address(), "GET f:2").line(), "before its prefix was followed");
+    converse(&server, &[("DEL f:2", ":1")]);
     let mut sidecar = Sidecar::of(&[server.address()]);
     ["f:1", "f:2"].iter().for_each(|key| load(server.address(), &mut sidecar, key, "[]"));
 }
@@ -233,4 +241,14 @@ fn declarations_that_do_not_fit_are_refused() {
     let fits =
         |at: &u32| sidecar.follow(FollowedPrefix { prefix: &format!("{at}:"), ..ROWS }).is_ok();
     assert_eq!((0..70).filter(fits).count(), 62);
+}
+
+#[test]
+fn a_part_of_a_written_prefix_can_be_followed() {
+    let (server, mut sidecar) = start(&[]);
+    sidecar.follow(FollowedPrefix { prefix: "b:new:", mode: BackingMode::Behind, ..ROWS }).unwrap();
+    load(server.address(), &mut sidecar, "b:new:1", "old");
+    assert_eq!(sidecar.invalidate("b:new:1"), Status::Ok);
+    load(server.address(), &mut sidecar, "b:new:1", "new");
+    assert_ne!(sidecar.invalidate("b:1"), Status::Ok);
 }

@@ -100,13 +100,17 @@ pub(crate) struct Prefixes {
 impl Prefixes {
     pub(crate) fn new(backed: Vec<BackedPrefix>) -> Self {
         let mut prefixes = Self::default();
-        backed.into_iter().for_each(|it| prefixes.add(it.prefix, it.mode.into()));
+        backed.into_iter().for_each(|it| prefixes.add(&it.prefix, it.mode.into()));
         prefixes
     }
 
-    fn add(&mut self, text: String, mode: BackingMode) {
-        self.list.push(Prefix { text, mode, floor: 0, following: None });
-        self.list.sort_by_key(|it| Reverse(it.text.len()));
+    fn add(&mut self, text: &str, mode: BackingMode) {
+        let outer = self.of(text.as_bytes());
+        if outer.is_none_or(|it| it.text != text) {
+            let floor = outer.map_or(0, |it| it.floor);
+            self.list.push(Prefix { text: text.into(), mode, floor, following: None });
+            self.list.sort_by_key(|it| Reverse(it.text.len()));
+        }
     }
 
     /// The longest prefix of `key`.
@@ -116,10 +120,8 @@ impl Prefixes {
 
     /// Adds a prefix of the mode `follow` that no sidecar has declared yet.
     pub(crate) fn expect(&mut self, text: &str) {
-        if self.list.iter().all(|it| it.text != text) {
-            self.add(text.into(), BackingMode::Follow);
-            self.due_at = Some(Instant::default());
-        }
+        self.add(text, BackingMode::Follow);
+        self.due_at = Some(Instant::default());
     }
 
     /// Applies a sidecar's declaration. A drop that it needs is due at once.
@@ -131,8 +133,9 @@ impl Prefixes {
         now: Instant,
     ) -> bool {
         let outer = self.of(declared.prefix.as_bytes()).map(|it| it.mode);
-        if declared.mode == BackingMode::Follow && outer.is_none_or(|it| it == declared.mode) {
-            self.expect(declared.prefix);
+        // Only `--backed` can make keys writable: they would be ordinary ones after a restart.
+        if declared.mode == outer.unwrap_or(BackingMode::Follow) {
+            self.add(declared.prefix, declared.mode);
         }
         let has_capacity = self.list.len() <= PREFIXES_MAX;
         let is_it = |it: &&mut Prefix| it.text == declared.prefix && it.mode == declared.mode;

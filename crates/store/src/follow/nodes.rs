@@ -109,7 +109,7 @@ fn mode(link: &Link, mapping: &Mapping) -> Option<BackingMode> {
     if mapping.is_followed() {
         return Some(BackingMode::Follow);
     }
-    link.backed.iter().find(|(_, prefix)| *prefix == mapping.prefix).map(|(mode, _)| (*mode).into())
+    link.mode_of(mapping.prefix.as_bytes()).map(BackingMode::from)
 }
 
 async fn report(

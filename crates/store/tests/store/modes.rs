@@ -4,7 +4,7 @@ use std::net::TcpStream;
 
 use ringlane_harness::{Client, free_port, http, require, resp};
 
-use crate::setup::{Setup, TABLES, set_all};
+use crate::setup::{File, Setup, TABLES, set_all, wait_for_rows};
 
 /// A client of one of the three protocols.
 struct Speaker(&'static str, Client);
@@ -145,4 +145,23 @@ fn a_slow_batch_delays_neither_write_through_nor_loads_and_is_finished_at_a_stop
     assert!(setup.sidecar.wait().success());
     assert_eq!(setup.query(row), "v");
     assert_eq!(setup.redis(&["FLUSHALL"]), "+OK", "the batch has been acknowledged");
+}
+
+#[test]
+fn a_table_is_added_within_a_backed_prefix_without_a_restart_of_the_node() {
+    let section =
+        |prefix, table| format!("[prefixes.'{prefix}']\ntable = '{table}'\nvalue-type = 'text'\n");
+    let first = section("t:one:", "one") + &section("b:one:", "one");
+    let mut setup = require!(Setup::start("nested", "", &first, &[]), "PostgreSQL");
+    assert!(setup.redis(&["GET", "t:two:1"]).contains("does not map this prefix"));
+    assert_eq!(setup.redis(&["SET", "b:two:1", "early"]), "+OK");
+
+    let second = first + &section("t:two:", "two") + &section("b:two:", "two");
+    setup.sidecar.signal("TERM");
+    setup.sidecar.wait();
+    let file = File::new("nested-more", setup.node.address(), &setup.url(), &second);
+    setup.sidecar = file.create_tables().serve(&[]);
+    assert_eq!(setup.redis(&["SET", "t:two:1", "late"]), "+OK");
+    wait_for_rows(&setup, "SELECT value FROM two ORDER BY key", "early\nlate");
+    assert!(!setup.sidecar.log().contains("no node has"), "{}", setup.sidecar.log());
 }
