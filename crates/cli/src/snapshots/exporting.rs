@@ -9,7 +9,7 @@ use clap::ValueEnum;
 
 use super::sources::Sources;
 use crate::transfer::new_file::NewFile;
-use crate::transfer::tally::{Fate, Tally};
+use crate::transfer::tally::{Fate, GapKind, Tally};
 use crate::transfer::wall_time;
 use ringlane_rdb::{FileWriter, RdbFault, RdbVersion, Value, needs_exact_version};
 use ringlane_snapshot::{SavedRecord, saved_elements};
@@ -99,7 +99,7 @@ pub(super) fn export(
     if flagged > 0 {
         let loss = format!("{flagged} strings have lost their memcached client flags");
         notes += &format!("{loss}\n");
-        tally.record_gap(loss);
+        tally.count_gap(GapKind::Reported, loss);
     }
     if disputed > 0 {
         notes += &format!(
@@ -108,7 +108,7 @@ pub(super) fn export(
              sanitize-dump-payload yes\n"
         );
     }
-    sources.gaps().into_iter().for_each(|gap| tally.count_gap(gap));
+    sources.gaps().into_iter().for_each(|gap| tally.count_gap(GapKind::Tolerable, gap));
     let report = format!("{}: {tally}\n{notes}", path.display());
     Ok((tally, report))
 }

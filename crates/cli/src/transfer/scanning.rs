@@ -4,6 +4,7 @@ use std::io;
 
 use super::peer::{items, open, scan};
 use super::survey::{Survey, missing_shards, select};
+use super::tally::GapKind;
 use super::{Fate, Transfer, database, unreadable};
 use crate::client::Port;
 use ringlane_types::key::KeyBuf;
@@ -13,15 +14,15 @@ pub(super) fn read_all(ports: &[Port<'_>], transfer: &mut Transfer<'_>) -> Resul
     let surveys = ports.iter().map(|port| Survey::of(*port).map_err(|it| unreadable(*port, &it)));
     let surveys = surveys.collect::<Result<Vec<_>, _>>()?;
     let gaps = surveys.iter().flat_map(|it| it.gaps.clone());
-    gaps.for_each(|gap| transfer.tally.count_source_gap(gap));
+    gaps.for_each(|gap| transfer.tally.count_gap(GapKind::Hidden, gap));
     // One command for each shard is a valid way to copy a cluster.
     let doubts = surveys.iter().flat_map(|it| it.doubts.clone()).chain(missing_shards(&surveys));
-    doubts.for_each(|doubt| transfer.tally.count_gap(doubt));
+    doubts.for_each(|doubt| transfer.tally.count_gap(GapKind::Tolerable, doubt));
     transfer.expected += surveys.iter().flat_map(|it| it.databases.values()).sum::<u64>();
     ports.iter().zip(&surveys).try_for_each(|(port, survey)| read(*port, survey, transfer))?;
     for (port, survey) in ports.iter().zip(&surveys) {
         let gap = survey.later_gap(*port).map_err(|error| unreadable(*port, &error))?;
-        gap.into_iter().for_each(|gap| transfer.tally.count_source_gap(gap));
+        gap.into_iter().for_each(|gap| transfer.tally.count_gap(GapKind::Hidden, gap));
     }
     Ok(())
 }

@@ -42,6 +42,17 @@ pub(crate) enum Fate {
     LeftOut(String),
 }
 
+/// What follows from a reason for which data may be missing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum GapKind {
+    /// It gets a warning, and fails a strict command.
+    Tolerable,
+    /// The same without the warning, since the command's report names it.
+    Reported,
+    /// The source did not show what it was asked for, which fails every command.
+    Hidden,
+}
+
 /// The outcomes of a transfer. Its text is the summary.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
@@ -67,20 +78,12 @@ impl Tally {
         add(&mut self.libraries, fate, Some(format_args!("library {}", printable(name))));
     }
 
-    pub(crate) fn count_gap(&mut self, gap: String) {
-        eprintln!("warning: {gap}");
-        self.record_gap(gap);
-    }
-
-    /// Counts a gap that the command's report names.
-    pub(crate) fn record_gap(&mut self, gap: String) {
+    pub(crate) fn count_gap(&mut self, kind: GapKind, gap: String) {
+        if kind != GapKind::Reported {
+            eprintln!("warning: {gap}");
+        }
+        self.is_source_unreliable |= kind == GapKind::Hidden;
         self.gaps.push(gap);
-    }
-
-    /// Counts a gap that the user cannot have intended, which always fails the command.
-    pub(crate) fn count_source_gap(&mut self, gap: String) {
-        self.is_source_unreliable = true;
-        self.count_gap(gap);
     }
 
     /// The number of keys so far.

@@ -4,6 +4,7 @@
 use clap::Args;
 
 use super::node::Node;
+use super::tally::GapKind;
 use super::{SourceArguments, following};
 use crate::client::{Port, RedisReply, resp};
 use crate::dialling::Dialling;
@@ -49,10 +50,15 @@ pub(crate) fn warm(mut arguments: WarmArguments) -> Result<String, String> {
     let evicted = node.evicted_keys()?.saturating_sub(evicted_before);
     // The values of a loader can be fetched again, and are meant to displace colder ones.
     if evicted > 0 && source.keys.is_none() {
-        tally.count_gap(format!("{port} has evicted {evicted} keys meanwhile: raise its --memory"));
+        tally.count_gap(
+            GapKind::Tolerable,
+            format!("{port} has evicted {evicted} keys meanwhile: raise its --memory"),
+        );
     }
     if source.keys.is_none() && source.ttl.is_none() {
-        node.default_ttl_warning()?.into_iter().for_each(|gap| tally.count_gap(gap));
+        node.default_ttl_warning()?
+            .into_iter()
+            .for_each(|gap| tally.count_gap(GapKind::Tolerable, gap));
     }
     tally.conclude(format!("{tally}\n"), source.strict)
 }
