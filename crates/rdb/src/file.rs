@@ -1,5 +1,6 @@
 //! Reads an RDB file: a header, records, an end mark and a checksum.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 
 use ringlane_types::time::{Deadline, Instant};
@@ -7,7 +8,7 @@ use ringlane_types::time::{Deadline, Instant};
 use crate::checksum::Summed;
 use crate::fault::{Outcome, RdbFault};
 use crate::input::Input;
-use crate::reading::{VALKEY_VERSION, ValueReader};
+use crate::reading::{VALKEY_VERSION, ValueReader, module_type};
 use crate::value::Value;
 
 /// The records that are not keys.
@@ -26,6 +27,8 @@ pub(crate) const END: u8 = 255;
 
 /// The first version with a checksum.
 const CHECKSUM_VERSION: u16 = 5;
+/// Most modules whose skipped data is named. Further ones are not.
+const SKIPPED_MAX: usize = 16;
 
 /// What a file holds.
 #[derive(Debug, PartialEq, Eq)]
@@ -55,6 +58,7 @@ pub struct FileReader<R> {
     version: u16,
     database: u64,
     bytes_max: usize,
+    skipped: BTreeSet<String>,
 }
 
 impl<R: Read> FileReader<R> {
@@ -72,7 +76,13 @@ impl<R: Read> FileReader<R> {
             |prefix: &[u8]| str::from_utf8(header.strip_prefix(prefix)?).ok()?.parse().ok();
         let version = number(b"REDIS").filter(|it| (1..VALKEY_VERSION).contains(it));
         let version = version.or(number(b"VALKEY").filter(|it| *it >= VALKEY_VERSION));
-        Ok(Self { input, version: version.ok_or(RdbFault::Foreign)?, database: 0, bytes_max })
+        let version = version.ok_or(RdbFault::Foreign)?;
+        Ok(Self { input, version, database: 0, bytes_max, skipped: BTreeSet::new() })
+    }
+
+    /// Describes the data of modules that has been passed over so far, and is in no record.
+    pub fn skipped(&self) -> impl Iterator<Item = &str> {
+        self.skipped.iter().map(String::as_str)
     }
 
     /// Returns the next record, or `None` at the end if the checksum is right.
@@ -81,10 +91,22 @@ impl<R: Read> FileReader<R> {
         let mut deadline = Deadline::NEVER;
         loop {
             match input.byte()? {
-                KEY_METADATA if self.version < VALKEY_VERSION => input.skip_key_metadata()?,
+                KEY_METADATA if self.version < VALKEY_VERSION => {
+                    if input.skip_key_metadata()? {
+                        self.skipped.insert("what modules have attached to keys".into());
+                    }
+                }
                 SLOT_SIZES => input.skip_lengths(3)?,
                 LIBRARY => return Ok(Some(Record::Library(input.string()?))),
-                MODULE_DATA => input.skip_lengths(1).and_then(|()| input.skip_module_data())?,
+                MODULE_DATA => {
+                    let name = module_type(input.length()?);
+                    // A tagged number says whether it precedes or follows the keys.
+                    input.skip_lengths(2)?;
+                    if input.skip_module_data()? && self.skipped.len() < SKIPPED_MAX {
+                        self.skipped
+                            .insert(format!("the auxiliary data of the module type {name}"));
+                    }
+                }
                 IDLE_TIME => input.skip_lengths(1)?,
                 FREQUENCY => _ = input.byte()?,
                 PROPERTY => {

@@ -84,23 +84,27 @@ impl Input<'_> {
         Ok(bytes)
     }
 
-    /// Passes over what a module has saved: tagged numbers and strings, up to the tag 0.
-    pub(crate) fn skip_module_data(&mut self) -> Outcome {
+    /// Passes over what a module has saved: tagged numbers and strings, up to the tag 0. Returns
+    /// whether any is neither zero nor empty. An unused module may save a count of zero.
+    pub(crate) fn skip_module_data(&mut self) -> Outcome<bool> {
+        let mut has_content = false;
         loop {
-            match self.length()? {
-                0 => return Ok(()),
-                1 | 2 => self.skip_lengths(1)?,
-                3 => _ = self.array::<4>()?,
-                4 => _ = self.array::<8>()?,
-                tag => require(tag == 5).and_then(|()| self.string().map(drop))?,
-            }
+            has_content |= match self.length()? {
+                0 => return Ok(has_content),
+                1 | 2 => self.length()? != 0,
+                3 => self.array()? != [0; 4],
+                4 => self.array()? != [0; 8],
+                tag => !require(tag == 5).and_then(|()| self.string())?.is_empty(),
+            };
         }
     }
 
-    /// Passes over what modules have attached to the next key.
-    pub(crate) fn skip_key_metadata(&mut self) -> Outcome {
-        (0..self.length()?)
-            .try_for_each(|_| self.array::<4>().and_then(|_| self.skip_module_data()))
+    /// Passes over what modules have attached to the next key. Returns whether that has any content.
+    pub(crate) fn skip_key_metadata(&mut self) -> Outcome<bool> {
+        (0..self.length()?).try_fold(false, |has_content, _| {
+            self.array::<4>()?;
+            Ok(has_content | self.skip_module_data()?)
+        })
     }
 }
 

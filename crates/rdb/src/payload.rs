@@ -42,7 +42,7 @@ impl PayloadReader {
         let mut input = Input { bytes: &mut rest, bytes_max };
         let mut code = input.byte()?;
         if code == KEY_METADATA && version < VALKEY_VERSION {
-            code = input.skip_key_metadata().and_then(|()| input.byte())?;
+            code = input.skip_key_metadata().and_then(|_| input.byte())?;
         }
         let position = payload.len() - TAIL_BYTES - rest.len();
         Ok(Self { reader: ValueReader::new(code, version)?, position, bytes_max })

@@ -233,7 +233,7 @@ impl ValueReader {
 }
 
 /// The name in the id of a module's type: nine characters of six bits, before ten bits of version.
-fn module_type(id: u64) -> String {
+pub(crate) fn module_type(id: u64) -> String {
     let alphabet: Vec<char> =
         ('A'..='Z').chain('a'..='z').chain('0'..='9').chain(['-', '_']).collect();
     (0..9).map(|place| alphabet[(id >> (58 - 6 * place)) as usize & 63]).collect()

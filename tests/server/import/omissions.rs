@@ -165,3 +165,22 @@ fn a_strict_export_fails_without_a_key_or_the_log_of_a_stopped_node() {
     stop(server);
     assert_strict_refuses(&[&export[..], &["--format", "valkey-9"]].concat(), "client flags");
 }
+
+#[test]
+fn what_modules_have_saved_beside_values_is_reported_unless_it_is_empty() {
+    let file = scratch("module-data-file").join("dump.rdb");
+    let source = ["--rdb", text(&file)];
+    for (head, reason) in [
+        (&b"\xf7\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x02\x01"[..], "module type ReJSON-RL is left"),
+        (b"\xf3\x01....", "attached to keys is left out"),
+    ] {
+        let write = |count: u8| {
+            let parts = [b"REDIS0014", head, &[2, count, 0], b"\0\x01k\x01v\xff", &[0; 8]];
+            std::fs::write(&file, parts.concat()).unwrap();
+        };
+        write(0);
+        assert_eq!(warm(&plain_node(), &[&source[..], &["--strict"]].concat()), "1 stored\n");
+        write(1);
+        for_both_commands("module-data", &source, |line| assert_strict_refuses(line, reason));
+    }
+}

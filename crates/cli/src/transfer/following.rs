@@ -113,7 +113,8 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
     let doubt = primary.info().ok().and_then(|info| lost_primary(port, &info));
     doubt.iter().for_each(|doubt| eprintln!("warning: {doubt}"));
     let summary = format!(
-        "{loaded}\nfollowed to offset {}: {applied} writes applied; keys copied again: {tally}",
+        "{loaded}\n{}followed to offset {}: {applied} writes applied; keys copied again: {tally}",
+        loaded.gap_lines(),
         follower.exact
     );
     if let Some(gap) = gap.or(doubt.filter(|_| source.strict)) {

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
+use super::tally::GapKind;
 use super::{Item, Transfer, database, expansion_max};
 use ringlane_rdb::{FileReader, RdbFault, Record};
 use ringlane_types::key::KeyBuf;
@@ -88,6 +89,9 @@ pub(super) fn deliver(
             store(transfer, std::mem::replace(&mut batch, next))?;
             bytes = 0;
         }
+    }
+    for what in reader.skipped() {
+        transfer.tally.count_gap(GapKind::Tolerable, format!("{what} is left out"));
     }
     store(transfer, batch)
 }

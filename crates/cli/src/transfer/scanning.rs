@@ -7,6 +7,7 @@ use super::survey::{Survey, missing_shards, select};
 use super::tally::GapKind;
 use super::{Fate, Transfer, database, unreadable};
 use crate::client::Port;
+use ringlane_config::values::printable;
 use ringlane_types::key::KeyBuf;
 
 /// Reads the servers of one source.
@@ -29,6 +30,13 @@ pub(super) fn read_all(ports: &[Port<'_>], transfer: &mut Transfer<'_>) -> Resul
 
 fn read(port: Port<'_>, survey: &Survey, transfer: &mut Transfer<'_>) -> Result<(), String> {
     let failed = |error| unreadable(port, &error);
+    // No general command shows whether they have any, so it is no gap.
+    let modules = printable(&Vec::from_iter(survey.modules()).join(", "));
+    if !modules.is_empty() {
+        eprintln!(
+            "warning: {port} has modules ({modules}), whose indexes and other data are left out"
+        );
+    }
     match open(port).and_then(|mut wire| survey.libraries(&mut wire)).map_err(failed)? {
         Ok(codes) => codes.iter().try_for_each(|code| transfer.deliver_library(code))?,
         Err(why) => transfer.tally.count_library("*", Fate::LeftOut(why)),

@@ -100,6 +100,12 @@ impl Survey {
         Ok(Ok(codes.map(|pair| pair[1].bytes().to_vec()).collect()))
     }
 
+    /// The loaded modules, except those that are built in and have only keys.
+    pub(super) fn modules(&self) -> impl Iterator<Item = &str> {
+        let lines = self.info.lines().filter_map(|line| line.strip_prefix("module:name="));
+        lines.filter_map(|it| it.split(',').next()).filter(|it| !matches!(*it, "lua" | "vectorset"))
+    }
+
     /// Whether both surveys are of one process, or of one Ringlane cluster.
     pub(super) fn is_of_same_keys(&self, other: &Self) -> bool {
         let is_same = |name| self.field(name).is_some() && self.field(name) == other.field(name);
@@ -192,5 +198,17 @@ impl Shard {
         }
         shard.slots = slots.remove(shard.primary.as_str()).unwrap_or_default();
         shard
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Survey;
+
+    #[test]
+    fn modules_are_named_unless_they_are_built_in() {
+        let info = "module:name=lua,ver=1\r\nmodule:name=search,ver=80000,api=1\r\n".into();
+        let (databases, shard, gaps, doubts) = Default::default();
+        assert!(Survey { info, databases, shard, gaps, doubts }.modules().eq(["search"]));
     }
 }

@@ -101,12 +101,15 @@ impl Tally {
         !self.gaps.is_empty() || self.keys.keys().chain(self.libraries.keys()).any(is_lost)
     }
 
+    pub(crate) fn gap_lines(&self) -> String {
+        self.gaps.iter().map(|gap| format!("{gap}\n")).collect()
+    }
+
     /// Turns the `report` of a command into an error if its source was unreliable, or if it `is_strict`
     /// and has left anything out.
     pub(crate) fn conclude(&self, report: String, is_strict: bool) -> Result<String, String> {
         if self.is_source_unreliable || is_strict && self.has_losses() {
-            let gaps = String::from_iter(self.gaps.iter().map(|gap| format!("{gap}\n")));
-            return Err(format!("{report}{gaps}the copy is incomplete"));
+            return Err(format!("{report}{}the copy is incomplete", self.gap_lines()));
         }
         Ok(report)
     }
