@@ -238,7 +238,7 @@ fn follow(server: &Server, peer: &Server) -> Process {
     start_follower(server, &["--peer", &peer.address().to_string()])
 }
 
-fn start_follower(server: &Server, flags: &[&str]) -> Process {
+pub(super) fn start_follower(server: &Server, flags: &[&str]) -> Process {
     let address = server.address().to_string();
     Process::spawn(ringlane().args(["warm", "--follow", "--address", &address]).args(flags))
 }

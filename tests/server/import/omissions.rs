@@ -4,9 +4,10 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 
 use ringlane_harness::cluster::Cluster;
-use ringlane_harness::{Server, free_port, reference, wait_for};
+use ringlane_harness::{Process, Server, free_port, reference, wait_for};
 
 use super::contents::{LIBRARY, call, run_all};
+use super::moving::start_follower;
 use super::{assert_refused, plain_node, succeed, warm};
 use crate::lifecycle::scratch;
 use crate::snapshots::{converse, fill, run, start, stop, text};
@@ -182,5 +183,37 @@ fn what_modules_have_saved_beside_values_is_reported_unless_it_is_empty() {
         assert_eq!(warm(&plain_node(), &[&source[..], &["--strict"]].concat()), "1 stored\n");
         write(1);
         for_both_commands("module-data", &source, |line| assert_strict_refuses(line, reason));
+    }
+}
+
+#[track_caller]
+fn assert_fails(mut process: Process, reason: &str) {
+    assert!(
+        process.wait().code() == Some(1) && process.log().contains(reason),
+        "{}",
+        process.log()
+    );
+}
+
+#[test]
+fn a_follower_of_a_shard_fails_unless_its_slots_are_known_to_have_stayed() {
+    let Some([shard, _other]) = redis_cluster("unchecked-shards") else { return };
+    let (login, address) = (limited_user(&shard, "unchecked-login", ""), shard.address());
+    run_all(&mut shard.connect(), &["CONFIG SET repl-diskless-sync no"]);
+    // The string "v", as MIGRATE delivers it.
+    let arrival =
+        r#"RESTORE-ASKING b 0 "\x00\x01\x76\x09\x00\x41\xfa\x9f\x7e\x4d\xbe\xe9\x7f" REPLACE"#;
+    for (flags, command, reason) in [
+        (&[][..], arrival, "have moved meanwhile"),
+        (&[], "ACL SETUSER mover -cluster", "have moved (NOPERM"),
+        (&["--strict"], "SET b 2", "allow +cluster|nodes"),
+    ] {
+        let source = ["--peer", &address.to_string(), "--peer-login-file", &login];
+        let server = plain_node();
+        let mut follower = start_follower(&server, &[&source, flags].concat());
+        follower.wait_for_log("following");
+        assert_eq!(shard.connect().ask(command), "+OK");
+        follower.signal("INT");
+        assert_fails(follower, reason);
     }
 }

@@ -17,13 +17,14 @@ use signal_hook::flag;
 
 use super::node::Node;
 use super::peer::keyspace_line;
-use super::survey::{Survey, lost_primary};
+use super::survey::{Survey, lost_primary, slots_have_moved};
 use super::{REPORT_EVERY, SourceArguments, unreadable};
 use crate::client::{Port, resp};
 use applying::Applier;
 use feed::Feed;
 use loading::{Loaded, load};
-use primary::{ACL_RULES, Primary, PrimaryKind};
+use primary::{ACL_RULES, Primary, PrimaryKind, offset_in};
+use ringlane_config::values::printable;
 use ringlane_types::key::Database;
 use words::Words;
 
@@ -79,6 +80,7 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
         return Err(format!("{warning}: turn that off until you have moved"));
     }
     let survey = kind.is_shard.then(|| Survey::of(port)).transpose().map_err(failed)?;
+    survey.iter().flat_map(|it| &it.doubts).for_each(|doubt| eprintln!("warning: {doubt}"));
     let evicted_before = node.evicted_keys()?;
     let mut feed = Feed::begin(port).map_err(failed)?;
     let Loaded { tally: loaded, volatile, selected } = load(&mut feed, port, source, &mut node)?;
@@ -107,23 +109,38 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
         follower.turn()?;
     }
     follower.require_no_eviction()?;
-    let Applier { applied, tally, primary, .. } = &mut follower.applier;
-    // A source that has stopped by now has sent all that it had.
-    let gap = survey.and_then(|it| it.later_gap(port).ok()?);
-    let doubt = primary.info().ok().and_then(|info| lost_primary(port, &info));
-    doubt.iter().for_each(|doubt| eprintln!("warning: {doubt}"));
+    let Applier { applied, tally, primary, has_gained_slots, .. } = &mut follower.applier;
+    let mut doubts = Vec::from_iter(primary.info().ok().and_then(|info| lost_primary(port, &info)));
+    let gap = survey.and_then(|survey| moved_slots(port, &survey, &mut doubts));
+    let gap = gap.or_else(|| has_gained_slots.then(|| slots_have_moved(port)));
+    doubts.iter().for_each(|doubt| eprintln!("warning: {doubt}"));
     let summary = format!(
         "{loaded}\n{}followed to offset {}: {applied} writes applied; keys copied again: {tally}",
         loaded.gap_lines(),
         follower.exact
     );
-    if let Some(gap) = gap.or(doubt.filter(|_| source.strict)) {
+    if let Some(gap) = gap.or(doubts.pop().filter(|_| source.strict)) {
         return Err(format!("{gap}: {summary}"));
     }
     match loaded.has_differences() || tally.has_differences() {
         true => Err(format!("the node differs from {port}: {summary}")),
         false => Ok(summary + "\n"),
     }
+}
+
+/// The gap that exists unless a shard is known to have kept its slots. If it has stopped, or has never
+/// shown them, that only adds to the `doubts`.
+fn moved_slots(port: Port<'_>, survey: &Survey, doubts: &mut Vec<String>) -> Option<String> {
+    let unknown = format!("cannot check whether slots of {port} have moved");
+    match survey.shard.as_ref().map(|_| survey.later_gap(port)) {
+        None => doubts.push(format!("{unknown} (allow +cluster|nodes)")),
+        Some(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            doubts.push(format!("{unknown} (it has stopped)"));
+        }
+        Some(Err(error)) => return Some(format!("{unknown} ({})", printable(&error.to_string()))),
+        Some(Ok(gap)) => return gap,
+    }
+    None
 }
 
 /// Fails if the node has keys, to which the primary's writes could be added.
@@ -197,8 +214,10 @@ impl Follower<'_> {
         }
         if self.reported.elapsed() >= REPORT_EVERY {
             self.require_no_eviction()?;
-            self.report();
-            if self.applier.primary.is_stopping() {
+            let info = self.applier.primary.info().unwrap_or_default();
+            self.report(&info);
+            // The primary waits for its replicas in order to shut down.
+            if info.contains("\nshutdown_in_milliseconds:") {
                 // The next read notices a lost connection.
                 let _ = self.feed.acknowledge_exactly(self.exact);
             }
@@ -227,9 +246,9 @@ impl Follower<'_> {
         Ok(())
     }
 
-    fn report(&mut self) {
-        let (offset, applier) = (self.feed.position.offset, &mut self.applier);
-        let lag = match applier.primary.offset() {
+    fn report(&mut self, info: &str) {
+        let (offset, applier) = (self.feed.position.offset, &self.applier);
+        let lag = match offset_in(info) {
             Ok(end) => format!("{} bytes", end.saturating_sub(offset)),
             Err(_) => "unknown".into(),
         };
@@ -237,8 +256,7 @@ impl Follower<'_> {
         let tally = Some(&applier.tally).filter(|it| it.has_differences());
         let rest = tally.map(|tally| format!("; copies: {tally}")).unwrap_or_default();
         eprintln!("lag {lag}, {doubtful} keys to copy again, {applied} writes applied{rest}");
-        let info = applier.primary.info().unwrap_or_default();
-        if let Some(doubt) = lost_primary(applier.primary.port, &info) {
+        if let Some(doubt) = lost_primary(applier.primary.port, info) {
             eprintln!("warning: {doubt}");
         }
         self.reported = Instant::now();

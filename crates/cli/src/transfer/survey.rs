@@ -131,8 +131,12 @@ impl Survey {
         let Some(before) = &self.shard else { return Ok(None) };
         let now = Shard::parse(&demand(&mut resp::open(port, 0)?, &[b"CLUSTER", b"NODES"])?.text());
         let has_moved = before.is_migrating || now.is_migrating || before.slots != now.slots;
-        Ok(has_moved.then(|| format!("slots of {port} have moved meanwhile, with their keys")))
+        Ok(has_moved.then(|| slots_have_moved(port)))
     }
+}
+
+pub(super) fn slots_have_moved(port: Port<'_>) -> String {
+    format!("slots of {port} have moved meanwhile, with their keys")
 }
 
 /// The doubt that exists if this INFO is that of a replica without its primary.

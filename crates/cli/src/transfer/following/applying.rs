@@ -62,6 +62,8 @@ pub(super) struct Applier<'a> {
     pub(super) applied: u64,
     /// The outcomes of the copies, and the writes that are lost.
     pub(super) tally: Tally,
+    /// Keys have migrated to this shard. The follower of their former shard may delete them later.
+    pub(super) has_gained_slots: bool,
 }
 
 /// Whether a reply shows that a command has not moved what it has moved on the primary.
@@ -93,6 +95,7 @@ impl<'a> Applier<'a> {
             copies: VecDeque::new(),
             applied: 0,
             tally,
+            has_gained_slots: false,
         }
     }
 
@@ -126,6 +129,7 @@ impl<'a> Applier<'a> {
                             cluster: empty the node and start again"
                     .into());
             }
+            (b"RESTORE-ASKING", _) => self.has_gained_slots |= self.kind.is_shard,
             (b"SWAPDB", 3) => {
                 self.execute_batch()?;
                 let both = [1, 2].map(|index| database(number(words.at(index))?).ok());

@@ -68,8 +68,7 @@ pub(super) struct Copies {
 }
 
 /// The offset in the text of INFO.
-fn offset_in(info: &RedisReply) -> io::Result<u64> {
-    let info = info.text();
+pub(super) fn offset_in(info: &str) -> io::Result<u64> {
     let offset =
         info.lines().find_map(|line| line.strip_prefix("master_repl_offset:")?.parse().ok());
     offset.ok_or(ErrorKind::InvalidData.into())
@@ -115,15 +114,9 @@ impl<'a> Primary<'a> {
         Ok(refusals)
     }
 
-    /// Whether it waits for its replicas in order to shut down.
-    pub(super) fn is_stopping(&mut self) -> bool {
-        let info = self.with(|wire| demand(wire, &[b"INFO", b"server"]));
-        info.is_ok_and(|info| info.text().contains("\nshutdown_in_milliseconds:"))
-    }
-
     /// The end of the writes so far.
     pub(super) fn offset(&mut self) -> io::Result<u64> {
-        offset_in(&self.with(|wire| demand(wire, &[b"INFO", b"replication"]))?)
+        offset_in(&self.with(|wire| demand(wire, &[b"INFO", b"replication"]))?.text())
     }
 
     /// The keys of a command.
@@ -166,7 +159,7 @@ impl<'a> Primary<'a> {
         let copies = |(keys, (info, pairs)): (&[KeyBuf], (&RedisReply, &[RedisReply]))| {
             let items = keys.iter().zip(pairs.chunks_exact(2));
             let items = items.map(|(key, pair)| (key.clone(), item(key, pair))).collect();
-            Ok(Copies { offset: offset_in(info)?, items })
+            Ok(Copies { offset: offset_in(&info.text())?, items })
         };
         // Only EXEC replies with an array.
         let executed = replies.iter().filter_map(|reply| reply.list().split_first());
