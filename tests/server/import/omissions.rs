@@ -1,10 +1,11 @@
 //! Tests that `warm`, `snapshot import` and `snapshot export` report what they leave out, and when they fail for it.
 
 use std::io::Write;
+use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 
 use ringlane_harness::cluster::Cluster;
-use ringlane_harness::{Process, Server, free_port, reference, wait_for};
+use ringlane_harness::{Process, Server, free_port, reference, ringlane, wait_for};
 
 use super::contents::{LIBRARY, call, run_all};
 use super::moving::start_follower;
@@ -216,4 +217,19 @@ fn a_follower_of_a_shard_fails_unless_its_slots_are_known_to_have_stayed() {
         follower.signal("INT");
         assert_fails(follower, reason);
     }
+}
+
+#[test]
+fn a_follower_refuses_a_cluster_with_a_key_in_any_database_of_any_node() {
+    let Some(peer) = reference::redis(&[]) else { return };
+    let cluster = Cluster::form(2, &["-m", "64", "-t", "1"]);
+    run_all(&mut cluster.nodes[0].client(), &["SELECT 3", "SET key value"]);
+    for node in cluster.addresses() {
+        assert_fails(start_warm(node, peer.address(), &["--follow"]), "needs an empty node");
+    }
+}
+
+fn start_warm(node: SocketAddr, peer: SocketAddr, flags: &[&str]) -> Process {
+    let line = ["warm", "--address", &node.to_string(), "--peer", &peer.to_string()];
+    Process::spawn(ringlane().args(line).args(flags))
 }

@@ -145,14 +145,18 @@ fn moved_slots(port: Port<'_>, survey: &Survey, doubts: &mut Vec<String>) -> Opt
 
 /// Fails if the node has keys, to which the primary's writes could be added.
 fn require_empty(node: &mut Node<'_>) -> Result<(), String> {
-    let mut ask = |words: &[&[u8]]| node.with(Database::FIRST, |wire| resp::ask(wire, words));
-    // DBSIZE covers a whole cluster, and INFO all databases.
-    let is_used = ask(&[b"DBSIZE"])?.number() > Some(0)
-        || ask(&[b"INFO", b"keyspace"])?
-            .text()
-            .lines()
-            .filter_map(keyspace_line)
-            .any(|it| it.1 > 0);
+    // DBSIZE covers a whole cluster, and INFO the databases that this user cannot select.
+    let replies = node.with(Database::FIRST, |wire| {
+        let mut commands = resp::Pipelined::default();
+        commands.push(&[b"INFO", b"keyspace"]);
+        for number in (0..Database::COUNT_MAX).rev() {
+            commands.push(&[b"SELECT", number.to_string().as_bytes()]);
+            commands.push(&[b"DBSIZE"]);
+        }
+        commands.ask(wire)
+    })?;
+    let is_used = replies.iter().any(|reply| reply.number() > Some(0))
+        || replies[0].text().lines().filter_map(keyspace_line).any(|it| it.1 > 0);
     match is_used {
         true => Err(format!("{} has keys: --follow needs an empty node", node.port)),
         false => Ok(()),
