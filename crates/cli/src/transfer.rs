@@ -27,6 +27,7 @@ use tally::{Fate, Tally};
 
 mod following;
 pub(super) mod importing;
+mod keeping;
 pub(super) mod libraries;
 mod loader;
 mod memcached;

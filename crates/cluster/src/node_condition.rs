@@ -1,5 +1,5 @@
-//! The problems, the copy progress and the additional ports of a node. Members exchange them, so that
-//! any node can describe all of them.
+//! The problems, the copy progress, the evictions and the additional ports of a node. Members exchange
+//! them, so that any node can describe all of them.
 
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
@@ -42,6 +42,8 @@ pub struct NodeCondition {
     pub copy: Option<CopyProgress>,
     /// These do not change while the node runs.
     pub ports: RolePorts,
+    /// The keys that it has evicted.
+    pub evictions: u64,
 }
 
 impl NodeCondition {
@@ -57,8 +59,8 @@ impl NodeCondition {
     }
 
     /// What remains true of a node that no longer reports.
-    pub(crate) fn ports_only(self) -> Self {
-        Self { ports: self.ports, ..Self::default() }
+    pub(crate) fn after_silence(self) -> Self {
+        Self { ports: self.ports, evictions: self.evictions, ..Self::default() }
     }
 
     /// Writes an absent port as 0, and any other absent value as all ones.
@@ -68,6 +70,7 @@ impl NodeCondition {
         out.put_u32(self.copy.and_then(|copy| copy.seconds_left).unwrap_or(u32::MAX));
         out.put_u16(self.ports.sentinel.unwrap_or(0));
         out.put_u16(self.ports.replica.unwrap_or(0));
+        out.put_u64(self.evictions);
     }
 
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
@@ -76,6 +79,7 @@ impl NodeCondition {
         let [sentinel, replica] = [reader.u16()?, reader.u16()?].map(|it| (it > 0).then_some(it));
         Ok(Self {
             problems,
+            evictions: reader.u64()?,
             ports: RolePorts { sentinel, replica },
             copy: (percent < 100).then_some(CopyProgress { percent, seconds_left }),
         })

@@ -36,6 +36,7 @@ impl ConditionWatch {
             sentinel: node.config.sentinel_port(),
             replica: node.config.replica_port(),
         };
+        condition.evictions = cores.iter().map(|core| core.evictions).sum();
         condition.copy = match node.running_log() {
             Some(log) => self.copy_of_groups(node, log, manager, &cores),
             None => self.range_transfers(node, &cores),

@@ -10,6 +10,7 @@ use ringlane_metrics::stats::status::MemoryPressure;
 pub(crate) struct CoreCondition {
     pub(crate) memory: MemoryPressure,
     pub(crate) item_bytes: u64,
+    pub(crate) evictions: u64,
     /// Bytes that its coordinator has received in range transfers.
     pub(crate) filled_bytes: u64,
     /// The coordinator's estimate of the rest, while it has any transfer.

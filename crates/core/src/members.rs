@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::node::SharedNode;
 use ringlane_cluster::handshake::Party;
@@ -57,8 +58,30 @@ pub fn publish(
             log::warn!(kind = "members"; "{subject} unavailable: {why}");
         }
     }
+    if let Some((before, config)) = node.members().zip(node.config.cluster.as_ref())
+        && begins_outage(&before, &view, config.replication.replicas().into())
+    {
+        node.key_outages.fetch_add(1, Ordering::Relaxed);
+    }
     let slot_map = slot_map(node, manager, me, &view);
     node.set_members(ClusterView { gossip, ..view }, slot_map);
+}
+
+/// Whether a holder of keys has died or restarted between two views, and as many as `replicas` are now
+/// without their keys.
+fn begins_outage(before: &ClusterView, now: &ClusterView, replicas: usize) -> bool {
+    let is_lost = |node: &&RingNodeView| {
+        let place = now.ring_nodes.binary_search_by(|it| it.id.cmp(&node.id));
+        place
+            .map(|at| &now.ring_nodes[at])
+            .is_ok_and(|it| it.boot != node.boot || it.health == Health::Dead)
+    };
+    let is_copying =
+        |node: &RingNodeView| now.members.iter().any(|it| it.id == node.id && it.settled == 0);
+    let holders = || before.ring_nodes.iter().filter(|it| it.weight > 0);
+    holders().filter(is_lost).any(|it| it.health != Health::Dead)
+        && holders().filter(|it| is_lost(it) || is_copying(it)).count()
+            >= replicas.min(holders().count())
 }
 
 /// Returns the member with this id, if an operator may forget it.

@@ -134,6 +134,8 @@ pub struct SharedNode {
     stalls: Mutex<StallHistory>,
     /// The members of the cluster, as last published by the control executor.
     members: Mutex<Option<Arc<ClusterView>>>,
+    /// How often all replicas of some keys may have been dead or restarted at once, as seen from here.
+    pub(crate) key_outages: AtomicU64,
     /// The slot map of the members, for Redis Cluster clients.
     slot_map: Mutex<Option<Arc<SlotMap>>>,
     verbosity: AtomicU32,
@@ -246,6 +248,7 @@ impl SharedNode {
             knobs: Mutex::new(MemcachedKnobs { detail, ..MemcachedKnobs::default() }),
             log_limiter: Mutex::new(LogLimiter::new()),
             members: Mutex::new(None),
+            key_outages: AtomicU64::new(0),
             slot_map: Mutex::new(None),
             admin_auth_errors: AtomicU64::new(0),
             admin_denials: AtomicU64::new(0),

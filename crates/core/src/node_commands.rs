@@ -347,7 +347,8 @@ fn complete_command(cx: &mut CoreContext<'_>, command: PendingCommand, mesh: &mu
             let mut reply = Vec::new();
             with_snapshot(cx.node, cx.now, &cores, |snapshot| {
                 let snapshot = &Snapshot { redis_cluster, ..*snapshot };
-                let text = info::render_as(&appearance, Arguments(&sections), snapshot);
+                let outages = Some(cx.node.key_outages.load(std::sync::atomic::Ordering::Relaxed));
+                let text = info::render_as(&appearance, outages, Arguments(&sections), snapshot);
                 DataWriter(&mut reply).bytes(text.as_bytes());
             });
             return cx.reply_data(to, &reply);

@@ -211,6 +211,7 @@ impl Statistics {
         };
         let used_bytes = gauges.used_bytes();
         CoreCondition {
+            evictions: engine.shard().counters().evictions,
             memory: status::MemoryPressure { recent_refusals, refusals, used_bytes },
             item_bytes: gauges.item_bytes,
             filled_bytes: engine.coordinator().map_or(0, |it| it.counters().filled_bytes),

@@ -338,6 +338,20 @@ fn a_follower_fails_when_its_node_evicts() {
     assert!(!follower.wait().success() && follower.log().contains("has evicted"));
 }
 
+#[test]
+fn a_follower_fails_when_its_node_has_restarted() {
+    let Some(peer) = source("follow-restarting", &[]) else { return };
+    let flags = ["-t", "1", "-m", "8"];
+    let server = Server::listening(&flags);
+    let (mut follower, port) = (follow(&server, &peer), server.address().port());
+    follower.wait_for_log("following");
+    follower.signal("STOP");
+    stop(server);
+    let _restarted = Server::listening_on(port, &flags);
+    ["INT", "CONT"].into_iter().for_each(|name| follower.signal(name));
+    assert!(!follower.wait().success() && follower.log().contains("was down meanwhile"));
+}
+
 /// Starts a Valkey that sends its data to a replica at once.
 fn source(name: &str, flags: &[&str]) -> Option<Server> {
     let directory = scratch(name);

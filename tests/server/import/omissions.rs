@@ -4,8 +4,8 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 
-use ringlane_harness::cluster::Cluster;
-use ringlane_harness::{Process, Server, free_port, reference, ringlane, wait_for};
+use ringlane_harness::cluster::{Cluster, Node};
+use ringlane_harness::{Client, Process, Server, free_port, reference, ringlane, wait_for};
 
 use super::contents::{LIBRARY, call, run_all};
 use super::moving::start_follower;
@@ -232,4 +232,46 @@ fn a_follower_refuses_a_cluster_with_a_key_in_any_database_of_any_node() {
 fn start_warm(node: SocketAddr, peer: SocketAddr, flags: &[&str]) -> Process {
     let line = ["warm", "--address", &node.to_string(), "--peer", &peer.to_string()];
     Process::spawn(ringlane().args(line).args(flags))
+}
+
+#[test]
+fn a_member_that_dies_and_returns_during_a_transfer_is_noticed_on_either_side() {
+    let mut cluster = Cluster::form(3, &["-m", "64", "-t", "1", "--eviction", "none"]);
+    let (source, target, member) = (plain_node(), plain_node(), cluster.nodes[0].address());
+    fill(&source, 0..20, 1);
+    for is_killed in [false, true] {
+        let count = |client: &mut Client| client.ask("DBSIZE")[1..].parse::<usize>().unwrap();
+        let mut clients = [target.connect(), cluster.nodes[0].client()];
+        clients.iter_mut().for_each(|client| run_all(client, &["FLUSHALL"]));
+        (0..20).for_each(|key| run_all(&mut clients[1], &[&format!("SET own:{key} 1")]));
+        let out = start_warm(target.address(), member, &["--rate", "20"]);
+        wait_for("the first key", || count(&mut clients[0]) > 0);
+        out.signal("STOP");
+        let into = start_warm(member, source.address(), &["--rate", "20", "--strict"]);
+        wait_for("the first key", || count(&mut clients[1]) > 20);
+        into.signal("STOP");
+        if is_killed {
+            cluster.nodes[2].kill();
+            cluster.nodes[2].start();
+        } else {
+            cluster.nodes[2].freeze();
+            cluster.wait_state(2, "dead");
+            cluster.nodes[2].resume();
+        }
+        cluster.wait_ready();
+        [&out, &into].iter().for_each(|it| it.signal("CONT"));
+        assert_fails(out, "were down meanwhile");
+        assert_fails(into, "was down meanwhile");
+    }
+}
+
+#[test]
+fn evictions_on_another_member_fail_a_strict_copy() {
+    let large = Node::new("large", None, &["-m", "64", "-t", "1"]);
+    let small = Node::new("small", Some(&large), &["-m", "8", "-t", "1"]);
+    let (cluster, peer) = (Cluster::of(vec![large, small]), plain_node());
+    fill(&peer, 0..700, 40_000);
+    let warming = start_warm(cluster.nodes[0].address(), peer.address(), &["--strict"]);
+    assert_fails(warming, "has evicted");
+    assert_eq!(cluster.nodes[0].client().stats()["evictions"], "0");
 }

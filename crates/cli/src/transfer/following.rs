@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
+use super::keeping::Baseline;
 use super::node::Node;
 use super::peer::keyspace_line;
 use super::survey::{Survey, lost_primary, slots_have_moved};
@@ -60,8 +61,7 @@ struct Follower<'a> {
     is_signalled: Arc<AtomicBool>,
     /// The primary's offset after the signal.
     goal: Option<u64>,
-    /// The keys that the node had evicted before the load.
-    evicted_before: u64,
+    baseline: Baseline,
 }
 
 /// Runs the command and returns its output.
@@ -81,7 +81,7 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
     }
     let survey = kind.is_shard.then(|| Survey::of(port)).transpose().map_err(failed)?;
     survey.iter().flat_map(|it| &it.doubts).for_each(|doubt| eprintln!("warning: {doubt}"));
-    let evicted_before = node.evicted_keys()?;
+    let baseline = Baseline::of(&mut node)?;
     let mut feed = Feed::begin(port).map_err(failed)?;
     let Loaded { tally: loaded, volatile, selected } = load(&mut feed, port, source, &mut node)?;
     let is_signalled = Arc::new(AtomicBool::new(false));
@@ -103,12 +103,11 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
         reported: now,
         is_signalled,
         goal: None,
-        evicted_before,
+        baseline,
     };
     while follower.goal.is_none_or(|goal| follower.exact < goal) {
         follower.turn()?;
     }
-    follower.require_no_eviction()?;
     let Applier { applied, tally, primary, has_gained_slots, .. } = &mut follower.applier;
     let mut doubts = Vec::from_iter(primary.info().ok().and_then(|info| lost_primary(port, &info)));
     let gap = survey.and_then(|survey| moved_slots(port, &survey, &mut doubts));
@@ -119,10 +118,13 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
         loaded.gap_lines(),
         follower.exact
     );
+    let has_differences = loaded.has_differences() || tally.has_differences();
+    follower.baseline.await_counts();
+    follower.require_no_loss()?;
     if let Some(gap) = gap.or(doubts.pop().filter(|_| source.strict)) {
         return Err(format!("{gap}: {summary}"));
     }
-    match loaded.has_differences() || tally.has_differences() {
+    match has_differences {
         true => Err(format!("the node differs from {port}: {summary}")),
         false => Ok(summary + "\n"),
     }
@@ -217,7 +219,7 @@ impl Follower<'_> {
             self.goal = self.applier.primary.offset().ok();
         }
         if self.reported.elapsed() >= REPORT_EVERY {
-            self.require_no_eviction()?;
+            self.require_no_loss()?;
             let info = self.applier.primary.info().unwrap_or_default();
             self.report(&info);
             // The primary waits for its replicas in order to shut down.
@@ -229,16 +231,10 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Fails if the node has evicted keys, which no later write of the primary need restore.
-    fn require_no_eviction(&mut self) -> Result<(), String> {
-        let node = &mut self.applier.node;
-        match node.evicted_keys()?.saturating_sub(self.evicted_before) {
-            0 => Ok(()),
-            count => Err(format!(
-                "{} has evicted {count} keys: raise its --memory, empty it and start again",
-                node.port
-            )),
-        }
+    /// Fails if the node has lost keys, which no later write of the primary need restore.
+    fn require_no_loss(&mut self) -> Result<(), String> {
+        let loss = self.baseline.loss(&mut self.applier.node)?;
+        loss.map_or(Ok(()), |loss| Err(format!("{loss}; empty it and start again")))
     }
 
     fn acknowledge(&mut self) -> io::Result<()> {

@@ -46,13 +46,6 @@ impl<'a> Node<'a> {
         crate::client::exchange(port, kept, open, ask).map_err(|error| error.0)
     }
 
-    /// The number of keys that the node has evicted; 0 if this user may not ask.
-    pub(super) fn evicted_keys(&mut self) -> Result<u64, String> {
-        let info = self.with(Database::FIRST, |wire| resp::ask(wire, &[b"INFO", b"stats"]))?;
-        let count = |line: &str| line.strip_prefix("evicted_keys:")?.parse().ok();
-        Ok(info.text().lines().find_map(count).unwrap_or(0))
-    }
-
     /// Says so if the node would give a TTL to keys without one. `None` if this user may not ask.
     pub(super) fn default_ttl_warning(&mut self) -> Result<Option<String>, String> {
         let ask = |wire: &mut Wire| resp::ask(wire, &[b"CONFIG", b"GET", b"default-ttl"]);

@@ -60,7 +60,7 @@ impl Survey {
     }
 
     fn field(&self, name: &str) -> Option<&str> {
-        self.info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+        field(&self.info, name)
     }
 
     fn find_databases(&mut self, port: Port<'_>, wire: &mut Wire) -> io::Result<()> {
@@ -126,6 +126,10 @@ impl Survey {
             let info = demand(&mut resp::open(port, 0)?, &[b"INFO"])?.text();
             if let Some(gap) = dead_members(port, &info) {
                 return Ok(Some(gap));
+            } else if may_have_lost_keys(&self.info, &info) {
+                return Ok(Some(format!(
+                    "members of the cluster of {port} were down meanwhile, with their keys"
+                )));
             }
         }
         let Some(before) = &self.shard else { return Ok(None) };
@@ -133,6 +137,20 @@ impl Survey {
         let has_moved = before.is_migrating || now.is_migrating || before.slots != now.slots;
         Ok(has_moved.then(|| slots_have_moved(port)))
     }
+}
+
+/// A field in the text of INFO.
+pub(super) fn field<'i>(info: &'i str, name: &str) -> Option<&'i str> {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+}
+
+/// Whether a Ringlane may have been without some keys between two replies to INFO.
+pub(super) fn may_have_lost_keys(before: &str, now: &str) -> bool {
+    let has = |name| field(before, name).is_some();
+    let is_strict = has("ringlane_first_member") && !has("ringlane_key_outages");
+    let has_changed = |name| has(name) && field(before, name) != field(now, name);
+    !is_strict
+        && ["run_id", "ringlane_key_outages", "ringlane_keys_missing"].into_iter().any(has_changed)
 }
 
 pub(super) fn slots_have_moved(port: Port<'_>) -> String {

@@ -3,6 +3,7 @@
 
 use clap::Args;
 
+use super::keeping::Baseline;
 use super::node::Node;
 use super::tally::GapKind;
 use super::{SourceArguments, following};
@@ -45,15 +46,18 @@ pub(crate) fn warm(mut arguments: WarmArguments) -> Result<String, String> {
     if arguments.follow {
         return following::follow(&arguments.source, node);
     }
-    let (source, evicted_before) = (&arguments.source, node.evicted_keys()?);
-    let (mut tally, _) = source.transfer(&mut node, Some(RATE))?;
-    let evicted = node.evicted_keys()?.saturating_sub(evicted_before);
+    let source = &arguments.source;
     // The values of a loader can be fetched again, and are meant to displace colder ones.
-    if evicted > 0 && source.keys.is_none() {
-        tally.count_gap(
-            GapKind::Tolerable,
-            format!("{port} has evicted {evicted} keys meanwhile: raise its --memory"),
-        );
+    let baseline = source.keys.is_none().then(|| Baseline::of(&mut node)).transpose()?;
+    let (mut tally, _) = source.transfer(&mut node, Some(RATE))?;
+    if let Some(baseline) = baseline {
+        if source.strict {
+            baseline.await_counts();
+        }
+        baseline
+            .loss(&mut node)?
+            .into_iter()
+            .for_each(|it| tally.count_gap(GapKind::Tolerable, it));
     }
     if source.keys.is_none() && source.ttl.is_none() {
         node.default_ttl_warning()?

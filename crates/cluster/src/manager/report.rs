@@ -121,7 +121,7 @@ impl ClusterManager {
         for silent in
             reported.values_mut().filter(|it| now.distance(it.heard) >= CONDITION_LIFETIME)
         {
-            silent.condition = silent.condition.ports_only();
+            silent.condition = silent.condition.after_silence();
         }
         self.conditions = reported;
         self.record_condition(me, condition, now);

@@ -252,6 +252,7 @@ proptest! {
 fn copying(seconds_left: Option<u32>) -> NodeCondition {
     let mut condition = NodeCondition::default();
     condition.ports.replica = Some(6380);
+    condition.evictions = 7;
     condition.copy = Some(CopyProgress { percent: 42, seconds_left });
     condition
 }

@@ -62,13 +62,14 @@ pub enum Appearance {
 
 /// The text of the sections with these names, or of all.
 pub fn render<'n>(names: impl Iterator<Item = &'n [u8]>, snapshot: &Snapshot<'_>) -> String {
-    render_as(&Appearance::Master, names, snapshot)
+    render_as(&Appearance::Master, None, names, snapshot)
 }
 
-/// Like [`render`], on any port.
+/// Like [`render`], on any port, and with the value of `ringlane_key_outages`.
 #[doc(hidden)]
 pub fn render_as<'n>(
     appearance: &Appearance,
+    key_outages: Option<u64>,
     names: impl Iterator<Item = &'n [u8]>,
     snapshot: &Snapshot<'_>,
 ) -> String {
@@ -107,6 +108,10 @@ pub fn render_as<'n>(
             Appearance::Replica { master, is_linked } if name == "Replication" => {
                 write(name, &|text| replica(master, is_linked, text));
             }
+            _ if name == "Cluster" => write(name, &|text| {
+                section(snapshot, text);
+                weak_quorums(snapshot, key_outages, text);
+            }),
             _ => write(name, &|text| section(snapshot, text)),
         }
     }
@@ -409,9 +414,21 @@ fn cluster(snapshot: &Snapshot<'_>, text: &mut String) {
         view.ring_nodes.iter().filter(|it| it.health == Health::Dead && it.weight > 0).count();
     let lacks_keys =
         !config.replication.is_strict() && dead >= config.replication.replicas().into();
+    let others = view.members.iter().filter(|it| *it.id != *config.node_id);
     lines! { text:
         ringlane_first_member = super::slot_map::redis_id(&format!("{} {}", first.id, first.boot.0)),
         ringlane_keys_missing = u8::from(lacks_keys),
+        ringlane_evicted_elsewhere = others.map(|it| it.condition.evictions).fold(0, u64::saturating_add),
+    }
+}
+
+/// The fields that only a cluster without strict quorums has.
+fn weak_quorums(snapshot: &Snapshot<'_>, key_outages: Option<u64>, text: &mut String) {
+    let replication = snapshot.config.cluster.as_ref().map(|it| it.replication);
+    let Some(replication) = replication.filter(|it| !it.is_strict()) else { return };
+    lines! { text: ringlane_replicas_may_differ = u8::from(replication.replicas() > 1), }
+    if let Some(count) = key_outages {
+        lines! { text: ringlane_key_outages = count, }
     }
 }
 
