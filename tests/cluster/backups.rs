@@ -155,6 +155,31 @@ fn without_strict_quorums_each_key_comes_from_one_replica() {
 }
 
 #[test]
+fn without_strict_quorums_no_file_lacks_what_one_replica_has_missed() {
+    let flags = ["-m", "64", "-t", "1", "--replicas", "3", "--hint-memory", "1KiB"];
+    let (mut cluster, directory) = (Cluster::form(3, &flags), scratch_dir("sync-missed"));
+    let Some(tool) = tools().pop() else { return };
+    cluster.nodes[2].freeze();
+    cluster.wait_state(2, "dead");
+    // Their names take several rounds of anti-entropy.
+    let mut client = cluster.nodes[0].client();
+    (0..200).for_each(|key| assert_eq!(client.ask(&format!("SET {key:08000} v")), "+OK"));
+    cluster.nodes[2].resume();
+    cluster.wait_ready();
+    wait_for("the comparison", || {
+        let refusal = fetch(&tool, cluster.nodes[2].address(), &["--rdb"], &directory).unwrap_err();
+        refusal.contains("the replicas differ")
+    });
+}
+
+#[test]
+fn without_strict_quorums_writes_in_flight_neither_refuse_nor_tear_a_file() {
+    let cluster = Cluster::form(3, &["-m", "64", "-t", "1", "--replicas", "2"]);
+    fill(&mut cluster.nodes[0].client());
+    assert_whole_transactions(&cluster.addresses()[..2], &scratch_dir("sync-in-flight"));
+}
+
+#[test]
 fn a_strict_cluster_has_to_be_finalized_first() {
     let cluster = Cluster::form_by(&COORDINATORS, 3, &strict(&["-m", "64", "-t", "1"]));
     assert_refused(

@@ -4,8 +4,8 @@
 //! The client's node takes all shares through the same [steps](Step). It repeats each query until the step is done.
 //!
 //! ```text
-//! query  step u8 | id of the backup u64 | stamp of the view u64 | the listers, u16 each
-//! reply  kind u8 | records, or the reason of a failure
+//! query  step u8 | id of the backup u64 | the period, two u64 | stamp of the view u64 | the listers, u16 each
+//! reply  kind u8 | records, sums, or the reason of a failure
 //! ```
 //!
 //! The lock is held only to change a few fields, or to pass on a buffer.
@@ -120,6 +120,8 @@ pub enum Step {
     Release,
     /// Ends the snapshot.
     Save,
+    /// Sends the sums by which replicas are compared. Only clusters whose replicas may differ take this step.
+    Compare,
     /// Sends its records.
     Read,
     /// Gives the share up, after any other step.
@@ -127,17 +129,35 @@ pub enum Step {
 }
 
 impl Step {
-    const ALL: [Self; 6] =
-        [Self::Prepare, Self::Begin, Self::Release, Self::Save, Self::Read, Self::Cancel];
+    const ALL: [Self; 7] = [
+        Self::Prepare,
+        Self::Begin,
+        Self::Release,
+        Self::Save,
+        Self::Compare,
+        Self::Read,
+        Self::Cancel,
+    ];
 
     /// The query for this step of the backup `id`.
-    pub fn encode(self, id: u64, listers: &Listers) -> Vec<u8> {
+    pub fn encode(self, id: u64, period: Period, listers: &Listers) -> Vec<u8> {
         let mut out = vec![self as u8];
         out.put_u64(id);
+        out.put_u64(period.begun.as_millis());
+        out.put_u64(period.until.as_millis());
         out.put_u64(listers.stamp);
         listers.nodes.iter().for_each(|node| out.put_u16(node.0));
         out
     }
+}
+
+/// The time that a backup has taken so far, by the clock of the client's node.
+#[derive(Clone, Copy, Debug)]
+pub struct Period {
+    /// When the client asked.
+    pub begun: Instant,
+    /// When the current step began.
+    pub until: Instant,
 }
 
 /// A node's share of a backup.
@@ -151,6 +171,8 @@ pub struct Share {
     pub wanted: Step,
     /// See `wanted`.
     pub asked_at: Instant,
+    /// As of that step.
+    pub period: Period,
     /// The last step that the thread has done.
     pub done: Option<Step>,
     /// The records or the failure that the next queries get. The thread limits them.
@@ -166,7 +188,7 @@ pub enum ShareReply {
     Done,
     /// These bytes of records continue in the next reply.
     Part(Vec<u8>),
-    /// These bytes end with a record.
+    /// These bytes end with a record, or with the last sum.
     Records(Vec<u8>),
     /// The share has failed, for this reason.
     Failed(String),
@@ -225,23 +247,33 @@ impl SharedBackups {
     pub fn serve(&self, query: &[u8], now: Instant) -> Result<Vec<u8>, CodecError> {
         let mut query = Reader::new(query);
         let step = *Step::ALL.get(usize::from(query.u8()?)).ok_or(CodecError::Unknown)?;
-        let (id, stamp) = (query.u64()?, query.u64()?);
+        let id = query.u64()?;
+        let [begun, until] = [query.u64()?, query.u64()?].map(Instant::from_millis);
+        let (period, stamp) = (Period { begun, until }, query.u64()?);
         let mut state = self.state();
         if state.is_enabled && state.share.is_none() && step == Step::Prepare {
             let nodes = std::iter::from_fn(|| query.u16().ok().map(NodeIndex)).collect();
             let (listers, replies) = (Arc::new(Listers { stamp, nodes }), VecDeque::new());
-            state.share =
-                Some(Share { id, listers, wanted: step, asked_at: now, done: None, replies });
+            state.share = Some(Share {
+                id,
+                listers,
+                wanted: step,
+                asked_at: now,
+                period,
+                done: None,
+                replies,
+            });
         }
         let Some(share) = state.share.as_mut().filter(|it| it.id == id) else {
             let why = if step == Step::Prepare { BUSY } else { "a node has given up its share" };
             return Ok(ShareReply::Failed(why.into()).encode());
         };
-        (share.wanted, share.asked_at) = (share.wanted.max(step), now);
+        (share.wanted, share.asked_at, share.period) = (share.wanted.max(step), now, period);
         let is_done = step == Step::Cancel || share.done >= Some(step);
         let state_of_step = if is_done { ShareReply::Done } else { ShareReply::Pending };
         let has_failed = matches!(share.replies.front(), Some(ShareReply::Failed(_)));
-        let queued = (step == Step::Read || has_failed).then(|| share.replies.pop_front());
+        let queued = (matches!(step, Step::Compare | Step::Read) || has_failed)
+            .then(|| share.replies.pop_front());
         let reply = queued.flatten().unwrap_or(state_of_step);
         if has_failed || step >= Step::Read && reply == ShareReply::Done {
             state.share = None;

@@ -24,6 +24,7 @@ use ringlane_sys::prefault;
 use ringlane_types::time::Instant;
 use spool::{Spool, SpoolWriter};
 
+mod balance;
 mod client;
 mod gathering;
 mod share;
@@ -191,7 +192,7 @@ impl<'c> Cores<'c> {
                 saved.unwrap_or_else(|| Err(Unsaved::Overrun.into()))
             }
             BackupSource::Shares(nodes, listers) => {
-                gathering::gather(self.node, client, nodes, listers)
+                gathering::gather(self.node, client, &nodes, &listers)
             }
         }
     }

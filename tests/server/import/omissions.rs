@@ -275,3 +275,10 @@ fn evictions_on_another_member_fail_a_strict_copy() {
     assert_fails(warming, "has evicted");
     assert_eq!(cluster.nodes[0].client().stats()["evictions"], "0");
 }
+
+#[test]
+fn a_scan_of_replicas_that_need_not_agree_is_reported() {
+    let cluster = Cluster::form(2, &["-m", "64", "-t", "1", "--replicas", "2"]);
+    let source = ["--peer", &cluster.nodes[0].address().to_string()];
+    for_both_commands("weak-listing", &source, |line| assert_strict_refuses(line, "is not strict"));
+}

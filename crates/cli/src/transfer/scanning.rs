@@ -30,6 +30,9 @@ pub(super) fn read_all(ports: &[Port<'_>], transfer: &mut Transfer<'_>) -> Resul
 
 fn read(port: Port<'_>, survey: &Survey, transfer: &mut Transfer<'_>) -> Result<(), String> {
     let failed = |error| unreadable(port, &error);
+    if let Some(doubt) = survey.weak_listing(port) {
+        transfer.tally.count_gap(GapKind::Tolerable, doubt);
+    }
     // No general command shows whether they have any, so it is no gap.
     let modules = printable(&Vec::from_iter(survey.modules()).join(", "));
     if !modules.is_empty() {

@@ -100,6 +100,14 @@ impl Survey {
         Ok(Ok(codes.map(|pair| pair[1].bytes().to_vec()).collect()))
     }
 
+    /// The doubt that exists if SCAN asks one of several replicas that need not agree.
+    pub(super) fn weak_listing(&self, port: Port<'_>) -> Option<String> {
+        (self.field("ringlane_replicas_may_differ") == Some("1")).then(|| format!(
+                "the cluster of {port} is not strict, so a scan lacks the keys that one replica has \
+                 missed: `redis-cli --rdb` compares the replicas"
+        ))
+    }
+
     /// The loaded modules, except those that are built in and have only keys.
     pub(super) fn modules(&self) -> impl Iterator<Item = &str> {
         let lines = self.info.lines().filter_map(|line| line.strip_prefix("module:name="));

@@ -135,7 +135,9 @@ impl Verification<'_> {
         self.scan_pass("the node", &[None])?;
         for Side { port, survey, .. } in &self.peers {
             let gap = survey.later_gap(*port).map_err(|error| unreadable(*port, &error))?;
-            gap.iter().for_each(|gap| self.findings.record_gap(gap));
+            gap.iter()
+                .chain(&survey.weak_listing(*port))
+                .for_each(|gap| self.findings.record_gap(gap));
         }
         Ok(self.findings.conclude())
     }

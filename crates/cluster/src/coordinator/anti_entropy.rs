@@ -120,7 +120,7 @@ pub(super) struct AntiEntropy {
 }
 
 /// What a record adds to the digest of its segment.
-fn digest(key: Key<'_>, version: Version) -> u64 {
+pub(super) fn digest(key: Key<'_>, version: Version) -> u64 {
     // The top bits of a version are free: they are set only in the far future.
     let database = u64::from(key.database.number()) << 60;
     xxh3_64_with_seed(key.bytes, version.0 ^ database)

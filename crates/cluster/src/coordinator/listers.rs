@@ -12,6 +12,7 @@ use super::leading::{GroupQuorums, ListingOutcome, Waiter};
 use super::topology::Topology;
 use crate::identity::NodeKey;
 use crate::roster::GroupTerm;
+use crate::version::Version;
 use crate::view::View;
 use ringlane_ring::{KeyPoints, NodeIndex, Point};
 use ringlane_types::key::Key;
@@ -63,6 +64,17 @@ impl ListedKeys {
     /// Whether the node lists `key`.
     pub fn contains(&self, key: Key<'_>) -> bool {
         self.listers.assign(self.points.of(key), self.node, &self.view)
+    }
+
+    /// The digest of a record that the node holds, and its weight. Without groups, the weights on all nodes add
+    /// up to zero if the key's lister and all its replicas have the record.
+    pub fn weigh(&self, key: Key<'_>, version: Version) -> (u64, i32) {
+        let point = self.points.of(key);
+        let replicas = self.view.ring().replicas(point);
+        let is_replica = replicas.iter().any(|it| self.view.member(*it).key == self.node);
+        let is_lister = self.listers.assign(point, self.node, &self.view);
+        let weight = i32::from(is_lister) * replicas.len() as i32 - i32::from(is_replica);
+        (super::anti_entropy::digest(key, version), weight)
     }
 }
 

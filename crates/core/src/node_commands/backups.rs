@@ -68,7 +68,12 @@ fn find_keys(cx: &CoreContext<'_>) -> Result<BackupSource, &'static str> {
         }
     }
     let route = Route::plan(cx, &Scope::Keys, KeyCursor::default()).ok_or(INCOMPLETE)?;
-    Ok(BackupSource::Shares(route.nodes, route.listers.ok_or(NOT_FINALIZED)?))
+    // Without groups, the replicas that list no keys are compared with those that do.
+    let holders = reachable.iter().filter(|it| view.member(it.index).weight > 0);
+    let own = (None, cx.engine.config().core_count);
+    let holders = holders.map(|it| it.remote.map_or(own, |(key, cores)| (Some(key), cores.into())));
+    let nodes = if cx.node.has_groups() { route.nodes } else { holders.collect() };
+    Ok(BackupSource::Shares(nodes, route.listers.ok_or(NOT_FINALIZED)?))
 }
 
 impl NodeCommands {

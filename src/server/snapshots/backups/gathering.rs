@@ -1,28 +1,38 @@
 //! Takes the shares of all nodes through their steps, and collects their records.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use super::balance::{self, Balance, SUMS};
 use super::client::Client;
 use super::spool::SpoolWriter;
 use super::{Failure, LOOK_EVERY, Saved, Unsaved};
 use crate::server::node::Node;
 use ringlane_cluster::coordinator::Listers;
 use ringlane_cluster::identity::NodeKey;
-use ringlane_core::shared_backups::{Question, ShareReply, Step};
+use ringlane_core::shared_backups::{Period, Question, ShareReply, Step};
 use ringlane_snapshot::CoreSummary;
 use ringlane_sys::random::random_seed;
 
 /// The pause before a query is repeated grows with the wait so far, within these bounds.
 const PAUSE_MIN: Duration = Duration::from_micros(100);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
+/// How often the snapshots are taken while replicas differ, and the pause for the writes in flight.
+const ATTEMPTS: usize = 5;
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(50);
+const DIFFERENT: &str = "the replicas differ, so the file could lack writes";
+
+/// Takes the records or the sums of a node.
+type Sink<'s> = dyn FnMut(&[u8]) -> io::Result<()> + 's;
 
 /// The shares of one backup. Those that have not been read are cancelled when this is dropped.
 struct Gathering<'g> {
     node: &'g Node,
     client: &'g Client<'g>,
     id: u64,
+    period: Period,
     listers: Arc<Listers>,
     holders: Vec<Holder>,
 }
@@ -41,26 +51,66 @@ struct Holder {
 pub(super) fn gather(
     node: &Node,
     client: &Client<'_>,
-    nodes: Vec<(Option<NodeKey>, u32)>,
-    listers: Arc<Listers>,
+    nodes: &[(Option<NodeKey>, u32)],
+    listers: &Arc<Listers>,
 ) -> Result<Saved, Failure> {
-    let mut spool = SpoolWriter::create(node)?;
-    let holder = |(node, cores)| Holder { node, cores, records: Vec::new(), is_done: false };
-    let holders = nodes.into_iter().map(holder).collect();
-    let mut gathering = Gathering { node, client, id: random_seed(), listers, holders };
-    gathering.complete(Step::Prepare, &mut spool)?;
-    gathering.complete(Step::Begin, &mut spool)?;
-    let saved = Saved::without_keys(node);
-    gathering.complete(Step::Release, &mut spool)?;
-    gathering.complete(Step::Save, &mut spool)?;
-    gathering.confirm()?;
-    gathering.complete(Step::Read, &mut spool)?;
-    Ok(Saved { spool: Some(spool.finish(CoreSummary::default())?), ..saved })
+    let (mut spool, begun) = (SpoolWriter::create(node)?, node.clock.now());
+    // The sums that have had a remainder in every attempt.
+    let mut open = Vec::from_iter(0..if balance::is_needed(node) { SUMS } else { 0 });
+    for _ in 0..ATTEMPTS {
+        let holder = |&(node, cores)| Holder { node, cores, records: Vec::new(), is_done: false };
+        let (holders, listers) = (nodes.iter().map(holder).collect(), listers.clone());
+        let (id, period) = (random_seed(), Period { begun, until: begun });
+        let mut gathering = Gathering { node, client, id, period, listers, holders };
+        let saved = gathering.save()?;
+        if !open.is_empty() {
+            let balance = gathering.compare()?;
+            open.retain(|index| balance.has_remainder(*index));
+        }
+        // Each replica evicts on its own, so those of a full cache never agree.
+        if open.is_empty() || has_evicted(node) {
+            if !open.is_empty() {
+                log::warn!(kind = "backup"; "nodes have evicted keys and {DIFFERENT}");
+            }
+            gathering.complete(Step::Read, &mut |records| spool.write(records))?;
+            return Ok(Saved { spool: Some(spool.finish(CoreSummary::default())?), ..saved });
+        }
+        drop(gathering);
+        std::thread::sleep(ATTEMPT_PAUSE);
+    }
+    Err(Failure::Transient(format!(
+        "{DIFFERENT}: wait for their repair, or export the snapshots of all nodes"
+    )))
+}
+
+fn has_evicted(node: &Node) -> bool {
+    node.members().is_some_and(|view| view.members.iter().any(|it| it.condition.evictions > 0))
 }
 
 impl Gathering<'_> {
+    /// Has all nodes take their snapshots. The result has no keys yet.
+    fn save(&mut self) -> Result<Saved, Failure> {
+        let nothing = &mut |_: &[u8]| Err(io::Error::other("a node has sent records too early"));
+        self.complete(Step::Prepare, nothing)?;
+        self.complete(Step::Begin, nothing)?;
+        let saved = Saved::without_keys(self.node);
+        self.complete(Step::Release, nothing)?;
+        self.complete(Step::Save, nothing)?;
+        self.confirm().map(|()| saved)
+    }
+
+    fn compare(&mut self) -> Result<Balance, Failure> {
+        let mut balance = Balance::new();
+        self.complete(Step::Compare, &mut |sums| {
+            balance.merge(sums);
+            Ok(())
+        })?;
+        Ok(balance)
+    }
+
     /// Asks all nodes until each has done the `step`. Those that are early are asked too, or they would give up.
-    fn complete(&mut self, step: Step, spool: &mut SpoolWriter) -> Result<(), Failure> {
+    fn complete(&mut self, step: Step, sink: &mut Sink<'_>) -> Result<(), Failure> {
+        self.period.until = self.node.clock.now();
         let mut since = Instant::now();
         loop {
             self.client.keep_waiting()?;
@@ -69,7 +119,7 @@ impl Gathering<'_> {
                 let reply = receive(&reply, self.node)?.and_then(|it| ShareReply::decode(&it));
                 let silent = "a node does not reply, or runs a release without SYNC";
                 has_records |=
-                    holder.take(reply.ok_or_else(|| Failure::transient(silent))?, spool)?;
+                    holder.take(reply.ok_or_else(|| Failure::transient(silent))?, sink)?;
             }
             let is_complete = self.holders.iter().all(|it| it.is_done);
             self.holders.retain(|it| !(it.is_done && step == Step::Read));
@@ -98,7 +148,7 @@ impl Gathering<'_> {
     }
 
     fn ask_all(&self, step: Step) -> Vec<Receiver<Vec<u8>>> {
-        let query = step.encode(self.id, &self.listers);
+        let query = step.encode(self.id, self.period, &self.listers);
         let ask = |holder: &Holder| {
             if holder.node.is_some() {
                 return self.client.ask((holder.node, 0), Question::Step(query.clone()));
@@ -121,7 +171,7 @@ impl Drop for Gathering<'_> {
 
 impl Holder {
     /// Handles its reply. True if that has brought records.
-    fn take(&mut self, reply: ShareReply, spool: &mut SpoolWriter) -> Result<bool, Failure> {
+    fn take(&mut self, reply: ShareReply, sink: &mut Sink<'_>) -> Result<bool, Failure> {
         self.is_done = reply == ShareReply::Done;
         match reply {
             ShareReply::Pending | ShareReply::Done => return Ok(false),
@@ -129,7 +179,7 @@ impl Holder {
             ShareReply::Part(bytes) => self.records.extend(bytes),
             ShareReply::Records(bytes) => {
                 self.records.extend(bytes);
-                spool.write(&std::mem::take(&mut self.records)).map_err(Unsaved::from)?;
+                sink(&std::mem::take(&mut self.records)).map_err(Unsaved::from)?;
             }
         }
         Ok(true)

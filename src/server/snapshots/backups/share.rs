@@ -6,6 +6,7 @@
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use super::balance::{self, Balance};
 use super::spool::{Spool, SpoolWriter};
 use super::{Collection, Cores, Failure, LOOK_EVERY, Order, Unsaved};
 use ringlane_cluster::coordinator::{ListedKeys, Listers};
@@ -19,6 +20,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The records are sent in replies of this size, of which so many may wait.
 const REPLY_BYTES: usize = 256 << 10;
 const REPLIES_MAX: usize = 2;
+const CANCELLED: &str = "the backup has been cancelled";
 const TOO_SLOW: &str = "a script, a flush or a node has kept the snapshots from beginning together";
 
 /// The share of one backup.
@@ -88,8 +90,26 @@ impl Task<'_> {
         (0..orders.len()).all(|_| reports.recv_timeout(HOLD_MAX) == Ok(true))
     }
 
+    /// Passes on the sums of all records.
+    fn compare(&self, spool: &Spool, keys: &ListedKeys) -> Result<(), Failure> {
+        self.wait_until(|it| it.wanted >= Step::Compare)?;
+        let period = self.change(|it| it.period).ok_or_else(|| Failure::transient(CANCELLED))?;
+        let (mut balance, check) = (Balance::new(), || self.check().map_err(Failure::into_reason));
+        let read = spool.read(Default::default(), check, &mut |record| {
+            balance.add(record, keys, period);
+            Ok(())
+        });
+        read.map_err(Failure::Transient)?;
+        self.send_records(&balance.encode())?;
+        self.change(|it| it.done = Some(Step::Compare));
+        self.wait_until(|it| it.wanted >= Step::Read)
+    }
+
     /// Passes on the records of the `keys`. The other records are replicas of other nodes' shares.
     fn send(&self, spool: &Spool, keys: &ListedKeys) -> Result<(), Failure> {
+        if balance::is_needed(self.cores.node) {
+            self.compare(spool, keys)?;
+        }
         let (mut records, check) = (Vec::new(), || self.check().map_err(Failure::into_reason));
         // The client's node leaves out what has expired.
         let read = spool.read(Default::default(), check, &mut |record| {
@@ -130,7 +150,7 @@ impl Task<'_> {
         while !node.is_stopping() {
             state.share.take_if(|it| node.clock.now().since(it.asked_at) > SILENCE_MAX);
             match state.share.as_ref().filter(|it| it.id == self.id) {
-                None => return Err(Failure::transient("the backup has been cancelled")),
+                None => return Err(Failure::transient(CANCELLED)),
                 Some(share) if holds(share) => return Ok(()),
                 Some(_) => state = node.backups.wait(state, LOOK_EVERY),
             }
@@ -138,11 +158,7 @@ impl Task<'_> {
         Err(Unsaved::Overtaken.into())
     }
 
-    fn change(&self, change: impl FnOnce(&mut Share)) {
-        if let Some(share) =
-            self.cores.node.backups.state().share.as_mut().filter(|it| it.id == self.id)
-        {
-            change(share);
-        }
+    fn change<T>(&self, change: impl FnOnce(&mut Share) -> T) -> Option<T> {
+        self.cores.node.backups.state().share.as_mut().filter(|it| it.id == self.id).map(change)
     }
 }
