@@ -29,7 +29,7 @@ fn refusal(disks: &Disks, id: &str, storage: &[&str]) -> [String; 2] {
 #[test]
 fn standalone_data_is_refused_with_the_commands_that_distribute_it() {
     let disks = Disks::in_memory("distribution");
-    let cluster = Cluster::form(3, &strict(&[]));
+    let cluster = Cluster::form(3, &strict(&["--eviction", "none"]));
     let [entry, other] = [0, 1].map(|at| cluster.addresses()[at].to_string());
     for (id, storage, signal) in [
         ("snapshot", &["--snapshot-dir"][..], "TERM"),
