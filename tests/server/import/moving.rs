@@ -497,6 +497,7 @@ fn a_follower_copies_results_that_depend_on_the_server() {
         &format!("GEOADD places{places}"),
         "GEOSEARCHSTORE nearest places FROMLONLAT 13 38 BYRADIUS 50 km COUNT 3",
         "ZADD names 0 a 0 b 0 c",
+        "BITFIELD bits OVERFLOW SAT SET i16 0 -9223372036854775807",
     ];
     let server = plain_node();
     let mut follower = apply_writes(&server, &peer, &writes);
@@ -519,6 +520,27 @@ fn a_follower_of_redis_8_caps_the_entries_that_a_group_has_read() {
     assert!(apply_writes(&server, &peer, &writes).wait().success());
     let groups = call(&mut server.connect(), &["XINFO", "GROUPS", "log"]);
     assert_eq!(groups[8..10], ["entries-read", ":1"]);
+}
+
+#[test]
+fn a_follower_of_redis_8_copies_a_stream_that_is_trimmed_by_its_groups() {
+    let directory = scratch("trimmed-by-groups");
+    let flags = ["--dir", text(&directory), "--repl-diskless-sync", "no"];
+    let Some(peer) = reference::redis_8(&flags) else { return };
+    let server = plain_node();
+    let writes = "XADD short 1-1 a b,XADD short MINID ~ 2-0 DELREF 3-1 a b,\
+                  XADD gap 1-1 a b,XADD gap 2-1 a b,XGROUP CREATE gap g 0,\
+                  XREADGROUP GROUP g c STREAMS gap >,XACK gap g 2-1,XTRIM gap MAXLEN 0 ACKED,\
+                  XADD plain MAXLEN 9 1-1 state acked";
+    let mut follower = apply_writes(&server, &peer, &Vec::from_iter(writes.split(',')));
+    assert!(follower.wait().success());
+    converse(&server, &[("XLEN short", ":1"), ("XLEN gap", ":1")]);
+    let info = call(&mut server.connect(), &["XINFO", "STREAM", "gap"]);
+    assert!(info.windows(2).any(|it| it == ["max-deleted-entry-id", "0-0"]), "{info:?}");
+    // One call is the check of the permissions.
+    assert!(
+        call(&mut peer.connect(), &["INFO", "commandstats"])[0].contains("cmdstat_dump:calls=3,")
+    );
 }
 
 #[test]

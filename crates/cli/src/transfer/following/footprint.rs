@@ -30,7 +30,7 @@ pub(super) enum Premise<'w> {
     EqualScores(&'w [u8]),
     /// At least `count` entries were ever added to the stream.
     EntriesAdded { stream: &'w [u8], count: u64 },
-    /// Nothing suffices: the server chooses among equal distances, and rounds them in its own way.
+    /// Nothing suffices.
     Unattainable,
 }
 
@@ -131,6 +131,14 @@ fn premise<'w>(command: RespCommand, words: &[&'w [u8]]) -> Option<Premise<'w>> 
     match command {
         ZRemRangeByLex => Some(Premise::EqualScores(words[1])),
         ZRangeStore if has_any(words, &["BYLEX"]) => Some(Premise::EqualScores(words[2])),
+        // Redis saturates at the wrong end where its own subtraction overflows.
+        BitField if has_any(words, &["SAT"]) && words.iter().any(|it| is_far_below_zero(it)) => {
+            Some(Premise::Unattainable)
+        }
+        // Redis 8.8 replicates `MINID ~` with too low a threshold if it considers the groups. With ACKED, it
+        // also leaves gaps that `max-deleted-entry-id` does not show.
+        XAdd | XTrim if trims_by_groups(words) => Some(Premise::Unattainable),
+        // The server chooses among equal distances, and rounds them in its own way.
         GeoSearchStore if has_any(words, &["COUNT", "STOREDIST"]) => Some(Premise::Unattainable),
         _ if words[0] == b"XGROUP" => {
             let count = option_number(words.get(5..)?, b"ENTRIESREAD").filter(|it| *it > 0)?;
@@ -138,6 +146,21 @@ fn premise<'w>(command: RespCommand, words: &[&'w [u8]]) -> Option<Premise<'w>> 
         }
         _ => None,
     }
+}
+
+fn is_far_below_zero(word: &[u8]) -> bool {
+    word.strip_prefix(b"-").and_then(number).is_some_and(|it| it >= 1 << 62)
+}
+
+fn trims_by_groups(words: &[&[u8]]) -> bool {
+    // The fields of XADD follow its id, which is not the threshold of MINID.
+    let is_id = |pair: &[&[u8]]| {
+        pair[1].contains(&b'-')
+            && !["MINID", "=", "~"].iter().any(|it| pair[0].eq_ignore_ascii_case(it.as_bytes()))
+    };
+    let options =
+        &words[..words.windows(2).skip(1).position(is_id).map_or(words.len(), |at| at + 2)];
+    has_any(options, &["ACKED"]) || has_any(options, &["DELREF"]) && has_any(options, &["MINID"])
 }
 
 fn fields_read<'w>(command: RespCommand, words: &[&'w [u8]]) -> Vec<&'w [u8]> {
