@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use ringlane_client::Tls;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// What is verified of the server's certificate.
@@ -31,21 +33,18 @@ pub fn connector(
 ) -> Result<MakeRustlsConnect, Box<dyn Error>> {
     let parts = identity.iter().map(|path| read_pem(path)).collect::<Result<Vec<_>, _>>()?;
     let identity = (!parts.is_empty()).then(|| parts.join(&b'\n'));
-    let roots = match verification {
-        Verification::None => None,
-        Verification::Authority(path) => {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(certificates(&read_pem(path)?)?);
-            Some(roots)
-        }
-        Verification::Full(path) => {
+    let (path, checks_name) = match verification {
+        Verification::None => (None, false),
+        Verification::Authority(path) => (Some(path), false),
+        Verification::Full(Some(path)) => (Some(path), true),
+        Verification::Full(None) => {
             let tls = identity.into_iter().fold(Tls::default(), Tls::identity);
-            let tls = path.map(read_pem).transpose()?.into_iter().fold(tls, Tls::authorities);
             return Ok(MakeRustlsConnect::new(Arc::unwrap_or_clone(tls.client_config()?)));
         }
     };
     let provider = crypto::aws_lc_rs::default_provider();
-    let verifier = AnyName { roots, algorithms: provider.signature_verification_algorithms };
+    let algorithms = provider.signature_verification_algorithms;
+    let verifier = Verifier { roots: path.map(Roots::read).transpose()?, checks_name, algorithms };
     let builder = ClientConfig::builder_with_provider(provider.into())
         .with_safe_default_protocol_versions()?
         .dangerous()
@@ -65,26 +64,60 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Box<dyn Erro
     Ok(CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?)
 }
 
-/// Accepts a certificate for any host, and without `roots` from any issuer. The server must still have
-/// its key, on which channel binding relies.
+/// The trusted certificates of a file.
 #[derive(Debug)]
-struct AnyName {
-    roots: Option<RootCertStore>,
+struct Roots {
+    store: RootCertStore,
+    listed: Vec<CertificateDer<'static>>,
+}
+
+impl Roots {
+    fn read(path: &Path) -> Result<Self, Box<dyn Error>> {
+        let (mut store, listed) = (RootCertStore::empty(), certificates(&read_pem(path)?)?);
+        store.add_parsable_certificates(listed.iter().cloned());
+        if store.is_empty() {
+            return Err(format!("no certificate authority was found in {}", path.display()).into());
+        }
+        Ok(Self { store, listed })
+    }
+}
+
+/// Without `roots` it accepts any issuer. The server must still have the certificate's key, on which
+/// channel binding relies.
+#[derive(Debug)]
+struct Verifier {
+    roots: Option<Roots>,
+    checks_name: bool,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for AnyName {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
+        name: &ServerName<'_>,
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         if let Some(roots) = &self.roots {
             let (parsed, all) = (certificate.try_into()?, self.algorithms.all);
-            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all)?;
+            match verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &roots.store,
+                intermediates,
+                now,
+                all,
+            ) {
+                // OpenSSL marks a self-signed certificate as a CA, which rustls refuses for a server.
+                // Expiry is checked first, and is another error.
+                Err(rustls::Error::InvalidCertificate(CertificateError::Other(_)))
+                    if roots.listed.contains(certificate) => {}
+                verified => verified?,
+            }
+            if self.checks_name {
+                verify_server_name(&parsed, name)?;
+            }
         }
         Ok(ServerCertVerified::assertion())
     }

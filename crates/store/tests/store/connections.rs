@@ -151,3 +151,28 @@ fn sslmode_and_the_variables_of_libpq_select_the_connection() {
         assert!(!log.contains("hunter") && !log.contains("pooler"), "{log}");
     }
 }
+
+#[test]
+fn a_self_signed_certificate_is_trusted_only_if_it_is_named() {
+    require!(has_tool("openssl"), "openssl");
+    let mut database = require!(Postgresql::start(), "PostgreSQL");
+    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - \
+                   -subj /CN=db -addext subjectAltName=DNS:db -addext basicConstraints=CA:TRUE";
+    let [own, other] = ["own", "other"].map(|name| {
+        let pem = Command::new("openssl").args(request.split(' ')).output().unwrap().stdout;
+        private_file(&format!("self-signed-{name}.pem"), str::from_utf8(&pem).unwrap())
+    });
+    database.write_file("server.pem", &fs::read_to_string(&own).unwrap());
+    let settings = "ssl = on\nssl_cert_file = 'server.pem'\nssl_key_file = 'server.pem'\n";
+    database.write_file("postgresql.auto.conf", settings);
+    database.restart();
+    let port = database.query("SHOW port");
+    for (host, root, is_trusted) in
+        [("db", &own, true), ("wrong", &own, false), ("db", &other, false)]
+    {
+        let url = format!("postgres@{host}?sslmode=verify-full&sslrootcert={}", root.display());
+        let file = File::new("self-signed", "127.0.0.1", &pinned_url(&url, &port), TABLES);
+        let mut sidecar = file.spawn(&["--create-tables"]);
+        assert_eq!(sidecar.wait().success(), is_trusted, "{url}: {}", sidecar.log());
+    }
+}
