@@ -13,11 +13,15 @@ use crate::work::Record;
 pub enum Effect {
     /// The row holds the write, as a value with this digest if the row was read back.
     Stored(Option<u64>),
+    /// The row has no version, and holds the value: from an earlier delivery, or from another program.
+    Presumed,
     /// The row has this newer version.
     Superseded(u64),
     /// The row is not the one that the write was computed from. See
     /// [`Outcome::Changed`](crate::work::Outcome::Changed).
     Changed(Option<u64>),
+    /// The row was inserted after it had been found missing, so it must be judged again.
+    Raced,
     /// No row holds the write, and none is known to be newer.
     Unmatched,
 }
@@ -44,7 +48,7 @@ impl RowState {
                 // Another program has counted up to the same version.
                 false => Effect::Unmatched,
             },
-            None if is_repeated && is_same => Effect::Stored(None),
+            None if is_repeated && is_same => Effect::Presumed,
             _ if condition.admits(self.version, self.digest) => return None,
             // Only a version shows that no earlier delivery was committed before the change.
             version if is_repeated => Effect::Changed(version.filter(|_| self.exists)),

@@ -92,11 +92,12 @@ impl Session {
         Ok(defects)
     }
 
-    /// A warning for each prefix that refuses client flags. Call it after [`Self::check`].
-    pub fn flags_warnings(&self) -> Vec<String> {
+    /// The warnings of all prefixes. Call it after [`Self::check`].
+    pub fn warnings(&self) -> Vec<String> {
         let mappings = self.config.mappings.iter().enumerate();
         mappings
-            .filter_map(|(at, mapping)| self.prepared.get(&at)?.flags_warning(mapping))
+            .filter_map(|(at, mapping)| Some(self.prepared.get(&at)?.warnings(mapping)))
+            .flatten()
             .collect()
     }
 

@@ -78,7 +78,7 @@ pub async fn check(config: &Arc<Config>, purpose: Purpose) -> Result<Client, Fai
     Ok(client)
 }
 
-/// Returns the warnings about client flags.
+/// Returns the warnings about the prefixes.
 async fn check_database(config: &Arc<Config>, purpose: Purpose) -> Result<Vec<String>, Failure> {
     let checked = async {
         let limits = Limits { statement: config.timeout, lock: config.timeout };
@@ -111,7 +111,7 @@ async fn check_database(config: &Arc<Config>, purpose: Purpose) -> Result<Vec<St
                 Purpose::Serve => {}
             }
         }
-        Ok(session.flags_warnings())
+        Ok(session.warnings())
     };
     checked.await.map_err(|failure| match failure.sqlstate() == Some("42P01") {
         true => failure.of("a table is missing (see --create-tables)"),

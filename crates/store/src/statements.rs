@@ -92,8 +92,20 @@ impl Statements {
         store.parameters.len() >= 4 && self.load.columns.len() == 2
     }
 
+    /// The warnings about what a prefix cannot guarantee.
+    pub fn warnings(&self, mapping: &Mapping) -> impl Iterator<Item = String> {
+        let unversioned = self.version.is_none().then(|| {
+            format!(
+                "prefix {:?} has no version statement, so a write that is repeated after a failure \
+                 can overwrite another program's change, or be mistaken for it: add one",
+                mapping.prefix
+            )
+        });
+        self.flags_warning(mapping).into_iter().chain(unversioned)
+    }
+
     /// A warning, if writes can be refused because of their client flags.
-    pub fn flags_warning(&self, mapping: &Mapping) -> Option<String> {
+    fn flags_warning(&self, mapping: &Mapping) -> Option<String> {
         if mapping.discards_flags || self.stores_flags() {
             return None;
         }
@@ -171,6 +183,16 @@ impl Statements {
             let checks = pairs.map(|(it, changed)| self.confirm(connection, mapping, it, changed));
             all_or_cause(join_all(checks).await)?
         };
+        for (effect, record) in effects.iter_mut().zip(&open) {
+            let key = Raw(mapping.row_key(&record.key));
+            if *effect == Effect::Unmatched
+                && mapping.table().is_some()
+                && missing.iter().any(|it| it.0 == key.0)
+                && self.read_states(connection, &[key]).await?[0].exists
+            {
+                *effect = Effect::Raced;
+            }
+        }
         if mapping.table().is_some() && self.reads_back {
             let keys: Vec<_> = open.iter().map(|it| Raw(mapping.row_key(&it.key))).collect();
             let states = self.read_states(connection, &keys).await?;

@@ -153,6 +153,19 @@ impl<'j> Writer<'j> {
             Effect::Stored(digest) => {
                 self.outcomes[at] = Outcome::Written { version: self.records[at].version, digest };
             }
+            Effect::Presumed if self.job == Job::WriteThrough => {
+                self.outcomes[at] = Outcome::Changed(None)
+            }
+            // A rejection would also cost the later writes of the key, after every lost report.
+            Effect::Presumed => {
+                let Record { ref key, version, .. } = self.records[at];
+                warn_rarely!(
+                    "the write of {} counts as stored, since its row has the value; only a version \
+                     statement can show that no other program has written that",
+                    printable(key)
+                );
+                self.outcomes[at] = Outcome::Written { version, digest: None };
+            }
             // The client still waits, and its node executes the command again.
             Effect::Changed(version) if self.job == Job::WriteThrough => {
                 self.outcomes[at] = Outcome::Changed(version);
@@ -168,6 +181,7 @@ impl<'j> Writer<'j> {
                 Ok(outcome) => self.outcomes[at] = outcome,
                 Err(error) => self.refused.push((at, error)),
             },
+            Effect::Raced => self.mark_locked(at),
             Effect::Unmatched => self.refused.push((at, "the statement has changed no row".into())),
         }
     }

@@ -68,6 +68,8 @@ impl Admin {
 #[test]
 fn write_through_executes_again_on_a_row_that_has_changed() {
     let setup = require!(start("changed-through", &[]), "PostgreSQL");
+    let is_warned = |kind| setup.sidecar.log().contains(&format!("\"t:{kind}\" has no version"));
+    assert_eq!(KINDS.map(is_warned), [false, false, true]);
     for key in KINDS.map(|kind| format!("t:{kind}1")) {
         assert_eq!(setup.redis(&["SET", &key, "5"]), "+OK");
         for (change, words, reply, value) in [
@@ -128,18 +130,12 @@ fn write_behind_on_a_row_that_has_changed_goes_to_the_rejects() {
 #[test]
 fn a_change_that_is_committed_during_the_write_is_not_overwritten() {
     let setup = require!(start("changed-meanwhile", &[]), "PostgreSQL");
-    let waiting = "SELECT count(*) > 0 FROM pg_stat_activity \
-                   WHERE wait_event_type = 'Lock' AND now() - query_start > '50ms'";
-    let mut client = setup.node.connect();
     for key in KINDS.map(|kind| format!("t:{kind}1")) {
         // The row is first missing, and gets the very value that the command has computed.
         let insert = format!("INSERT INTO items VALUES ('{key}', '1')");
         for (change, value) in [(&insert[..], "2"), ("UPDATE items SET value = '500'", "501")] {
-            while_locked(&setup, change, || {
-                client.send(&resp::command(&["INCR", &key]));
-                wait_for_rows(&setup, waiting, "t");
-            });
-            assert_eq!([client.line(), row(&setup, &key)], [format!(":{value}"), value.into()]);
+            let reply = increment_during(&setup, &key, change, "50ms");
+            assert_eq!([reply, row(&setup, &key)], [format!(":{value}"), value.into()]);
         }
     }
 }
@@ -285,4 +281,34 @@ fn a_node_of_the_last_release_is_served() {
         assert_eq!(redis(client, &[b"GET", key.as_bytes()]), b"6");
     }
     assert!(!sidecar.log().contains("refused"), "{}", sidecar.log());
+}
+
+#[test]
+fn a_write_is_judged_again_if_its_missing_row_appears_without_a_value() {
+    let setup = require!(start("raced-insert", &[]), "PostgreSQL");
+    let insert = "INSERT INTO items VALUES ('t:1', NULL, 0)";
+    assert_eq!(increment_during(&setup, "t:1", insert, "50ms"), ":1");
+    assert_eq!([row(&setup, "t:1"), setup.query(REJECTS)], ["1", ""]);
+}
+
+#[test]
+fn without_versions_an_equal_row_confirms_no_late_write_through() {
+    let setup = require!(start("presumed", &[]), "PostgreSQL");
+    let insert = "INSERT INTO items VALUES ('t:bare:1', '1')";
+    let reply = increment_during(&setup, "t:bare:1", insert, "1.1s");
+    assert!(reply.contains("outcome unknown"), "{reply}");
+}
+
+/// The reply to an INCR whose write has waited this long for the transaction that makes `change`.
+fn increment_during(setup: &Setup, key: &str, change: &str, wait: &str) -> String {
+    let waiting = format!(
+        "SELECT count(*) > 0 FROM pg_stat_activity \
+         WHERE wait_event_type = 'Lock' AND now() - query_start > '{wait}'"
+    );
+    let mut client = setup.node.connect();
+    while_locked(setup, change, || {
+        client.send(&resp::command(&["INCR", key]));
+        wait_for_rows(setup, &waiting, "t");
+    });
+    client.line()
 }
