@@ -297,6 +297,11 @@ impl Engine {
             return BackingError::Loading.response();
         }
         let (key, hash) = (request.key, request.hash);
+        // If the row changes back, another delivery can still store the write, so it is not repeated.
+        let is_doubtful =
+            report.outcome == WorkOutcome::Conflict && !self.storage.shard.has_sole_delivery(hash);
+        let report =
+            &WorkReport { reason: if is_doubtful { &[] } else { report.reason }, ..*report };
         let is_newest = self.storage.shard.apply_report((key, hash), report, now);
         // A newer write may include a rejected one, so its outcome decides for both.
         if is_newest || !matches!(report.outcome, WorkOutcome::Rejected | WorkOutcome::Conflict) {

@@ -21,7 +21,7 @@ use ringlane_functions::reads_row_fields;
 use ringlane_types::ValueType;
 use ringlane_types::backing::{
     BackedPrefix, BackingError, BackingMode, BackingResponse, DIRTY, FOLLOWED_FLAGS, LeaseRequest,
-    LoadedRow, RowState, is_dirty,
+    LoadedRow, RowState, is_dirty, real_deadline,
 };
 use ringlane_types::call::KeyCommand;
 use ringlane_types::command::Access;
@@ -31,7 +31,7 @@ use ringlane_types::program::EventOverride;
 use ringlane_types::request::{Body, Delete, Get, Marks, Operation, Purpose, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::{codec, placeholder};
-use tracking::{is_lease, real_deadline, shifted};
+use tracking::{is_lease, shifted};
 
 mod conditions;
 mod following;

@@ -33,7 +33,7 @@ use std::time::Duration;
 use crate::ValueType;
 pub use crate::backing_errors::{BackingError, BackingResponse};
 use crate::request::{Marks, Response, Value};
-use crate::time::Deadline;
+use crate::time::{Deadline, Instant};
 use crate::wire::{Reader, Writer};
 pub use condition::{ConditionBuffer, RowCondition, RowState, row_digest, value_digest};
 pub use following::{BackingMode, FOLLOWED_FLAGS, FollowedPrefix, LeaseRequest, is_followed_row};
@@ -61,6 +61,16 @@ const _: () = assert!(size_of::<ConditionBuffer>() <= REASON_BYTES_MAX);
 #[inline]
 pub const fn is_dirty(marks: u8) -> bool {
     marks & DIRTY == DIRTY
+}
+
+/// When a dirty item that is stored with the deadline `stored` expires: after `now`, because it
+/// is served until its commit.
+pub fn real_deadline(stored: Deadline, now: Instant) -> Deadline {
+    if stored.is_never() {
+        return stored;
+    }
+    let real = stored.as_millis().saturating_sub(DIRTY_SHIFT.as_millis() as u64);
+    Deadline::from_millis(real.max(now.as_millis() + 1))
 }
 
 /// Whether a record of a snapshot or a log is the condition of the next one.

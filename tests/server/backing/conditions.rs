@@ -28,8 +28,9 @@ fn check_repetition([first, second]: [SocketAddr; 2], sidecar: &mut Sidecar) {
     let mut one = begin(first, "INCR t:n");
     let older = sidecar.expect(Store, "t:n", "6");
     let mut other = begin(second, "INCR t:n");
+    assert!(older.admits(0, Some("5")) && !older.admits(0, Some("500")));
     let newer = sidecar.expect(Store, "t:n", "7");
-    assert!(!older.admits(0, Some("500")) && !newer.admits(0, Some("500")));
+    assert!(!newer.admits(0, Some("500")));
     assert!(newer.admits(0, Some("5")) && newer.admits(older.version, Some("6")));
     assert!(!newer.admits(0, Some("6")), "another program has added 1");
     assert!(!newer.admits(older.version, Some("5")), "another program has subtracted 1");
@@ -72,6 +73,19 @@ fn a_write_that_may_be_committed_is_not_executed_again() {
 }
 
 #[test]
+fn nor_is_a_write_that_another_delivery_can_still_store() {
+    let (server, mut sidecar) = start(&[]);
+    cache(server.address(), &mut sidecar, "t:n", "5");
+    let mut one = begin(server.address(), "INCR t:n");
+    sidecar.expect(Store, "t:n", "6");
+    let _other = begin(server.address(), "INCR t:n");
+    let newer = sidecar.expect(Store, "t:n", "7");
+    assert!(newer.is_repeated);
+    sidecar.conflict(&newer, 0);
+    assert_refused(one.line(), "outcome unknown");
+}
+
+#[test]
 fn merged_writes_admit_only_what_the_row_can_hold() {
     let (server, mut sidecar) = start(&[]);
     cache(server.address(), &mut sidecar, "b:n", "5");
@@ -89,6 +103,7 @@ fn merged_writes_admit_only_what_the_row_can_hold() {
     let second = sidecar.expect(Store, "b:n", "8");
     let rows = ["5", "7", "7.0"].map(|row| second.admits(first.version, Some(row)));
     assert_eq!(rows, [false, false, true]);
+    assert!(!second.is_repeated);
 
     converse(&server, &[("SET b:n 1", "+OK"), ("INCR b:n", ":2")]);
     sidecar.commit(&second);
@@ -114,6 +129,7 @@ fn a_busy_write_behind_key_recovers_from_a_conflict() {
     assert_waits(&client);
     let newer = sidecar.expect(Store, "b:n", "7");
     assert!(!newer.admits(0, Some("500")));
+    assert!(!newer.admits(0, Some("5")), "it includes a rejected write");
     sidecar.conflict(&newer, 0);
     sidecar.load("b:n", Some("500"));
     assert_lines(&mut client, ":501");

@@ -5,7 +5,7 @@
 //! of the key. Reports only narrow it. So it is logged once, and a copy stays valid on any node.
 //!
 //! The records of coordinators only have a mark. The replica that executes a write sends the condition
-//! in a message of its own, and one that gets the record in another way asks for it. Without an answer
+//! in a message of its own, and one that gets the record in another way asks for it. Without a reply
 //! the condition stays [unknown](RowCondition::UNKNOWN), and the write is rejected instead of stored.
 
 use super::tracking::digest_of;
@@ -22,6 +22,10 @@ use ringlane_types::backing::{
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
+
+/// Up to this many states, a condition also admits versions that are rarely handed out. They must leave
+/// some of the first half, which is never displaced, to the real deliveries.
+const GUESSES_MAX: usize = RowCondition::STATES_MAX / 4;
 
 /// A message to other replicas: the condition of a record, or the request for it.
 pub struct ConditionNotice {
@@ -67,7 +71,7 @@ impl Shard {
         let may_be_stored = self.queue().get(hash).is_none_or(|entry| {
             // Another replica hands out a version that has waited, or the last one that it has got.
             let is_likely = now.since(entry.written_at) >= PATIENCE / 2
-                || entry.mode == WriteMode::Behind && states < RowCondition::STATES_MAX / 2;
+                || entry.mode == WriteMode::Behind && states < GUESSES_MAX;
             entry.may_be_stored || has_coordinators && is_likely
         });
         if may_be_stored {
@@ -151,25 +155,29 @@ impl Shard {
         Some(Head::read(self.items.memory(), item))
     }
 
-    /// Narrows the condition of a record by the report on an earlier version. Returns whether the
-    /// record is going to conflict.
-    pub(super) fn narrow_condition(&mut self, entry: &DirtyEntry, report: &WorkReport<'_>) -> bool {
+    /// Narrows the condition of a record by the report on an earlier version. Returns its new entry.
+    pub(super) fn narrow_condition(
+        &mut self,
+        mut entry: DirtyEntry,
+        report: &WorkReport<'_>,
+    ) -> DirtyEntry {
+        entry.unreported = entry.unreported.saturating_sub(1).max(entry.may_be_stored.into());
         let head = Head::read(self.items.memory(), entry.item);
-        let Some(mut condition) = self.items.condition(&head) else { return false };
-        let is_refuted = match report.outcome {
-            WorkOutcome::Committed => {
-                condition.commit(report.version, report.commit().digest);
-                false
+        let Some(mut condition) = self.items.condition(&head) else { return entry };
+        if report.outcome == WorkOutcome::Committed {
+            condition.commit(report.version, report.commit().digest);
+            entry.is_refuted = false;
+            // The row's version now stops all earlier deliveries.
+            if !entry.may_be_stored
+                && matches!(condition.states(), [it] if it.version == report.version)
+            {
+                entry.unreported = 0;
             }
-            WorkOutcome::Conflict => {
-                condition.refute(report.version, report.row_version().is_none()) || entry.is_refuted
-            }
-            WorkOutcome::Rejected | WorkOutcome::Loaded | WorkOutcome::Condition => {
-                entry.is_refuted
-            }
-        };
+        } else if report.outcome == WorkOutcome::Conflict {
+            entry.is_refuted |= condition.refute(report.version, report.row_version().is_none());
+        }
         self.items.write_condition(&head, &condition);
-        is_refuted
+        entry
     }
 
     /// Whether a write that builds on this item would be rejected.
@@ -179,7 +187,7 @@ impl Shard {
             && self.items.encoded_condition(head).is_some_and(|it| it.is_empty() || is_refuted)
     }
 
-    /// Takes the condition that another replica has sent, or answers its request.
+    /// Takes the condition that another replica has sent, or replies to its request.
     pub(super) fn receive_condition(
         &mut self,
         (key, hash): (&[u8], KeyHash),
@@ -285,11 +293,26 @@ mod tests {
         assert!(matches!(store(shard, KEY, StoreMode::Replace, 2), Response::Backing(_)));
 
         let (condition, buffer) = (RowCondition::of_row(9), &mut ConditionBuffer::default());
-        let answer = WorkReport { reason: condition.encode(buffer), ..question };
-        shard.apply_report((KEY, shard.hash_key(KEY)), &answer, NOW);
+        let reply = WorkReport { reason: condition.encode(buffer), ..question };
+        shard.apply_report((KEY, shard.hash_key(KEY)), &reply, NOW);
         assert_eq!(conditions(shard, 6), [Some(condition)]);
         assert!(matches!(store(shard, KEY, StoreMode::Replace, 2), Response::Stored { .. }));
         shard.check_invariants();
+    }
+
+    #[test]
+    fn a_version_that_was_handed_out_stays_admitted_among_many_others() {
+        let shard = &mut replica(0);
+        (2..=20).for_each(|version| _ = store(shard, KEY, StoreMode::Append, version));
+        assert_eq!(conditions(shard, 0).len(), 1);
+        for version in 21..60 {
+            store(shard, KEY, StoreMode::Append, version);
+            conditions(shard, 3 * version);
+        }
+        let states = conditions(shard, 900)[0].unwrap().states().to_vec();
+        assert!(
+            states.len() == RowCondition::STATES_MAX && states.iter().any(|it| it.version == 20)
+        );
     }
 
     #[test]

@@ -28,15 +28,6 @@ pub(super) fn shifted(real: Deadline, now: Instant) -> Deadline {
     Deadline::from_millis(real.as_millis().min(now.as_millis() + SHIFT_MILLIS) + SHIFT_MILLIS)
 }
 
-/// When a dirty item that is stored with the deadline `stored` expires: after `now`, because it
-/// is served until its commit.
-pub(super) fn real_deadline(stored: Deadline, now: Instant) -> Deadline {
-    if stored.is_never() {
-        return stored;
-    }
-    Deadline::from_millis(stored.as_millis().saturating_sub(SHIFT_MILLIS).max(now.as_millis() + 1))
-}
-
 impl Keyspace<'_> {
     /// Queues the record that has just been stored under a key, if it is dirty or a lease. It
     /// `is_own` unless another replica has executed its write.
@@ -90,10 +81,15 @@ impl Keyspace<'_> {
                     Some(_) if !is_own && mode == WriteMode::Behind => due,
                     // A sidecar may still be writing the former version.
                     Some(it) if it.is_own && mode == WriteMode::Behind => it.due,
+                    // A conflict of this version must not leave the former one free to be stored.
+                    Some(it) if it.is_own && self.items.encoded_condition(&head).is_some() => {
+                        it.due
+                    }
                     Some(it) => it.due.min(due),
                 },
                 written_at: now,
                 may_be_stored: true,
+                unreported: former.map_or(1, |it| it.unreported.saturating_add(1)),
                 is_refuted: false,
             },
         };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::tracking::{digest_of, is_lease, real_deadline};
+use super::tracking::{digest_of, is_lease};
 use crate::Shard;
 use crate::item::{self, Head};
 use crate::keyspace::{keyspace, naming};
@@ -11,6 +11,7 @@ use crate::versions::tokens::item_of;
 use ringlane_journal::{Delta, JournalRecord, KeyState};
 use ringlane_types::backing::{
     Commit, DIRTY, RowCondition, WorkEntry, WorkKind, WorkOutcome, WorkReport, WriteMode, is_dirty,
+    real_deadline,
 };
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KeyBuf;
@@ -69,12 +70,14 @@ impl Shard {
         for mode in [WriteMode::Through, WriteMode::Behind].into_iter().take(2 - is_urgent as usize)
         {
             for (hash, entry) in self.due_records(mode, count, now, &is_decided) {
-                self.queue().insert(hash, DirtyEntry { due, may_be_stored: true, ..entry });
+                let unreported = entry.unreported.saturating_add(1);
+                self.queue()
+                    .insert(hash, DirtyEntry { due, may_be_stored: true, unreported, ..entry });
                 count -= 1;
                 let head = Head::read(self.items.memory(), entry.item);
                 let (version, condition) = (entry.version, self.items.condition(&head));
                 let is_repeated =
-                    entry.may_be_stored || condition.is_some_and(|it| it.has_stored_writes());
+                    entry.may_be_stored || condition.is_some() && entry.unreported > 0;
                 if condition == Some(RowCondition::UNKNOWN) {
                     self.queue().notify(hash, Audience::All);
                 }
@@ -153,6 +156,11 @@ impl Shard {
         found
     }
 
+    /// Whether a sidecar that reports on a key has the only delivery that can store its writes.
+    pub fn has_sole_delivery(&mut self, hash: KeyHash) -> bool {
+        self.queue().get(hash).is_some_and(|entry| entry.is_own && entry.unreported <= 1)
+    }
+
     /// Applies a sidecar's report on one version of a key. Returns false if a newer write of the
     /// key is dirty here.
     pub fn apply_report(
@@ -177,11 +185,12 @@ impl Shard {
         let entry = self.queue().get(hash);
         match entry {
             Some(entry) if entry.version > version => {
-                // A write-through record is handed out as soon as it is written.
-                let is_waiting = entry.mode == WriteMode::Behind || !entry.is_own;
+                // A plain write-through is handed out as soon as it is written.
+                let is_waiting =
+                    entry.mode == WriteMode::Behind || !entry.is_own || !entry.may_be_stored;
                 let due = if is_waiting { first_due(entry.is_own, now) } else { entry.due };
-                let is_refuted = self.narrow_condition(&entry, report);
-                self.queue().insert(hash, DirtyEntry { since: now, due, is_refuted, ..entry });
+                let entry = self.narrow_condition(entry, report);
+                self.queue().insert(hash, DirtyEntry { since: now, due, ..entry });
                 return false;
             }
             Some(entry) if is_committed || entry.version == version => {

@@ -46,6 +46,9 @@ pub(crate) struct DirtyEntry {
     pub(crate) written_at: Instant,
     /// Whether any node or process may have handed this version out.
     pub(crate) may_be_stored: bool,
+    /// The deliveries of this and the merged versions that sidecars may still store. A record that
+    /// this shard has not written counts as one.
+    pub(crate) unreported: u32,
     /// Whether the row is known not to meet the record's condition.
     pub(crate) is_refuted: bool,
 }
@@ -187,7 +190,8 @@ impl DirtyQueue {
     /// Records that this shard has just written the version of an entry.
     pub(crate) fn record_write(&mut self, hash: KeyHash, version: u64) {
         if let Some(entry) = self.entries.get_mut(&hash).filter(|it| it.version == version) {
-            entry.may_be_stored = false;
+            let was_counted = std::mem::take(&mut entry.may_be_stored);
+            entry.unreported = entry.unreported.saturating_sub(was_counted.into());
         }
     }
 

@@ -4,7 +4,7 @@
 //!
 //! A write such as `INCR` builds on a copy of the row, so the row must still equal that copy. Later
 //! writes are merged into the dirty record, while a sidecar may be storing an earlier one. The row's
-//! version then tells which of these values it must hold.
+//! version then decides which of these values it must hold.
 
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
@@ -97,11 +97,6 @@ impl RowCondition {
         }
     }
 
-    /// Whether a sidecar may have stored one of the merged writes.
-    pub fn has_stored_writes(&self) -> bool {
-        self.states().iter().any(|it| it.version != 0 && it.digest != RowState::NONE)
-    }
-
     /// The oldest write that the commit of `version` under this condition includes or overwrites.
     pub fn first_write(&self, version: u64) -> u64 {
         let is_write = |it: &&RowState| it.version != 0 || it.digest == RowState::ANY;
@@ -147,9 +142,9 @@ impl RowCondition {
     /// the merged writes, so that these are going to conflict too.
     pub fn refute(&mut self, version: u64, may_be_stored: bool) -> bool {
         let at = self.states().iter().position(|it| it.version == version);
-        if let Some(at) = at.filter(|_| !may_be_stored) {
-            self.states[at].digest = RowState::NONE;
-        }
+        // Even if the row changes back, the write must not be stored after its rejection.
+        let refuted = at.map_or(0, |at| at + usize::from(!may_be_stored));
+        self.states[..refuted].iter_mut().for_each(|it| it.digest = RowState::NONE);
         at.is_some()
     }
 
@@ -198,7 +193,6 @@ mod tests {
     fn the_version_of_a_row_decides_which_value_it_must_hold() {
         let mut condition = RowCondition::of_row(digest(5));
         condition.skip(100);
-        assert!(!condition.has_stored_writes());
         condition.admit(RowState { version: 200, digest: digest(7) });
         let admitted = |version| [5, 6, 7].map(|it| condition.admits(version, digest(it)));
         assert_eq!(admitted(Some(99)), [true, false, false]);
