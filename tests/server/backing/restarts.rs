@@ -8,7 +8,7 @@ use ringlane_types::backing::WorkKind::{Delete, Store};
 
 use super::sidecar::Sidecar;
 use crate::lifecycle::scratch;
-use crate::snapshots::{converse, stop, text};
+use crate::snapshots::{converse, redis, run, stop, text};
 
 fn start(flags: &[&str]) -> (Server, Sidecar) {
     let server = Server::start(&[&super::BACKED, &["-m", "16", "-t", "1"], flags].concat());
@@ -116,4 +116,19 @@ fn a_node_that_stops_without_a_sidecar_counts_its_dirty_items() {
     converse(&server, &[("SET b:1 1", "+OK"), ("SET b:2 2", "+OK")]);
     server.signal("TERM");
     server.wait_for_log("stops with 2 dirty items");
+}
+
+#[test]
+fn an_exported_dirty_item_has_its_own_ttl() {
+    let directory = scratch("backed-export");
+    let [snapshots, file] = ["snapshots", "dump.rdb"].map(|it| directory.join(it));
+    let (server, _) = start(&["--snapshot-dir", text(&snapshots)]);
+    converse(&server, &[("SET b:1 1 EX 600", "+OK"), ("SAVE", "+OK")]);
+    assert_eq!(run(&["snapshot", "export", text(&snapshots), "--rdb", text(&file)]).0, Some(0));
+    let other = Server::start(&["-m", "16", "-t", "1"]);
+    let (code, output) =
+        run(&["warm", "--rdb", text(&file), "--address", &other.address().to_string()]);
+    assert_eq!(code, Some(0), "{output}");
+    let ttl = redis(&mut other.connect(), "TTL b:1");
+    assert!((400..=600).contains(&ttl[1..].parse().unwrap_or(0)), "{ttl}");
 }

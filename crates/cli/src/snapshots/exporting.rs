@@ -12,11 +12,13 @@ use crate::transfer::new_file::NewFile;
 use crate::transfer::tally::{Fate, GapKind, Tally};
 use crate::transfer::wall_time;
 use ringlane_rdb::{FileWriter, RdbFault, RdbVersion, Value, needs_exact_version};
-use ringlane_snapshot::{SavedRecord, saved_elements};
+use ringlane_snapshot::{SavedItem, SavedRecord, saved_elements};
 use ringlane_sys::snapshot_directory::Generation;
 use ringlane_types::ValueType;
+use ringlane_types::backing::{DIRTY_SHIFT, is_dirty, real_deadline};
 use ringlane_types::key::KeyBuf;
 use ringlane_types::placeholder::is_placeholder;
+use ringlane_types::time::Deadline;
 
 pub mod exact;
 
@@ -141,7 +143,7 @@ impl<W: Write> Export<W> {
             self.begun.insert(key, value);
             return Ok(None);
         }
-        let fate = match self.writer.key(record.key, item.deadline, &value) {
+        let fate = match self.writer.key(record.key, deadline_of(&item), &value) {
             Ok(()) => Fate::Stored,
             Err(RdbFault::Unsupported(_)) if !self.version.holds(&value) => {
                 Fate::LeftOut("field TTLs need --format redis-7.4 or --format valkey-9".into())
@@ -152,6 +154,16 @@ impl<W: Write> Export<W> {
         self.disputed += u64::from(needs_exact_version(&value));
         self.flagged += u64::from(item.value_type == ValueType::String && item.flags != 0);
         Ok(Some(fate))
+    }
+}
+
+/// The deadline that clients see. Meta commands can give the marks of a dirty item to another one.
+fn deadline_of(item: &SavedItem) -> Deadline {
+    match is_dirty(item.marks).then(wall_time) {
+        Some(now) if !item.deadline.is_past(now.after(DIRTY_SHIFT / 2)) => {
+            real_deadline(item.deadline, now)
+        }
+        _ => item.deadline,
     }
 }
 
