@@ -49,6 +49,8 @@ pub(super) fn field_names(floor: &[u8]) -> FieldNames<'_> {
 pub(super) struct History {
     pub(super) length: i64,
     pub(super) added: i64,
+    /// The same, but it wraps around as in Redis.
+    pub(super) added_as_shown: i64,
     /// The id of the first entry; 0 if there is none.
     pub(super) first: StreamId,
     pub(super) last: StreamId,
@@ -149,6 +151,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         History {
             length,
             added: length.saturating_add_unsigned(floor.removed),
+            added_as_shown: length.wrapping_add_unsigned(floor.removed),
             first: entries.next().map_or(StreamId(0), |index| self.id_at(index)),
             last: self.last_id(),
             max_deleted: floor.max_deleted,

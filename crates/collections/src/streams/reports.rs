@@ -199,7 +199,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.write_number("radix-tree-nodes", blocks + 1);
         self.write_text("last-generated-id", history.last.to_string());
         self.write_text("max-deleted-entry-id", history.max_deleted.to_string());
-        self.write_number("entries-added", history.added);
+        self.write_number("entries-added", history.added_as_shown);
         self.write_text("recorded-first-entry-id", history.first.to_string());
     }
 

@@ -11,6 +11,8 @@ use ringlane_protocol::resp::RespCommand::{self, *};
 use ringlane_types::command::{Categories, Keys};
 use ringlane_types::key::{Database, Key};
 
+const HYPERLOGLOG_HEADER_BITS: u64 = 128;
+
 #[derive(Default)]
 pub(super) struct Footprint<'w> {
     keys: Vec<Key<'w>>,
@@ -30,6 +32,8 @@ pub(super) enum Premise<'w> {
     EqualScores(&'w [u8]),
     /// At least `count` entries were ever added to the stream.
     EntriesAdded { stream: &'w [u8], count: u64 },
+    /// None of the strings that it reads is a HyperLogLog, in which only Redis caches the count.
+    PlainStrings,
     /// Nothing suffices.
     Unattainable,
 }
@@ -134,6 +138,10 @@ fn premise<'w>(command: RespCommand, words: &[&'w [u8]]) -> Option<Premise<'w>> 
         // Redis saturates at the wrong end where its own subtraction overflows.
         BitField if has_any(words, &["SAT"]) && words.iter().any(|it| is_far_below_zero(it)) => {
             Some(Premise::Unattainable)
+        }
+        BitOp | BitField => Some(Premise::PlainStrings),
+        SetBit | SetRange if number(words.get(2)?)? < HYPERLOGLOG_HEADER_BITS => {
+            Some(Premise::PlainStrings)
         }
         // Redis 8.8 replicates `MINID ~` with too low a threshold if it considers the groups. With ACKED, it
         // also leaves gaps that `max-deleted-entry-id` does not show.

@@ -9,6 +9,7 @@ use super::footprint::{Footprint, Premise};
 use super::volatile::{Expiring, VolatileNames};
 use crate::client::RedisReply;
 use crate::client::resp::Pipelined;
+use ringlane_types::key::Key;
 
 /// Allows for the resolution of the node's clock, and for the differences within a cluster.
 const CLOCK_MARGIN: Duration = Duration::from_millis(100);
@@ -19,6 +20,8 @@ const NO_TTL: RedisReply = RedisReply::Number(-1);
 #[derive(Default)]
 pub(super) struct Probes<'w> {
     premise: Option<Premise<'w>>,
+    /// The number of keys that the command reads.
+    key_count: usize,
     /// The number of TTL queries before the command.
     count_before: usize,
     /// The first query is repeated after the command: a hash loses its own TTL if its last field
@@ -35,8 +38,12 @@ impl<'w> Probes<'w> {
         commands: &mut Pipelined,
     ) -> Self {
         let (read, fields) = footprint.map(|it| (it.read(), &it.fields[..])).unwrap_or_default();
-        let mut probes = Self { premise: footprint.and_then(|it| it.premise), ..Self::default() };
-        probes.premise.iter().for_each(|premise| queue_premise(*premise, commands));
+        let mut probes = Self {
+            premise: footprint.and_then(|it| it.premise),
+            key_count: read.len(),
+            ..Self::default()
+        };
+        probes.premise.iter().for_each(|premise| queue_premise(*premise, read, commands));
         for key in read {
             let expiring = volatile.get(key.bytes);
             if expiring >= Expiring::Key {
@@ -65,7 +72,8 @@ impl<'w> Probes<'w> {
         replies: &mut impl Iterator<Item = RedisReply>,
         elapsed: Duration,
     ) -> (RedisReply, bool) {
-        let has_premise = self.premise.is_none_or(|premise| holds(premise, replies));
+        let has_premise =
+            self.premise.is_none_or(|premise| holds(premise, self.key_count, replies));
         let before: Vec<_> = replies.take(self.count_before).collect();
         let reply = replies.next().expect("each command has one");
         let has_lost_ttl =
@@ -75,19 +83,26 @@ impl<'w> Probes<'w> {
     }
 }
 
-fn queue_premise(premise: Premise<'_>, commands: &mut Pipelined) {
+fn queue_premise(premise: Premise<'_>, read: &[Key<'_>], commands: &mut Pipelined) {
     match premise {
         Premise::EqualScores(key) => {
             commands.push(&[b"ZRANGE", key, b"0", b"0", b"WITHSCORES"]);
             commands.push(&[b"ZRANGE", key, b"-1", b"-1", b"WITHSCORES"]);
         }
         Premise::EntriesAdded { stream, .. } => commands.push(&[b"XINFO", b"STREAM", stream]),
+        Premise::PlainStrings => {
+            read.iter().for_each(|key| commands.push(&[b"GETRANGE", key.bytes, b"0", b"3"]))
+        }
         Premise::Unattainable => {}
     }
 }
 
 /// Takes the replies to [`queue_premise`].
-fn holds(premise: Premise<'_>, replies: &mut impl Iterator<Item = RedisReply>) -> bool {
+fn holds(
+    premise: Premise<'_>,
+    key_count: usize,
+    replies: &mut impl Iterator<Item = RedisReply>,
+) -> bool {
     let mut next = || replies.next().expect("each query has one");
     match premise {
         Premise::EqualScores(_) => match [next(), next()] {
@@ -100,6 +115,7 @@ fn holds(premise: Premise<'_>, replies: &mut impl Iterator<Item = RedisReply>) -
             field[0].bytes() == b"entries-added"
                 && field[1].number().is_some_and(|added| added.cast_unsigned() >= count)
         }),
+        Premise::PlainStrings => (0..key_count).filter(|_| next().bytes() == b"HYLL").count() == 0,
         Premise::Unattainable => false,
     }
 }
