@@ -252,3 +252,15 @@ fn a_part_of_a_written_prefix_can_be_followed() {
     load(server.address(), &mut sidecar, "b:new:1", "new");
     assert_ne!(sidecar.invalidate("b:1"), Status::Ok);
 }
+
+#[test]
+fn a_backup_leaves_followed_rows_out() {
+    let (server, mut sidecar) = start_following();
+    load(server.address(), &mut sidecar, "f:row", "{}");
+    let mut client = begin(server.address(), "SET plain 1;SYNC");
+    assert_lines(&mut client, "+OK");
+    let header = client.line();
+    let length = header.trim().strip_prefix('$').expect(&header).parse().unwrap();
+    let file = String::from_utf8_lossy(&client.take(length)).into_owned();
+    assert!(file.contains("plain") && !file.contains("f:row"));
+}

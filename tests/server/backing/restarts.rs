@@ -124,7 +124,8 @@ fn an_exported_dirty_item_has_its_own_ttl() {
     let [snapshots, file] = ["snapshots", "dump.rdb"].map(|it| directory.join(it));
     let (server, _) = start(&["--snapshot-dir", text(&snapshots)]);
     converse(&server, &[("SET b:1 1 EX 600", "+OK"), ("SAVE", "+OK")]);
-    assert_eq!(run(&["snapshot", "export", text(&snapshots), "--rdb", text(&file)]).0, Some(0));
+    let (code, output) = run(&["snapshot", "export", text(&snapshots), "--rdb", text(&file)]);
+    assert!(code == Some(0) && output.contains("1 writes of backed keys"), "{output}");
     let other = Server::start(&["-m", "16", "-t", "1"]);
     let (code, output) =
         run(&["warm", "--rdb", text(&file), "--address", &other.address().to_string()]);

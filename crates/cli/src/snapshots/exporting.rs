@@ -15,7 +15,7 @@ use ringlane_rdb::{FileWriter, RdbFault, RdbVersion, Value, needs_exact_version}
 use ringlane_snapshot::{SavedItem, SavedRecord, saved_elements};
 use ringlane_sys::snapshot_directory::Generation;
 use ringlane_types::ValueType;
-use ringlane_types::backing::{DIRTY_SHIFT, is_dirty, real_deadline};
+use ringlane_types::backing::{DIRTY_SHIFT, is_dirty, is_followed_row, real_deadline};
 use ringlane_types::key::KeyBuf;
 use ringlane_types::placeholder::is_placeholder;
 use ringlane_types::time::Deadline;
@@ -53,6 +53,8 @@ struct Export<W> {
     flagged: u64,
     /// Streams that not every later server reads correctly.
     disputed: u64,
+    /// The writes of backed keys that the database lacks.
+    dirty: u64,
 }
 
 /// Runs the command. Returns what has become of the keys, and the output.
@@ -93,15 +95,21 @@ pub(super) fn export(
         }
         Ok(())
     })?;
-    let Export { writer, flagged, disputed, .. } = export;
+    let Export { writer, flagged, disputed, dirty, .. } = export;
     writer.finish().map(drop).map_err(|error| unwritable(&error))?;
     // A server may have saved there meanwhile.
     require_replaceable()?;
     new.commit().map_err(|error| unwritable(&error))?;
-    if flagged > 0 {
-        let loss = format!("{flagged} strings have lost their memcached client flags");
-        notes += &format!("{loss}\n");
-        tally.count_gap(GapKind::Reported, loss);
+    let losses = [
+        (flagged, "strings have lost their memcached client flags"),
+        (
+            dirty,
+            "writes of backed keys are no longer marked as dirty, and will not reach the database from this file",
+        ),
+    ];
+    for (count, loss) in losses.into_iter().filter(|(count, _)| *count > 0) {
+        notes += &format!("{count} {loss}\n");
+        tally.count_gap(GapKind::Reported, format!("{count} {loss}"));
     }
     if disputed > 0 {
         notes += &format!(
@@ -127,7 +135,7 @@ fn has_foreign_data(path: &Path) -> bool {
 
 impl<W: Write> Export<W> {
     fn new(writer: FileWriter<W>, version: RdbVersion) -> Self {
-        Self { writer, version, begun: HashMap::new(), flagged: 0, disputed: 0 }
+        Self { writer, version, begun: HashMap::new(), flagged: 0, disputed: 0, dirty: 0 }
     }
 
     /// Adds a record. After the last one of a key, returns what has become of that.
@@ -137,7 +145,12 @@ impl<W: Write> Export<W> {
         let value = if item.is_first { Some(Value::new(item.value_type)) } else { earlier };
         let is_lease =
             item.is_first && is_placeholder(item.marks, item.flags, record.content.len());
-        let Some(mut value) = value.filter(|_| !is_lease) else { return Ok(None) };
+        // A followed row would come back as an ordinary key, which nothing invalidates.
+        let is_row = is_followed_row(item.marks, item.flags);
+        self.dirty += u64::from(
+            item.is_first && item.value_type == ValueType::String && is_dirty(item.marks),
+        );
+        let Some(mut value) = value.filter(|_| !is_lease && !is_row) else { return Ok(None) };
         append(&mut value, record.content);
         if !item.is_last {
             self.begun.insert(key, value);
