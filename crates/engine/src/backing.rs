@@ -40,6 +40,10 @@ const STEPS_MAX: usize = 1024;
 const ENTRIES_MAX: u32 = 8192;
 /// A replica that has not run for this long may have missed writes.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Release 0.2.0 ignores a conflict, and would take the key's next commit for that of the write. So
+/// each conflict is followed by a rejection with this reason, which later releases ignore.
+const CONFLICT_AS_REJECTION: &[u8] =
+    b"another program has changed the row: read it before you try again";
 const OWN: &str = "encoded by this core";
 
 impl Engine {
@@ -175,7 +179,9 @@ impl Engine {
         }
         self.review_copies(now);
         for (key, report) in self.take_reports() {
-            if let Some(report) = WorkReport::read(&report) {
+            if let Some(report) =
+                WorkReport::read(&report).filter(|it| it.reason != CONFLICT_AS_REJECTION)
+            {
                 let hash = self.storage.shard.hash_key(key.get());
                 self.storage.shard.apply_report((&key.bytes, hash), &report, now);
                 self.waiters().apply_report(hash, &report);
@@ -308,10 +314,23 @@ impl Engine {
             self.waiters().apply_report(hash, report);
             let is_awaited = report.outcome != WorkOutcome::Committed
                 || self.backing_mode(key, hash) == Some(BackingMode::Through);
+            let rejection = (report.outcome == WorkOutcome::Conflict).then_some(WorkReport {
+                outcome: WorkOutcome::Rejected,
+                reason: CONFLICT_AS_REJECTION,
+                ..*report
+            });
             self.storage.coordinate(now, links, |coordinator, turn| {
-                let mut bytes = Vec::new();
-                report.write(&mut bytes);
-                coordinator.spread_report((request.full_key(), &bytes), is_awaited, turn.effects);
+                // Without groups, a former replica keeps a dirty record until it has the report.
+                let is_for_all = is_awaited || !coordinator.has_groups();
+                for report in std::iter::once(*report).chain(rejection) {
+                    let mut bytes = Vec::new();
+                    report.write(&mut bytes);
+                    coordinator.spread_report(
+                        (request.full_key(), &bytes),
+                        is_for_all,
+                        turn.effects,
+                    );
+                }
             });
         }
         match is_newest {

@@ -120,3 +120,21 @@ fn a_node_with_other_prefixes_is_refused() {
     other.spawn();
     wait_for("the refusal", || other.log().contains("--backed"));
 }
+
+#[test]
+fn a_former_replica_learns_of_the_commit_of_its_dirty_records() {
+    let mut cluster = form(1, &["--replicas", "1"]);
+    let mut client = cluster.nodes[0].client();
+    (0..20).for_each(|number| client.store(&format!("b:{number}"), b"1"));
+    cluster.grow();
+    cluster.wait_ready();
+    let (mut sidecar, mut moved) = (Sidecar::of(&[cluster.nodes[1].address()]), Vec::new());
+    wait_for("the new node's work", || {
+        moved = sidecar.take();
+        !moved.is_empty()
+    });
+    moved.iter().for_each(|work| _ = sidecar.commit(work));
+    // This read's reply follows the reports on their link.
+    assert_lines(&mut begin(cluster.nodes[0].address(), &format!("GET {}", moved[0].key)), "$1 1");
+    Sidecar::of(&[cluster.nodes[0].address()]).take_all(20 - moved.len());
+}

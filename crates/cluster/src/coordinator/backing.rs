@@ -66,11 +66,11 @@ impl Coordinator {
         !is_in_transaction && !self.replica.is_unconfirmed(key, version)
     }
 
-    /// Sends a report to the other replicas of `key`, or to all nodes if clients may wait for it.
+    /// Sends a report to the other replicas of `key`, or to all nodes.
     pub fn spread_report(
         &self,
         (key, report): (Key<'_>, &[u8]),
-        is_awaited: bool,
+        is_for_all: bool,
         effects: &mut impl Effects,
     ) {
         if !self.topology.has_link_version(LINK_VERSION) {
@@ -83,7 +83,7 @@ impl Coordinator {
                 NodeMessage::WorkReport { key, report }.write(out);
             }
         };
-        match is_awaited {
+        match is_for_all {
             true => self.topology.linked().for_each(|(node, _)| send(node)),
             false if self.settings.has_groups() => {
                 self.topology.present_in_group(self.point_of(key)).iter().for_each(|it| send(it.0))

@@ -4,6 +4,7 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
+use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::postgresql::Postgresql;
 use ringlane_harness::{
     Client, Server, ShiftedClock, free_port, http, require, resp, ringlane_by, skip_unless,
@@ -281,6 +282,26 @@ fn a_node_of_the_last_release_is_served() {
         assert_eq!(redis(client, &[b"GET", key.as_bytes()]), b"6");
     }
     assert!(!sidecar.log().contains("refused"), "{}", sidecar.log());
+}
+
+#[test]
+#[ignore = "needs the last release: .ci/run upgrade"]
+fn a_node_of_the_last_release_learns_of_a_conflict() {
+    let program = skip_unless!(std::env::var("RINGLANE_PREVIOUS").ok(), "RINGLANE_PREVIOUS");
+    let database = require!(Postgresql::start(), "PostgreSQL");
+    let flags = [&BACKED[..], &["--replicas", "1", "-t", "1", "-m", "64"]].concat();
+    let mut old = Node::new("old", None, &flags);
+    old.release = Some(program);
+    let new = Node::new("new", Some(&old), &flags);
+    let cluster = Cluster::of(vec![old, new]);
+    let file = File::new("mixed", cluster.nodes[1].address(), &database.url(), TABLES);
+    let _sidecar = file.create_tables().serve(&[]);
+    let client = &mut cluster.nodes[0].client();
+    (0..20).for_each(|key| assert_eq!(client.ask(&format!("SET t:{key} 5")), "+OK"));
+    database.query("UPDATE through SET value = '500'");
+    // The old node does not check the rows of its own keys.
+    let reply = (0..20).map(|key| client.ask(&format!("INCR t:{key}"))).find(|it| it != ":6");
+    assert!(reply.as_ref().is_some_and(|it| it.contains("has changed the row")), "{reply:?}");
 }
 
 #[test]
