@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 
 use ringlane_harness::cluster::{Cluster, Node};
-use ringlane_harness::{Client, Process, Server, free_port, reference, ringlane, wait_for};
+use ringlane_harness::{
+    Client, Process, Server, free_port, reference, ringlane, ringlane_by, wait_for,
+};
 
 use super::contents::{LIBRARY, call, run_all};
 use super::moving::start_follower;
@@ -281,4 +283,61 @@ fn a_scan_of_replicas_that_need_not_agree_is_reported() {
     let cluster = Cluster::form(2, &["-m", "64", "-t", "1", "--replicas", "2"]);
     let source = ["--peer", &cluster.nodes[0].address().to_string()];
     for_both_commands("weak-listing", &source, |line| assert_strict_refuses(line, "is not strict"));
+}
+
+#[test]
+fn a_library_that_the_node_has_with_other_code_is_reported() {
+    let (server, peer) = (plain_node(), plain_node());
+    let [node, source] = [&server, &peer].map(|it| it.address().to_string());
+    let line = ["warm", "--address", &node, "--peer", &source];
+    let load = |code| call(&mut peer.connect(), &["FUNCTION", "LOAD", "REPLACE", code]);
+    assert_eq!(load(LIBRARY), ["lib"]);
+    for outcome in ["1 stored", "1 already there"] {
+        assert!(succeed(&[&line[..], &["--strict"]].concat()).contains(outcome));
+    }
+    let changed = LIBRARY.replace("return 1", "return 2");
+    assert_eq!(load(&changed), ["lib"]);
+    assert_strict_refuses(&line, "other code");
+}
+
+#[test]
+fn a_strict_cluster_that_restarts_without_its_data_fails_a_follower() {
+    let directory = scratch("strict-restart");
+    let flags = ["--dir", text(&directory), "--repl-diskless-sync", "no"];
+    let Some(peer) = reference::redis(&flags) else { return };
+    let quorums = ["--replicas", "2", "--write-quorum", "2", "--read-quorum", "1"];
+    let mut cluster = Cluster::form(2, &[&["-m", "64", "-t", "1"][..], &quorums].concat());
+    run_all(&mut peer.connect(), &["SET key 1"]);
+    let mut follower = start_warm(cluster.nodes[0].address(), peer.address(), &["--follow"]);
+    follower.wait_for_log("following");
+    follower.signal("STOP");
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    ["INT", "CONT"].into_iter().for_each(|name| follower.signal(name));
+    assert_fails(follower, "was down meanwhile");
+}
+
+#[test]
+fn verify_is_incomplete_if_a_member_of_the_node_was_down() {
+    let Some(peer) = reference::redis(&[]) else { return };
+    let mut cluster = Cluster::form(3, &["-m", "64", "-t", "1"]);
+    let [node, source] = [cluster.nodes[0].address(), peer.address()].map(|it| it.to_string());
+    // The command reads a library that differs again after the tolerance.
+    let client = &mut peer.connect();
+    assert_eq!(call(client, &["FUNCTION", "LOAD", LIBRARY]), ["lib"]);
+    let line = ["verify", "--address", &node, "--peer", &source, "--tolerance", "5s"];
+    let mut with_output_in_log = ringlane_by(&["sh", "-c", r#"exec "$0" "$@" >&2"#]);
+    let mut verifying = Process::spawn(with_output_in_log.args(line));
+    wait_for("its listing", || {
+        call(client, &["INFO", "commandstats"])[0].contains("function|list")
+    });
+    verifying.signal("STOP");
+    run_all(client, &["FUNCTION FLUSH"]);
+    cluster.nodes[2].kill();
+    cluster.nodes[2].start();
+    cluster.wait_ready();
+    verifying.signal("CONT");
+    assert_eq!(verifying.wait().code(), Some(2), "{}", verifying.log());
+    assert!(verifying.log().contains("were down meanwhile"), "{}", verifying.log());
 }

@@ -6,6 +6,7 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use super::new_file::NewFile;
+use crate::client::RedisReply;
 use ringlane_types::call::Arguments;
 use ringlane_types::dump::{dumped, restored};
 
@@ -23,6 +24,12 @@ pub(crate) fn name(code: &[u8]) -> String {
     let mut options = line.split_whitespace().filter_map(|word| word.split_once('='));
     let name = options.find(|(option, _)| option.eq_ignore_ascii_case("name"));
     name.map_or("", |(_, name)| name.trim_matches(['"', '\''])).into()
+}
+
+/// The code of each library in the reply to FUNCTION LIST WITHCODE.
+pub(super) fn listed_codes(reply: &RedisReply) -> impl Iterator<Item = &[u8]> {
+    let pairs = reply.list().iter().flat_map(|library| library.list().chunks_exact(2));
+    pairs.filter(|pair| pair[0].bytes() == b"library_code").map(|pair| pair[1].bytes())
 }
 
 /// The payload of FUNCTION RESTORE.

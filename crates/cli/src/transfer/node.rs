@@ -4,7 +4,7 @@
 use std::io;
 use std::time::Duration;
 
-use super::{Destination, Fate, Item, wall_time};
+use super::{Destination, Fate, Item, libraries, wall_time};
 use crate::client::resp::{self, Pipelined};
 use crate::client::{Port, RedisReply, Wire};
 use ringlane_types::ValueType;
@@ -125,7 +125,12 @@ impl Destination for Node<'_> {
         let load = |wire: &mut Wire| resp::ask(wire, &[b"FUNCTION", b"LOAD", code]);
         Ok(match self.with(Database::FIRST, load)? {
             RedisReply::Error(why) if why.starts_with("ERR Library") && why.ends_with("exists") => {
-                Fate::Present
+                let list = |wire: &mut Wire| resp::ask(wire, &[b"FUNCTION", b"LIST", b"WITHCODE"]);
+                match self.with(Database::FIRST, list)? {
+                    RedisReply::Error(refusal) => Fate::LeftOut(format!("{why}, and {refusal}")),
+                    all if libraries::listed_codes(&all).any(|it| it == code) => Fate::Present,
+                    _ => Fate::LeftOut("the node has other code under this name".into()),
+                }
             }
             reply => fate_of(reply),
         })

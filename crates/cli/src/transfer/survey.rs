@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 
+use super::libraries;
 use super::peer::{demand, keyspace_line};
 use crate::client::{Port, RedisReply, Wire, resp};
 use ringlane_config::values::printable;
@@ -95,9 +96,7 @@ impl Survey {
                 return Ok(Err(format!("FUNCTION LIST is refused: {why}")));
             }
         }
-        let pairs = reply.list().iter().flat_map(|library| library.list().chunks_exact(2));
-        let codes = pairs.filter(|pair| pair[0].bytes() == b"library_code");
-        Ok(Ok(codes.map(|pair| pair[1].bytes().to_vec()).collect()))
+        Ok(Ok(libraries::listed_codes(&reply).map(<[u8]>::to_vec).collect()))
     }
 
     /// The doubt that exists if SCAN asks one of several replicas that need not agree.
@@ -152,13 +151,11 @@ pub(super) fn field<'i>(info: &'i str, name: &str) -> Option<&'i str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
-/// Whether a Ringlane may have been without some keys between two replies to INFO.
+/// Whether a Ringlane may have been without some keys between two replies to INFO. A restart counts in
+/// a strict cluster too, since all its nodes may have restarted.
 pub(super) fn may_have_lost_keys(before: &str, now: &str) -> bool {
-    let has = |name| field(before, name).is_some();
-    let is_strict = has("ringlane_first_member") && !has("ringlane_key_outages");
-    let has_changed = |name| has(name) && field(before, name) != field(now, name);
-    !is_strict
-        && ["run_id", "ringlane_key_outages", "ringlane_keys_missing"].into_iter().any(has_changed)
+    let has_changed = |name| field(before, name).is_some_and(|it| field(now, name) != Some(it));
+    ["run_id", "ringlane_key_outages", "ringlane_keys_missing"].into_iter().any(has_changed)
 }
 
 pub(super) fn slots_have_moved(port: Port<'_>) -> String {

@@ -133,11 +133,16 @@ impl Verification<'_> {
         self.compare_libraries()?;
         self.scan_pass("the source", &Vec::from_iter((0..self.peers.len()).map(Some)))?;
         self.scan_pass("the node", &[None])?;
-        for Side { port, survey, .. } in &self.peers {
+        for Side { port, survey, .. } in self.peers.iter().chain([&self.node]) {
             let gap = survey.later_gap(*port).map_err(|error| unreadable(*port, &error))?;
-            gap.iter()
-                .chain(&survey.weak_listing(*port))
-                .for_each(|gap| self.findings.record_gap(gap));
+            gap.iter().for_each(|gap| self.findings.record_gap(gap));
+        }
+        for gap in self.peers.iter().filter_map(|it| it.survey.weak_listing(it.port)) {
+            self.findings.record_gap(&gap);
+        }
+        // Each key of the source was read on the node, so this can only hide a surplus key.
+        if let Some(doubt) = self.node.survey.weak_listing(self.node.port) {
+            eprintln!("warning: {doubt}");
         }
         Ok(self.findings.conclude())
     }
