@@ -111,6 +111,12 @@ impl Node {
 
     /// Records that a core has loaded all its data. After the last core the node may join its cluster.
     pub(super) fn end_loading(&self, engine: &mut Engine) {
+        if engine.shard().has_unbacked_conditions() {
+            log::warn!(kind = "start";
+                "the stored data has writes for a database whose keys --backed no longer names: they \
+                 are ordinary keys now, and may never reach it"
+            );
+        }
         if self.config.cluster.is_some() {
             match self.running_log() {
                 Some(_) => self.recovered.record_core_done(),

@@ -117,13 +117,16 @@ impl Shard {
         now: Instant,
     ) -> Response<'_> {
         let is_seen = !std::mem::take(&mut self.queue().is_unseen);
-        let (request, found) = match self.admit_backed(request, mode, now) {
+        let admitted = self.admit_backed(request, mode, now);
+        // A refused read counts too: a watched key may have left the cache since its client read it.
+        let effect = self.row_effect(admitted.as_ref().map_or(request, |(request, _)| request));
+        if is_seen && mode != BackingMode::Follow && effect != Effect::Blind {
+            self.items.keys_in_use.record_read(request.hash);
+        }
+        let (request, found) = match admitted {
             Ok(admitted) => admitted,
             Err(refusal) => return self.refuse_backed(request, refusal),
         };
-        if is_seen && mode != BackingMode::Follow && self.row_effect(&request) != Effect::Blind {
-            self.items.keys_in_use.record_read(request.hash);
-        }
         if let (Operation::Call(call), Some(head)) = (request.operation, found)
             && reads_row_fields(call.function)
         {

@@ -155,13 +155,33 @@ impl Shard {
         now: Instant,
     ) -> LoadOutcome {
         let condition = record.item.filter(|item| is_condition(item.value_type, item.marks));
-        match (condition, &mut self.observers.dirty) {
-            (None, None) => return self.load_part(record, hash, now),
-            (None, Some(_)) => return self.load_backed(record, hash, now),
-            (Some(item), Some(queue)) => queue.expect_condition(hash, item.version, record.content),
-            (Some(_), None) => {}
+        match (condition, &self.observers.dirty) {
+            (None, None) => self.load_part(record, hash, now),
+            (None, Some(_)) => self.load_backed(record, hash, now),
+            (Some(item), _) => self.load_condition(record, hash, item.version),
         }
+    }
+
+    /// Keeps a condition for the next record, even if its key is not backed: it may be after the next start.
+    #[inline(never)]
+    fn load_condition(
+        &mut self,
+        record: &SavedRecord<'_>,
+        hash: KeyHash,
+        version: u64,
+    ) -> LoadOutcome {
+        if self.observers.dirty.is_none() {
+            self.back_keys(Vec::new());
+        }
+        let queue = self.queue();
+        queue.has_unbacked_conditions |= queue.mode_of(record.key.bytes).is_none();
+        queue.expect_condition(hash, version, record.content);
         LoadOutcome::Done
+    }
+
+    /// Whether the loaded data has writes that were computed from rows, of keys that are no longer backed.
+    pub fn has_unbacked_conditions(&self) -> bool {
+        self.observers.dirty.as_ref().is_some_and(|queue| queue.has_unbacked_conditions)
     }
 
     #[inline(never)]

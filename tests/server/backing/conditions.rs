@@ -270,6 +270,19 @@ fn a_transaction_that_has_read_a_key_is_checked_against_its_row() {
 }
 
 #[test]
+fn a_watched_key_that_is_not_cached_cannot_be_written() {
+    let flags = [&BACKED[..], &["-m", "16", "-t", "1"]].concat();
+    let strict = Cluster::form(3, &[&BACKED[..], &super::cluster::THREE_COPIES].concat());
+    let (loose, (server, _)) = (Cluster::form(2, &flags), start(&[]));
+    for address in [server.address(), loose.addresses()[0], strict.addresses()[0]] {
+        let mut client = begin(address, "WATCH b:n;MULTI;SET b:n 6;EXEC");
+        assert_lines(&mut client, "+OK +OK +QUEUED");
+        assert_refused(client.line(), "read it first");
+        assert_lines(&mut begin(address, "MULTI;SET b:n 6;EXEC"), "+OK +QUEUED *1 +OK");
+    }
+}
+
+#[test]
 fn so_it_is_in_a_cluster() {
     let cluster = Cluster::form(3, &[&BACKED[..], &super::cluster::THREE_COPIES].concat());
     check_transactions(&cluster.addresses());

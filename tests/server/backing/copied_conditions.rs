@@ -92,6 +92,21 @@ fn stored_files_with_conditions_open() {
     }
 }
 
+#[test]
+fn a_start_without_the_prefix_warns_and_keeps_conditions() {
+    let directory = scratch("unbacked-conditions");
+    let flags = ["--snapshot-dir", text(&directory)];
+    let server = start(&flags, "1");
+    let taken = write(&[server.address()]);
+    assert_lines(&mut begin(server.address(), "SAVE"), "+OK");
+    drop(server);
+    let mut unbacked = Server::start(&[&["-m", "16", "-t", "1"], &flags[..]].concat());
+    unbacked.wait_for_log("--backed no longer names");
+    assert_lines(&mut begin(unbacked.address(), "SET plain 1;SAVE"), "+OK +OK");
+    drop(unbacked);
+    check(&[start(&flags, "1").address()], taken);
+}
+
 /// Restarts each node without its data, so that all dirty records are copies.
 fn check_copies(mut cluster: Cluster) {
     let taken = write(&cluster.addresses());

@@ -99,6 +99,8 @@ pub(crate) struct DirtyQueue {
     pub(crate) is_bypassed: bool,
     /// No client sees the result of the next request.
     pub(crate) is_unseen: bool,
+    /// A condition was loaded for a key that is not backed.
+    pub(crate) has_unbacked_conditions: bool,
     /// The mode of the request that is about to execute as one for a backed key.
     pub(crate) diverted: Option<BackingMode>,
     /// The encoded response to the last such request.
@@ -126,6 +128,7 @@ impl DirtyQueue {
             is_finalized: true,
             is_bypassed: false,
             is_unseen: false,
+            has_unbacked_conditions: false,
             diverted: None,
             response: Vec::new(),
             entries: HashMap::with_hasher(hasher),
