@@ -9,7 +9,7 @@ use ringlane_harness::backup::{
     FILLERS, assert_one_moment, assert_whole_transactions, fetch, fetch_when_steady, fill, load,
     tools,
 };
-use ringlane_harness::cluster::{COORDINATORS, Cluster};
+use ringlane_harness::cluster::{COORDINATORS, Cluster, Node};
 use ringlane_harness::{reference, resp, scratch_dir, wait_for};
 
 use crate::replica_restarts::LIBRARY;
@@ -170,6 +170,21 @@ fn without_strict_quorums_no_file_lacks_what_one_replica_has_missed() {
         let refusal = fetch(&tool, cluster.nodes[2].address(), &["--rdb"], &directory).unwrap_err();
         refusal.contains("the replicas differ")
     });
+}
+
+#[test]
+fn evictions_excuse_no_difference_between_replicas() {
+    let flags = |memory| ["-m", memory, "-t", "1", "--replicas", "2", "--write-quorum", "1"];
+    let large = Node::new("large", None, &flags("64"));
+    let small = Node::new("small", Some(&large), &flags("8"));
+    let (cluster, directory) = (Cluster::of(vec![large, small]), scratch_dir("sync-evicted"));
+    let Some(tool) = tools().pop() else { return };
+    let mut client = cluster.nodes[0].client();
+    (0..300).for_each(|key| client.store(&format!("{key}"), &vec![b'v'; 40_000]));
+    let mut client = cluster.nodes[0].client();
+    wait_for("the count", || !client.info("all").contains("evicted_elsewhere:0"));
+    let refusal = fetch(&tool, cluster.nodes[0].address(), &["--rdb"], &directory).unwrap_err();
+    assert!(refusal.contains("the replicas differ"), "{refusal}");
 }
 
 #[test]

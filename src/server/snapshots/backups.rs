@@ -238,6 +238,13 @@ fn send(saved: &Saved, client: &Client<'_>) -> Result<(), Failure> {
              it with `ringlane snapshot import` and `ringlane snapshot export --format valkey-9`"
         );
     }
+    if file.dirty_writes > 0 {
+        log::warn!(kind = "backup";
+            "{} writes of backed keys are not in the database yet, and the file cannot mark them: \
+             back up the snapshots instead",
+            file.dirty_writes
+        );
+    }
     if file.disputed_streams > 0 {
         log::warn!(kind = "backup";
             "{} streams in the file have a string that Redis 8.8 and Valkey 9.1 encode differently: \

@@ -133,3 +133,12 @@ fn an_exported_dirty_item_has_its_own_ttl() {
     let ttl = redis(&mut other.connect(), "TTL b:1");
     assert!((400..=600).contains(&ttl[1..].parse().unwrap_or(0)), "{ttl}");
 }
+
+#[test]
+fn a_backup_warns_of_dirty_items() {
+    let (mut server, _) = start(&[]);
+    let mut client = server.connect();
+    assert_eq!(redis(&mut client, "SET b:1 1"), "+OK");
+    client.send(b"SYNC\r\n");
+    server.wait_for_log("1 writes of backed keys");
+}

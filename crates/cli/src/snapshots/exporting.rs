@@ -147,9 +147,7 @@ impl<W: Write> Export<W> {
             item.is_first && is_placeholder(item.marks, item.flags, record.content.len());
         // A followed row would come back as an ordinary key, which nothing invalidates.
         let is_row = is_followed_row(item.marks, item.flags);
-        self.dirty += u64::from(
-            item.is_first && item.value_type == ValueType::String && is_dirty(item.marks),
-        );
+        self.dirty += u64::from(item.is_first && is_dirty_write(&item));
         let Some(mut value) = value.filter(|_| !is_lease && !is_row) else { return Ok(None) };
         append(&mut value, record.content);
         if !item.is_last {
@@ -170,14 +168,17 @@ impl<W: Write> Export<W> {
     }
 }
 
-/// The deadline that clients see. Meta commands can give the marks of a dirty item to another one.
+/// Whether the database lacks an item. Meta commands can give the same marks to another one, but rarely
+/// so late a deadline.
+fn is_dirty_write(item: &SavedItem) -> bool {
+    item.value_type == ValueType::String
+        && is_dirty(item.marks)
+        && !item.deadline.is_past(wall_time().after(DIRTY_SHIFT / 2))
+}
+
+/// The deadline that clients see.
 fn deadline_of(item: &SavedItem) -> Deadline {
-    match is_dirty(item.marks).then(wall_time) {
-        Some(now) if !item.deadline.is_past(now.after(DIRTY_SHIFT / 2)) => {
-            real_deadline(item.deadline, now)
-        }
-        _ => item.deadline,
-    }
+    if is_dirty_write(item) { real_deadline(item.deadline, wall_time()) } else { item.deadline }
 }
 
 /// Adds the content of a record to its value.

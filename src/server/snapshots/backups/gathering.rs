@@ -22,7 +22,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// How often the snapshots are taken while replicas differ, and the pause for the writes in flight.
 const ATTEMPTS: usize = 5;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(50);
-const DIFFERENT: &str = "the replicas differ, so the file could lack writes";
 
 /// Takes the records or the sums of a node.
 type Sink<'s> = dyn FnMut(&[u8]) -> io::Result<()> + 's;
@@ -67,24 +66,17 @@ pub(super) fn gather(
             let balance = gathering.compare()?;
             open.retain(|index| balance.has_remainder(*index));
         }
-        // Each replica evicts on its own, so those of a full cache never agree.
-        if open.is_empty() || has_evicted(node) {
-            if !open.is_empty() {
-                log::warn!(kind = "backup"; "nodes have evicted keys and {DIFFERENT}");
-            }
+        if open.is_empty() {
             gathering.complete(Step::Read, &mut |records| spool.write(records))?;
             return Ok(Saved { spool: Some(spool.finish(CoreSummary::default())?), ..saved });
         }
         drop(gathering);
         std::thread::sleep(ATTEMPT_PAUSE);
     }
-    Err(Failure::Transient(format!(
-        "{DIFFERENT}: wait for their repair, or export the snapshots of all nodes"
-    )))
-}
-
-fn has_evicted(node: &Node) -> bool {
-    node.members().is_some_and(|view| view.members.iter().any(|it| it.condition.evictions > 0))
+    Err(Failure::transient(
+        "the replicas differ, so the file could lack writes: wait for their repair, or export the \
+         snapshots of all nodes",
+    ))
 }
 
 impl Gathering<'_> {

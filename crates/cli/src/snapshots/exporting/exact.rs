@@ -33,6 +33,8 @@ pub struct ExactRdb<'c> {
     pub keys: u64,
     /// The number of its streams that not every later server reads correctly.
     pub disputed_streams: u64,
+    /// The number of writes that a backing database lacks. The file cannot mark them.
+    pub dirty_writes: u64,
     has_left_out: bool,
 }
 
@@ -83,7 +85,15 @@ impl<'c> ExactRdb<'c> {
     }
 
     fn new(contents: Contents<'c>, version: RdbVersion) -> Self {
-        Self { contents, version, bytes: 0, keys: 0, disputed_streams: 0, has_left_out: false }
+        Self {
+            contents,
+            version,
+            bytes: 0,
+            keys: 0,
+            disputed_streams: 0,
+            dirty_writes: 0,
+            has_left_out: false,
+        }
     }
 
     fn write_to(&mut self, out: impl Write) -> Result<(), String> {
@@ -114,7 +124,7 @@ impl<'c> ExactRdb<'c> {
         if !export.begun.is_empty() {
             return Err("a value is incomplete".into());
         }
-        self.disputed_streams = export.disputed;
+        (self.disputed_streams, self.dirty_writes) = (export.disputed, export.dirty);
         self.bytes = export.writer.finish().map_err(|error| error.to_string())?.bytes;
         Ok(())
     }
