@@ -513,11 +513,13 @@ fn a_follower_copies_results_that_depend_on_the_server() {
 #[test]
 fn a_follower_has_the_bytes_of_a_counted_hyperloglog_and_a_counter_that_has_wrapped() {
     let Some(peer) = source("extremes", &[]) else { return };
-    let writes = "PFADD seen a b,PFCOUNT seen,BITOP OR raw none seen,SETBIT seen 0 1,XADD log 1-1 a b,\
+    let writes = "PFADD seen a b,PFCOUNT seen,BITOP OR raw none seen,SETBIT seen 0 1,\
+                  PFADD longer a b,PFCOUNT longer,APPEND longer z,XADD log 1-1 a b,\
                   XSETID log 1-1 ENTRIESADDED 9223372036854775807,XADD log 2-1 a b";
     let server = plain_node();
     assert!(apply_writes(&server, &peer, &Vec::from_iter(writes.split(','))).wait().success());
     converse(&server, &[("GETRANGE raw 8 8", "\x02"), ("GETRANGE seen 8 8", "\x02")]);
+    converse(&server, &[("GETRANGE longer 8 8", "\x02")]);
     for side in [&peer, &server] {
         let info = call(&mut side.connect(), &["XINFO", "STREAM", "log"]);
         assert!(info.contains(&format!(":{}", i64::MIN)), "{info:?}");

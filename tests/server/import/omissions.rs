@@ -318,26 +318,73 @@ fn a_strict_cluster_that_restarts_without_its_data_fails_a_follower() {
     assert_fails(follower, "was down meanwhile");
 }
 
-#[test]
-fn verify_is_incomplete_if_a_member_of_the_node_was_down() {
-    let Some(peer) = reference::redis(&[]) else { return };
-    let mut cluster = Cluster::form(3, &["-m", "64", "-t", "1"]);
-    let [node, source] = [cluster.nodes[0].address(), peer.address()].map(|it| it.to_string());
+/// Starts `verify` on two empty servers, and pauses it after it has surveyed them.
+fn pause_verify(node: SocketAddr, peer: &Server) -> Process {
     // The command reads a library that differs again after the tolerance.
     let client = &mut peer.connect();
     assert_eq!(call(client, &["FUNCTION", "LOAD", LIBRARY]), ["lib"]);
+    let [node, source] = [node, peer.address()].map(|it| it.to_string());
     let line = ["verify", "--address", &node, "--peer", &source, "--tolerance", "5s"];
     let mut with_output_in_log = ringlane_by(&["sh", "-c", r#"exec "$0" "$@" >&2"#]);
-    let mut verifying = Process::spawn(with_output_in_log.args(line));
+    let verifying = Process::spawn(with_output_in_log.args(line));
     wait_for("its listing", || {
         call(client, &["INFO", "commandstats"])[0].contains("function|list")
     });
     verifying.signal("STOP");
     run_all(client, &["FUNCTION FLUSH"]);
-    cluster.nodes[2].kill();
-    cluster.nodes[2].start();
-    cluster.wait_ready();
+    verifying
+}
+
+#[track_caller]
+fn assert_notices_outage(mut verifying: Process) {
     verifying.signal("CONT");
     assert_eq!(verifying.wait().code(), Some(2), "{}", verifying.log());
     assert!(verifying.log().contains("were down meanwhile"), "{}", verifying.log());
+}
+
+#[test]
+fn verify_is_incomplete_if_a_member_of_the_node_was_down() {
+    let Some(peer) = reference::redis(&[]) else { return };
+    let mut cluster = Cluster::form(3, &["-m", "64", "-t", "1"]);
+    let verifying = pause_verify(cluster.nodes[0].address(), &peer);
+    cluster.nodes[2].kill();
+    cluster.nodes[2].start();
+    cluster.wait_ready();
+    assert_notices_outage(verifying);
+}
+
+#[test]
+fn a_follower_of_a_shard_refuses_a_node_with_a_key_of_its_slots() {
+    let Some([shard, _other]) = redis_cluster("used-slots") else { return };
+    run_all(&mut shard.connect(), &["CONFIG SET repl-diskless-sync no", "DEL b"]);
+    let (server, source) = (plain_node(), ["--peer", &shard.address().to_string()]);
+    run_all(&mut server.connect(), &["SET a other"]);
+    start_follower(&server, &source).wait_for_log("following");
+    run_all(&mut server.connect(), &["SET b stale"]);
+    assert_fails(start_follower(&server, &source), "such as b");
+}
+
+#[test]
+fn verify_is_incomplete_if_the_node_has_restarted() {
+    let Some(peer) = reference::redis(&[]) else { return };
+    let flags = ["-t", "1", "-m", "8"];
+    let server = Server::listening(&flags);
+    let (address, verifying) = (server.address(), pause_verify(server.address(), &peer));
+    stop(server);
+    let _restarted = Server::listening_on(address.port(), &flags);
+    assert_notices_outage(verifying);
+}
+
+#[test]
+fn a_follower_doubts_replicas_that_need_not_agree() {
+    let directory = scratch("weak-target");
+    let flags = ["--dir", text(&directory), "--repl-diskless-sync", "no"];
+    let Some(peer) = reference::redis(&flags) else { return };
+    let cluster = Cluster::form(2, &["-m", "64", "-t", "1", "--replicas", "2"]);
+    let start = |flags| start_warm(cluster.nodes[0].address(), peer.address(), flags);
+    assert_fails(start(&["--follow", "--strict"]), "is not strict");
+    let mut follower = start(&["--follow"]);
+    follower.wait_for_log("following");
+    follower.signal("INT");
+    assert!(follower.wait().success() && follower.log().contains("is not strict"));
 }

@@ -17,7 +17,7 @@ use signal_hook::flag;
 
 use super::keeping::Baseline;
 use super::node::Node;
-use super::peer::keyspace_line;
+use super::peer::{self, keyspace_line};
 use super::survey::{Survey, lost_primary, slots_have_moved};
 use super::{REPORT_EVERY, SourceArguments, unreadable};
 use crate::client::{Port, resp};
@@ -81,7 +81,11 @@ pub(super) fn follow(source: &SourceArguments, mut node: Node<'_>) -> Result<Str
     }
     let survey = kind.is_shard.then(|| Survey::of(port)).transpose().map_err(failed)?;
     survey.iter().flat_map(|it| &it.doubts).for_each(|doubt| eprintln!("warning: {doubt}"));
+    if let Some(survey) = survey.as_ref().filter(|it| it.shard.is_some()) {
+        require_empty_slots(&mut node, survey)?;
+    }
     let baseline = Baseline::of(&mut node)?;
+    baseline.review_quorums(node.port, source.strict)?;
     let mut feed = Feed::begin(port).map_err(failed)?;
     let Loaded { tally: loaded, volatile, selected } = load(&mut feed, port, source, &mut node)?;
     let is_signalled = Arc::new(AtomicBool::new(false));
@@ -163,6 +167,25 @@ fn require_empty(node: &mut Node<'_>) -> Result<(), String> {
         true => Err(format!("{} has keys: --follow needs an empty node", node.port)),
         false => Ok(()),
     }
+}
+
+/// Fails if the node has a key of this shard. The followers of other shards may have begun already.
+fn require_empty_slots(node: &mut Node<'_>, shard: &Survey) -> Result<(), String> {
+    let found = node.with(Database::FIRST, |wire| {
+        let mut cursor = b"0".to_vec();
+        loop {
+            let key = peer::scan(wire, &mut cursor)?.into_iter().find(|key| shard.serves(key));
+            if key.is_some() || cursor == b"0" {
+                return Ok(key);
+            }
+        }
+    })?;
+    found.map_or(Ok(()), |key| {
+        let (port, key) = (node.port, printable(&String::from_utf8_lossy(&key)));
+        Err(format!(
+            "{port} has keys of the peer's slots, such as {key}: --follow needs a node without any"
+        ))
+    })
 }
 
 /// Fails if the primary lacks or forbids a command that every run needs. Returns its INFO.

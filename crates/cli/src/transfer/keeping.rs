@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::node::Node;
-use super::survey::{field, may_have_lost_keys};
-use crate::client::resp;
+use super::survey::{field, may_have_lost_keys, replicas_may_differ};
+use crate::client::{Port, resp};
 use ringlane_types::key::Database;
 
 /// The age of other members' counts: their cores publish them once a second, and so do their nodes.
@@ -29,6 +29,21 @@ impl Baseline {
             );
         }
         Ok(Self { info })
+    }
+
+    /// Warns if the node's cluster can lose writes that build on each other, or fails if `is_strict`.
+    pub(super) fn review_quorums(&self, port: Port<'_>, is_strict: bool) -> Result<(), String> {
+        if replicas_may_differ(&self.info) {
+            let doubt = format!(
+                "the cluster of {port} is not strict, so a replica that misses writes can apply later \
+                 ones to an old value"
+            );
+            if is_strict {
+                return Err(format!("{doubt}: leave out --strict, and end with `ringlane verify`"));
+            }
+            eprintln!("warning: {doubt}: end with `ringlane verify`");
+        }
+        Ok(())
     }
 
     /// Waits until the node knows what other members have evicted so far.

@@ -101,7 +101,7 @@ impl Survey {
 
     /// The doubt that exists if SCAN asks one of several replicas that need not agree.
     pub(super) fn weak_listing(&self, port: Port<'_>) -> Option<String> {
-        (self.field("ringlane_replicas_may_differ") == Some("1")).then(|| format!(
+        replicas_may_differ(&self.info).then(|| format!(
                 "the cluster of {port} is not strict, so a scan lacks the keys that one replica has \
                  missed: `redis-cli --rdb` compares the replicas"
         ))
@@ -127,15 +127,16 @@ impl Survey {
         })
     }
 
-    /// The gap that exists if the cluster has lost a member or moved slots since this survey.
+    /// The gap that exists if the server has restarted, or its cluster has lost a member or moved slots, since
+    /// this survey.
     pub(super) fn later_gap(&self, port: Port<'_>) -> io::Result<Option<String>> {
-        if self.field("ringlane_keys_missing") == Some("0") {
+        if self.field("run_id").is_some() && self.field("ringlane_keys_missing") != Some("1") {
             let info = demand(&mut resp::open(port, 0)?, &[b"INFO"])?.text();
             if let Some(gap) = dead_members(port, &info) {
                 return Ok(Some(gap));
             } else if may_have_lost_keys(&self.info, &info) {
                 return Ok(Some(format!(
-                    "members of the cluster of {port} were down meanwhile, with their keys"
+                    "{port} or members of its cluster were down meanwhile, with their keys"
                 )));
             }
         }
@@ -151,11 +152,22 @@ pub(super) fn field<'i>(info: &'i str, name: &str) -> Option<&'i str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
-/// Whether a Ringlane may have been without some keys between two replies to INFO. A restart counts in
+/// Whether this INFO is that of a Ringlane cluster with several replicas that is not strict.
+pub(super) fn replicas_may_differ(info: &str) -> bool {
+    field(info, "ringlane_replicas_may_differ") == Some("1")
+}
+
+/// Whether a server may have been without some keys between two replies to INFO. A restart counts in
 /// a strict cluster too, since all its nodes may have restarted.
 pub(super) fn may_have_lost_keys(before: &str, now: &str) -> bool {
     let has_changed = |name| field(before, name).is_some_and(|it| field(now, name) != Some(it));
-    ["run_id", "ringlane_key_outages", "ringlane_keys_missing"].into_iter().any(has_changed)
+    let number = |info, name| field(info, name)?.parse::<u64>().ok();
+    let seconds = |info| Some(number(info, "server_time_usec")? / 1_000_000);
+    let elapsed = seconds(now).zip(seconds(before)).map(|(now, before)| now.saturating_sub(before));
+    // Behind a load balancer, another node may reply.
+    let is_older = elapsed.is_some_and(|it| number(now, "uptime_in_seconds") > Some(it + 1));
+    has_changed("run_id") && !is_older
+        || ["ringlane_key_outages", "ringlane_keys_missing"].into_iter().any(has_changed)
 }
 
 pub(super) fn slots_have_moved(port: Port<'_>) -> String {
@@ -230,7 +242,19 @@ impl Shard {
 
 #[cfg(test)]
 mod tests {
-    use super::Survey;
+    use super::{Survey, may_have_lost_keys};
+
+    #[test]
+    fn another_process_means_a_restart_unless_it_is_older_than_the_transfer() {
+        let info = |id, seconds, uptime| {
+            format!("run_id:{id}\nserver_time_usec:{seconds}000000\nuptime_in_seconds:{uptime}\n")
+        };
+        let later = [info("a", 160, 60), info("b", 160, 61), info("b", 160, 62)];
+        assert_eq!(
+            later.map(|it| may_have_lost_keys(&info("a", 100, 0), &it)),
+            [false, true, false]
+        );
+    }
 
     #[test]
     fn modules_are_named_unless_they_are_built_in() {

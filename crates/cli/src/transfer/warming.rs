@@ -51,9 +51,7 @@ pub(crate) fn warm(mut arguments: WarmArguments) -> Result<String, String> {
     let baseline = source.keys.is_none().then(|| Baseline::of(&mut node)).transpose()?;
     let (mut tally, _) = source.transfer(&mut node, Some(RATE))?;
     if let Some(baseline) = baseline {
-        if source.strict {
-            baseline.await_counts();
-        }
+        baseline.await_counts();
         baseline
             .loss(&mut node)?
             .into_iter()

@@ -11,8 +11,6 @@ use ringlane_protocol::resp::RespCommand::{self, *};
 use ringlane_types::command::{Categories, Keys};
 use ringlane_types::key::{Database, Key};
 
-const HYPERLOGLOG_HEADER_BITS: u64 = 128;
-
 #[derive(Default)]
 pub(super) struct Footprint<'w> {
     keys: Vec<Key<'w>>,
@@ -139,10 +137,7 @@ fn premise<'w>(command: RespCommand, words: &[&'w [u8]]) -> Option<Premise<'w>> 
         BitField if has_any(words, &["SAT"]) && words.iter().any(|it| is_far_below_zero(it)) => {
             Some(Premise::Unattainable)
         }
-        BitOp | BitField => Some(Premise::PlainStrings),
-        SetBit | SetRange if number(words.get(2)?)? < HYPERLOGLOG_HEADER_BITS => {
-            Some(Premise::PlainStrings)
-        }
+        Append | BitOp | BitField | SetBit | SetRange => Some(Premise::PlainStrings),
         // Redis 8.8 replicates `MINID ~` with too low a threshold if it considers the groups. With ACKED, it
         // also leaves gaps that `max-deleted-entry-id` does not show.
         XAdd | XTrim if trims_by_groups(words) => Some(Premise::Unattainable),
