@@ -45,13 +45,14 @@ def _in_thread(name: str) -> Callable[..., Any]:
 
 
 class RinglaneCache(BaseCache):  # type: ignore[misc]
-    """LOCATION is the client's URL or a list of nodes, and OPTIONS are the client's keyword arguments."""
+    """LOCATION is the client's URL or a list of nodes, and OPTIONS are the client's keywords, `lease` and `wait`."""
 
     def __init__(self, location: str | Sequence[str], params: dict[str, Any]) -> None:
         super().__init__(params)
         location = _url(location)
         options = params.get("OPTIONS", {}).items()
         config = {name: value for name, value in options if name not in ("MAX_ENTRIES", "CULL_FREQUENCY")}
+        self._loading = {name: config.pop(name) for name in ("lease", "wait") if name in config}
         identity = repr((location, config))
         self.client = _clients.get(identity) or _clients.setdefault(identity, Client(location, **config))
 
@@ -133,7 +134,7 @@ class RinglaneCache(BaseCache):  # type: ignore[misc]
             loaded.append(default())
             return _dumps(loaded[0])
 
-        data = self.client.get_or_load(self.make_and_validate_key(key, version), load, ttl)
+        data = self.client.get_or_load(self.make_and_validate_key(key, version), load, ttl, **self._loading)
         if not loaded:
             return super().get_or_set(key, default, timeout, version) if data is None else _loads(data)
         try:

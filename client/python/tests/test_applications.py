@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 import pytest
@@ -84,6 +85,16 @@ def test_django_takes_a_list_of_nodes(url: str) -> None:
     for location in ([], ["ringlane://a/1", "ringlane://b/2"]):
         pytest.raises(ValueError, RinglaneCache, location, {})
     assert RinglaneCache([url], {}).add("listed", 1)
+
+
+def test_django_passes_lease_and_wait_to_its_loads(url):
+    from ringlane.django import RinglaneCache
+
+    # Other options give it a client of its own, as in another process.
+    other = RinglaneCache(url, {"OPTIONS": {"lease": 600, "wait": 0.1, "retries": 1}})
+    begun = time.monotonic()
+    assert RinglaneCache(url, {}).get_or_set("slow", lambda: other.get_or_set("slow", lambda: "own")) == "own"
+    assert time.monotonic() - begun < 15, "the default is to wait for 20 s"
 
 
 def test_mypy_accepts_text_only_where_it_can_be_stored(tmp_path: Path) -> None:
