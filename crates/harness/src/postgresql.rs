@@ -3,12 +3,13 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::{Process, free_port};
+use crate::{Process, free_port, repository};
 
 const PROGRAMS: [&str; 3] = ["initdb", "postgres", "psql"];
+const NOT_FOUND: &str = "its programs were not found";
 
 /// A server on a free port of 127.0.0.1, which trusts the user `postgres`. Dropping it ends the
 /// server and removes its data.
@@ -25,14 +26,24 @@ impl Postgresql {
     /// Creates and starts an instance. Returns an error for [`require!`](crate::require) if
     /// PostgreSQL is not installed.
     pub fn start() -> Result<Self, String> {
-        let mut server = Self::initialized()?;
+        let mut server = Self::initialized(programs().ok_or(NOT_FOUND)?)?;
         server.restart();
         Ok(server)
     }
 
     /// The same, with logical replication.
     pub fn start_logical() -> Result<Self, String> {
-        let mut server = Self::initialized()?;
+        Self::logical(programs().ok_or(NOT_FOUND)?)
+    }
+
+    /// The same, with the PostgreSQL 18 that `.ci/run tools` installs.
+    pub fn start_logical_18() -> Result<Self, String> {
+        let programs = repository().join("target/ci/postgresql-18/bin");
+        Self::logical(Some(programs).filter(|it| has_programs(it)).ok_or(NOT_FOUND)?)
+    }
+
+    fn logical(programs: PathBuf) -> Result<Self, String> {
+        let mut server = Self::initialized(programs)?;
         server.write_file("postgresql.conf", "wal_level = logical\n");
         server.restart();
         Ok(server)
@@ -40,23 +51,22 @@ impl Postgresql {
 
     /// Starts a physical standby of this server. `SELECT pg_promote()` makes it a primary.
     pub fn start_standby(&self) -> Self {
-        let mut standby = Self::without_data().expect("the primary runs");
+        let mut standby = Self::without_data(self.programs.clone()).expect("the primary runs");
         let flags = ["--no-sync", "--checkpoint=fast", "--write-recovery-conf", "-d", &self.url()];
         output(standby.command("pg_basebackup").args(flags).arg("-D").arg(&standby.data));
         standby.spawn().wait_for_log("ready to accept read");
         standby
     }
 
-    fn initialized() -> Result<Self, String> {
-        let server = Self::without_data()?;
+    fn initialized(programs: PathBuf) -> Result<Self, String> {
+        let server = Self::without_data(programs)?;
         let mut initdb = server.command("initdb");
         initdb.args(["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8"]);
         output(&mut initdb);
         Ok(server)
     }
 
-    fn without_data() -> Result<Self, String> {
-        let programs = programs().ok_or("its programs were not found")?;
+    fn without_data(programs: PathBuf) -> Result<Self, String> {
         crate::cpu::take_slot();
         let is_root = rustix::process::geteuid().is_root();
         let account = is_root.then(|| id("-u").zip(id("-g")).ok_or("no user postgres"));
@@ -130,7 +140,11 @@ fn programs() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut all = std::env::split_paths(&path).chain(versions.map(|it| it.path().join("bin")));
-    all.find(|directory| PROGRAMS.iter().all(|name| directory.join(name).is_file()))
+    all.find(|directory| has_programs(directory))
+}
+
+fn has_programs(directory: &Path) -> bool {
+    PROGRAMS.iter().all(|name| directory.join(name).is_file())
 }
 
 fn id(flag: &str) -> Option<u32> {

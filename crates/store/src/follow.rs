@@ -18,6 +18,7 @@ mod loader;
 mod login;
 mod nodes;
 mod pgoutput;
+mod publication;
 mod replication;
 mod server;
 mod sql;
@@ -30,19 +31,21 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::sleep;
+use tokio_postgres::types::Type;
 
 pub use self::backlog::Status;
 use self::catalog::{Description, LIMITS};
 pub use self::loader::Loader;
 use self::nodes::Targets;
 pub use self::nodes::{check_node, declare, inform};
+use self::publication::Publisher;
 use self::server::{Server, Source};
 use crate::config::Config;
-use crate::connection::Connection;
+use crate::connection::{Connection, Query};
 use crate::failure::{Failure, Kind};
 use crate::retry::{Backoff, warn_rarely};
 
-/// The longest pause between two attempts to start a stream.
+/// The longest pause between two attempts to start a stream, or to repair the publication.
 const RESTART_MAX: Duration = Duration::from_secs(1);
 
 /// Follows the changes whenever this sidecar can have the slot.
@@ -67,6 +70,22 @@ pub async fn run(
     }
 }
 
+/// Keeps the publication from making the application's writes fail. It does that whether or not
+/// there is a stream, so this needs neither the slot nor a node.
+pub async fn repair(config: &Config) -> Infallible {
+    if !config.follows_changes() {
+        return std::future::pending().await;
+    }
+    loop {
+        let Err(failure) = publication::watch(config).await;
+        // Loads and the stream report an outage.
+        if failure.kind != Kind::Outage {
+            warn_rarely!("cannot repair the publication, which may make updates fail: {failure}");
+        }
+        sleep(RESTART_MAX).await;
+    }
+}
+
 /// Fails if a table of the mode `follow` cannot be loaded.
 pub async fn check_loads(config: &Config) -> Result<(), Failure> {
     let connection = Connection::open(&config.database, LIMITS).await?;
@@ -80,7 +99,7 @@ pub async fn check_loads(config: &Config) -> Result<(), Failure> {
 /// Publishes the followed tables that can be published.
 pub async fn publish(config: &Config) -> Result<(), Failure> {
     let connection = Connection::open(&config.database, LIMITS).await?;
-    catalog::publish(config, catalog::publishable(&connection, config).await?).await
+    publication::publish(config, catalog::publishable(&connection, config).await?).await
 }
 
 /// Fails with all that keeps the changes from being streamed.
@@ -94,11 +113,16 @@ pub async fn check_stream(config: &Config) -> Result<(), Failure> {
         let named = |obstacle: &String| format!("prefix {:?}: {obstacle}", mapping.prefix);
         problems.extend(description.obstacles.iter().map(named));
         tables.extend_from_slice(description.publishable());
+        let table = mapping.followed_table().expect("it is followed").to_string();
+        let query = Query::unnamed(sql::BLOCKED, &[Type::TEXT]);
+        let connection = &server.connection;
+        for statement in connection.limited(catalog::texts(connection, &query, &[&table])).await? {
+            log::warn!("PostgreSQL refuses {statement} while the table is published");
+        }
     }
-    let owner = Connection::open(config.replication_database(), LIMITS).await?;
-    match catalog::publishing_statement(&owner, &config.following.publication, tables).await {
-        Ok(Some(statement)) => log::info!("the sidecar will execute {statement}"),
-        Ok(None) => {}
+    match Publisher::open(config).await?.statements(tables).await {
+        Ok(statements) if statements.is_empty() => {}
+        Ok(statements) => log::info!("the sidecar will execute {}", statements.join("; ")),
         Err(failure) => problems.push(failure.to_string()),
     }
     match problems.is_empty() {

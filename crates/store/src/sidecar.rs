@@ -151,6 +151,7 @@ pub async fn serve(shared: Arc<Shared>) -> Result<(), Failure> {
     let (mut stop, mut nodes) = (shared.stop.clone(), Vec::new());
     tokio::select! {
         failure = track(&shared, &mut nodes) => return Err(failure),
+        never = follow::repair(&shared.config) => match never {},
         _ = stop.wait_for(|is_stopping| *is_stopping) => {}
     }
     let ends = join_all(nodes.into_iter().map(|(_, lanes)| lanes.join_all()));

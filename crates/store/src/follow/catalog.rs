@@ -6,13 +6,12 @@ use tokio_postgres::types::Type;
 
 use crate::config::{Config, Mapping};
 use crate::connection::{Connection, Limits, Query, Value};
-use crate::failure::{Failure, Kind};
+use crate::failure::Failure;
 use crate::follow::key::KeyColumn;
 use crate::follow::sql;
 use crate::retry::warn_rarely;
 use crate::sql::Name;
 
-/// The lock of `ALTER PUBLICATION` blocks no read or write, but it waits for autovacuum to yield.
 pub const LIMITS: Limits =
     Limits { statement: Duration::from_secs(5), lock: Duration::from_secs(3) };
 
@@ -95,53 +94,6 @@ pub async fn texts(
     values: &[Value<'_>],
 ) -> Result<Vec<String>, Failure> {
     Ok(connection.query(query, values).await?.iter().map(|row| row.get(0)).collect())
-}
-
-pub async fn has_publication(connection: &Connection, name: &str) -> Result<bool, Failure> {
-    let query = Query::unnamed(sql::PUBLICATION, &[Type::TEXT]);
-    Ok(connection.execute(&query, &[&name]).await? > 0)
-}
-
-/// The statement that completes the publication, if it needs one. Fails if the user cannot execute
-/// it.
-pub async fn publishing_statement(
-    connection: &Connection,
-    publication: &str,
-    mut tables: Vec<String>,
-) -> Result<Option<String>, Failure> {
-    tables.sort();
-    tables.dedup();
-    if tables.is_empty() {
-        return Ok(None);
-    }
-    let work = async {
-        let exists = has_publication(connection, publication).await?;
-        let (verb, clause) = if exists { ("ALTER", "ADD") } else { ("CREATE", "FOR") };
-        let list = tables.join(", ONLY ");
-        let statement = format!("{verb} PUBLICATION \"{publication}\" {clause} TABLE ONLY {list}");
-        let query = Query::unnamed(sql::PRIVILEGES, &[Type::TEXT, Type::TEXT_ARRAY]);
-        let missing = texts(connection, &query, &[&publication, &tables]).await?.join(" and ");
-        if missing.is_empty() {
-            return Ok(Some(statement));
-        }
-        let message = format!("the user lacks {missing}: let an administrator run {statement}");
-        Err(Failure::new(Kind::Setup, message))
-    };
-    connection.limited(work).await
-}
-
-/// Adds tables to the publication, and creates that if necessary.
-pub async fn publish(config: &Config, tables: Vec<String>) -> Result<(), Failure> {
-    if tables.is_empty() {
-        return Ok(());
-    }
-    let connection = Connection::open(config.replication_database(), LIMITS).await?;
-    let publication = &config.following.publication;
-    if let Some(statement) = publishing_statement(&connection, publication, tables).await? {
-        connection.limited(connection.execute(&Query::unnamed(&statement, &[]), &[])).await?;
-        log::info!("executed {statement}");
-    }
-    Ok(())
 }
 
 /// The tables that the publication lacks.

@@ -63,7 +63,7 @@ pub const MEMBERS: &str = concat!(
 );
 
 /// The reasons why the publication `$2` would miss changes of the table `$1`, whose key has the
-/// columns `$3`. To publish a table without a replica identity would even make its updates fail.
+/// columns `$3`, or would make its updates fail. They include all for which [`REPAIRS`] removes it.
 pub const OBSTACLES: &str = concat!(
     tree!(),
     " SELECT format('%s is not a table with a write-ahead log', oid::regclass) FROM members
@@ -78,6 +78,11 @@ pub const OBSTACLES: &str = concat!(
     WHERE relkind = 'r' AND relreplident <> 'f' GROUP BY oid
     HAVING bool_or(relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident)
       IS NOT TRUE
+    UNION ALL
+    SELECT format('the replica identity FULL of %s has the virtual generated column %I, which \
+      cannot be published: run ALTER TABLE %1$s REPLICA IDENTITY DEFAULT', oid::regclass, attname)
+    FROM members JOIN pg_attribute ON attrelid = oid
+    WHERE relkind = 'r' AND relreplident = 'f' AND attgenerated = 'v'
     UNION ALL
     SELECT format('the key has the generated column %I', attname) FROM pg_attribute
     WHERE attrelid = to_regclass($1::text) AND attname = ANY ($3::text[]) AND attgenerated <> ''
@@ -97,7 +102,68 @@ pub const OBSTACLES: &str = concat!(
       AND coalesce(to_jsonb(entry) ->> 'prqual', to_jsonb(entry) ->> 'prattrs') IS NOT NULL"
 );
 
-/// The reasons why the user cannot add the tables `$2` to the publication `$1`.
+/// The statements on the table `$1` that PostgreSQL refuses because of its virtual columns.
+pub const BLOCKED: &str = "
+    SELECT format('ALTER TABLE %s ALTER %I SET EXPRESSION', attrelid::regclass, attname)
+    FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attgenerated = 'v'";
+
+/// The statements after which the publication `$1` makes no `UPDATE` or `DELETE` fail, even with
+/// the further tables `$3`. They concern only the tables `$2` and their children. If `$2` is NULL,
+/// they concern all tables, and also provide for generated columns that do not exist yet.
+///
+/// PostgreSQL demands a replica identity of each published table or partition, and since version
+/// 18 that all its columns are published. Stored generated columns can be, but virtual ones cannot.
+/// `to_regclass` would fail for `$2` if the user may only replicate, and not use the schema.
+pub const REPAIRS: &str = "
+    WITH RECURSIVE publication AS (SELECT oid, pubname, pubowner,
+        to_jsonb(pub) ->> 'pubgencols' = 'n' AS omits_stored
+      FROM pg_publication AS pub
+      WHERE pubname = $1::text AND (pubupdate OR pubdelete) AND NOT puballtables),
+    followed (id) AS (SELECT oid FROM unnest($2::text[]) AS name, parse_ident(name) AS parts
+        JOIN pg_class ON relname = parts[cardinality(parts)]::name
+      WHERE CASE cardinality(parts) WHEN 1 THEN pg_table_is_visible(oid)
+        ELSE relnamespace = to_regnamespace(quote_ident(parts[1])) END
+      UNION SELECT inhrelid FROM pg_inherits JOIN followed ON inhparent = id),
+    listed (id) AS (SELECT prrelid FROM pg_publication_rel JOIN publication AS pub
+      ON prpubid = pub.oid WHERE $2::text[] IS NULL OR prrelid IN (SELECT id FROM followed)),
+    tree (entry, id) AS (SELECT id, id FROM (TABLE listed
+        UNION SELECT to_regclass(name)::oid FROM unnest($3::text[]) AS name) AS roots
+      UNION SELECT entry, inhrelid FROM tree JOIN pg_inherits ON inhparent = id
+      WHERE (SELECT relkind = 'p' FROM pg_class WHERE oid = id)),
+    tables AS (SELECT oid, relreplident = 'f' AS is_full, (SELECT indkey[0:indnkeyatts - 1]
+        FROM pg_index WHERE indrelid = pg_class.oid AND indisvalid AND indimmediate
+          AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident)) AS key
+      FROM pg_class
+      WHERE oid = ANY (ARRAY(SELECT id FROM tree)) AND relkind = 'r' AND relpersistence = 'p'),
+    identities AS (SELECT oid, is_full OR key IS NOT NULL AS is_present, ARRAY(
+        SELECT attgenerated FROM pg_attribute
+        WHERE attrelid = oid AND attnum > 0 AND (is_full OR attnum = ANY (key))) AS generated
+      FROM tables),
+    entries AS (SELECT entry, bool_or(NOT is_present OR 'v' = ANY (generated)) AS is_broken,
+        bool_or('s' = ANY (generated)) AS has_stored
+      FROM tree JOIN identities ON oid = id GROUP BY entry)
+    SELECT format('ALTER PUBLICATION %I SET (publish_generated_columns = stored)', pubname)
+    FROM publication WHERE omits_stored AND ($2::text[] IS NULL AND pg_has_role(pubowner, 'USAGE')
+      OR EXISTS (SELECT FROM entries WHERE has_stored AND NOT is_broken))
+    UNION ALL
+    SELECT format('ALTER PUBLICATION %I DROP TABLE ONLY %s.%I /* its updates fail */', $1::text,
+      relnamespace::regnamespace, relname)
+    FROM pg_class
+    WHERE oid = ANY (ARRAY(SELECT entry FROM entries JOIN listed ON id = entry WHERE is_broken))";
+
+/// With many tables, PostgreSQL would compile [`REPAIRS`] at each execution.
+pub const WITHOUT_JIT: &str = "SET LOCAL jit = off";
+
+/// The options of a new publication, if the server has them.
+pub const OPTIONS: &str = "SELECT ' WITH (publish_generated_columns = stored)'
+    WHERE current_setting('server_version_num')::int >= 180000";
+
+/// Lets a transaction wait for a lock until autovacuum has yielded, which takes `deadlock_timeout`.
+/// A migration that later waits for this transaction would be cancelled after twice that time.
+pub const YIELD: &str = "SELECT set_config('lock_timeout', (setting::bigint * 3 / 2)::text, true)
+    FROM pg_settings WHERE name = 'deadlock_timeout'";
+
+/// The reasons why the user cannot change the publication `$1`, and add the tables `$2` to it.
 pub const PRIVILEGES: &str = "
     SELECT format('CREATE on the database %I', current_database())
     WHERE NOT has_database_privilege(current_database(), 'CREATE')

@@ -9,6 +9,7 @@ mod followed;
 mod following_faults;
 mod following_rows;
 mod following_stream;
+mod following_writes;
 mod manual;
 mod modes;
 mod refusals;

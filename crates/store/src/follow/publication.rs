@@ -1,0 +1,112 @@
+//! Changes the publication, so that it has the followed tables and makes no write fail.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tokio_postgres::types::Type;
+
+use crate::config::Config;
+use crate::connection::{Connection, Query, within};
+use crate::failure::{Failure, Kind};
+use crate::follow::catalog::{LIMITS, texts};
+use crate::follow::sql;
+use crate::sql::Name;
+
+/// The interval at which a sidecar looks for tables whose writes fail.
+const REPAIR_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A connection through `replication-database`.
+pub struct Publisher<'p> {
+    config: &'p Config,
+    connection: Connection,
+    repairs: Query,
+    /// The tables that may be repaired; `None` for all. A publication that is not named after the
+    /// slot may have other tables for other readers.
+    scope: Option<Vec<String>>,
+}
+
+impl<'p> Publisher<'p> {
+    pub async fn open(config: &'p Config) -> Result<Self, Failure> {
+        let connection = Connection::open(config.replication_database(), LIMITS).await?;
+        let types = [Type::TEXT, Type::TEXT_ARRAY, Type::TEXT_ARRAY];
+        let repairs =
+            within(LIMITS.reply(), connection.prepare_typed(sql::REPAIRS, &types)).await?;
+        let followed = config.followed().filter_map(|(_, mapping)| mapping.followed_table());
+        let is_shared = config.following.publication != config.following.slot;
+        let scope = is_shared.then(|| followed.map(Name::to_string).collect());
+        Ok(Self { config, connection, repairs, scope })
+    }
+
+    /// The statements that repair the publication, and then add `tables` to it. Fails if the user
+    /// cannot execute them.
+    pub async fn statements(&self, mut tables: Vec<String>) -> Result<Vec<String>, Failure> {
+        tables.sort();
+        tables.dedup();
+        let connection = &self.connection;
+        let name = &self.config.following.publication;
+        let work = async {
+            connection.execute(&Query::unnamed(sql::WITHOUT_JIT, &[]), &[]).await?;
+            let mut statements =
+                texts(connection, &self.repairs, &[name, &self.scope, &tables]).await?;
+            if !tables.is_empty() {
+                statements.push(self.adding_statement(&tables).await?);
+            }
+            if statements.is_empty() {
+                return Ok(statements);
+            }
+            let query = Query::unnamed(sql::PRIVILEGES, &[Type::TEXT, Type::TEXT_ARRAY]);
+            let missing = texts(connection, &query, &[name, &tables]).await?.join(" and ");
+            if missing.is_empty() {
+                return Ok(statements);
+            }
+            let script = statements.join("; ");
+            let message = format!("the user lacks {missing}: let an administrator run {script}");
+            Err(Failure::new(Kind::Setup, message))
+        };
+        connection.transaction(work).await
+    }
+
+    async fn adding_statement(&self, tables: &[String]) -> Result<String, Failure> {
+        let name = &self.config.following.publication;
+        let list = tables.join(", ONLY ");
+        if has_publication(&self.connection, name).await? {
+            return Ok(format!("ALTER PUBLICATION \"{name}\" ADD TABLE ONLY {list}"));
+        }
+        let query = Query::unnamed(sql::OPTIONS, &[]);
+        let options = texts(&self.connection, &query, &[]).await?.concat();
+        Ok(format!("CREATE PUBLICATION \"{name}\" FOR TABLE ONLY {list}{options}"))
+    }
+
+    /// The locks of these statements block no read or write.
+    async fn publish(&self, tables: Vec<String>) -> Result<(), Failure> {
+        for statement in self.statements(tables).await? {
+            let work = async {
+                self.connection.execute(&Query::unnamed(sql::YIELD, &[]), &[]).await?;
+                self.connection.execute(&Query::unnamed(&statement, &[]), &[]).await
+            };
+            self.connection.transaction(work).await.map_err(|failure| failure.of(&statement))?;
+            log::info!("executed {statement}");
+        }
+        Ok(())
+    }
+}
+
+pub async fn has_publication(connection: &Connection, name: &str) -> Result<bool, Failure> {
+    let query = Query::unnamed(sql::PUBLICATION, &[Type::TEXT]);
+    Ok(connection.execute(&query, &[&name]).await? > 0)
+}
+
+/// Repairs the publication or creates it, and adds tables to it.
+pub async fn publish(config: &Config, tables: Vec<String>) -> Result<(), Failure> {
+    Publisher::open(config).await?.publish(tables).await
+}
+
+/// Repairs the publication after each change of a table, until an error.
+pub async fn watch(config: &Config) -> Result<Infallible, Failure> {
+    let publisher = Publisher::open(config).await?;
+    loop {
+        publisher.publish(Vec::new()).await?;
+        sleep(REPAIR_INTERVAL).await;
+    }
+}
