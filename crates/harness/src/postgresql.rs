@@ -1,14 +1,18 @@
 //! A private PostgreSQL instance, which a test can crash and restart.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::paths::target;
 use crate::{Process, free_port, repository};
 
 const PROGRAMS: [&str; 3] = ["initdb", "postgres", "psql"];
+const INITDB_FLAGS: [&str; 4] =
+    ["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8"];
 const NOT_FOUND: &str = "its programs were not found";
 
 /// A server on a free port of 127.0.0.1, which trusts the user `postgres`. Dropping it ends the
@@ -58,12 +62,35 @@ impl Postgresql {
         standby
     }
 
+    /// Unpacks the result of an earlier `initdb`, which takes a fraction of its time.
     fn initialized(programs: PathBuf) -> Result<Self, String> {
         let server = Self::without_data(programs)?;
-        let mut initdb = server.command("initdb");
-        initdb.args(["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8"]);
-        output(&mut initdb);
+        let archive = server.archive();
+        let tar = |action: &str, file: &Path| {
+            let mut command = Command::new("tar");
+            output(command.arg(action).arg(file).arg("-C").arg(&server.data).arg("."));
+        };
+        if archive.exists() {
+            fs::create_dir(&server.data).expect("the temporary directory is writable");
+            tar("-xf", &archive);
+        } else {
+            output(server.command("initdb").args(INITDB_FLAGS));
+            // Other tests may be doing the same, and must find only a complete archive.
+            let partial = archive.with_extension(server.port.to_string());
+            tar("-cf", &partial);
+            fs::rename(partial, archive).expect("the target directory is writable");
+        }
         Ok(server)
+    }
+
+    /// The place of a new data directory's archive. Its name changes with the installation.
+    fn archive(&self) -> PathBuf {
+        let program = fs::metadata(self.programs.join("postgres")).expect("it is installed");
+        let mut hasher = DefaultHasher::new();
+        (&self.programs, program.ctime(), self.account, INITDB_FLAGS).hash(&mut hasher);
+        let directory = target().join("tmp");
+        fs::create_dir_all(&directory).expect("the target directory is writable");
+        directory.join(format!("initdb-{:016x}.tar", hasher.finish()))
     }
 
     fn without_data(programs: PathBuf) -> Result<Self, String> {
