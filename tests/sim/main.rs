@@ -9,7 +9,7 @@
 //! within a minute.
 //!
 //! ```text
-//! RINGLANE_SIM_SEEDS=100000 cargo test --release --test sim -- --nocapture
+//! RINGLANE_SIM_SEEDS=100000 cargo test --profile sim --test sim -- --nocapture
 //! RINGLANE_SIM_SEED=4711 cargo test --test sim one_seed -- --nocapture
 //! RINGLANE_SIM_SEED=4711 RINGLANE_SIM_TRANSACTIONS=1 cargo test --test sim one_seed -- --nocapture
 //! RINGLANE_SIM_SEED=4711 RINGLANE_SIM_DATA=1 cargo test --test sim one_seed -- --nocapture

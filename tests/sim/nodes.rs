@@ -1,7 +1,7 @@
 //! Simulates whole nodes of several cores, fed with RESP bytes over sockets in memory.
 //!
 //! The nodes are those of `ringlane-simulation`. Odd seeds run a standalone node, and
-//! even seeds a strict cluster. Threads stall, clients disconnect, and with three seeds in five
+//! even seeds a strict cluster with coordinators; further tests run the replicated log. Threads stall, clients disconnect, and with three seeds in five
 //! the cores keep moving between threads. In a cluster, nodes also pause, crash and are cut off, and
 //! links break. `workload.rs` lists the checks.
 //!
@@ -17,11 +17,13 @@ mod failover;
 mod full_memory;
 mod library;
 mod members;
+mod protocol;
 mod restarts;
 mod workload;
 mod world;
 
 use crate::{for_seeds, setting};
+use protocol::Protocol;
 use workload::{Coverage, Sabotage};
 use world::World;
 
@@ -42,10 +44,35 @@ fn blocking_tracking_and_transactions_survive_faults() {
     }
 }
 
+fn survive_faults_on_the_log(protocol: Protocol) {
+    let count =
+        setting("RINGLANE_SIM_SEEDS").unwrap_or(if cfg!(debug_assertions) { 5 } else { 500 });
+    let first = setting("RINGLANE_SIM_FIRST").unwrap_or(1);
+    let mut total = Coverage::default();
+    for_seeds(first, count, |seed| World::run_cluster(seed, protocol), |seen| total.add(&seen));
+    println!("{count} seeds: {total:?}");
+    if count >= 5 {
+        assert_eq!(total.missing(), ["batch"], "only coordinators batch their writes");
+    }
+}
+
+#[test]
+fn blocking_tracking_and_transactions_survive_faults_with_a_leader() {
+    survive_faults_on_the_log(Protocol::Leader);
+}
+
+#[test]
+fn blocking_tracking_and_transactions_survive_faults_with_groups() {
+    survive_faults_on_the_log(Protocol::Groups);
+}
+
 #[test]
 fn a_seed_repeats_exactly() {
     for seed in [1, 2] {
         assert_eq!(World::run(seed, None), World::run(seed, None));
+    }
+    for protocol in [Protocol::Leader, Protocol::Groups] {
+        assert_eq!(World::run_cluster(1, protocol), World::run_cluster(1, protocol));
     }
 }
 

@@ -9,6 +9,9 @@ use ringlane_config::ClusterConfig;
 use ringlane_protocol::resp::RedisReply;
 use ringlane_simulation::{Connection, Fault, Shape, Simulation};
 
+use super::members::form;
+use super::protocol::Protocol;
+
 /// The longest time without service for a key, and the time after an event from which no request fails.
 const GAP_MAX: Duration = Duration::from_secs(3);
 /// The longest time that a node takes to leave.
@@ -25,16 +28,25 @@ struct Client {
     connection: Connection,
     successes: usize,
     is_waiting: bool,
+    /// Whether its node may close the connection, as a store does if it loses the reply to a write.
+    may_be_closed: bool,
     served_at: Duration,
     failed_at: Duration,
     longest_gap: Duration,
 }
 
 impl Client {
-    fn step(&mut self, simulation: &Simulation) {
+    fn step(&mut self, simulation: &mut Simulation) {
         let now = simulation.net.now();
         self.longest_gap = self.longest_gap.max(now - self.served_at);
-        for reply in self.connection.receive(simulation).expect("its node stays up") {
+        let Some(replies) = self.connection.receive(simulation) else {
+            assert!(self.may_be_closed, "n{} has closed the connection", self.node);
+            self.connection = Connection::open(simulation, self.node, 0).expect("the node runs");
+            self.is_waiting = false;
+            self.failed_at = now;
+            return;
+        };
+        for reply in replies {
             self.is_waiting = false;
             match reply {
                 RedisReply::Error(_) => self.failed_at = now,
@@ -56,15 +68,21 @@ struct Scene {
 }
 
 impl Scene {
-    fn new(nodes: usize, client_nodes: &[usize], configure: fn(&mut ClusterConfig)) -> Self {
+    fn new(
+        protocol: Protocol,
+        nodes: usize,
+        client_nodes: &[usize],
+        configure: fn(&mut ClusterConfig),
+    ) -> Self {
         let mut shape = Shape::new(nodes, 1);
         configure(shape.config.cluster.as_mut().expect("it has several nodes"));
-        let mut simulation = Simulation::form(1, shape, None).unwrap();
+        let mut simulation = form(protocol, shape);
         let client = |&node: &usize| Client {
             node,
             connection: Connection::open(&mut simulation, node, 0).expect("the node runs"),
             successes: 0,
             is_waiting: false,
+            may_be_closed: false,
             served_at: simulation.net.now(),
             failed_at: Duration::ZERO,
             longest_gap: Duration::ZERO,
@@ -78,7 +96,7 @@ impl Scene {
     fn run(&mut self, time: Duration) {
         for _ in 0..time.as_millis() / PAUSE.as_millis() {
             self.simulation.pass(PAUSE);
-            self.clients.iter_mut().for_each(|client| client.step(&self.simulation));
+            self.clients.iter_mut().for_each(|client| client.step(&mut self.simulation));
         }
     }
 
@@ -114,45 +132,57 @@ fn short_timers(cluster: &mut ClusterConfig) {
 
 #[test]
 fn service_returns_within_three_seconds_of_a_crash() {
-    let one_copy: fn(&mut ClusterConfig) = |cluster| {
-        default_timers(cluster);
-        cluster.replication = ClusterConfig::replication(1, 1, 1).unwrap();
-    };
-    for (nodes, configure) in
-        [(3, default_timers as fn(&mut _)), (5, default_timers), (3, one_copy)]
-    {
-        let mut scene = Scene::new(nodes, &[0, 1], configure);
+    let crash_and_restart = |mut scene: Scene| {
         scene.simulation.crash(2);
         scene.assert_recovery("crash", &[0, 1]);
         scene.simulation.start(2);
         scene.assert_recovery("restart", &[0, 1]);
-    }
+    };
+    Protocol::for_each(|protocol| {
+        for nodes in [3, 5] {
+            crash_and_restart(Scene::new(protocol, nodes, &[0, 1], default_timers));
+        }
+    });
+    let one_copy: fn(&mut ClusterConfig) = |cluster| {
+        default_timers(cluster);
+        cluster.replication = ClusterConfig::replication(1, 1, 1).unwrap();
+    };
+    crash_and_restart(Scene::new(Protocol::Coordinators, 3, &[0, 1], one_copy));
 }
 
 #[test]
 fn a_partition_stops_the_majority_for_less_than_three_seconds() {
-    let mut scene = Scene::new(3, &[0, 1, 2], short_timers);
-    assert!(scene.simulation.inject(Fault::Partition, 2, OBSERVED));
-    scene.assert_recovery("partition", &[0, 1]);
-    assert!(scene.clients[2].longest_gap > GAP_MAX, "the minority is not served");
-    scene.assert_recovery("healing", &[0, 1, 2]);
+    Protocol::for_each(|protocol| {
+        let mut scene = Scene::new(protocol, 3, &[0, 1, 2], short_timers);
+        for client in &mut scene.clients {
+            client.may_be_closed = protocol == Protocol::Leader;
+        }
+        assert!(scene.simulation.inject(Fault::Partition, 2, OBSERVED));
+        scene.assert_recovery("partition", &[0, 1]);
+        assert!(scene.clients[2].longest_gap > GAP_MAX, "the minority is not served");
+        scene.assert_recovery("healing", &[0, 1, 2]);
+    });
 }
 
 #[test]
 fn service_is_whole_within_three_seconds_after_a_link_has_healed() {
-    let mut scene = Scene::new(3, &[0, 1, 2], short_timers);
-    assert!(scene.simulation.inject(Fault::Cut(1), 0, GAP_MAX));
-    scene.run(GAP_MAX);
-    assert!(scene.clients.iter().all(|client| client.longest_gap < GAP_MAX));
-    scene.assert_recovery("healing", &[0, 1, 2]);
+    Protocol::for_each(|protocol| {
+        let mut scene = Scene::new(protocol, 3, &[0, 1, 2], short_timers);
+        assert!(scene.simulation.inject(Fault::Cut(1), 0, GAP_MAX));
+        scene.run(GAP_MAX);
+        assert!(scene.clients.iter().all(|client| client.longest_gap < GAP_MAX));
+        scene.assert_recovery("healing", &[0, 1, 2]);
+    });
 }
 
 #[test]
 fn a_join_or_a_departure_troubles_clients_for_less_than_three_seconds() {
-    let mut scene = Scene::new(3, &[0, 1], default_timers);
-    scene.simulation.grow();
-    scene.assert_recovery("join", &[0, 1]);
-    assert!(scene.simulation.leave(2));
-    scene.assert_recovery("departure", &[0, 1]);
-    assert!(OBSERVED <= LEAVE_MAX && scene.simulation.nodes[2].is_none(), "the node has left");
+    Protocol::for_each(|protocol| {
+        let mut scene = Scene::new(protocol, 3, &[0, 1], default_timers);
+        scene.simulation.grow();
+        scene.assert_recovery("join", &[0, 1]);
+        assert!(scene.simulation.leave(2));
+        scene.assert_recovery("departure", &[0, 1]);
+        assert!(OBSERVED <= LEAVE_MAX && scene.simulation.nodes[2].is_none(), "the node has left");
+    });
 }

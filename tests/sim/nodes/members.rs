@@ -5,6 +5,8 @@ use std::time::Duration;
 use ringlane_protocol::resp::RedisReply;
 use ringlane_simulation::{Connection, Shape, SimNode, Simulation};
 
+use super::protocol::Protocol;
+
 pub type Pipeline = Vec<Vec<String>>;
 
 pub fn pipeline(lines: impl IntoIterator<Item = String>) -> Pipeline {
@@ -16,6 +18,18 @@ pub fn call(simulation: &mut Simulation, node: usize, commands: &Pipeline) -> Ve
     let replies = connection.call(simulation, commands).unwrap();
     connection.close(simulation);
     replies
+}
+
+/// Forms a cluster in which node 2 leads, if one node does.
+pub fn form(protocol: Protocol, shape: Shape) -> Simulation {
+    let mut simulation = Simulation::form(1, protocol.apply(shape), None).unwrap();
+    if protocol == Protocol::Leader {
+        simulation.promote(2);
+        let leads =
+            |simulation: &Simulation| simulation.leaders() == [2] && simulation.is_healthy();
+        simulation.wait_for("node 2 leads", leads).unwrap();
+    }
+    simulation
 }
 
 /// Sends one pipeline again and again.
@@ -60,7 +74,11 @@ fn repeat_for(simulation: &mut Simulation, clients: &mut [Repeater], millis: u64
 
 #[test]
 fn mget_and_exists_of_one_tag_never_see_half_a_write() {
-    let mut simulation = Simulation::form(1, Shape::new(3, 2), None).unwrap();
+    Protocol::for_each(read_while_two_keys_change);
+}
+
+fn read_while_two_keys_change(protocol: Protocol) {
+    let mut simulation = form(protocol, Shape::new(3, 2));
     let mut clients = [
         &["MSET {t}a 1 {t}b 1", "MSET {t}a 2 {t}b 2", "DEL {t}a {t}b"][..],
         &["MGET {t}a {t}b"],
@@ -86,8 +104,12 @@ fn mget_and_exists_of_one_tag_never_see_half_a_write() {
 
 #[test]
 fn mget_of_one_tag_is_repeated_elsewhere_when_its_coordinator_dies() {
+    Protocol::for_each(read_while_a_node_dies);
+}
+
+fn read_while_a_node_dies(protocol: Protocol) {
     for nodes in [3, 4] {
-        let mut simulation = Simulation::form(1, Shape::new(nodes, 1), None).unwrap();
+        let mut simulation = form(protocol, Shape::new(nodes, 1));
         let mut clients = Vec::from_iter((0..24).map(|tag| {
             let commands = pipeline([format!("MGET {{{tag}}}a {{{tag}}}b")]);
             Repeater::new(&mut simulation, tag % 2, commands)
@@ -103,8 +125,12 @@ fn mget_of_one_tag_is_repeated_elsewhere_when_its_coordinator_dies() {
 
 #[test]
 fn a_stopping_node_fails_no_write_that_it_coordinates() {
+    Protocol::for_each(write_while_a_node_leaves);
+}
+
+fn write_while_a_node_leaves(protocol: Protocol) {
     for nodes in [3, 4] {
-        let mut simulation = Simulation::form(1, Shape::new(nodes, 2), None).unwrap();
+        let mut simulation = form(protocol, Shape::new(nodes, 2));
         let mut clients = [0, 1].map(|node| {
             let commands = pipeline((0..60).map(|key| format!("INCR {}", key % 40)));
             Repeater::new(&mut simulation, node, commands)
@@ -124,10 +150,14 @@ fn a_stopping_node_fails_no_write_that_it_coordinates() {
 
 #[test]
 fn the_replacement_of_a_dead_node_blocks_no_queue() {
+    Protocol::for_each(move_jobs_while_a_node_is_replaced);
+}
+
+fn move_jobs_while_a_node_is_replaced(protocol: Protocol) {
     const QUEUES: usize = 24;
     let for_queues =
         |line: &str| pipeline((0..QUEUES).map(|queue| line.replace('#', &format!("{{{queue}}}"))));
-    let mut simulation = Simulation::form(1, Shape::new(3, 1), None).unwrap();
+    let mut simulation = form(protocol, Shape::new(3, 1));
     call(&mut simulation, 0, &for_queues("RPUSH #:a job"));
     simulation.crash(2);
     simulation.pass(Duration::from_secs(1));
@@ -147,7 +177,9 @@ fn the_replacement_of_a_dead_node_blocks_no_queue() {
         assert_eq!(coordinator.transactions_in_doubt(), 0);
         decided += coordinator.counters().transactions_rolled_back;
     }
-    assert!(decided > 0, "the new view has interrupted no transaction");
+    if protocol == Protocol::Coordinators {
+        assert!(decided > 0, "the new view has interrupted no transaction");
+    }
     for reply in call(&mut simulation, new, &for_queues("EXISTS #:a #:b")) {
         assert_eq!(reply.number(), Some(1));
     }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
-use ringlane_cluster::store::ReplicaStore;
-use ringlane_engine::store::ShardStore;
 use ringlane_simulation::{Fault, OPERATION_TIMEOUT, PATIENCE, Shape, SimNode, Simulation, TICK};
+use ringlane_types::request::{Get, Operation, Request as ShardRequest, Response};
 
 use super::applications::Applications;
 use super::backing::Backing;
 use super::client::{Client, Request, encode};
+use super::protocol::Protocol;
 use super::workload::{Coverage, Phase, Role, Sabotage, Workload};
 use crate::setting;
 
@@ -43,9 +43,17 @@ impl DerefMut for World {
 
 impl World {
     pub fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Coverage, String> {
-        let mut world = Self::form(seed, sabotage, |shape| shape)?;
-        world.play().map_err(|why| format!("at {:?}: {why}", world.net.now()))?;
-        Ok(world.workload.coverage)
+        Self::form(seed, sabotage, |shape| shape)?.finish()
+    }
+
+    /// Like [`Self::run`], but every seed is a cluster.
+    pub fn run_cluster(seed: u64, protocol: Protocol) -> Result<Coverage, String> {
+        Self::form(2 * seed, None, |shape| protocol.apply(shape))?.finish()
+    }
+
+    fn finish(mut self) -> Result<Coverage, String> {
+        self.play().map_err(|why| format!("at {:?}: {why}", self.net.now()))?;
+        Ok(self.workload.coverage)
     }
 
     /// A world whose nodes are ready, without the Redis clients.
@@ -277,11 +285,13 @@ fn holds(node: &mut SimNode, key: &str, value: u64) -> bool {
         || (0..node.state.config.core_count()).any(|core| {
             let core = node.core_mut(core);
             let now = core.now();
-            let mut store = ShardStore::new(core.engine_mut().shard_mut());
-            let record = store.read(key.as_bytes().into(), now);
-            let held = record.and_then(|record| Some(record.visible(now)?.value.to_vec()));
-            held.is_some_and(|held| {
-                String::from_utf8_lossy(&held).parse().is_ok_and(|it: u64| it >= value)
-            })
+            let shard = core.engine_mut().shard_mut();
+            let key = key.as_bytes();
+            let hash = shard.hash_key(key);
+            let get = ShardRequest { key, hash, operation: Operation::Get(Get::default()) };
+            let Response::Hit(hit) = shard.execute_unseen(&get, now) else { return false };
+            String::from_utf8_lossy(&hit.value.to_vec())
+                .parse()
+                .is_ok_and(|held: u64| held >= value)
         })
 }
