@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Write-behind and write-through against single upserts by pgbench, on a private PostgreSQL with its defaults.
 
-    cargo build --release -p ringlane -p ringload -p ringlane-store && benches/backing.py target/release
+    cargo build --release && benches/backing.py target/release
 
 Write-behind: ringload sets keys at Zipf 0.99, and its time runs until the backlog is drained.
 pgbench has as many connections and prepared statements. It offers no Zipf below 1.001, so the better of that and

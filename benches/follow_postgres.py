@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """The time from a commit in PostgreSQL until GET returns the new row, while pgbench updates the same table.
 
-    cargo build --release -p ringlane -p ringlane-store && benches/follow_postgres.py target/release
+    cargo build --release && benches/follow_postgres.py target/release
 
 Each probe caches a random row, updates it, and reads it until the new value appears. Its time begins when PostgreSQL
 has acknowledged the commit. The exit code is 1 if the latency or the rate misses its target, or if the node has dropped

@@ -11,14 +11,14 @@
 //! crate whose runner must be installed in the same version.
 //!
 //! ```text
-//! cargo bench --bench instructions                 compare, exit code 1 beyond the tolerance
-//! cargo bench --bench instructions -- get          only scenarios whose name contains this
-//! cargo bench --bench instructions -- --renew      rewrite benches/instructions.baseline
+//! cargo bench -p ringlane-instructions             compare, exit code 1 beyond the tolerance
+//! cargo bench -p ringlane-instructions -- get      only scenarios whose name contains this
+//! cargo bench -p ringlane-instructions -- --renew  rewrite benches/instructions.baseline
 //! callgrind_annotate target/instructions/NAME.out  where a scenario's instructions are
 //! ```
 //!
 //! Counts depend on the compiler, the C library and CPU features, so the baseline names these. On
-//! another host the counts are printed but not checked. `cargo test --bench instructions` runs each
+//! another host the counts are printed but not checked. `.ci/run bench` runs each
 //! scenario once, without valgrind.
 
 use std::collections::BTreeMap;
@@ -28,6 +28,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 use std::{env, fs};
 
+#[path = "../support/mod.rs"]
 mod support;
 
 use ringlane_shard::{Eviction, ShardConfig};
@@ -302,7 +303,7 @@ fn directory() -> PathBuf {
 }
 
 fn baseline_path() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/instructions.baseline")
+    Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("instructions.baseline")
 }
 
 /// The baseline's environment, and its counts by scenario.
