@@ -8,7 +8,11 @@ ci:
 quick:
     .ci/run quick
 
-# The default tier with random seeds, then long runs, the sanitizer and fuzzing.
+# The slow steps that have gone longest without a pass.
+due minutes="20":
+    .ci/run due {{minutes}}
+
+# All slow steps that have not passed on these sources.
 full:
     .ci/run full
 

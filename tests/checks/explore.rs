@@ -110,8 +110,10 @@ pub fn explore(check: &impl Check) -> Report {
         check.generate(number, &mut Random::seed_from_u64(seed.rotate_left(32) ^ number))
     };
     let is_complete = ringlane_seeded::cases(check.is_repeatable(), false) && only_case().is_none();
-    let (time, begun) =
-        (setting("RINGLANE_CHECK_SECONDS").map(Duration::from_secs), Instant::now());
+    let time = setting("RINGLANE_CHECK_SECONDS").map(Duration::from_secs);
+    let case_count = setting("RINGLANE_CHECK_CASES").unwrap_or_else(|| check.case_count());
+    let is_long = time.is_some() || case_count > check.case_count();
+    let begun = Instant::now();
     let (mut total, mut findings) = (Report::default(), BTreeMap::new());
     let missing = |findings: &BTreeMap<_, Finding>| match is_complete {
         true => known.not_among(findings.values().map(|it| &it.failure)),
@@ -119,7 +121,7 @@ pub fn explore(check: &impl Check) -> Report {
     };
     for number in only_case().map_or(0..u64::MAX, |number| number..number + 1) {
         let goes_on = only_case().is_some()
-            || number < check.case_count()
+            || number < case_count
             || time.is_some_and(|time| begun.elapsed() < time)
             || number < PERSISTENCE * check.case_count() && !missing(&findings).is_empty();
         if !goes_on {
@@ -130,7 +132,7 @@ pub fn explore(check: &impl Check) -> Report {
         total.count("case");
         counts.into_iter().for_each(|(what, n)| *total.counts.entry(what).or_default() += n);
         for failure in failures {
-            if time.is_some() && !known.contains(&failure) {
+            if is_long && !known.contains(&failure) {
                 println!("case {number}: {}", failure.kind);
             }
             let key = (failure.kind.clone(), failure.subject.clone());
