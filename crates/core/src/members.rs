@@ -46,7 +46,8 @@ pub fn publish(
                 *share = if has_keys { 1.0 / replicas.len() as f64 } else { 0.0 };
             }
         }
-        let replication = node.config.cluster.as_ref().expect("a cluster node").replication;
+        let configured = node.config.cluster.as_ref().expect("a cluster node").replication;
+        let replication = configured.as_agreed(roster.quorums);
         let awaited = log.status().outage.clone();
         view.awaits = awaited
             .map(|awaited| describe_outage(manager, leader, &awaited, &view.members, replication));

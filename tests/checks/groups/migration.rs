@@ -67,6 +67,37 @@ fn a_migration_fails_no_request_and_copies_no_group() {
     assert_eq!(cluster.items().iter().sum::<u64>(), 3 * (3000 + 2 * KEYS as u64));
 }
 
+/// Coordinators keep a write of several keys as an intent, which no group would ever decide.
+#[test]
+fn writes_of_several_keys_open_no_intent_after_it() {
+    let script = "EVAL redis.call('incr',KEYS[1]);return(redis.call('incr',KEYS[2])) 2 {#}a {#}b";
+    let mut cluster = form(Cluster::shape(3, 1));
+    cluster.expect_all(0, script, 1);
+    cluster.finalize();
+    for node in 0..3 {
+        cluster.call_all(node, for_all("MSET {#}a 5 {#}b 5"));
+        cluster.expect_all(node, script, 6);
+        cluster.expect_all(node, "INCR {#}a", 7);
+    }
+    cluster.settle();
+    for core in cluster.simulation.nodes.iter().flatten().flat_map(SimNode::cores) {
+        assert_eq!(core.engine().coordinator().unwrap().operation_bytes(), 0);
+    }
+}
+
+#[test]
+fn clients_that_have_blocked_before_it_are_served_after_it() {
+    let mut cluster = form(Cluster::shape(4, 1));
+    let block = |(at, pop): (usize, String)| cluster.send(at % 4, &[&pop]);
+    let pops = for_all("BLMOVE {#}from {#}to LEFT LEFT 0");
+    let _blocked = Vec::from_iter(pops.take(8).enumerate().map(block));
+    cluster.simulation.pass(SECOND);
+    cluster.finalize();
+    cluster.call_all(0, for_all("RPUSH {#}from x").take(8));
+    cluster.settle();
+    assert_eq!(cluster.call_all(1, for_all("LLEN {#}to").take(8)), [1; 8].map(Number));
+}
+
 #[test]
 fn a_replica_gets_the_writes_and_deletions_that_it_has_missed() {
     [Eviction::None, Eviction::default()].into_iter().for_each(repair_a_replica);

@@ -8,14 +8,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::operations::Operations;
-use super::topology::Topology;
 use super::transaction_keys::Decision;
 use super::undo::UndoRecord;
 use super::{CoordinatorSettings, Members, Timers};
 use crate::identity::NodeKey;
 use crate::link::Peer;
 use crate::message::OperationId;
-use crate::quorum::Replication;
 use crate::record::Record;
 use crate::store::ReplicaStore;
 use crate::version::Version;
@@ -199,9 +197,6 @@ pub(super) struct Intents {
     me: NodeKey,
     ring_hash: RingHash,
     pinned: Databases,
-    /// The quorums of the view in effect.
-    replication: Replication,
-    has_atomic_commit: bool,
 }
 
 impl Intents {
@@ -215,23 +210,11 @@ impl Intents {
             me,
             ring_hash: settings.ring_hash,
             pinned: settings.pinned,
-            replication: settings.replication,
-            has_atomic_commit: false,
         }
     }
 
-    /// Adopts the quorums of a new view. Replicas refuse writes of the old one, so every intent is
-    /// in doubt.
-    pub(super) fn on_view(
-        &mut self,
-        replication: Replication,
-        topology: &Topology,
-        timers: &mut Timers,
-    ) {
-        self.replication = replication;
-        self.has_atomic_commit = replication.is_strict()
-            && replication.commit_quorum() > 1
-            && topology.has_link_version(INTENT_LINK_VERSION);
+    /// Handles a new view. Replicas refuse writes of the old one, so every intent is in doubt.
+    pub(super) fn on_view(&mut self, timers: &mut Timers) {
         self.restart_recoveries(timers);
     }
 

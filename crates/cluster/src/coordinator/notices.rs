@@ -133,7 +133,7 @@ impl Coordinator {
         self.read_cache.on_view();
         self.replica.on_view();
         topology.set_view(view);
-        self.intents.on_view(self.settings.replication, topology, &mut self.timers);
+        self.intents.on_view(&mut self.timers);
         self.anti_entropy.stop(&mut shared!(self));
         self.transfers.on_view(&mut shared!(self), turn);
         self.recheck(|operation| !matches!(operation.phase, Phase::Forwarded(_)), turn);

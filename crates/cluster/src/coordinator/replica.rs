@@ -340,7 +340,7 @@ impl Coordinator {
             Some(record) => ReadOutcome::Record(record),
         };
         if let ReadOutcome::Older(_) = outcome {
-            self.intents.record_sighting(key, known, to);
+            self.intents.record_sighting(key, known, to, &self.topology);
             self.catch_ups.hurry(key, &mut self.timers, turn.now);
             if self.catch_ups.lacks_memory(turn.now) {
                 outcome = ReadOutcome::Nothing;
@@ -432,7 +432,7 @@ impl Coordinator {
                 return;
             };
             if matches!(merged, Merged::Stored | Merged::Behind) {
-                self.intents.record_sighting(key, record.version, from);
+                self.intents.record_sighting(key, record.version, from, &self.topology);
             }
             if merged == Merged::Behind {
                 // The catch-up acknowledges the hint when it ends.

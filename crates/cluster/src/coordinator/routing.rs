@@ -162,7 +162,7 @@ impl Coordinator {
         let several = replication.replicas() > 1;
         if several && (kind == Kind::Change || !replication.writes_meet()) {
             let mut needed = reads.max(replication.read_quorum());
-            if self.intents.is_atomic(task) {
+            if self.topology.is_atomic(task) {
                 // A commit quorum must have the records that the transaction replaces.
                 needed = needed.max(replication.commit_quorum());
             } else if task.version != Version::NONE && !replication.is_strict() {

@@ -32,6 +32,7 @@ pub(super) struct Reach {
 pub(super) struct Topology {
     pub me: NodeKey,
     pub boot: Boot,
+    /// The copies and quorums of the view in effect. With groups, that is one copy: the leader's.
     pub replication: Replication,
     pub points: KeyPoints,
     pub placement: Option<Placement>,
@@ -92,7 +93,8 @@ impl Topology {
 
     /// Places each key on its leader alone, which has this `replication`.
     pub(super) fn adopt_groups(&mut self, replication: Replication) {
-        (self.has_groups, self.replication) = (true, replication);
+        self.has_groups = true;
+        self.replication = replication;
         self.placement.iter_mut().for_each(|placement| placement.transfers.clear());
     }
 
@@ -113,6 +115,7 @@ impl Topology {
             assert!(view.epoch() > former.epoch(), "views come in order");
         }
         self.is_member = view.roster().has(self.me, self.boot);
+        self.replication = self.replication.as_agreed(view.roster().quorums);
         self.history.push_back(view.clone());
         if self.history.len() > HISTORY_MAX {
             self.history.pop_front();

@@ -82,7 +82,7 @@ impl Coordinator {
             let Operation { task, phase: Phase::Reading(read) } = operation else {
                 return Step::Wait;
             };
-            let is_atomic = this.intents.is_atomic(task);
+            let is_atomic = this.topology.is_atomic(task);
             let is_awaited = id == task.round_id() && read.replicas.has_asked(from.node);
             let Some(transaction) = task.transaction.as_mut().filter(|_| is_awaited) else {
                 return Step::Wait;
@@ -111,7 +111,7 @@ impl Coordinator {
                     }
                     return true;
                 };
-                this.intents.record_sighting(key, record.version, from);
+                this.intents.record_sighting(key, record.version, from, &this.topology);
                 let lead = CatchUpTarget::urgent(from, record.version);
                 match this.catch_ups.merge(key, &record, lead, &mut shared!(this), turn) {
                     None => return false,

@@ -556,7 +556,14 @@ impl Coordinator {
                 self.replica.history().get(key, task.version).or(written).expect("it was written");
             let mut transaction = Transaction::of_write(key, prior, record, self.topology.stamp());
             transaction.keys[0].undo = Some(undo);
-            self.intents.open_own(task, &mut transaction, members, &self.replica, turn);
+            self.intents.open_own(
+                task,
+                &mut transaction,
+                members,
+                &self.topology,
+                &self.replica,
+                turn,
+            );
             assert!(transaction.decision == Decision::Pending, "only an intent builds on another");
             task.transaction = Some(Box::new(transaction));
         } else {

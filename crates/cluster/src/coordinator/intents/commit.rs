@@ -11,7 +11,7 @@
 //! which replicas apply only on top of its predecessors. Successive writes to a busy key thus stay
 //! pipelined.
 
-use super::{Intent, IntentWaiter, Intents};
+use super::{INTENT_LINK_VERSION, Intent, IntentWaiter, Intents};
 use crate::coordinator::local_replica::LocalReplica;
 use crate::coordinator::operation::{Kind, Step, Task};
 use crate::coordinator::operations::Operations;
@@ -38,10 +38,12 @@ pub(crate) enum Clearance {
     Refuse,
 }
 
-impl Intents {
+impl Topology {
     /// Whether multi-key writes become intents in this cluster.
     pub(crate) fn has_atomic_commit(&self) -> bool {
-        self.has_atomic_commit
+        self.replication.is_strict()
+            && self.replication.commit_quorum() > 1
+            && self.has_link_version(INTENT_LINK_VERSION)
     }
 
     /// Whether the write of `task` can be an intent: it is not acknowledged before it commits, and
@@ -51,7 +53,7 @@ impl Intents {
         task.asked.kind == Kind::Change
             && task.versioning.fixed().is_none()
             && replication.writes_for(task.asked.consistency) >= replication.commit_quorum()
-            && self.has_atomic_commit
+            && self.has_atomic_commit()
     }
 
     /// Whether `task` may write several keys as an intent.
@@ -60,20 +62,28 @@ impl Intents {
         task.transaction.as_ref().is_some_and(|it| it.keys.len() > 1) && self.can_be_intent(task)
     }
 
+    /// Whether a replica that applies a transaction cannot conclude that it has committed.
+    pub(crate) fn do_replicas_keep_intents(&self) -> bool {
+        self.replication.commit_quorum() > 2
+    }
+}
+
+impl Intents {
     /// Queues an operation that must not execute before its tag's intents are decided.
     #[cold]
     pub(crate) fn delays<S: ReplicaStore, O>(
         &mut self,
         task: &Task,
+        topology: &Topology,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
         let Some(tag) = self.tag(task.asked.point) else { return false };
         if task.asked.kind == Kind::Overwrite
-            || !task.needs_decided_keys && self.can_be_intent(task) && tag.can_grow()
+            || !task.needs_decided_keys && topology.can_be_intent(task) && tag.can_grow()
         {
             return false;
         }
-        let waits = self.is_atomic(task) && !tag.can_grow()
+        let waits = topology.is_atomic(task) && !tag.can_grow()
             || task.keys().any(|key| tag.hides(turn.held_version(key)));
         if waits {
             let waiter = match task.asked.kind.may_change() {
@@ -154,6 +164,7 @@ impl Intents {
         task: &Task,
         transaction: &mut Transaction,
         members: &Members,
+        topology: &Topology,
         replica: &LocalReplica,
         turn: &mut Turn<'_, S, O>,
     ) {
@@ -162,7 +173,7 @@ impl Intents {
         // A hint carries no condition, so it must not deliver an undecided write that depends on another key.
         let is_dependent = transaction.keys.len() > 1 || !predecessors.is_empty();
         let is_needed =
-            is_dependent && transaction.keys(true).next().is_some() && self.can_be_intent(task);
+            is_dependent && transaction.keys(true).next().is_some() && topology.can_be_intent(task);
         let mut undo = Vec::new();
         for state in &mut transaction.keys {
             match state.undo.take() {
@@ -243,10 +254,10 @@ impl Intents {
             }
             let intent = self.close(point, version, turn).expect("it is undecided");
             intent.record_decision(Decision::Committed, operations);
-            if self.do_replicas_keep_intents() {
+            if topology.do_replicas_keep_intents() {
                 self.evidence.record(intent.first_key(), version, None);
             }
-            let is_awaited = intent.needs_staging || self.do_replicas_keep_intents();
+            let is_awaited = intent.needs_staging || topology.do_replicas_keep_intents();
             if is_awaited && intent.coordinator == self.me {
                 for (node, _) in &intent.witnesses {
                     send_commit(*node, intent.first_key(), version, topology, turn.effects);
@@ -254,11 +265,6 @@ impl Intents {
             }
             further.extend(intent.predecessors.iter().filter(|it| self.is_undecided(point, **it)));
         }
-    }
-
-    /// Whether a replica that applies a transaction cannot conclude that it has committed.
-    pub(crate) fn do_replicas_keep_intents(&self) -> bool {
-        self.replication.commit_quorum() > 2
     }
 
     /// Commits the intent of a running operation.
@@ -291,7 +297,7 @@ impl Intents {
                 self.commit_own(task, topology, operations, turn);
             }
             // The first notice may have overtaken the write.
-            (Decision::Committed, WriteOutcome::Applied) if self.do_replicas_keep_intents() => {
+            (Decision::Committed, WriteOutcome::Applied) if topology.do_replicas_keep_intents() => {
                 send_commit(node, task.key.get(), task.version, topology, turn.effects);
             }
             _ => {}

@@ -183,8 +183,14 @@ impl Intents {
 
     /// Records that `holder` has a version of `key` whose write may not have reached this core.
     #[cold]
-    pub(crate) fn record_sighting(&mut self, key: Key<'_>, version: Version, holder: Peer) {
-        if self.has_atomic_commit() {
+    pub(crate) fn record_sighting(
+        &mut self,
+        key: Key<'_>,
+        version: Version,
+        holder: Peer,
+        topology: &Topology,
+    ) {
+        if topology.has_atomic_commit() {
             self.evidence.record(key, version, Some(holder.node));
         }
     }

@@ -148,7 +148,7 @@ impl Participant<'_> {
         entries: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) -> Clearance {
-        let Shared { settings, intents, timers, .. } = &mut self.shared;
+        let Shared { settings, topology, intents, timers, .. } = &mut self.shared;
         if intents.is_empty() {
             return Clearance::Proceed;
         }
@@ -162,7 +162,7 @@ impl Participant<'_> {
         }
         let tag = Entry::all(entries).next().and_then(|first| intents.tag_of(first.key));
         let opens =
-            matches!(state, CommitState::Undecided(_)) && intents.do_replicas_keep_intents();
+            matches!(state, CommitState::Undecided(_)) && topology.do_replicas_keep_intents();
         let is_refused =
             opens && (intents.is_full(settings) || tag.is_some_and(|it| it.is_in_doubt));
         if is_refused { Clearance::Refuse } else { Clearance::Proceed }
@@ -255,7 +255,7 @@ impl Participant<'_> {
         match (&pass.stage, pass.operation) {
             (&Stage::Judging { is_behind: false, state, .. }, _) => {
                 match state {
-                    CommitState::Undecided(_) if intents.do_replicas_keep_intents() => {
+                    CommitState::Undecided(_) if topology.do_replicas_keep_intents() => {
                         self.open_replica_intent(to.node, pass.version, entries, turn);
                     }
                     CommitState::Committed => {
@@ -338,13 +338,13 @@ impl Participant<'_> {
         let record = self.shared.replica.attempts().disclose(key, turn.store, turn.now);
         let stored = record.map_or(Version::NONE, |record| record.version);
         if stored < known {
-            self.shared.intents.record_sighting(key, known, from);
+            self.shared.intents.record_sighting(key, known, from, self.shared.topology);
             self.catch_ups.hurry(key, self.shared.timers, turn.now);
         }
         let is_write_back = promise == Version::NONE;
         if stored < known
             && !(is_write_back && self.catch_ups.lacks_memory(turn.now))
-            && self.shared.intents.has_atomic_commit()
+            && self.shared.topology.has_atomic_commit()
             && !self.catch_ups.is_resting(key, turn.now)
         {
             Entry { key, known: stored, record: None }.write(records);

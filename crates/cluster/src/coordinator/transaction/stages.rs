@@ -145,7 +145,7 @@ impl StepRunner<'_> {
         let slice = Slice::new(pace, self.settings.slice_work, turn);
         let needs_undo = (transaction.keys.len() > 1
             || self.intents.tag(task.asked.point).is_some())
-            && self.intents.can_be_intent(task);
+            && self.topology.can_be_intent(task);
         let mut work =
             Work { transaction: &mut transaction, version: task.version, slice, needs_undo };
         let mut outcome = None;
@@ -153,7 +153,14 @@ impl StepRunner<'_> {
             outcome = self.advance(run, &mut work, task, turn);
         }
         if let Some(Ok(())) = outcome {
-            self.intents.open_own(task, &mut transaction, &run.members, self.replica, turn);
+            self.intents.open_own(
+                task,
+                &mut transaction,
+                &run.members,
+                self.topology,
+                self.replica,
+                turn,
+            );
         }
         turn.store.record_slice(if outcome.is_some() {
             SliceMark::Ends
