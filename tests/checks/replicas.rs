@@ -21,6 +21,7 @@ mod departures;
 pub mod group;
 mod large_keys;
 mod learners;
+mod long_entries;
 
 const CLIENTS: usize = 4;
 /// With several groups, each command is sent for three tags in place of this one.

@@ -30,6 +30,9 @@ use ringlane_types::time::Instant;
 /// The core that runs the replicator.
 pub(crate) const REPLICATOR_CORE: u32 = 0;
 
+/// While an entry is full, each transaction that keeps it from ending may log one part in this many of its limit.
+const FULL_ENTRY_PARTS: usize = 64;
+
 /// Names a group within a node, by its first point.
 pub(crate) type GroupKey = Point;
 
@@ -41,8 +44,11 @@ pub struct LogLimits {
     /// Bytes that may wait between the cores and the replicator. Beyond that, a leader pauses its
     /// clients, and a follower stops reading the log.
     pub queued_bytes_max: u64,
-    /// The longest entry. A leader that produces a longer one steps down and discards its data.
+    /// The bytes at which an entry is full. A transaction that goes on writing is rolled back. The entry
+    /// still takes the writes in progress, and the records of that rollback.
     pub entry_bytes_max: usize,
+    /// The longest message that a node accepts, which is far above a full entry. A longer one closes its link.
+    pub message_bytes_max: usize,
     /// About how many bytes a part of a copy has, and how many a core applies in a turn.
     pub slice_bytes: usize,
     /// How long a confirmed leader serves reads on its own. All nodes need the same.
@@ -61,6 +67,7 @@ impl LogLimits {
             },
             queued_bytes_max: 8 << 20,
             entry_bytes_max: (2 * config.memory_bytes).clamp(64 << 20, 3 << 30) as usize,
+            message_bytes_max: (32 * config.memory_bytes).max(1 << 30) as usize,
             slice_bytes: 128 << 10,
             lease: Duration::from_millis(40),
             regroup_after: Duration::from_secs(10),
@@ -344,6 +351,8 @@ pub struct SharedReplication {
     pub(crate) lease_micros: AtomicU64,
     /// The leader's replica takes no more entries for now, or reaches too few members.
     pub(crate) is_full: AtomicBool,
+    /// The changes that wait for the end of a transaction exceed [`LogLimits::entry_bytes_max`].
+    pub(crate) is_entry_full: AtomicBool,
     /// The cores of a follower whose shard can soon store no more of the log.
     pub(crate) overdrawn_cores: AtomicU32,
     /// The acknowledged writes that wait in the memory of the cores for a write quorum.
@@ -411,6 +420,7 @@ impl SharedReplication {
             counting_cores: AtomicU32::new(0),
             lease_micros: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
+            is_entry_full: AtomicBool::new(false),
             overdrawn_cores: AtomicU32::new(0),
             provisional_writes: AtomicU64::new(0),
             are_followers_full: AtomicBool::new(false),
@@ -513,6 +523,14 @@ impl SharedReplication {
     fn report_from_outside(&self, report: Report, host: &Host) {
         self.reports.send((REPLICATOR_CORE, report));
         host.wake(REPLICATOR_CORE as usize);
+    }
+
+    /// The bytes that a transaction of the only group may log. Transactions that overlap share an entry.
+    pub(crate) fn transaction_bytes_max(&self) -> usize {
+        match self.is_entry_full.load(SeqCst) {
+            true => self.limits.entry_bytes_max / FULL_ENTRY_PARTS,
+            false => self.limits.entry_bytes_max,
+        }
     }
 
     /// Whether a leader's clients have to wait.

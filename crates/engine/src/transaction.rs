@@ -141,6 +141,8 @@ pub struct Transaction {
     takes_parts: bool,
     /// Whether the transaction is partly logged in the journal.
     is_open: bool,
+    /// The bytes that it has added to the journal, on all cores.
+    logged_bytes: usize,
     /// Runs the requests of the parts. Each program has an executor of its own.
     executor: Executor,
     /// The state of the current request, if it has partly executed.
@@ -349,6 +351,11 @@ impl Transactions {
         self.journaling.as_ref().is_some_and(|it| it.is_holding)
     }
 
+    /// Whether the transaction that is executing has logged too much, so that a further write aborts it.
+    fn has_logged_too_much(&self) -> bool {
+        self.journaling.as_ref().is_some_and(|it| it.has_logged_too_much)
+    }
+
     /// When the next flush is due.
     pub(crate) fn next_flush(&self) -> Option<Instant> {
         self.recorded_flushes.values().min().copied()
@@ -383,6 +390,7 @@ impl Transaction {
             library_edition: None,
             takes_parts: false,
             is_open: false,
+            logged_bytes: 0,
             executor: Executor::default(),
             unfinished: None,
             on_all_keys: None,
@@ -461,6 +469,7 @@ impl Transaction {
         (self.granted, self.reply_capacity, self.held_until) =
             (capacity, capacity.max(self.capacity_max), None);
         (self.expected, self.last) = (ReplySizeEstimate::default(), 0);
+        self.logged_bytes = 0;
         self.times.restart();
         for part in &mut self.parts {
             part.replies = Messages::default();

@@ -32,7 +32,7 @@ mod testimony;
 
 pub use effects::{Change, Effects, Event, NotStored, PartOutcome, PartQuery};
 pub use leader::Acknowledged;
-pub use message::{Body, CopyScope, Message};
+pub use message::{Body, CopyScope, Message, put_length, read_with_length};
 pub use position::{Position, Progress};
 pub use replica::{Barrier, Limits, Outcome, Replica, Start};
 pub use term::{Members, NodeId, Term};

@@ -98,7 +98,8 @@ impl<'m> Message<'m> {
             Body::Subscribe { session, held, from, keys } => {
                 begin(SUBSCRIBE, session);
                 [held, from].into_iter().for_each(|it| put_optional(it, out));
-                out.put_long(keys);
+                put_length(keys.len(), out);
+                out.put(keys);
             }
             Body::Rewind { session, to } => {
                 begin(REWIND, session);
@@ -130,7 +131,7 @@ impl<'m> Message<'m> {
         let (Body::Entry { records, .. } | Body::Part { records, .. }) = self.body else {
             return &[];
         };
-        out.put_u32(records.len().try_into().expect("the caller limits its records"));
+        put_length(records.len(), out);
         records
     }
 
@@ -155,7 +156,7 @@ impl<'m> Message<'m> {
                 session: reader.u64()?,
                 held: optional(&mut reader)?,
                 from: optional(&mut reader)?,
-                keys: reader.long()?,
+                keys: read_with_length(&mut reader)?,
             },
             REWIND => Body::Rewind { session: reader.u64()?, to: position(&mut reader)? },
             ACCEPT => Body::Accept {
@@ -168,14 +169,14 @@ impl<'m> Message<'m> {
             ENTRY => Body::Entry {
                 session: reader.u64()?,
                 position: position(&mut reader)?,
-                records: reader.long()?,
+                records: read_with_length(&mut reader)?,
             },
             PART => Body::Part {
                 session: reader.u64()?,
                 number: reader.u64()?,
                 index: reader.u64()?,
                 is_last: flag(&mut reader)?,
-                records: reader.long()?,
+                records: read_with_length(&mut reader)?,
             },
             STORED => Body::Stored(position(&mut reader)?),
             CONFIRM => Body::Confirm(reader.u64()?),
@@ -202,6 +203,27 @@ impl Progress {
         let mut next = || read_optional(term_max, reader);
         Ok(Self { data: next()?, bound: next()?, fallback: next()? })
     }
+}
+
+/// Appends a length as a `u32`. If that cannot hold it, it follows [`u32::MAX`] as a `u64`.
+pub fn put_length(length: usize, out: &mut Vec<u8>) {
+    let short = u32::try_from(length).unwrap_or(u32::MAX);
+    out.put_u32(short);
+    if short == u32::MAX {
+        out.put_u64(length as u64);
+    }
+}
+
+/// Reads a [length](put_length), and as many bytes.
+///
+/// # Errors
+/// If fewer are left.
+pub fn read_with_length<'b>(reader: &mut Reader<'b>) -> Result<&'b [u8], CodecError> {
+    let length = match reader.u32()? {
+        u32::MAX => reader.u64()?,
+        short => short.into(),
+    };
+    reader.take(length as usize)
 }
 
 fn read_position(term_max: u64, reader: &mut Reader<'_>) -> Result<Position, CodecError> {
@@ -262,6 +284,21 @@ mod tests {
             bytes.push(0);
             assert_eq!(Message::read(&bytes), Err(CodecError::Trailing));
         }
+    }
+
+    #[test]
+    fn only_a_length_that_four_bytes_cannot_hold_takes_more() {
+        let encoded = |length| {
+            let mut bytes = Vec::new();
+            put_length(length, &mut bytes);
+            bytes
+        };
+        assert_eq!(encoded(0xffff_fffe), [254, 255, 255, 255]);
+        assert_eq!(encoded(0xffff_ffff), [255, 255, 255, 255, 255, 255, 255, 255, 0, 0, 0, 0]);
+        assert_eq!(encoded(0x1_0000_0002), [255, 255, 255, 255, 2, 0, 0, 0, 1, 0, 0, 0]);
+        let long = [255, 255, 255, 255, 2, 0, 0, 0, 0, 0, 0, 0, 7, 8, 9];
+        assert_eq!(read_with_length(&mut Reader::new(&long)), Ok(&[7, 8][..]));
+        assert_eq!(read_with_length(&mut Reader::new(&[255; 20])), Err(CodecError::Truncated));
     }
 
     #[test]

@@ -238,18 +238,6 @@ fn a_key_that_the_leader_has_evicted_is_deleted_on_all_replicas() {
 }
 
 #[test]
-fn a_transaction_beyond_the_longest_entry_gets_no_reply_and_has_no_effect() {
-    let mut shape = three_nodes();
-    shape.replicated_log.as_mut().unwrap().entry_bytes_max = 10_000;
-    let mut group = form(shape);
-    group.call("SET a kept");
-    assert!(group.call_at(0, &[words(&format!("MSET a lost b {:020000}", 0))]).is_err());
-    group.promote(0);
-    assert_eq!(group.status(0).store_failures, 1);
-    assert_eq!((group.call("GET a").text(), group.call("GET b")), ("kept".into(), Nothing));
-}
-
-#[test]
 fn clients_pause_while_too_much_is_uncommitted() {
     let mut group = form(three_nodes().with_small_log());
     (1..3).for_each(|node| _ = group.simulation.inject(Fault::Pause, node, SECOND / 10));

@@ -17,6 +17,7 @@ fn shape() -> Shape {
     shape.config.cluster.as_mut().unwrap().dead_after = 12 * SECOND;
     let limits = shape.replicated_log.as_mut().unwrap();
     (limits.entry_bytes_max, limits.replica.backlog_bytes_max) = (900_000, 300_000);
+    limits.message_bytes_max = limits.entry_bytes_max;
     shape
 }
 
@@ -155,7 +156,7 @@ fn long_strings_that_together_exceed_the_longest_entry_are_copied() {
 #[test]
 fn a_follower_that_is_two_long_values_behind_copies_nothing() {
     let mut shape = shape();
-    shape.replicated_log.as_mut().unwrap().entry_bytes_max = 8 << 20;
+    shape.replicated_log.as_mut().unwrap().message_bytes_max = 8 << 20;
     let mut group = form(shape);
     group.simulation.inject(Fault::Pause, 1, SECOND / 4);
     ["a", "b"].into_iter().for_each(|key| _ = group.call(&format!("SETRANGE {key} 3000000 x")));
@@ -166,7 +167,7 @@ fn a_follower_that_is_two_long_values_behind_copies_nothing() {
 #[test]
 fn a_long_value_has_more_time_for_its_commit() {
     let mut shape = shape();
-    shape.replicated_log.as_mut().unwrap().entry_bytes_max = 32 << 20;
+    shape.replicated_log.as_mut().unwrap().message_bytes_max = 32 << 20;
     shape.config.redis_limits.value_bytes_max = 16 << 20;
     let mut group = form(shape);
     let mut client = Connection::open(&mut group.simulation, 0, 0).unwrap();

@@ -61,6 +61,11 @@ impl Coordinator {
         self.tag_lock.held_for_job()
     }
 
+    /// Has the transaction that is between two slices undone and refused, because it has logged too much.
+    pub fn refuse_held_transaction(&mut self) {
+        self.tag_lock.run_mut().into_iter().for_each(|run| run.has_logged_too_much = true);
+    }
+
     /// Whether a transaction or a lease on a hot key still depends on this leader of a `group`.
     pub fn is_using(&self, group: Point, uptime: Duration) -> bool {
         let group = self.topology.leading.at(group).expect("the node leads it");

@@ -82,6 +82,11 @@ impl TagLock {
         self.point.filter(|_| self.job.is_some())
     }
 
+    /// The run of this core's transaction that holds the tag.
+    pub(super) fn run_mut(&mut self) -> Option<&mut Run> {
+        if let Some(Job::Steps(_, run)) = &mut self.job { Some(run) } else { None }
+    }
+
     /// Whether `task` would write to a tag that another operation has reserved.
     #[inline]
     pub(super) fn is_reserved_against(&self, task: &Task) -> bool {

@@ -179,11 +179,6 @@ impl Batch {
         (self.time, self.whole) = (time, Point { bytes: 0, turns: 0, time });
         self.turns.drain(..turns)
     }
-
-    /// Drops the records and turns, of which no entry will be made.
-    pub(super) fn discard(&mut self) {
-        (self.records, self.turns, self.whole) = Default::default();
-    }
 }
 
 /// Appends `bytes` to `out`. Long ones stay in their buffer: fresh memory for a long value takes far longer

@@ -166,11 +166,6 @@ impl Copies {
         self.current_parts().for_each(|part| drop(part.take_if(|it| it.is_ready())));
     }
 
-    /// Drops the parts that show changes of which no entry will be made.
-    pub(super) fn drop_current(&mut self) {
-        self.current_parts().for_each(|part| *part = None);
-    }
-
     /// The parts that have to show their keys as of the latest entry.
     fn current_parts(&mut self) -> impl Iterator<Item = &mut Option<Part>> {
         self.transfers.values_mut().filter(|it| it.after_key.is_none()).map(|it| &mut it.part)

@@ -77,6 +77,11 @@ impl Divider {
         }
     }
 
+    /// Bytes that the transaction which is between two slices has logged.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.held.as_ref().map_or(0, |(_, records)| records.len())
+    }
+
     /// Gives a flush to all logs that lack it.
     pub(super) fn add_flush(&mut self, databases: Databases, version: Version) {
         for log in &mut self.logs {

@@ -46,7 +46,7 @@ const URGENT_COPY_SHARES: u64 = 16;
 pub(crate) struct Replicator {
     me: NodeId,
     grouping: Grouping,
-    entry_bytes_max: usize,
+    message_bytes_max: usize,
     /// `Some` until the log runs. Meanwhile the replicator only follows the roster and the links.
     origin: Option<Origin>,
     post: Post,
@@ -117,7 +117,7 @@ impl Replicator {
         Self {
             me: me.into(),
             grouping,
-            entry_bytes_max: shared.limits.entry_bytes_max,
+            message_bytes_max: shared.limits.message_bytes_max,
             origin: (!shared.is_running()).then(|| Origin::new(me, node.boot)),
             post: Post::default(),
             ledger,
@@ -252,7 +252,7 @@ impl Replicator {
                 self.grouping == Grouping::Single || it.map_or(true, is_of_log)
             };
             let messages = Messages::new(frame).filter(is_own);
-            work.streams.receive(node, messages, &mut self.post.outboxes, self.entry_bytes_max);
+            work.streams.receive(node, messages, &mut self.post.outboxes, self.message_bytes_max);
         }
     }
 
@@ -381,10 +381,8 @@ impl Replicator {
                     groups.get_mut(group).around.store.on_applied(is_stored)
                 }
                 Report::Part(group, reply) => {
-                    if let Some(group) = groups.find(group)
-                        && let Some(offset) =
-                            group.service.as_deref().map_or(Some(0), Service::unlogged_bytes)
-                    {
+                    if let Some(group) = groups.find(group) {
+                        let offset = group.service.as_deref().map_or(0, Service::unlogged_bytes);
                         group.around.copies.on_part(*reply, offset);
                     }
                 }
@@ -453,7 +451,13 @@ impl Work {
         let group = self.groups.first_mut();
         self.full_members.review(group, cx);
         single.offer_reads(group, cx);
-        let is_full = group.is_open() && group.is_behind(cx)
+        let unlogged_bytes = group.service.as_deref().map_or(0, Service::unlogged_bytes);
+        let is_entry_full = unlogged_bytes > cx.cores.shared.limits.entry_bytes_max;
+        if cx.cores.shared.is_entry_full.load(SeqCst) != is_entry_full {
+            cx.cores.shared.is_entry_full.store(is_entry_full, SeqCst);
+        }
+        let is_full = is_entry_full
+            || group.is_open() && group.is_behind(cx)
             || group.is_executing() && (group.is_cut_off() || group.goal() == Goal::Suspend);
         if cx.cores.shared.is_full.load(SeqCst) != is_full {
             cx.cores.shared.is_full.store(is_full, SeqCst);

@@ -80,6 +80,7 @@ impl SingleCore {
 
     pub(super) fn instruct(&mut self, engine: &mut Engine, shared: &SharedReplication) {
         engine.heed_journal(self.role >= Role::Sealing, shared.holders.load(SeqCst) > 0);
+        engine.limit_logged_bytes(shared.transaction_bytes_max());
         if self.role >= Role::Sealed {
             let time = shared.log_time();
             self.time = self.time.max(time);

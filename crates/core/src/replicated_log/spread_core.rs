@@ -159,6 +159,9 @@ impl SpreadCore {
         self.divide(cx);
         let has_backlogs = cx.engine.shard().has_backlogs();
         let coordinator = coordinator(cx.engine);
+        if self.divider.held_bytes() > cores.shared.limits.entry_bytes_max {
+            coordinator.refuse_held_transaction();
+        }
         let is_time_due =
             cx.now >= self.time.after(TIME_EVERY) && coordinator.held_point().is_none();
         for (group, mut records) in self.divider.take_all() {

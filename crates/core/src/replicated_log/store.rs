@@ -443,7 +443,7 @@ impl Store {
     }
 
     /// Drops the changes that wait, because the shards hold no position of the log.
-    pub(super) fn give_up(&mut self, ledger: &mut Ledger, shared: &SharedReplication) {
+    fn give_up(&mut self, ledger: &mut Ledger, shared: &SharedReplication) {
         shared.status().store_failures += 1;
         shared.status().discontinuities += 1;
         (self.condition.is_copying, self.has_no_keys) = (true, false);

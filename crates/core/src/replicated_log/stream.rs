@@ -4,7 +4,8 @@
 //! in short pieces. The sender stays within a window of what the receiver has handled.
 //!
 //! ```text
-//! stream   length u32 | message | length u32 | message | ...
+//! stream   length | message | length | message | ...
+//! length   u32, or from 4 GiB on: u32::MAX | u64
 //! piece    PIECE u8 | bytes of the stream
 //! credit   CREDIT u8 | bytes handled since the last credit u32
 //! alive    KEEP_ALIVE u8 | whether the leader serves u8
@@ -18,6 +19,7 @@ use super::batch::KEPT_BYTES;
 use ringlane_cluster::flow::LONG_BYTES;
 use ringlane_cluster::message::behind_length;
 use ringlane_engine::forwarding::TUNNEL;
+use ringlane_replication::{put_length, read_with_length};
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 const PIECE: u8 = 40;
@@ -73,9 +75,11 @@ impl Outbox {
     pub(super) fn push_with(&mut self, tail: &Bytes, write: impl FnOnce(&mut Vec<u8>)) {
         self.excess_messages = if self.has_capacity() { 0 } else { self.excess_messages + 1 };
         write(&mut self.encoded);
-        let length = u32::try_from(self.encoded.len() + tail.len()).expect("entries are limited");
-        self.waiting.extend(&length.to_le_bytes());
-        self.waiting.extend(&self.encoded);
+        let head_bytes = self.encoded.len();
+        put_length(head_bytes + tail.len(), &mut self.encoded);
+        let (head, length) = self.encoded.split_at(head_bytes);
+        self.waiting.extend(length);
+        self.waiting.extend(head);
         if tail.len() < WINDOW_BYTES {
             self.waiting.extend(&tail[..]);
         } else {
@@ -150,12 +154,14 @@ impl Inbox {
 
     /// The oldest message, if all of it has arrived.
     pub(super) fn front(&self) -> Option<&[u8]> {
-        Reader::new(&self.bytes[self.start..]).long().ok()
+        read_with_length(&mut Reader::new(&self.bytes[self.start..])).ok()
     }
 
     /// Removes the oldest message.
     pub(super) fn pop(&mut self) {
-        self.start += size_of::<u32>() + self.front().expect("it has been handled").len();
+        let mut reader = Reader::new(&self.bytes[self.start..]);
+        read_with_length(&mut reader).expect("it has been handled");
+        self.start = self.bytes.len() - reader.left();
         if self.front().is_none() {
             self.bytes.drain(..std::mem::take(&mut self.start));
             self.bytes.shrink_to(KEPT_BYTES);

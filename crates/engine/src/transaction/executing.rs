@@ -6,7 +6,7 @@ use std::mem;
 use super::Participant;
 use super::keyspace::{Access, CoreKeys, Halt};
 use super::messages::encoded;
-use super::rollback::UNDO_FULL;
+use super::rollback::{ENTRY_FULL, UNDO_FULL};
 use super::time::encode_postponed;
 use super::{OWN, Part, Pause, Phase, Transaction, Verdict};
 use ringlane_programs::{CommandQueue, Finish};
@@ -202,6 +202,7 @@ impl Participant<'_> {
         match outcome {
             Ok(Finish::Aborted) => transaction.abort(&executor.reply()),
             Err(Halt::UndoFull) => transaction.abort(&Response::Data(EncodedResp(UNDO_FULL))),
+            Err(Halt::EntryFull) => transaction.abort(&Response::Data(EncodedResp(ENTRY_FULL))),
             Ok(Finish::Replied) | Err(Halt::Turn) => {}
             other => unreachable!("{other:?} ends only a program with working memory or a home"),
         }

@@ -26,6 +26,9 @@ pub(super) struct Journaling {
     /// Whether transactions are held back from claiming their keys.
     pub(super) is_holding: bool,
     pub(super) refuses: bool,
+    /// The bytes that a transaction may log, and whether the one that is executing has exceeded them.
+    pub(super) logged_bytes_max: usize,
+    pub(super) has_logged_too_much: bool,
     layout: JournalLayout,
     /// When the next mark is due.
     pub(super) mark_at: Instant,
@@ -46,6 +49,8 @@ impl Journaling {
         Self {
             is_holding: false,
             refuses: false,
+            logged_bytes_max: usize::MAX,
+            has_logged_too_much: false,
             layout,
             mark_at: Instant::default(),
             has_new_layout: true,
@@ -96,9 +101,11 @@ impl Participant<'_> {
         now: Instant,
         budget: &mut Budget,
     ) -> Result<u32, Pause> {
-        let Some(refuses) = self.transactions.journaling.as_ref().map(|it| it.refuses) else {
+        let Some(journaling) = &mut self.transactions.journaling else {
             return self.advance(transaction, now, budget);
         };
+        journaling.has_logged_too_much = transaction.logged_bytes > journaling.logged_bytes_max;
+        let refuses = journaling.refuses;
         let is_arriving = transaction.phase == Phase::Locking && transaction.position == 0;
         if refuses && is_arriving && transaction.writes_here() && !transaction.is_forced() {
             (transaction.verdict, transaction.failure) =
@@ -108,7 +115,9 @@ impl Participant<'_> {
         self.storage.shard.refuse_writes(false);
         let outcome = self.advance(transaction, now, budget);
         self.storage.shard.refuse_writes(refuses);
-        let mut has_logged = self.storage.shard.journal_position() > before;
+        let logged_bytes = self.storage.shard.journal_position().saturating_sub(before);
+        transaction.logged_bytes += logged_bytes;
+        let mut has_logged = logged_bytes > 0;
         if transaction.library_edition.is_some() {
             has_logged |= self.log_libraries(transaction);
         }
@@ -116,6 +125,7 @@ impl Participant<'_> {
         let is_descending = !matches!(transaction.phase, Phase::Locking | Phase::Estimating);
         let layout = (is_on_all_keys && is_descending).then(|| self.layout());
         let journaling = self.transactions.journaling.as_mut().expect("it was there before");
+        journaling.has_logged_too_much = false;
         if let Some(layout) = layout.filter(|layout| *layout != journaling.layout) {
             (journaling.layout, journaling.has_new_layout, has_logged) = (layout, true, true);
         }

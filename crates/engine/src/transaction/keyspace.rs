@@ -36,6 +36,8 @@ pub(super) enum Halt {
     Core(u32),
     /// The last write has filled the undo log.
     UndoFull,
+    /// The last write has exceeded what an entry of the replicated log takes.
+    EntryFull,
 }
 
 /// How a program's access to its keys is protected.
@@ -61,7 +63,7 @@ impl Access<'_> {
         !matches!(self, Self::Part { can_pause: false, .. } | Self::Watch { can_pause: false })
     }
 
-    /// Whether a full undo log aborts the transaction.
+    /// Whether a full undo log or a full entry aborts the transaction.
     fn limits_undo(&self) -> bool {
         matches!(self, Self::Locked { .. } | Self::Part { undo: Some(_), .. })
     }
@@ -199,6 +201,9 @@ impl Keyspace for CoreKeys<'_, '_> {
         let may_fill = self.access.limits_undo() && request.operation.may_change();
         if may_fill && core.storage.shard.is_undo_full() {
             return Err(Halt::UndoFull);
+        }
+        if may_fill && core.transactions.has_logged_too_much() {
+            return Err(Halt::EntryFull);
         }
         let bytes = codec::encoded_request_bytes(&request) + response.len();
         let cost = self.access.cost_of(&request.operation);

@@ -84,6 +84,11 @@ impl Engine {
         }
     }
 
+    /// Rolls back a transaction that goes on writing after its earlier slices have logged more than `bytes_max`.
+    pub fn limit_logged_bytes(&mut self, bytes_max: usize) {
+        self.transactions.journaling.iter_mut().for_each(|it| it.logged_bytes_max = bytes_max);
+    }
+
     /// Records a write of a Redis client that goes through the mesh.
     #[inline]
     pub(crate) fn record_sent_write(&mut self, request: impl FnOnce() -> ClientRef) {

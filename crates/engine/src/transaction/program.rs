@@ -18,7 +18,7 @@ use super::Participant;
 use super::Planner;
 use super::keyspace::{Access, CoreKeys, Halt};
 use super::messages::Messages;
-use super::rollback::UNDO_FULL;
+use super::rollback::{ENTRY_FULL, UNDO_FULL};
 use super::{OWN, Part, Pause, SHORT_REPLY_BYTES, Transaction, Verdict, place_of};
 use crate::quantum;
 use ringlane_programs::{Executor, Finish};
@@ -401,6 +401,7 @@ impl Participant<'_> {
                 budget.spend(spent);
             }
             Err(Halt::UndoFull) => transaction.abort(&Response::Data(EncodedResp(UNDO_FULL))),
+            Err(Halt::EntryFull) => transaction.abort(&Response::Data(EncodedResp(ENTRY_FULL))),
             Err(Halt::Core(core)) => return Ok(Some(core)),
             Err(Halt::Turn) => return Err(Pause),
         }

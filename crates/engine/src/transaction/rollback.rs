@@ -20,6 +20,8 @@ pub(crate) const LONG_REPLIES: &[u8] =
     b"-OOM the answers would be too long: nothing was performed\r\n";
 pub(super) const UNDO_FULL: &[u8] =
     b"-OOM the transaction or script changes too much for its undo log: nothing was performed\r\n";
+pub(super) const ENTRY_FULL: &[u8] =
+    b"-OOM the transaction or script writes too much for the replicated log: nothing was performed\r\n";
 const AFTER_FLUSH: &[u8] =
     b"-OOM the transaction exceeded a limit: the commands after its last flush were rolled back\r\n";
 

@@ -58,6 +58,8 @@ pub(in crate::coordinator) struct Run {
     /// The key that is next in this stage.
     at: usize,
     pub members: Members,
+    /// The slices so far have filled an entry of the replicated log.
+    pub has_logged_too_much: bool,
     began: Instant,
     is_overtaken: bool,
     /// A key has been written here since the replicas were asked for it.
@@ -74,6 +76,7 @@ impl Run {
             stage: Stage::Preparing,
             at: 0,
             members,
+            has_logged_too_much: false,
             began: now,
             is_overtaken: false,
             has_newer_records: false,
@@ -86,8 +89,9 @@ impl Run {
         (self.stage, self.at) = (stage, 0);
     }
 
-    /// Prepares a further slice. The run is undone if the store must be consistent at once, or if
-    /// too little of the operation's `timeout` is left before the deadline `until`.
+    /// Prepares a further slice. The run is undone if the store must be consistent at once, if it
+    /// has logged too much, or if too little of the operation's `timeout` is left before the
+    /// deadline `until`.
     pub(super) fn resume<S: ReplicaStore, O>(
         &mut self,
         pace: Pace,
@@ -97,6 +101,8 @@ impl Run {
     ) {
         if pace == Pace::Settle {
             self.refuse(Refusal::Overtaken, turn);
+        } else if self.has_logged_too_much {
+            self.refuse(Refusal::TooLarge, turn);
         } else if turn.now.after(timeout / SPARED_PART) >= until
             && turn.now.since(self.began) >= timeout / GRACE_PART
         {

@@ -153,12 +153,6 @@ impl Group {
         self.leading.probe.take_if(|_| !are_confirmed);
     }
 
-    /// Gives up the keys, because they have changes that no entry can hold.
-    pub(crate) fn diverge(&mut self, cx: &mut GroupContext<'_, '_>) {
-        self.around.store.give_up(cx.ledger, cx.cores.shared);
-        self.on_store_failed(cx);
-    }
-
     /// Appends an entry. Without any record, only the term needs to be confirmed.
     pub(crate) fn append(&mut self, entry: Vec<u8>, cx: &mut GroupContext<'_, '_>) -> Barrier {
         let replica = self.replica.as_mut().expect("a leader has a replica");

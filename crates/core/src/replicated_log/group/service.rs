@@ -20,7 +20,6 @@ use crate::shared_replication::{Confirmed, GroupKey, LeaderOrder, LeaderReport, 
 use ringlane_cluster::coordinator::GroupQuorums;
 use ringlane_cluster::succession::Grouping;
 use ringlane_engine::Quorums;
-use ringlane_metrics::faults::Fault;
 use ringlane_replication::{Barrier, Outcome, Replica};
 use ringlane_types::scan_cursor::KeyCursor;
 use ringlane_types::time::Instant;
@@ -98,8 +97,6 @@ pub(crate) struct Service {
     closed_at: Duration,
     /// The requests in progress have been given up.
     is_aborted: bool,
-    /// The shards have changes that no entry can hold.
-    has_diverged: bool,
 }
 
 impl Service {
@@ -139,7 +136,7 @@ impl Service {
 
     /// Whether no change and no reply waits for a commit.
     fn is_quiet(&self) -> bool {
-        self.unlogged_bytes() == Some(0) && !self.batch.is_awaited() && self.waiting.is_empty()
+        self.unlogged_bytes() == 0 && !self.batch.is_awaited() && self.waiting.is_empty()
     }
 
     /// Whether anything other than a core's report could let it go on.
@@ -147,9 +144,9 @@ impl Service {
         !self.is_open() || !self.is_quiet() || self.served.is_none()
     }
 
-    /// Bytes of the changes that are in no entry yet; `None` if the shards have left the log.
-    pub(crate) fn unlogged_bytes(&self) -> Option<usize> {
-        (!self.has_diverged).then(|| self.batch.len())
+    /// Bytes of the changes that are in no entry yet.
+    pub(crate) fn unlogged_bytes(&self) -> usize {
+        self.batch.len()
     }
 
     /// The uptime until which followers may be busy with the entries so far.
@@ -165,7 +162,7 @@ impl Service {
     /// Takes the snapshot that need not wait any longer.
     pub(crate) fn take_snapshot(&mut self) -> Option<Sender<()>> {
         let (bytes, _) = self.snapshot.as_ref()?;
-        let is_due = self.has_ended() || !self.has_diverged && self.logged_bytes >= *bytes;
+        let is_due = self.has_ended() || self.logged_bytes >= *bytes;
         self.snapshot.take_if(|_| is_due).map(|(_, snapshot)| snapshot)
     }
 
@@ -193,19 +190,9 @@ impl Service {
         }
     }
 
-    /// Appends an entry if replies wait for it.
+    /// Appends an entry if replies wait for it, however long it is: the shards already have its changes.
     pub(crate) fn append(&mut self, group: &mut Group, cx: &mut GroupContext<'_, '_>) {
         let limits = &cx.cores.shared.limits;
-        let bytes_max = limits.entry_bytes_max;
-        if self.batch.len() > bytes_max && !std::mem::replace(&mut self.has_diverged, true) {
-            cx.view.node().record_fault(Fault::NotStored);
-            log::error!(kind = "members";
-                "a transaction has logged more than {bytes_max} bytes, and cannot be replicated");
-            group.around.copies.drop_current();
-        }
-        if self.has_diverged {
-            self.batch.discard();
-        }
         cx.cores.hold(&mut self.is_holding, self.batch.is_stuck());
         let mut recent =
             self.waiting.iter().rev().take_while(|it| cx.uptime < it.since + GATHER_MAX);
@@ -216,7 +203,7 @@ impl Service {
             return;
         }
         self.logged_bytes += self.batch.whole_records().len() as u64;
-        group.around.copies.on_entry(self.batch.whole_records(), bytes_max);
+        group.around.copies.on_entry(self.batch.whole_records(), limits.entry_bytes_max);
         let mut entry = Vec::new();
         let turns = self.batch.cut(&mut entry);
         let transfer = Duration::from_secs((entry.len() / BYTES_PER_SECOND_MIN) as u64);
@@ -239,8 +226,8 @@ impl Service {
     /// Releases the committed replies, and goes on to the next phase if that is due. True if it was.
     pub(crate) fn advance(&mut self, group: &mut Group, cx: &mut GroupContext<'_, '_>) -> bool {
         self.report_stored(group, cx);
-        let (has_failed, timeout) =
-            (!self.commit(group, cx) || self.has_diverged, cx.config().operation_timeout);
+        let has_failed = !self.commit(group, cx);
+        let timeout = cx.config().operation_timeout;
         let goal = group.goal();
         if matches!(self.phase, Phase::Closing | Phase::Sealing | Phase::Confirming)
             && (has_failed || goal == Goal::StepDown || cx.uptime - self.closed_at > timeout)
@@ -342,9 +329,6 @@ impl Service {
         cx: &mut GroupContext<'_, '_>,
     ) -> Phase {
         group.end_executing(confirmed == Confirmed::All);
-        if self.has_diverged {
-            group.diverge(cx);
-        }
         cx.cores.hold(&mut self.is_holding, false);
         cx.ledger.revision += 1;
         self.begin(Phase::Ended, LeaderOrder::Follow(confirmed), cx)
