@@ -20,6 +20,8 @@ use ringlane_types::time::Instant;
 const WHOLE_EVERY: usize = 32;
 /// A disk that takes nothing for this many heartbeats is not merely slow.
 const STALL_HEARTBEATS: u32 = 4;
+/// A long write has four heartbeats more for each of these, as its commit has a second.
+const LONG_WRITE_BYTES: usize = 8 << 20;
 
 /// What the stores of all groups share.
 pub(super) struct Ledger {
@@ -32,6 +34,8 @@ pub(super) struct Ledger {
     disk: Option<Disk>,
     /// The heartbeats for which the write-ahead log has been full, without taking any group further.
     full_heartbeats: u32,
+    /// The longest write since a heartbeat has last found space in the write-ahead log.
+    longest_write_bytes: usize,
 }
 
 struct Disk {
@@ -100,6 +104,7 @@ impl Ledger {
             revision: 0,
             is_paused: false,
             full_heartbeats: 0,
+            longest_write_bytes: 0,
             disk: node.journal.clone().map(disk),
         }
     }
@@ -160,6 +165,7 @@ impl Ledger {
     /// The same, given the `row` whose progress is all that has changed, if any.
     fn write(&mut self, mut records: Vec<u8>, row: Option<usize>) -> u64 {
         self.revision += 1;
+        self.longest_write_bytes = self.longest_write_bytes.max(records.len());
         let Some(Disk { journal, lane, shared, written }) = &mut self.disk else { return 0 };
         let (syncs, is_doubtful) =
             (journal.config.fsync == Fsync::Always, shared.needs_snapshot.load(SeqCst));
@@ -199,9 +205,14 @@ impl Ledger {
 
     /// Counts a heartbeat. True if the disk has stalled.
     pub(super) fn on_heartbeat(&mut self) -> bool {
-        self.full_heartbeats =
-            if self.is_full() { self.full_heartbeats.saturating_add(1) } else { 0 };
-        self.full_heartbeats >= STALL_HEARTBEATS
+        if self.is_full() {
+            self.full_heartbeats = self.full_heartbeats.saturating_add(1);
+        } else {
+            self.full_heartbeats = 0;
+            self.longest_write_bytes = 0;
+        }
+        let periods = 1 + (self.longest_write_bytes / LONG_WRITE_BYTES) as u32;
+        self.full_heartbeats >= periods * STALL_HEARTBEATS
     }
 
     /// Whether the disk does not keep up.
