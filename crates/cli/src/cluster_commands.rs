@@ -313,7 +313,15 @@ impl Cluster {
     }
 
     fn places(&self, keys: &[String], json: bool) -> Result<String, CliError> {
-        let ring = self.ring()?;
+        let mut ring = self.ring()?;
+        if !self.stat("leader").is_empty() {
+            let is_replica = |node: &&RingNode| {
+                let share = self.members.get(&*node.id).and_then(|it| it.get("share"));
+                share.and_then(|it| it.parse::<f64>().ok()).is_some_and(|it| it > 0.0)
+            };
+            let replicas = ring.nodes().iter().filter(is_replica).cloned();
+            ring = Ring::new(ring.epoch(), ring.parameters(), replicas).unwrap_or(ring);
+        }
         if let Some(key) =
             keys.iter().find(|key| !(1..=MEMCACHED_KEY_BYTES_MAX).contains(&key.len()))
         {

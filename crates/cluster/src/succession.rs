@@ -18,8 +18,10 @@ use ringlane_ring::Arcs;
 use ringlane_types::scan_cursor::KeyCursor;
 use ringlane_types::time::Instant;
 
+mod placement;
 mod regrouping;
 
+pub(crate) use placement::choose_replicas;
 use regrouping::Part;
 pub use regrouping::{Grouping, inherit};
 
@@ -46,8 +48,10 @@ pub struct Succession {
     arcs: Arcs,
     /// Its position among the roster's groups.
     row: Option<usize>,
-    /// Where the ring places them, the largest part first.
+    /// Where they belong, the largest part first.
     parts: Vec<Part>,
+    /// In a cluster with a leader, the members and those for which they stand in, the longest-serving first.
+    seniority: Vec<NodeId>,
     me: NodeId,
     boot: Boot,
     replication: Replication,
@@ -125,6 +129,7 @@ impl Succession {
             arcs: Arcs::whole(),
             row: None,
             parts: Vec::new(),
+            seniority: Vec::new(),
             me,
             boot,
             replication,
@@ -225,7 +230,11 @@ impl Succession {
                 if self.roster().is_some_and(|roster| roster.members().iter().any(is_removed)) {
                     self.return_heartbeats = RETURN_HEARTBEATS;
                 }
+                let members = self.members().to_vec();
                 self.view = Some(view.clone());
+                if self.grouping == Grouping::Single {
+                    self.record_seniority(&members);
+                }
                 self.locate();
                 self.has_history |= self.term().is_some_and(|term| term.former.is_none())
                     || view.roster().members().iter().any(|it| has_data(&it));
@@ -643,7 +652,7 @@ impl Succession {
         Term { number: term.number + 1, leader, members, former, forgotten, learner: None }
     }
 
-    /// The nodes on which the ring places the group, the preferred one first.
+    /// The nodes on which the group belongs, the preferred one first.
     fn wanted_members(&self) -> Vec<NodeId> {
         self.parts.first().map(|part| part.nodes.clone()).unwrap_or_default()
     }

@@ -13,12 +13,13 @@ use crate::server::control_mesh::StatsRequest;
 use ringlane_admin::http::{self, HttpRequest, HttpResponse, HttpStatus};
 use ringlane_cluster::membership::Health;
 use ringlane_cluster::view::View;
+use ringlane_config::Config;
 use ringlane_metrics::stats::health::NodeStatus;
 use ringlane_metrics::stats::json::{self as stats_json, SCHEMA, TOPICS};
 use ringlane_metrics::stats::{self, Snapshot, Topic, distribution, memory, rates};
 use ringlane_protocol::resp::RespCommand;
 use ringlane_ring::Ring;
-use ringlane_types::key::{Databases, Key};
+use ringlane_types::key::Key;
 use ringlane_types::users::User;
 
 /// Number of ring positions whose owner `/cluster/distribution` reports, for drawing the ring.
@@ -104,7 +105,7 @@ impl Admin {
             JsonPage::ClusterStatus => self.with_snapshot(StatsRequest::Totals, members).await?,
             JsonPage::ClusterDistribution => self.distribution.borrow_mut().of(&self.view()?),
             JsonPage::ClusterRing => {
-                place(self.view()?.ring(), &wanted_key(request)?, self.node.config.pinned_databases)
+                place(&*self.view()?, &wanted_key(request)?, &self.node.config)
             }
         }))
     }
@@ -260,10 +261,19 @@ fn shares(ring: &Ring) -> Value {
     })
 }
 
-fn place(ring: &Ring, key: &[u8], pinned: Databases) -> Value {
-    let point = ring.point_of(Key::from(key).placed_as(pinned));
-    let replicas = ring.replicas(point);
-    let ids: Value = replicas.iter().map(|node| &*ring.nodes()[usize::from(node.0)].id).collect();
+fn place(view: &View, key: &[u8], config: &Config) -> Value {
+    let ring = view.ring();
+    let point = ring.point_of(Key::from(key).placed_as(config.pinned_databases));
+    let ids: Value = match view.roster().term().filter(|_| config.has_leader()) {
+        Some(group) => {
+            let members = group.term.members.nodes().iter();
+            let mut replicas =
+                Vec::from_iter(members.flat_map(|it| view.roster().member((*it).into())));
+            replicas.sort_by_key(|it| it.key != group.term.leader.into());
+            replicas.iter().map(|it| &*it.id).collect()
+        }
+        None => ring.replicas(point).iter().map(|node| &*view.member(*node).id).collect(),
+    };
     json!({ "epoch": ring.epoch(), "key": stats::url_encoded(key), "point": point.0, "replicas": ids })
 }
 

@@ -115,3 +115,26 @@ fn no_election_waits_for_a_member_that_has_exited_while_a_learner_copies() {
     group.simulation.inject(Fault::Crash, 0, SECOND / 10);
     assert_eq!(group.call("SET new 1; DBSIZE"), Number(KEYS + 1));
 }
+
+#[test]
+fn new_nodes_become_spares_and_a_replica_takes_its_place_back() {
+    let mut group = form(Group::shape(3, 1));
+    group.call("SET key value");
+    let are_in_place = |it: &ringlane_simulation::Simulation| {
+        let is_spare = |node: usize| {
+            let node = it.nodes[node].as_ref()?;
+            node.summary()?.starts_with("healthy: 6 of 6").then_some(node.log_status()?.is_spare())
+        };
+        (0..6).all(|node| is_spare(node) == Some(node >= 3))
+    };
+    (3..6).for_each(|_| _ = group.simulation.grow());
+    group.simulation.wait_for("the new nodes are the spares", are_in_place).unwrap();
+    assert!((3..6).all(|node| group.status(node).full_copies == 0));
+    for node in 0..3 {
+        assert!(group.simulation.leave(node));
+        group.simulation.wait_for("the node stops", |it| it.nodes[node].is_none()).unwrap();
+        group.simulation.start(node);
+        group.simulation.wait_for("the stand-in is a spare again", are_in_place).unwrap();
+    }
+    assert_eq!(group.call("GET key").text(), "value");
+}

@@ -12,6 +12,7 @@ use crate::keys::Keyring;
 use crate::quorum::AgreedQuorums;
 use crate::roster::{Roster, RosterChange, RosterMember};
 use crate::roster_consensus::ConsensusEvent;
+use crate::succession::choose_replicas;
 use crate::view::{RangeTransfer, View};
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::time::Instant;
@@ -216,13 +217,15 @@ impl ClusterManager {
         let transfer = RangeTransfer::new(before.clone(), after.clone());
         let has_log = before.roster().term().is_some();
         let pinned = if has_log { Databases::FIRST } else { pinned };
+        let replicas = before.roster().term().map(|it| it.term.members.nodes());
+        let successors = choose_replicas(&after, replicas.unwrap_or_default());
         for member in after.roster().members() {
             let Some(usage) = self.usage.get(&member.key) else { continue };
             let gains_database = pinned.iter().any(|database| {
                 let point = after.ring().point_of(Key { database, bytes: b"" }.placed_as(pinned));
-                match before.roster().term().map(|it| it.term.members.nodes()) {
+                match replicas {
                     Some(replicas) => {
-                        after.holds(member.key, member.boot, point)
+                        successors.contains(&member.key.into())
                             && !replicas.contains(&member.key.into())
                     }
                     None => transfer.concerns(member.key, member.boot, point),

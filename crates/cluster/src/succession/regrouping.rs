@@ -11,7 +11,6 @@ use crate::roster::{GroupTerm, SourceEnd};
 use crate::view::View;
 use ringlane_replication::{NodeId, Progress, Replica, Term};
 use ringlane_ring::{Arcs, NodeIndex};
-use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::time::Instant;
 
 /// Which keys share a log.
@@ -51,8 +50,8 @@ impl Succession {
 
     /// Finds the group in the current view.
     pub(super) fn locate(&mut self) {
-        (self.row, self.parts) =
-            (self.roster().and_then(|it| it.place_of_group(&self.arcs)), self.place());
+        self.row = self.roster().and_then(|it| it.place_of_group(&self.arcs));
+        self.parts = self.place();
     }
 
     fn place(&self) -> Vec<Part> {
@@ -63,9 +62,7 @@ impl Succession {
             arcs,
         };
         if self.grouping == Grouping::Single {
-            let key = Key { database: Database::FIRST, bytes: b"" };
-            let replicas = ring.replicas(ring.point_of(key.placed_as(Databases::ALL)));
-            return vec![part(&replicas, self.arcs.clone())];
+            return vec![Part { nodes: self.place_all_keys(view), arcs: self.arcs.clone() }];
         }
         let mut parts =
             Vec::from_iter(ring.divide(&self.arcs).map(|(nodes, arcs)| part(&nodes, arcs)));
