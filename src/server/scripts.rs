@@ -17,11 +17,7 @@ use ringlane_core::SharedNode;
 use ringlane_metrics::faults::Fault;
 use ringlane_scripts::{ScriptSettings, Scripts};
 use ringlane_sys::snapshot_directory;
-
-/// The file that holds the payload of FUNCTION DUMP.
-pub(super) const LIBRARIES: &str = "libraries";
-/// The file beside it in which a cluster node records when each library has changed.
-pub(super) const HISTORY: &str = "library-history";
+pub(super) use ringlane_sys::snapshot_directory::{HISTORY, LIBRARIES};
 
 /// Syncs what the cores have handed to the write-ahead log; false if that fails. Set once the log is open.
 pub(super) type LogSync = Arc<OnceLock<Box<dyn Fn() -> bool + Send + Sync>>>;

@@ -23,11 +23,12 @@ use super::node::Node;
 use super::warm::WarmMemory;
 use ringlane_config::size::Size;
 use ringlane_config::{Config, SnapshotConfig};
-use ringlane_core::shared_snapshots::SharedSnapshots;
+use ringlane_core::shared_snapshots::{NO_COPY, SharedSnapshots};
 use ringlane_metrics::faults::Fault;
+use ringlane_snapshot::SnapshotManifest;
 use ringlane_sys::log_directory::{JournalDirectory, has_log};
-use ringlane_sys::prefault;
 use ringlane_sys::snapshot_directory::{DataLimits, SnapshotDirectory};
+use ringlane_sys::{prefault, restoration};
 
 mod backups;
 mod collection;
@@ -69,6 +70,8 @@ pub(super) struct SnapshotWriter {
     config: SnapshotConfig,
     directory: SnapshotDirectory,
     retention: Retention,
+    /// Whether the newest snapshot holds a copy of the keys.
+    is_newest_a_backup: bool,
     /// The highest limits that this process has had.
     limits: DataLimits,
     /// The seed of the hash that maps keys to cores; set by `start`.
@@ -99,8 +102,10 @@ impl SnapshotWriter {
         let journal_directory =
             config.journal.as_ref().map(|it| JournalDirectory::take(&it.directory));
         let journal_directory = journal_directory.transpose()?;
+        let log_path = config.journal.as_ref().map(|it| it.directory.as_path());
         let Some(config) = &config.snapshots else { return Ok((None, backups, cores.into_iter())) };
         let directory = SnapshotDirectory::take(&config.directory)?;
+        restoration::confirm(&config.directory, log_path)?;
         if let Some(log) = &journal_directory {
             log.finish_flush(&directory).map_err(|error| log.refusal(&error))?;
         }
@@ -111,11 +116,14 @@ impl SnapshotWriter {
                 config.directory.display()
             );
         }
+        let newest = directory::generations(&config.directory)?.pop();
+        let newest = newest.and_then(|it| it.manifest().ok());
         let (config, journal) = (config.clone(), None);
         let snapshot_writer = Self {
             config,
             directory,
             retention: Retention::default(),
+            is_newest_a_backup: newest.as_ref().is_some_and(replicated::is_backup),
             limits: DataLimits::default(),
             hash_seed: 0,
             orders,
@@ -191,7 +199,14 @@ impl SnapshotWriter {
     /// Waits until a snapshot is due. False if the node stops.
     fn await_occasion(&mut self, node: &Node) -> bool {
         let (since, shared) = (Instant::now(), shared(node));
+        let mut spare_since = since;
         while !node.is_stopping() {
+            // A job that copies the newest snapshot must not get a former replica's last one for ever.
+            if !(self.is_newest_a_backup && replicated::is_spare(node)) {
+                spare_since = Instant::now();
+            } else if spare_since.elapsed() >= replicated::REPAIR_PAUSE {
+                return true;
+            }
             self.record_limits(node);
             self.record_members(node);
             self.discard_flushed(node);
@@ -238,29 +253,11 @@ impl SnapshotWriter {
     /// by the final snapshot is not a failure.
     fn attempt(&mut self, node: &Node, is_final: bool) -> Result<(), String> {
         let mut state = shared(node).state();
-        (state.is_wanted, state.begun) = (false, state.begun + 1);
+        let was_wanted = std::mem::take(&mut state.is_wanted);
+        state.begun += 1;
         state.status.saving_since = Some(node.clock.now());
         drop(state);
-        let is_one_moment = node.config.cluster.is_none() || node.config.has_leader();
-        let was_copying = node.is_copying();
-        let mut outcome = self.save(node, is_final);
-        // A series of flushes, or one long transaction, may be over by now.
-        for _ in 0..RETRIES {
-            if matches!(outcome, Err(Unsaved::Overrun))
-                && (is_one_moment || node.running_log().is_some())
-            {
-                outcome = self.save(node, is_final);
-            }
-        }
-        let outcome = outcome.and_then(|manifest| {
-            self.end_repair(node)?;
-            // A snapshot that has only shortened the write-ahead log must not pass for a backup.
-            let is_empty = manifest.total(|file| file.summary.items) == 0;
-            match is_empty && (was_copying || node.is_copying()) {
-                true => Err(Unsaved::Failed(replicated::COPYING.into())),
-                false => Ok(manifest),
-            }
-        });
+        let outcome = self.save_backup(node, is_final);
         let mut state = shared(node).state();
         state.status.saving_since = None;
         match outcome {
@@ -274,10 +271,18 @@ impl SnapshotWriter {
                 Ok(())
             }
             Err(Unsaved::Overtaken) => Ok(()),
+            Err(Unsaved::NoCopy) => {
+                state.ended = state.begun;
+                state.status.failure = None;
+                if was_wanted {
+                    log::warn!(kind = "snapshot"; "{NO_COPY}");
+                }
+                Ok(())
+            }
             Err(unsaved) => {
                 let why = match unsaved {
                     Unsaved::Failed(why) => why,
-                    _ if is_one_moment => {
+                    _ if is_one_moment(node) => {
                         "keys changed faster than their old values could be written; use a faster disk"
                             .into()
                     }
@@ -296,6 +301,33 @@ impl SnapshotWriter {
         }
     }
 
+    /// Takes a snapshot, and succeeds only if that can serve as a backup.
+    fn save_backup(&mut self, node: &Node, is_final: bool) -> Result<SnapshotManifest, Unsaved> {
+        let is_needed =
+            is_final || self.is_newest_a_backup || replicated::is_repair_due(node, Duration::MAX);
+        if replicated::is_spare(node) && !is_needed {
+            return Err(Unsaved::NoCopy);
+        }
+        let was_copying = node.is_copying();
+        let mut outcome = self.save(node, is_final);
+        // A series of flushes, or one long transaction, may be over by now.
+        for _ in 0..RETRIES {
+            if matches!(outcome, Err(Unsaved::Overrun))
+                && (is_one_moment(node) || node.running_log().is_some())
+            {
+                outcome = self.save(node, is_final);
+            }
+        }
+        let manifest = outcome?;
+        self.end_repair(node)?;
+        // A snapshot that has only shortened the write-ahead log must not pass for a backup.
+        let is_empty = manifest.total(|file| file.summary.items) == 0;
+        if is_empty && (was_copying || node.is_copying()) {
+            return Err(Unsaved::Failed(replicated::COPYING.into()));
+        }
+        if self.is_newest_a_backup { Ok(manifest) } else { Err(Unsaved::NoCopy) }
+    }
+
     fn order(&self, node: &Node, core: usize, order: Order) {
         self.orders.send(node, core, order);
     }
@@ -303,6 +335,10 @@ impl SnapshotWriter {
     fn order_all(&self, node: &Node, order: impl Fn() -> Order) {
         self.orders.send_all(node, order);
     }
+}
+
+fn is_one_moment(node: &Node) -> bool {
+    node.config.cluster.is_none() || node.config.has_leader()
 }
 
 fn shared(node: &Node) -> &SharedSnapshots {

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use ringlane_harness::cluster::{Cluster, Node, REPLICATED_LOG};
-use ringlane_harness::{loopback, wait_for};
+use ringlane_harness::{loopback, ringlane, wait_for};
 
 use crate::restarts::{Disks, KEYS, change, expect_changed, set, strict};
 
@@ -239,6 +239,43 @@ fn a_graceful_stop_of_all_nodes_reports_no_loss_although_two_are_spares() {
     }
     assert_eq!(cluster.nodes[0].client().ask("EXISTS key:0"), ":1");
     assert!(!logs(&cluster).contains(LOSS));
+}
+
+#[test]
+fn a_replica_that_has_become_a_spare_gives_no_backup() {
+    let disks = Disks::in_memory("replica-spare-backup");
+    let mut cluster = form(&disks, &["--snapshot-dir"]);
+    cluster.up().for_each(|node| assert_eq!(node.client().ask("SAVE"), "+OK"));
+    let join = format!("{}", cluster.nodes[0].cluster_address());
+    let flags = strict(&["-t", "1", "--weight", "100", "--join", &join]);
+    let mut heavy = disks.node_by(&REPLICATED_LOG, "n3", loopback(), &[], &flags);
+    heavy.start();
+    cluster.nodes.push(heavy);
+    let run = |arguments: &[&str]| {
+        let output = ringlane().arg("snapshot").args(arguments).output().unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (output.status.code(), said)
+    };
+    let find_spare = || cluster.up().find(|node| node.process().log().contains("saved 0 items"));
+    wait_for("a snapshot that supersedes the spare's last backup", || find_spare().is_some());
+    let spare = find_spare().unwrap();
+
+    for command in ["SAVE", "BGSAVE"] {
+        assert!(spare.client().ask(command).contains("this node is a spare"), "{command}");
+    }
+    assert!(spare.client().info("persistence").contains("rdb_last_bgsave_status:ok"));
+    let directory = disks.of(&spare.id);
+    let other = disks.of("other");
+    for arguments in [
+        &["verify", &directory][..],
+        &["export", &directory, "--rdb", &other],
+        &["merge", &other, &directory],
+        &["restore", &directory, "--snapshot-dir", &other],
+    ] {
+        let (code, said) = run(arguments);
+        assert!(code == Some(1) && said.contains("2 is no backup"), "{said}");
+    }
+    assert!(run(&["verify", &directory]).1.contains(&format!("1 is sound: {KEYS} keys")));
 }
 
 #[test]

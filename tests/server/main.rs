@@ -40,6 +40,7 @@ mod pinned_databases;
 mod redis_command_list;
 mod redis_protocol;
 mod renaming;
+mod restores;
 mod rollback;
 mod scripting;
 mod seccomp;

@@ -75,7 +75,7 @@ pub(super) fn run(arguments: &[&str]) -> (Option<i32>, String) {
 }
 
 /// What a node says that does not start.
-fn refusal(directory: &Path, flags: &[&str]) -> String {
+pub(super) fn refusal(directory: &Path, flags: &[&str]) -> String {
     let (snapshots, port) = (directory.join("snapshots"), free_port().to_string());
     let usual =
         ["-m", "64", "-t", "1", "-p", &port, "--log", "off", "--snapshot-dir", text(&snapshots)];

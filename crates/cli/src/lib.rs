@@ -109,7 +109,7 @@ enum CliCommand {
     /// Inspect or administer the cluster of a running node.
     #[command(subcommand)]
     Cluster(cluster_commands::Inquiry),
-    /// Take, list, verify, inspect, merge, import or export snapshots.
+    /// Take, restore, list, verify, inspect, merge, import or export snapshots.
     #[command(subcommand)]
     Snapshot(snapshots::SnapshotCommand),
     /// Load a running node from a peer, an RDB file or a list of keys; existing keys are kept.

@@ -14,7 +14,7 @@ use super::settings::Settings;
 use super::{CliError, environment, file, resolve};
 
 /// The configuration file of the Debian package.
-const PACKAGE_FILE: &str = "/etc/ringlane/ringlane.toml";
+pub(super) const PACKAGE_FILE: &str = "/etc/ringlane/ringlane.toml";
 /// The files beside the configuration file, with `USER:PASSWORD` and with the node's CA.
 const LOGIN_FILE: &str = "login";
 const CA_FILE: &str = "ca.pem";

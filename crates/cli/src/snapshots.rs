@@ -18,13 +18,17 @@ use super::transfer::{SourceArguments, importing};
 
 pub(crate) mod exporting;
 mod merging;
+mod restoring;
 mod sources;
+mod verifying;
 
 /// What can be done with snapshots.
 #[derive(Debug, Subcommand)]
 pub(super) enum SnapshotCommand {
     /// Take a snapshot on a running node, and wait until it is on disk.
     Save(NodeArguments),
+    /// Replace the data of a stopped node with a backup, and set its old files aside.
+    Restore(restoring::RestoreArguments),
     /// Merge several snapshots into one; the newest version of each key wins.
     Merge {
         /// The destination: the --snapshot-dir of a stopped node.
@@ -69,7 +73,7 @@ pub(super) enum SnapshotCommand {
         /// A node's --snapshot-dir, or one snapshot in it.
         directory: PathBuf,
     },
-    /// Read snapshots in full; exit code 1 if one is corrupt.
+    /// Read snapshots in full, and count their keys; exit code 1 if one is corrupt or from a spare.
     Verify {
         /// A node's --snapshot-dir, or one snapshot in it.
         directory: PathBuf,
@@ -91,6 +95,7 @@ pub(super) fn run(mut command: SnapshotCommand) -> Result<String, CliError> {
             NodeClient::save(node.port())?;
             Ok(if node.wants_json() { "{\"saved\":true}\n" } else { "saved\n" }.into())
         }
+        SnapshotCommand::Restore(arguments) => restoring::restore(arguments),
         SnapshotCommand::Merge { directory, sources } => {
             newest(sources).and_then(|sources| merging::merge(directory, sources))
         }
@@ -104,7 +109,9 @@ pub(super) fn run(mut command: SnapshotCommand) -> Result<String, CliError> {
         SnapshotCommand::Ls { directory } => {
             find(directory).map(|all| all.iter().map(list).collect())
         }
-        SnapshotCommand::Verify { directory } => find(directory).and_then(|all| verify(&all)),
+        SnapshotCommand::Verify { directory } => {
+            find(directory).and_then(|all| verifying::verify(&all))
+        }
         SnapshotCommand::Inspect { directory } => {
             find(directory).and_then(|all| inspect(&all[all.len() - 1]))
         }
@@ -154,19 +161,6 @@ fn line(generation: &Generation, manifest: &SnapshotManifest) -> String {
 fn date(time: Instant) -> String {
     let time = jiff::Timestamp::from_second(time.as_secs() as i64);
     time.map_or_else(|_| "at an impossible time".into(), |time| time.to_string())
-}
-
-fn verify(all: &[Generation]) -> Result<String, String> {
-    let check = |generation: &Generation| {
-        let manifest = generation.manifest()?;
-        (0..manifest.files.len())
-            .try_for_each(|core| generation.read(&manifest, core, |_| true, |_, _| {}))?;
-        Ok(format!("{} is sound", generation.path.display()))
-    };
-    let outcomes: Vec<Result<String, String>> = all.iter().map(check).collect();
-    let is_sound = outcomes.iter().all(Result::is_ok);
-    let lines: Vec<_> = outcomes.into_iter().map(|it| it.unwrap_or_else(|fault| fault)).collect();
-    if is_sound { Ok(lines.join("\n") + "\n") } else { Err(lines.join("\nringlane: ")) }
 }
 
 fn inspect(generation: &Generation) -> Result<String, String> {

@@ -8,6 +8,10 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use ringlane_metrics::stats::persistence::SnapshotStatus;
 use ringlane_shard::SaveBacklog;
 
+/// Why an attempt has ended with neither a snapshot nor a failure.
+pub const NO_COPY: &str = "no snapshot was saved, because this node is a spare or has yet to copy the \
+    keys: back up a node that has a share in `ringlane cluster status`";
+
 /// The snapshot state shared by all threads of a node.
 #[derive(Debug, Default)]
 pub struct SharedSnapshots {
@@ -77,8 +81,10 @@ impl SharedSnapshots {
     /// Returns the outcome of the ticket's snapshot; `None` until it has ended.
     pub fn outcome(&self, SaveTicket(number): SaveTicket) -> Option<Result<(), String>> {
         let state = self.state();
-        let failure = state.status.failure.as_ref().filter(|_| state.succeeded < number);
-        (state.ended >= number).then(|| failure.cloned().map_or(Ok(()), Err))
+        (state.ended >= number).then(|| match state.succeeded >= number {
+            true => Ok(()),
+            false => Err(state.status.failure.clone().unwrap_or_else(|| NO_COPY.into())),
+        })
     }
 
     /// Locks the state.

@@ -18,6 +18,7 @@ pub mod net_ring;
 pub mod prefault;
 pub mod process;
 pub mod random;
+pub mod restoration;
 pub mod secret_file;
 pub mod set_aside;
 pub mod snapshot_builder;

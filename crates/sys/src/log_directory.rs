@@ -24,7 +24,8 @@ use crate::directory_lock::{lock, probe};
 use crate::snapshot_directory::SnapshotDirectory;
 use ringlane_journal::{JournalDisk, OPENING_BYTES, ends_at_snapshot};
 
-const LOCK: &str = "log-lock";
+/// The file that a node locks while it uses the directory.
+pub const LOCK: &str = "log-lock";
 const PREFIX: &str = "log-";
 const NEWEST_PREFIX: &str = "log-newest-";
 const FLUSHED: &str = "log-flushed";
@@ -32,6 +33,12 @@ const READ_BYTES: usize = 64 << 10;
 /// Least and most bytes of a direct write.
 const DIRECT_BYTES_MIN: usize = 128 << 10;
 const DIRECT_BYTES_MAX: usize = 1 << 20;
+
+/// Whether the file `name` is part of a log.
+pub(crate) fn is_data(name: &str) -> bool {
+    let number = name.strip_prefix(NEWEST_PREFIX).or(name.strip_prefix(PREFIX));
+    name == FLUSHED || number.is_some_and(|it| it.parse::<u64>().is_ok())
+}
 
 /// Whether a directory holds a log.
 pub fn has_log(path: &Path) -> bool {

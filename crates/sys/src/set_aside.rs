@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use crate::snapshot_directory::create;
 
-const ROOT: &str = "set-aside";
+pub(crate) const ROOT: &str = "set-aside";
 
 /// Files that were set aside together.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,7 +106,7 @@ fn is_same(one: &Path, other: &Path) -> bool {
     identity(one).is_some_and(|it| Some(it) == identity(other))
 }
 
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
+pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     let (source, mut target) = (File::open(from)?, create(to)?);
     let bytes = source.metadata()?.len();
     io::copy(&mut source.take(bytes), &mut target)?;

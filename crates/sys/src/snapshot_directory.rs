@@ -27,7 +27,18 @@ use ringlane_types::time::Instant;
 
 /// The name of the file that holds the hash seed.
 pub const SEED: &str = "seed";
-const LOCK: &str = "lock";
+/// The file that a node locks while it uses the directory.
+pub const LOCK: &str = "lock";
+/// The file that holds the payload of FUNCTION DUMP.
+pub const LIBRARIES: &str = "libraries";
+/// The file beside it in which a cluster node records when each library has changed.
+pub const HISTORY: &str = "library-history";
+/// The file that holds the checkpoint of a replica's final snapshot, until the next process serves. Without it,
+/// the node may have acknowledged entries that the snapshot lacks.
+pub const STOPPED: &str = "stopped";
+/// The file that says that a replica has run without the write-ahead log since that was last rewritten.
+/// It may have acknowledged entries that the log lacks.
+pub const UNLOGGED: &str = "unlogged";
 const LIMITS: &str = "limits";
 /// The first word of the limits file, with the version of its format.
 const LIMITS_FORMAT: &str = "RLLIMITS-1 ";
@@ -39,6 +50,12 @@ const PREFIX: &str = "snapshot-";
 const UNFINISHED: &str = "unfinished";
 /// Far more than a manifest has with any number of cores.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
+
+/// Whether `name` is a snapshot, or a file that a node loads with its snapshots.
+pub(crate) fn is_data(name: &str) -> bool {
+    [SEED, LIMITS, MEMBERS, LIBRARIES, HISTORY, STOPPED, UNLOGGED].contains(&name)
+        || Generation::at(name.into()).is_some()
+}
 
 /// The name of the file of a core.
 pub fn core_file(core: usize) -> String {
@@ -229,7 +246,7 @@ impl SnapshotDirectory {
     /// Takes a directory, which is created if it is missing, and removes what a crash has left of a snapshot.
     pub fn take(path: &Path) -> Result<Self, String> {
         let lock = lock(path, LOCK).map_err(|error| refusal(path, error))?;
-        let directory = Self { path: path.to_owned(), _lock: lock };
+        let directory = Self::locked_by(path, lock);
         // Check that the directory is writable now, rather than at shutdown.
         match directory.begin().and_then(|_| directory.discard()) {
             Err(error) if !is_out_of_space(&error) => {
@@ -237,6 +254,10 @@ impl SnapshotDirectory {
             }
             _ => Ok(directory),
         }
+    }
+
+    pub(crate) fn locked_by(path: &Path, lock: File) -> Self {
+        Self { path: path.to_owned(), _lock: lock }
     }
 
     /// Fails as [`Self::take`] would, but changes nothing. Returns the newest snapshot.
@@ -318,7 +339,13 @@ impl SnapshotDirectory {
 
     /// Makes the unfinished snapshot, whose files must be synced, the newest. Returns its path.
     pub fn commit(&self) -> io::Result<PathBuf> {
-        let number = list(&self.path)?.last().map_or(1, |newest| newest.number.saturating_add(1));
+        self.commit_above(0)
+    }
+
+    /// Like [`Self::commit`], with a number above `other` too.
+    pub(crate) fn commit_above(&self, other: u64) -> io::Result<PathBuf> {
+        let newest = list(&self.path)?.last().map_or(0, |newest| newest.number);
+        let number = newest.max(other).saturating_add(1);
         let (begun, path) =
             (self.path.join(UNFINISHED), self.path.join(format!("{PREFIX}{number:010}")));
         File::open(&begun)?.sync_all()?;

@@ -20,6 +20,7 @@ use crate::server::node::Node;
 use client::Client;
 use ringlane_cli::exact_rdb::{Contents, ExactRdb, Visitor};
 use ringlane_core::shared_backups::{BackupSource, Ending, State};
+use ringlane_core::shared_snapshots::NO_COPY;
 use ringlane_sys::prefault;
 use ringlane_types::time::Instant;
 use spool::{Spool, SpoolWriter};
@@ -95,6 +96,7 @@ impl From<Unsaved> for Failure {
             Unsaved::Overrun => {
                 Self::transient("keys changed faster than their old values could be written")
             }
+            Unsaved::NoCopy => Self::transient(NO_COPY),
             Unsaved::Failed(why) => Self::Transient(why),
         }
     }

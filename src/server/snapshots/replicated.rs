@@ -18,20 +18,14 @@ use ringlane_core::Checkpoint;
 use ringlane_core::shared_replication::{Pause, SharedReplication};
 use ringlane_journal::{JournalLayout, JournalRecovery, JournalReplay};
 use ringlane_snapshot::{CoreSummary, SnapshotManifest};
-use ringlane_sys::snapshot_directory;
+use ringlane_sys::snapshot_directory::{self, STOPPED, UNLOGGED};
 use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
-/// The file that holds the checkpoint of the final snapshot, until the next process serves. Without it,
-/// the node may have acknowledged entries that the snapshot lacks.
-const STOPPED: &str = "stopped";
-/// The file that says that a process has run without the write-ahead log since that was last rewritten.
-/// It may have acknowledged entries that the log lacks.
-const UNLOGGED: &str = "unlogged";
 /// Why a replica has no snapshot of its keys.
 pub(super) const COPYING: &str = "the replica is copying its keys";
 /// The pause before each attempt at a snapshot that the write-ahead log needs.
-const REPAIR_PAUSE: Duration = Duration::from_secs(2);
+pub(super) const REPAIR_PAUSE: Duration = Duration::from_secs(2);
 
 /// What a node has loaded from its disk.
 #[derive(Clone, Copy)]
@@ -192,6 +186,16 @@ pub(super) fn is_repair_due(node: &Node, rested: Duration) -> bool {
         (it.needs_snapshot.load(SeqCst) || it.has_long_log.load(SeqCst)) && may_save(it)
     };
     rested >= REPAIR_PAUSE && node.running_log().is_some_and(is_needed)
+}
+
+/// Whether other nodes are the replicas, and this one keeps no keys.
+pub(super) fn is_spare(node: &Node) -> bool {
+    node.running_log().is_some_and(|it| it.status().is_spare())
+}
+
+/// Whether a snapshot holds a copy of the keys, unlike that of a spare.
+pub(super) fn is_backup(manifest: &SnapshotManifest) -> bool {
+    checkpoint_of(manifest).is_none_or(|it| it.has_keys())
 }
 
 /// Whether a snapshot may begin. Between two failed copies, an empty one serves to shorten the

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::collection::Collection;
 use super::core::Order;
-use super::replicated::ReplicaSnapshot;
+use super::replicated::{ReplicaSnapshot, is_backup};
 use super::unsaved::Unsaved;
 use super::{LOOK_EVERY, SnapshotWriter, pending_flush, shared};
 use crate::server::node::Node;
@@ -50,6 +50,7 @@ impl SnapshotWriter {
             node.clock.now().since(manifest.begun).as_secs_f64(),
             path.display()
         );
+        self.is_newest_a_backup = is_backup(&manifest);
         self.retention.record_written(&path);
         let _files = node.stored.lock_files();
         if let Err(why) = self.retention.prune(node, &self.directory, self.config.keep as usize) {

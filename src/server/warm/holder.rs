@@ -13,9 +13,9 @@ use crate::server::service_manager;
 use ringlane_config::MemoryPlace;
 use ringlane_sys::directory_lock::nearest_writable;
 use ringlane_sys::mapping::{self, MappedFile, MemoryFile};
+use ringlane_sys::restoration::MEMORY_FILE;
 
-/// The name of the file in its directory, and in systemd's store.
-const FILE_NAME: &str = "memory";
+/// The name of the file in systemd's store.
 pub(super) const DESCRIPTOR_NAME: &str = "ringlane-memory";
 /// The extension of a file that has not replaced the previous one yet.
 const UNPUBLISHED: &str = "new";
@@ -44,7 +44,7 @@ impl Holder {
                 "--memory-fd-store needs systemd: set FileDescriptorStoreMax=1 in the unit, or use --memory-dir".into()
             });
         };
-        let holder = Self::Directory { _lock: lock(path)?, file: path.join(FILE_NAME) };
+        let holder = Self::Directory { _lock: lock(path)?, file: path.join(MEMORY_FILE) };
         holder.discard_unpublished();
         Ok(holder)
     }
@@ -59,7 +59,7 @@ impl Holder {
             false => File::open(existing).map_err(|error| unusable(path, &error))?,
         };
         check_file_system(path, &directory)?;
-        Ok(Self::Directory { _lock: directory, file: path.join(FILE_NAME) })
+        Ok(Self::Directory { _lock: directory, file: path.join(MEMORY_FILE) })
     }
 
     /// The memory's name in log messages.

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use ringlane_harness::cluster::{CLUSTER_PORT, COORDINATORS, Cluster, Node, REPLICATED_LOG};
@@ -21,6 +21,7 @@ const RINGLANE_FUNCTION: &str = r#"ringlane() {
     case "$1 $2" in
     "snapshot save") "$BINARY" "$@" --address "$ADDRESS" ;;
     "snapshot verify") "$BINARY" "$@" ;;
+    "snapshot restore") "$BINARY" "$@" $DIRECTORIES ;;
     *) echo "the check does not know: ringlane $*" >&2; exit 1 ;;
     esac
 }
@@ -164,32 +165,38 @@ impl Deployment {
         }
     }
 
-    /// Runs the manual's backup commands for each node, with the node's paths and address.
+    /// Runs the manual's backup commands for each node.
     pub fn back_up(&self) {
-        let manual = fs::read_to_string(repository().join("docs/persistence.md")).unwrap();
-        let section = manual.split_once("## Backup and restore").expect("the manual has it").1;
+        for (node, address) in self.addresses().iter().enumerate() {
+            fs::create_dir(self.disk.join(format!("{node}/backup"))).unwrap();
+            let mut shell = self.commands_of("docs/persistence.md", "Backup and restore", node);
+            run(shell.env("ADDRESS", address.to_string()));
+        }
+    }
+
+    /// Runs the manual's restore commands for each of the stopped nodes.
+    pub fn restore(&self) {
+        for node in 0..self.mode.nodes {
+            let flags = self.flags(node, 1);
+            let directories = flags.windows(2).filter(|pair| pair[0].ends_with("-dir"));
+            let directories = Vec::from_iter(directories).concat().join(" ");
+            let mut shell = self.commands_of("docs/recovery.md", "Restoring a backup", node);
+            run(shell.env("DIRECTORIES", directories));
+        }
+    }
+
+    /// A shell with the first commands under a `heading` of the manual, and with the node's paths.
+    fn commands_of(&self, page: &str, heading: &str, node: usize) -> Command {
+        let manual = fs::read_to_string(repository().join(page)).unwrap();
+        let section = manual.split_once(&format!("## {heading}")).expect("the manual has it").1;
         let block = section.split("```").nth(1).and_then(|block| block.strip_prefix("sh\n"));
         let commands = block.expect("the section has shell commands");
         let commands = commands.replace("/var/lib/ringlane", "data").replace("/backup", "backup");
         assert!(!commands.contains(" /"), "a path is outside the test's directory: {commands}");
-        for (node, address) in self.addresses().iter().enumerate() {
-            let home = self.disk.join(node.to_string());
-            fs::create_dir(home.join("backup")).unwrap();
-            let mut shell = Command::new("sh");
-            shell.args(["-ec", &format!("{RINGLANE_FUNCTION}{commands}")]).current_dir(home);
-            run(shell.env("BINARY", binary()).env("ADDRESS", address.to_string()));
-        }
-    }
-
-    /// Empties the directories of the stopped nodes, and copies each node's backup into its snapshot
-    /// directory.
-    pub fn restore(&self) {
-        for node in 0..self.mode.nodes {
-            let directories = self.directories(node);
-            directories.iter().for_each(|directory| empty(directory));
-            let backup = self.disk.join(format!("{node}/backup/."));
-            run(Command::new("cp").arg("-a").arg(backup).arg(&directories[0]));
-        }
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", &format!("{RINGLANE_FUNCTION}{commands}")]);
+        shell.current_dir(self.disk.join(node.to_string())).env("BINARY", binary());
+        shell
     }
 }
 
@@ -197,12 +204,6 @@ impl Drop for Deployment {
     fn drop(&mut self) {
         self.processes = Processes::Down;
         let _ = fs::remove_dir_all(&self.memory);
-    }
-}
-
-fn empty(directory: &Path) {
-    for path in fs::read_dir(directory).into_iter().flatten().map(|entry| entry.unwrap().path()) {
-        if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.unwrap();
     }
 }
 

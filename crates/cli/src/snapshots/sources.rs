@@ -6,6 +6,7 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::time;
 
+use super::verifying::require_copy;
 use crate::transfer::{REPORT_EVERY, libraries};
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::link::VERSION_MIN;
@@ -54,6 +55,9 @@ impl Progress {
 impl Sources {
     pub(super) fn open(generations: Vec<Generation>) -> Result<Self, String> {
         let mut all = generations.into_iter().map(Source::open).collect::<Result<Vec<_>, _>>()?;
+        // The snapshots of all nodes include those of the spares.
+        let copies = all.iter().map(|it| require_copy(&it.generation, &it.manifest));
+        copies.reduce(Result::or).transpose()?;
         all.sort_by_key(|source| source.manifest.ended);
         Ok(Self(all))
     }
@@ -143,6 +147,7 @@ impl Sources {
 
     fn warnings_of(&self, source: &Source) -> Vec<String> {
         let (path, mut warnings) = (&source.generation.path, Vec::new());
+        warnings.extend(require_copy(&source.generation, &source.manifest).err());
         if let Some(home) = source.later_log() {
             warnings.extend(is_in_use(home).then(|| only_in_log(home)));
         } else if !source.manifest.is_final && source.manifest.origin != SnapshotOrigin::default() {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::new_file::NewFile;
 use crate::client::RedisReply;
+use ringlane_sys::snapshot_directory::LIBRARIES;
 use ringlane_types::call::Arguments;
 use ringlane_types::dump::{dumped, restored};
 
@@ -15,7 +16,7 @@ const DUMP_FLAGS: u32 = u32::from_be_bytes(*b"libs");
 
 /// The file in a directory of snapshots.
 pub(crate) fn file(directory: &Path) -> PathBuf {
-    directory.join("libraries")
+    directory.join(LIBRARIES)
 }
 
 /// The name in a library's first line, `#!lua name=NAME`.

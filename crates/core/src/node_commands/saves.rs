@@ -11,7 +11,7 @@ use crate::context::CoreContext;
 use crate::context::encoded;
 use crate::core_message::ReplyTo;
 use crate::node::SharedNode;
-use crate::shared_snapshots::SaveTicket;
+use crate::shared_snapshots::{NO_COPY, SaveTicket};
 use ringlane_config::Fsync;
 use ringlane_protocol::resp::SaveQuery;
 use ringlane_types::data::DataWriter;
@@ -80,6 +80,9 @@ pub(super) fn plan_save(node: &SharedNode, query: SaveQuery) -> CommandPlan {
         (_, None) => reply.error("ERR this node takes no snapshots: start it with --snapshot-dir"),
         (SaveQuery::Wait, Some(snapshots)) => {
             return CommandPlan::Job(Job::Save(snapshots.request()));
+        }
+        _ if node.running_log().is_some_and(|log| log.status().is_spare()) => {
+            reply.error(&format!("ERR {NO_COPY}"));
         }
         (SaveQuery::Begin, Some(snapshots)) if snapshots.is_busy() => {
             reply.error("ERR Background save already in progress");
