@@ -50,7 +50,7 @@ fuzz seconds="60":
 
 # Benchmarks in wall time; for figures independent of machine noise, see `instructions`.
 bench:
-    cargo bench --bench parsers --bench shard --bench ttl_wheel --bench ring --bench mesh
+    cargo bench -p ringlane-benches --bench parsers --bench shard --bench ttl_wheel --bench ring --bench mesh
 
 # Instructions per request against benches/instructions.baseline.
 instructions:

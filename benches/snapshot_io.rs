@@ -4,10 +4,10 @@
 //! process, which includes the kernel's io_uring workers.
 //!
 //! ```text
-//! cargo bench --bench snapshot_io        1 GiB with each method, to target/tmp
+//! cargo bench -p ringlane-benches --bench snapshot_io    1 GiB with each method, to target/tmp
 //! ```
 //!
-//! `cargo test --bench snapshot_io` writes a few batches.
+//! `.ci/run bench` writes a few batches.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

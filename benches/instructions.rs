@@ -11,9 +11,10 @@
 //! crate whose runner must be installed in the same version.
 //!
 //! ```text
-//! cargo bench -p ringlane-instructions             compare, exit code 1 beyond the tolerance
-//! cargo bench -p ringlane-instructions -- get      only scenarios whose name contains this
-//! cargo bench -p ringlane-instructions -- --renew  rewrite benches/instructions.baseline
+//! count="cargo bench -p ringlane-benches --no-default-features --bench instructions"
+//! $count                                           compare, exit code 1 beyond the tolerance
+//! $count -- get                                    only scenarios whose name contains this
+//! $count -- --renew                                rewrite benches/instructions.baseline
 //! callgrind_annotate target/instructions/NAME.out  where a scenario's instructions are
 //! ```
 //!
@@ -28,7 +29,6 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 use std::{env, fs};
 
-#[path = "../support/mod.rs"]
 mod support;
 
 use ringlane_shard::{Eviction, ShardConfig};
@@ -303,7 +303,7 @@ fn directory() -> PathBuf {
 }
 
 fn baseline_path() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("instructions.baseline")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("instructions.baseline")
 }
 
 /// The baseline's environment, and its counts by scenario.
