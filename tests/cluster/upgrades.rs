@@ -1,8 +1,8 @@
-//! Tests rolling upgrades from the previous release and back, and `ringlane cluster finalize`.
+//! Tests rolling upgrades from an earlier release and back, and `ringlane cluster finalize`.
 //!
-//! `RINGLANE_PREVIOUS` names the binary of that release; `.ci/run upgrade` builds it. The test of
-//! routers needs 0.1.0, which has none. The tests follow `docs/upgrade.md`. Clients
-//! leave a node before it is stopped, as behind a load balancer.
+//! `RINGLANE_PREVIOUS` names the binary of that release; `.ci/run upgrade` builds it. A test that
+//! does not apply to the release is skipped. The tests follow `docs/upgrade.md`. Clients leave a
+//! node before it is stopped, as behind a load balancer.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -21,9 +21,25 @@ use crate::load::{Load, Outcome, Plan};
 
 const FINALIZE: [&str; 2] = ["finalize", "--yes"];
 const NEW_COMMAND: &str = "HSETEX new FIELDS 1 field value";
+const ONE_LEADER: &str = "--pinned-databases all";
 
 fn previous() -> Option<String> {
     Some(skip_unless!(std::env::var("RINGLANE_PREVIOUS").ok(), "RINGLANE_PREVIOUS"))
+}
+
+/// Tells releases apart, which their versions do not: 0.3.0 calls itself 0.2.0.
+fn has_subcommand(binary: &str, name: &str) -> bool {
+    Command::new(binary).args([name, "--help"]).output().unwrap().status.success()
+}
+
+/// Whether a release is 0.2.0 or later.
+fn has_routers(binary: &str) -> bool {
+    has_subcommand(binary, "health")
+}
+
+/// Whether a release is 0.3.0 or later.
+fn has_replicated_log(binary: &str) -> bool {
+    has_subcommand(binary, "init")
 }
 
 /// Sends a Redis command, and returns the strings and numbers of its reply.
@@ -73,6 +89,8 @@ struct Deployment {
     previous: String,
     /// The link version of the previous release.
     previous_link: String,
+    /// The link version of this release, once the upgrade is finalized.
+    link: &'static str,
     outcome: Outcome,
     loads: usize,
     rounds: u64,
@@ -91,7 +109,7 @@ impl Deployment {
             let storage = storage
                 .replace("{disk}", &format!("{}/n{at}", disk.display()))
                 .replace("{memory}", &format!("{memory}/n{at}"));
-            let mut flags = vec!["-t", "1", "-m", "10", "--join", &join];
+            let mut flags = vec!["-t", "1", "-m", "10", "--scripts", "on", "--join", &join];
             flags.extend(THREE_COPIES.into_iter().chain(storage.split_whitespace()));
             let mut node = Node::new_at(*ip, &[], &format!("n{at}"), None, &flags);
             node.release = Some(previous.clone());
@@ -109,6 +127,7 @@ impl Deployment {
             cluster,
             previous,
             previous_link,
+            link: if storage.contains(ONE_LEADER) { "18" } else { "19" },
             outcome: Outcome::default(),
             loads: 0,
             rounds: 0,
@@ -194,9 +213,14 @@ impl Deployment {
         self.under_load([0, 1], |_| {});
     }
 
+    /// Whether `cluster finalize` changes anything.
+    fn has_new_link(&self) -> bool {
+        self.previous_link != self.link
+    }
+
     fn assert_finalized(&self, is_finalized: bool) {
-        let (version, state) = match is_finalized {
-            true => ("19", "finalized"),
+        let (version, state) = match is_finalized || !self.has_new_link() {
+            true => (self.link, "finalized"),
             false => (&*self.previous_link, "not finalized"),
         };
         let line = format!("link version {version}: upgrade {state}");
@@ -209,11 +233,30 @@ impl Deployment {
     }
 
     fn finalize(&mut self) {
+        let state = if self.has_new_link() { "finalized" } else { "already finalized" };
         self.under_load([0, 1], |cluster| {
-            assert!(shown(&cluster.nodes[1], &FINALIZE).starts_with("the upgrade is finalized"));
+            let reply = shown(&cluster.nodes[1], &FINALIZE);
+            assert!(reply.starts_with(&format!("the upgrade is {state}")), "{reply}");
             cluster.wait_ready();
         });
         self.assert_finalized(true);
+        self.run_scripts();
+    }
+
+    /// Runs a script on two keys through every node, for enough hash tags that each node leads some.
+    fn run_scripts(&self) {
+        let script = "redis.call('incr',KEYS[1]);return(redis.call('incr',KEYS[2]))";
+        for (node, count) in self.cluster.nodes.iter().zip(1..) {
+            let mut client = node.client();
+            for tag in 0..12 {
+                let keys = format!("{{{tag}}}a {{{tag}}}b");
+                assert_eq!(
+                    call(&mut client, &format!("EVAL {script} 2 {keys}")),
+                    format!(":{count}")
+                );
+                assert_eq!(call(&mut client, &format!("MGET {keys}")), format!("{count} {count}"));
+            }
+        }
     }
 }
 
@@ -246,7 +289,18 @@ fn a_cluster_with_logs_is_upgraded_and_rolled_back() {
 #[ignore = "needs the previous release"]
 fn a_cluster_with_warm_restarts_is_upgraded_and_rolled_back() {
     let storage = "--memory-dir {memory} --snapshot-strict --snapshot-dir {disk}";
-    there_and_back("warm", storage, ["warm restart: took over", "loaded "]);
+    let taken_over = "warm restart: took over";
+    // Releases before 0.3.0 cannot read this memory.
+    let is_read = previous().is_some_and(|it| has_replicated_log(&it));
+    there_and_back("warm", storage, [taken_over, if is_read { taken_over } else { "loaded " }]);
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn a_store_is_upgraded_and_rolled_back() {
+    skip_unless!(previous().is_some_and(|it| has_replicated_log(&it)), "release 0.3.0 or later");
+    let storage = "--eviction none --fsync always --snapshot-strict --log-dir {disk}";
+    there_and_back("store", &format!("{ONE_LEADER} {storage}"), ["loaded "; 2]);
 }
 
 #[test]
@@ -263,6 +317,9 @@ fn a_crash_of_all_nodes_neither_finalizes_an_upgrade_nor_reverts_that() {
     deployment.finalize();
     deployment.crash(true);
     deployment.assert_finalized(true);
+    if !deployment.has_new_link() {
+        return deployment.crash(false);
+    }
     // The first segment that the release cannot read. 0.1.0 meets those of link version 18 first.
     let format = if deployment.previous_link == "17" { "format 2" } else { "format 3" };
     let node = &mut deployment.cluster.nodes[2];
@@ -275,6 +332,7 @@ fn a_crash_of_all_nodes_neither_finalizes_an_upgrade_nor_reverts_that() {
 #[ignore = "needs the previous release"]
 fn only_an_upgraded_cluster_is_finalized_and_then_refuses_old_nodes() {
     let Some(previous) = previous() else { return };
+    skip_unless!(!has_replicated_log(&previous), "a release before 0.3.0");
     let mut deployment = Deployment::start("refusals", previous, "");
     (0..2).for_each(|at| drop(deployment.replace(at, true)));
     let node = &deployment.cluster.nodes[0];
@@ -300,6 +358,7 @@ fn only_an_upgraded_cluster_is_finalized_and_then_refuses_old_nodes() {
 #[ignore = "needs the previous release"]
 fn a_router_waits_for_the_end_of_an_upgrade_in_which_no_request_fails() {
     let Some(previous) = previous() else { return };
+    skip_unless!(!has_routers(&previous), "release 0.1.0");
     let mut deployment = Deployment::start("router", previous, "");
     let seeds = deployment.cluster.up().map(|node| node.cluster_address().to_string());
     let flags = format!("--role router -t 1 -m 10 --join {}", Vec::from_iter(seeds).join(","));

@@ -36,8 +36,8 @@ const FAST_PROBES: [&str; 2] = ["--probe-period", "250ms"];
 pub struct Node {
     /// Its id.
     pub id: String,
-    /// The binary of an earlier release, which the next start runs instead. A debug build of this
-    /// release can stand in for it, since the prefix is [`COORDINATORS`].
+    /// The binary of an earlier release, which the next start runs instead. The debug build under
+    /// test can stand in for one without groups, and then gets the prefix [`COORDINATORS`].
     pub release: Option<String>,
     ip: Ipv4Addr,
     prefix: Vec<String>,
@@ -109,11 +109,8 @@ impl Node {
             wait_for("the port of the last process to close", is_closed);
         }
         let (mut command, thread_flags) = match &self.release {
-            Some(binary) => {
-                let mut command = Command::new(COORDINATORS[0]);
-                command.args([COORDINATORS[1], binary]);
-                (command, &[][..])
-            }
+            Some(binary) if *binary == crate::binary() => (ringlane_by(&COORDINATORS), &[][..]),
+            Some(binary) => (Command::new(binary), &[][..]),
             None => (ringlane_by(&self.prefix), crate::cpu::thread_flags(&self.flags)),
         };
         command

@@ -290,6 +290,9 @@ fn a_node_of_the_last_release_learns_of_a_conflict() {
     let program = skip_unless!(std::env::var("RINGLANE_PREVIOUS").ok(), "RINGLANE_PREVIOUS");
     let database = require!(Postgresql::start(), "PostgreSQL");
     let flags = [&BACKED[..], &["--replicas", "1", "-t", "1", "-m", "64"]].concat();
+    // Nodes check rows from 0.3.0 on, which calls itself 0.2.0 but has `init`.
+    let checks_rows =
+        Command::new(&program).args(["init", "--help"]).output().unwrap().status.success();
     let mut old = Node::new("old", None, &flags);
     old.release = Some(program);
     let new = Node::new("new", Some(&old), &flags);
@@ -299,6 +302,9 @@ fn a_node_of_the_last_release_learns_of_a_conflict() {
     let client = &mut cluster.nodes[0].client();
     (0..20).for_each(|key| assert_eq!(client.ask(&format!("SET t:{key} 5")), "+OK"));
     database.query("UPDATE through SET value = '500'");
+    if checks_rows {
+        return (0..20).for_each(|key| assert_eq!(client.ask(&format!("INCR t:{key}")), ":501"));
+    }
     // The old node does not check the rows of its own keys.
     let reply = (0..20).map(|key| client.ask(&format!("INCR t:{key}"))).find(|it| it != ":6");
     assert!(reply.as_ref().is_some_and(|it| it.contains("has changed the row")), "{reply:?}");
