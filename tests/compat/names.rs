@@ -17,7 +17,7 @@ use crate::release::{Facts, Release};
 use crate::script::{call, execute, try_call};
 use crate::settings_files::Variables;
 
-const SCENES: [&str; 3] = ["standalone", "secured", "cluster"];
+const SCENES: [&str; 4] = ["standalone", "secured", "cluster", "store"];
 /// The user `admin` of `input/users.toml`.
 const LOGIN: &str = "Authorization: Bearer admin:admin-password\r\nRinglane-Console: 1";
 
@@ -43,6 +43,11 @@ impl Scene {
                 let more = "--auth-file $USERS --tls-port $PORT2 --tls-cert $CERT";
                 vec![Node::start(&clock, 1, &flags(more))]
             }
+            "store" => Node::cluster(&clock, |id| {
+                let quorums =
+                    "--replicas 3 --write-quorum 2 --read-quorum 2 --pinned-databases all";
+                flags(&format!("{quorums} --backed b:=behind --follow f: --log-dir $DIR/{id}"))
+            }),
             _ => Node::cluster(&clock, |id| {
                 let quorums = "--replicas 2 --write-quorum 2 --hot-key-threshold 5";
                 flags(&format!("{quorums} --zone {id} --snapshot-dir $DIR/{id}"))
@@ -248,8 +253,12 @@ fn record() {
 
 /// Some statistics appear only after a while, so queries with missing names are repeated.
 fn check(name: &'static str) {
-    for release in Release::all() {
-        let (scene, file) = (Scene::start(&release, name), format!("interfaces/{name}.txt"));
+    let file = format!("interfaces/{name}.txt");
+    let mut releases = Release::all();
+    releases.retain(|release| name != "store" || release.path(&file).exists());
+    assert!(!releases.is_empty(), "{file} has not been recorded");
+    for release in releases {
+        let scene = Scene::start(&release, name);
         let (recorded, mut current) = (release.facts(&file), scene.big_keys(&release, |_| true));
         let deadline = Instant::now() + PATIENCE / 2;
         while !recorded.is_subset(&current) && Instant::now() < deadline {
@@ -275,6 +284,11 @@ fn the_names_of_a_node_with_users_and_tls_remain() {
 #[test]
 fn the_names_of_a_cluster_remain() {
     check("cluster");
+}
+
+#[test]
+fn the_names_of_a_store_remain() {
+    check("store");
 }
 
 #[test]

@@ -51,7 +51,7 @@ mod internal {
     pub use ringlane_protocol::text::Dump;
     pub use ringlane_protocol::{Limits, Protocols};
     pub use ringlane_pubsub::{ChangedKey, ChangedKeys, MessageCounters, PubSubLimits};
-    pub use ringlane_ring::{Point, Ring, RingHash, RingParameters};
+    pub use ringlane_ring::{Arcs, Point, Ring, RingHash, RingParameters};
     pub use ringlane_scripts::ScriptCounts;
     pub use ringlane_shard::counters::Counters;
     pub use ringlane_shard::{
@@ -84,6 +84,8 @@ include!("../data/compat/180dc55/ringlane.rs.in");
 include!("../data/compat/180dc55/ringlane_client.rs.in");
 include!("../data/compat/28ad6141/ringlane.rs.in");
 include!("../data/compat/28ad6141/ringlane_client.rs.in");
+include!("../data/compat/b0aa4f13/ringlane.rs.in");
+include!("../data/compat/b0aa4f13/ringlane_client.rs.in");
 
 /// A program may match these without a wildcard, so a new variant must not compile.
 #[cfg(feature = "server")]

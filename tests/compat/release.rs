@@ -16,6 +16,9 @@ pub type Facts = BTreeSet<String>;
 const PLAIN_BYTES_MAX: usize = 16 << 10;
 const PACKED: &str = ".packed";
 
+/// The commits of the releases 0.1.0, 0.2.0 and 0.3.0.
+pub const RELEASED: [&str; 3] = ["180dc55", "28ad6141", "b0aa4f13"];
+
 pub struct Release {
     pub name: String,
     directory: PathBuf,
@@ -36,7 +39,7 @@ impl Release {
         let mut directories = entries(&repository().join("tests/data/compat"));
         directories.retain(|path| path.join("interfaces").is_dir());
         let all: Vec<_> = directories.iter().map(|path| Self::named(file_name(path))).collect();
-        assert!(all.iter().any(|release| release.name == "180dc55"));
+        assert!(RELEASED.iter().all(|name| all.iter().any(|release| release.name == *name)));
         all
     }
 

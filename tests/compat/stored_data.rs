@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use crate::inventory;
 use crate::node::{IDS, Node, RECORDED_AT, ShiftedClock, scratch, word};
-use crate::release::{Facts, Release, assert_subset, write_new};
+use crate::release::{Facts, RELEASED, Release, assert_subset, write_new};
 use crate::script::{call, execute, try_call};
 
 const FIVE_MINUTES: u64 = 300;
@@ -283,10 +283,8 @@ fn the_data_of_a_cluster_with_a_leader_opens_whole() {
 }
 
 #[test]
-fn the_data_of_both_releases_moves_whole_into_a_cluster_with_a_leader() {
-    let mut releases = Release::all();
-    releases.retain(|it| ["180dc55", "28ad6141"].contains(&&*it.name));
-    assert_eq!(releases.len(), 2);
+fn the_data_of_each_release_moves_whole_into_a_cluster_with_a_leader() {
+    let releases = RELEASED.map(Release::named);
     for fixture in [SNAPSHOT, SNAPSHOT_AND_LOG, CLUSTER_SNAPSHOTS, CLUSTER_LOGS] {
         releases.iter().for_each(|release| fixture.move_to_leader(release));
     }
@@ -294,14 +292,15 @@ fn the_data_of_both_releases_moves_whole_into_a_cluster_with_a_leader() {
 
 #[test]
 fn the_data_of_several_groups_opens_whole() {
-    let release = Release::named("link-19");
-    for (fixture, age) in WITH_GROUPS.iter().zip([TEN_YEARS, FIVE_MINUTES]) {
-        fixture.open(&release, age, 1);
+    for release in ["link-19", "b0aa4f13"].map(Release::named) {
+        for (fixture, age) in WITH_GROUPS.iter().zip([TEN_YEARS, FIVE_MINUTES]) {
+            fixture.open(&release, age, 1);
+        }
     }
 }
 
 #[test]
-fn the_data_of_both_releases_migrates_whole_to_several_groups() {
+fn the_data_of_coordinators_migrates_whole_to_several_groups() {
     for release in ["180dc55", "28ad6141"].map(Release::named) {
         let (data, key, time) =
             (CLUSTER_LOGS.directory(), scratch().join("key"), RECORDED_AT + FIVE_MINUTES);

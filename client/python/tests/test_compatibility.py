@@ -73,7 +73,8 @@ def current_facts():
 
 def test_the_names_and_signatures_of_each_release_remain():
     records, current = sorted(RELEASES.glob("*/interfaces/python.txt")), current_facts()
-    assert RELEASES / "28ad6141/interfaces/python.txt" in records
+    for release in ("28ad6141", "b0aa4f13"):
+        assert RELEASES / release / "interfaces/python.txt" in records
     for record in records:
         assert sorted(set(record.read_text().splitlines()) - current) == [], record
 

@@ -134,7 +134,9 @@ fn open(release: &Path, database: &Postgresql) {
 fn the_tables_and_dirty_items_of_each_release_open_whole() {
     let all = fs::read_dir(releases()).unwrap().map(|entry| entry.unwrap().path());
     let with_sidecar: Vec<_> = all.filter(|it| it.join("input/store.toml").exists()).collect();
-    assert!(with_sidecar.iter().any(|release| release.ends_with("28ad6141")));
+    for name in ["28ad6141", "b0aa4f13"] {
+        assert!(with_sidecar.iter().any(|release| release.ends_with(name)), "{name}");
+    }
     for release in with_sidecar {
         open(&release, &require!(Postgresql::start(), "PostgreSQL"));
     }
