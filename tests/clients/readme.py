@@ -27,8 +27,8 @@ ROOT = Path(__file__).resolve().parents[2]
 BINARY = shlex.quote(str(Path(binary_from_arguments()).resolve()))
 PAGES = [
     "README.md",
-    "docs/tutorial.md",
-    "docs/configuration.md",
+    "docs/start.md",
+    "docs/reference/configuration.md",
     "docs/etcd.md",
     "docs/reference/cli.md",
     "docs/reference/http.md",

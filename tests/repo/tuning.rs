@@ -383,8 +383,8 @@ fn every_concern_is_a_file_and_a_paragraph_of_the_manual() {
     assert_eq!(files, sorted);
     let help =
         ToolOutput::new("--help", tool().arg("--help").output().expect("bash starts")).ends(0);
-    let manual = fs::read_to_string(directory().with_file_name("docs").join("tuning.md"));
-    let manual = manual.expect("docs/tuning.md");
+    let manual = fs::read_to_string(directory().with_file_name("docs").join("reference/tuning.md"));
+    let manual = manual.expect("docs/reference/tuning.md");
     for name in names {
         assert!(help.out.contains(&name), "--help does not name {name}");
         assert!(manual.contains(&format!("tuning/tune check {name}")), "the manual lacks {name}");

@@ -87,7 +87,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         }
         WaitAof => "Counts no replicas. A cluster needs `--fsync always`.",
         Role => "A master lists no replicas.",
-        Wait => "Covers [recent writes](../consistency.md#waiting-for-replicas).",
+        Wait => "Covers [recent writes](consistency.md#waiting-for-replicas).",
         ClientMaintenance => "From Redis Enterprise; pushes `MOVING` and `SMIGRATED`.",
         Cluster => {
             "Needs [`--redis-cluster`](../cluster.md#cluster-aware-clients-of-redis), except for \
@@ -117,7 +117,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         LatencyLatest | LatencyHistory => "Reports [stalls](../monitoring.md#stalls) above 2 ms.",
         LatencyHistogram => "Measures from arrival to reply.",
         ConfigSet => {
-            "Only this node's [live settings](../configuration.md#live-settings). A cluster with a leader shares `notify-keyspace-events`."
+            "Only this node's [live settings](configuration.md#live-settings). A cluster with a leader shares `notify-keyspace-events`."
         }
         Time => "Millisecond resolution.",
         _ => "",
