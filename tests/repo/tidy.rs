@@ -259,7 +259,8 @@ fn top_level(root: &Path, breaches: &mut Vec<String>) {
 /// Every file that a document names in backticks exists.
 fn named_files(root: &Path, breaches: &mut Vec<String>) {
     let documents = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(|name| root.join(name));
-    let more = fs::read_dir(root.join("docs")).into_iter().flatten().flatten().map(|e| e.path());
+    let folders = ["docs", "docs/reference"].map(|name| fs::read_dir(root.join(name)));
+    let more = folders.into_iter().flatten().flatten().flatten().map(|entry| entry.path());
     for document in documents.into_iter().chain(more).filter(|path| path.extension().is_some()) {
         let Ok(text) = fs::read_to_string(&document) else { continue };
         for (index, line) in text.lines().enumerate() {

@@ -54,7 +54,7 @@ pub fn difference(command: RespCommand) -> &'static str {
             "Can be [an estimate](redis.md#commands-about-the-whole-cluster) in a cluster without a leader."
         }
         FlushDb | FlushAll => "Other clients can briefly see some keys.",
-        SwapDb => "A cluster needs a [leader](../leader.md).",
+        SwapDb => "A cluster needs a [leader](../setups.md#store).",
         BLPop | BRPop | BZPopMin | BZPopMax => "Tries its keys one at a time.",
         XAdd | XTrim => {
             "`~` trims exactly, up to `LIMIT`. [`KEEPREF`, `DELREF` and `ACKED`](redis.md#streams) \
@@ -76,7 +76,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         }
         ReadOnly | ReadWrite | Asking => "Also accepted without a cluster.",
         CommandInfo | CommandDocs => "No tips or argument descriptions.",
-        Sentinel => "See [Failover](../cluster.md#failover-with-sentinel-clients).",
+        Sentinel => "See [Failover](../clients.md#sentinel-clients).",
         Shutdown => "`SAVE` and `NOSAVE` must agree with `--snapshot-dir`.",
         FullSync => {
             "Covers the whole cluster, and sends no later changes. See [Backups with `redis-cli`](../persistence.md#backups-with-redis-cli)."
@@ -87,14 +87,14 @@ pub fn difference(command: RespCommand) -> &'static str {
         }
         WaitAof => "Counts no replicas. A cluster needs `--fsync always`.",
         Role => "A master lists no replicas.",
-        Wait => "Covers [recent writes](consistency.md#waiting-for-replicas).",
+        Wait => "Covers [recent writes](quorums.md#waiting-for-replicas).",
         ClientMaintenance => "From Redis Enterprise; pushes `MOVING` and `SMIGRATED`.",
         Cluster => {
-            "Needs [`--redis-cluster`](../cluster.md#cluster-aware-clients-of-redis), except for \
+            "Needs [`--redis-cluster`](../clients.md#redis-cluster-clients), except for \
              `KEYSLOT`."
         }
         ClusterScan => {
-            "From Valkey 9.1. Needs [`--redis-cluster`](../cluster.md#cluster-aware-clients-of-redis). \
+            "From Valkey 9.1. Needs [`--redis-cluster`](../clients.md#redis-cluster-clients). \
              `SLOT` looks at all keys. Not in scripts."
         }
         ClusterSlots | ClusterShards | ClusterNodes => {
@@ -114,7 +114,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         ScriptShow => "From Valkey 8.",
         FunctionDump | FunctionRestore => "Ringlane's own format.",
         ModuleList => "Always empty.",
-        LatencyLatest | LatencyHistory => "Reports [stalls](../monitoring.md#stalls) above 2 ms.",
+        LatencyLatest | LatencyHistory => "Reports [stalls](diagnostics.md#stalls) above 2 ms.",
         LatencyHistogram => "Measures from arrival to reply.",
         ConfigSet => {
             "Only this node's [live settings](configuration.md#live-settings). A cluster with a leader shares `notify-keyspace-events`."
