@@ -1,6 +1,6 @@
 """Sentinel clients carry on when the master is killed, and when its successor hangs.
 
-Each library runs as a process of `sentinel_workers`, with the options that docs/cluster.md gives for it. For each
+Each library runs as a process of `sentinel_workers`, with the options that docs/clients.md gives for it. For each
 line on its input, a worker writes that line through the master, reads it from a replica, and prints it. It repeats
 both until they succeed. Arguments after the server's binary are flags for the nodes.
 """
@@ -33,7 +33,7 @@ LIBRARIES = {
     "node-redis": ["node", WORKERS / "javascript.js", "node-redis"],
     "Predis": ["php", WORKERS / "predis.php"],
 }
-# The permissions that docs/cluster.md gives.
+# The permissions that docs/clients.md gives.
 USERS = "user default off\nuser app on >secret ~* &* +@all -@dangerous +info +role\n"
 PATIENCE = 60
 

@@ -84,8 +84,9 @@ fn health(node: &Node) -> Option<String> {
 
 #[test]
 fn the_example_of_the_manual_works() {
-    let page = include_str!("../../docs/routers.md");
-    let example = page.split("```").nth(1).expect("an example").trim_start_matches("sh\n");
+    let page = include_str!("../../docs/cluster.md");
+    let section = page.split_once("\n## Routers\n").expect("a section on routers").1;
+    let example = section.split("```").nth(1).expect("an example").trim_start_matches("sh\n");
     let (node, router) = (loopback(), loopback());
     let local = |word: &str| match word.split_at_checked(9) {
         Some(("127.0.0.1", port)) => format!("{node}{port}"),

@@ -129,7 +129,7 @@ impl Replication {
     }
 
     /// Every read quorum shares a replica with every write quorum, and there is more than one
-    /// replica: the cluster then gives the guarantee of `docs/consistency.md` and refuses an
+    /// replica: the cluster then gives the guarantee of `docs/guarantees.md` and refuses an
     /// operation rather than break it. Otherwise availability comes first: other nodes stand in for
     /// dead ones.
     pub const fn is_strict(self) -> bool {
@@ -213,7 +213,7 @@ impl Replication {
 }
 
 const _: () = {
-    // What docs/consistency.md promises of the usual configurations.
+    // What docs/reference/quorums.md promises of the usual configurations.
     let usual = Replication::new(3, 2, 2).expect("valid");
     assert!(usual.is_strict() && usual.writes_meet() && !usual.may_miss_writes(2));
     let one_copy = Replication::new(1, 1, 1).expect("valid");

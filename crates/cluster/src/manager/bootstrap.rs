@@ -1,7 +1,8 @@
 //! Cluster bootstrap: decides when a node creates a cluster, and what it waits for until then.
 //!
-//! `docs/cluster.md` states the guarantee: of the nodes that are configured to join each other, one
-//! bootstraps the cluster, and none does so while another may know of an existing cluster.
+//! `docs/reference/membership.md` states the guarantee: of the nodes that are configured to join
+//! each other, one bootstraps the cluster, and none does so while another may know of an existing
+//! cluster.
 
 use core::fmt;
 use core::net::SocketAddr;

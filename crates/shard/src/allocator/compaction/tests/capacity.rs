@@ -79,7 +79,7 @@ fn most_memory_stays_usable_while_keys_of_all_sizes_are_replaced() {
 }
 
 #[test]
-#[ignore = "slow: checks the figures of docs/capacity.md"]
+#[ignore = "slow: checks the figures of docs/reference/memory.md"]
 fn usable_memory() {
     for (mebibytes, least) in [(2, [67, 49]), (8, [77, 84]), (16, [85, 88]), (64, [86, 90])] {
         let new = || Bench::new(Eviction::None, mebibytes * MIB, 1).with_addresses();
