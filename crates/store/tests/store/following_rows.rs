@@ -16,7 +16,8 @@ use crate::setup::{SIDECAR, Setup, wait_for_rows};
 fn the_example_runs_as_written() {
     require!(has_tool("redis-cli") && has_tool("psql"), "redis-cli and psql");
     let (database, port) = (require!(Postgresql::start_logical(), "PostgreSQL"), free_port());
-    let page = fs::read_to_string(repository().join("docs/follow.md")).unwrap();
+    let page = fs::read_to_string(repository().join("docs/backing.md")).unwrap();
+    let page = page.split_once("\n## Follow existing tables\n").unwrap().1;
     let page = page.replace("11211", &port.to_string());
     let page = page.replace("postgresql://app@127.0.0.1:5432/app", &database.url());
     let block = |language: &str| {

@@ -1,4 +1,5 @@
-//! Runs the examples of `docs/backing.md` as written, with the test's port and database.
+//! Runs the examples of `docs/backing.md` and `docs/reference/sidecar.md` as written, with the
+//! test's port and database.
 
 use std::fs;
 use std::path::Path;
@@ -11,14 +12,16 @@ use ringlane_harness::{
 
 use crate::setup::{SIDECAR, Setup, TABLES, set_all};
 
-/// The page's code blocks of one language.
-fn blocks(language: &str) -> Vec<String> {
-    let page = fs::read_to_string(repository().join("docs/backing.md")).unwrap();
-    let fenced = page.split("```").skip(1).step_by(2);
-    fenced
-        .filter_map(|block| block.strip_prefix(&format!("{language}\n")))
-        .map(Into::into)
-        .collect()
+/// The first code block of one language below a heading of a page.
+fn block(page: &str, heading: &str, language: &str) -> String {
+    let page = fs::read_to_string(repository().join(page)).unwrap();
+    let section = page.split_once(&format!("# {heading}\n")).unwrap().1;
+    let mut fenced = section.split("```").skip(1).step_by(2);
+    fenced.find_map(|block| block.strip_prefix(&format!("{language}\n"))).unwrap().to_owned()
+}
+
+fn example(language: &str) -> String {
+    block("docs/backing.md", "Write through the cache", language)
 }
 
 #[test]
@@ -27,7 +30,7 @@ fn the_example_runs_as_written() {
     let (database, port) = (require!(Postgresql::start(), "PostgreSQL"), free_port());
     let shipped =
         fs::read_to_string(repository().join("crates/store/examples/store.toml")).unwrap();
-    assert!(shipped.ends_with(&blocks("toml")[0]));
+    assert!(shipped.ends_with(&example("toml")));
     let local = |text: &str| {
         let text = text.replace("11211", &port.to_string());
         text.replace("postgresql://app@127.0.0.1:5432/app", &database.url())
@@ -43,14 +46,14 @@ fn the_example_runs_as_written() {
         command
     };
     let mut running = Vec::new();
-    for line in local(&blocks("sh")[0]).lines() {
+    for line in local(&example("sh")).lines() {
         match line.strip_suffix(" &") {
             Some(line) => running.push(Process::spawn(&mut shell(line))),
             None => assert!(Process::spawn(&mut shell(line)).wait().success(), "{line}"),
         }
     }
     running.last_mut().unwrap().wait_for_log("serving node");
-    for step in format!("\n{}", local(&blocks("console")[0])).split("\n$ ").skip(1) {
+    for step in format!("\n{}", local(&example("console"))).split("\n$ ").skip(1) {
         let (line, expected) = step.split_once('\n').unwrap_or((step, ""));
         let printed = || {
             let output = shell(line).output().unwrap();
@@ -69,7 +72,9 @@ fn the_example_runs_as_written() {
 fn the_operators_statements_store_load_and_delete_typed_rows() {
     let schema = "CREATE TABLE stock (id integer PRIMARY KEY, amount integer, version bigint);
                   INSERT INTO stock VALUES (1, 10, 0), (2, 20, 0)";
-    let (rest, flags) = (format!("{TABLES}{}", blocks("toml")[1]), ["--backed", "stock:=behind"]);
+    let statements = block("docs/reference/sidecar.md", "Your own statements", "toml");
+    let rest = format!("{TABLES}{statements}");
+    let flags = ["--backed", "stock:=behind"];
     let setup = require!(Setup::start("statements", schema, &rest, &flags), "PostgreSQL");
     assert_eq!(setup.redis(&["DECR", "stock:1"]), ":9");
     assert_eq!(setup.redis(&["GET", "stock:2"]), "20");
