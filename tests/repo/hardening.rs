@@ -155,5 +155,5 @@ fn the_chart_and_the_manual_name_the_current_version() {
     let chart = read(tuning("helm/Chart.yaml"));
     assert!(chart.contains(&format!("\nappVersion: {version}\n")), "{chart}");
     assert!(read(root.join("docs/deploy.md")).contains(&format!("ringlane:{version}")));
-    assert!(read(root.join("docs/install.md")).contains(&format!("ringlane_{version}-1_")));
+    assert!(read(root.join("docs/start.md")).contains(&format!("ringlane_{version}-1_")));
 }

@@ -1,5 +1,5 @@
 //! Serves the static files of the web console, a single page that displays the JSON endpoints
-//! (`docs/monitoring.md`).
+//! (`docs/reference/diagnostics.md`).
 //!
 //! The files need no build step and are served without authentication: they hold no data, and the
 //! page itself asks for the login. The page keeps the password in memory and sends it with each

@@ -61,7 +61,7 @@ fn every_line_has_a_kind_few_are_alike_and_none_has_a_key_a_value_or_a_password(
 
 #[test]
 fn the_documentation_names_every_kind_that_others_can_cause() {
-    let page = include_str!("../../../docs/monitoring.md");
+    let page = include_str!("../../../docs/reference/diagnostics.md");
     for kind in LogKind::ALL {
         assert!(page.contains(&format!("`{}`", kind.name())), "{kind:?}");
     }
