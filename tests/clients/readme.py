@@ -1,6 +1,7 @@
 """Runs the examples of the README and the manual as written, except for ports and directories.
 
-- In a `sh` block, a line that ends with `&` starts a server. `ringlane init` and `export REDISCLI_AUTH` run too.
+- In a `sh` block, a line that ends with `&` starts a server, and so does `cargo run --release`.
+  `ringlane init` and `export REDISCLI_AUTH` run too.
 - In a `console` block, each `$` line must print the lines below it; `...` matches any text.
 - Consecutive `python` blocks form one program, whose output is in its `# prints` comments.
 - A `toml` block that begins with `# NAME.toml` is written to that file.
@@ -28,9 +29,9 @@ BINARY = shlex.quote(str(Path(binary_from_arguments()).resolve()))
 PAGES = [
     "README.md",
     "docs/start.md",
-    "docs/reference/configuration.md",
     "docs/etcd.md",
     "docs/reference/cli.md",
+    "docs/reference/configuration.md",
     "docs/reference/http.md",
     "docs/reference/redis.md",
 ]
@@ -100,7 +101,8 @@ class Page:
 
     def sh(self, text):
         ports, configs = [], []
-        for line in text.splitlines():
+        for written in text.splitlines():
+            line = re.sub(r"^cargo run --release( +#.*)?$", "ringlane &", written)
             flags = line.removeprefix("ringlane").replace("&", "")
             if re.match(r"etcd .*&", line):
                 command = shlex.split(self.localise(line.removesuffix("&")))
