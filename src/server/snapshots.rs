@@ -23,7 +23,7 @@ use super::node::Node;
 use super::warm::WarmMemory;
 use ringlane_config::size::Size;
 use ringlane_config::{Config, SnapshotConfig};
-use ringlane_core::shared_snapshots::{NO_COPY, SharedSnapshots};
+use ringlane_core::shared_snapshots::{NO_COPY, OUTDATED, SharedSnapshots, is_up_to_date};
 use ringlane_metrics::faults::Fault;
 use ringlane_snapshot::SnapshotManifest;
 use ringlane_sys::log_directory::{JournalDirectory, has_log};
@@ -72,6 +72,8 @@ pub(super) struct SnapshotWriter {
     retention: Retention,
     /// Whether the newest snapshot holds a copy of the keys.
     is_newest_a_backup: bool,
+    /// Whether the write-ahead log has damage that only a snapshot removes.
+    has_damaged_log: bool,
     /// The highest limits that this process has had.
     limits: DataLimits,
     /// The seed of the hash that maps keys to cores; set by `start`.
@@ -124,6 +126,7 @@ impl SnapshotWriter {
             directory,
             retention: Retention::default(),
             is_newest_a_backup: newest.as_ref().is_some_and(replicated::is_backup),
+            has_damaged_log: false,
             limits: DataLimits::default(),
             hash_seed: 0,
             orders,
@@ -257,10 +260,18 @@ impl SnapshotWriter {
         state.begun += 1;
         state.status.saving_since = Some(node.clock.now());
         drop(state);
+        let is_outdated = was_wanted && !is_final && !replicated::await_up_to_date(node);
         let outcome = self.save_backup(node, is_final);
         let mut state = shared(node).state();
         state.status.saving_since = None;
+        state.is_outdated = is_outdated && outcome.is_ok();
         match outcome {
+            Ok(_) if is_outdated => {
+                state.ended = state.begun;
+                state.status.failure = None;
+                log::warn!(kind = "snapshot"; "{OUTDATED}");
+                Ok(())
+            }
             Ok(manifest) => {
                 (state.ended, state.succeeded) = (state.begun, state.begun);
                 let (status, now) = (&mut state.status, node.clock.now());
@@ -326,6 +337,16 @@ impl SnapshotWriter {
             return Err(Unsaved::Failed(replicated::COPYING.into()));
         }
         if self.is_newest_a_backup { Ok(manifest) } else { Err(Unsaved::NoCopy) }
+    }
+
+    /// Whether a snapshot would only show that a node of a strict cluster has yet to get any data.
+    fn is_blank(&self, node: &Node, manifest: &SnapshotManifest) -> bool {
+        let has_joined = manifest.files.iter().any(|it| !it.summary.recovery_metadata.is_empty());
+        node.running_log().is_none()
+            && !is_up_to_date(node)
+            && manifest.total(|file| file.summary.items) == 0
+            && !(manifest.is_final && has_joined)
+            && !self.has_damaged_log
     }
 
     fn order(&self, node: &Node, core: usize, order: Order) {

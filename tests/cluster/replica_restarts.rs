@@ -9,6 +9,7 @@ use ringlane_harness::{loopback, ringlane, wait_for};
 use crate::restarts::{Disks, KEYS, change, expect_changed, set, strict};
 
 pub const LOSS: &str = "acknowledged writes may be lost";
+const OUTDATED: &str = "-ERR the snapshot was saved, but may lack writes";
 pub const LIBRARY: &str =
     r##""#!lua name=l\nredis.register_function('seven', function() return 7 end)""##;
 
@@ -159,7 +160,7 @@ fn a_node_that_waits_for_its_cluster_takes_a_snapshot() {
     stop_all(&mut cluster);
     for node in &mut cluster.nodes {
         node.start();
-        wait_for("the snapshot", || node.client().ask("SAVE") == "+OK");
+        wait_for("the snapshot", || node.client().ask("SAVE").contains(OUTDATED));
         node.kill();
     }
     cluster.nodes.iter_mut().for_each(Node::start);
@@ -241,6 +242,85 @@ fn a_graceful_stop_of_all_nodes_reports_no_loss_although_two_are_spares() {
     assert!(!logs(&cluster).contains(LOSS));
 }
 
+/// The exit code and the output of a command of `ringlane snapshot`.
+fn run(arguments: &[&str]) -> (Option<i32>, String) {
+    let output = ringlane().arg("snapshot").args(arguments).output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code(), said)
+}
+
+#[test]
+fn a_backup_without_a_leader_fails_but_rescues_the_keys() {
+    let disks = Disks::in_memory("replica-cut-off-backup");
+    let mut cluster = form(&disks, &["--snapshot-dir"]);
+    let survivor = (cluster.leader() + 1) % 3;
+    let node = cluster.nodes.remove(survivor);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    wait_for("the refusal", || node.client().ask("BGSAVE").contains("not up to date"));
+    assert!(node.client().ask("SAVE").starts_with(OUTDATED));
+    let (code, said) = run(&["verify", &disks.of(&node.id)]);
+    assert!(code == Some(0) && said.ends_with(&format!("is sound: {KEYS} keys\n")), "{said}");
+    // The backup of a store fits every node.
+    let other = disks.of(&cluster.nodes[0].id);
+    let (code, said) =
+        run(&["restore", &disks.of(&node.id), "--snapshot-dir", &other, "--node-id", "other"]);
+    assert_eq!(code, Some(0), "{said}");
+}
+
+#[test]
+fn a_backup_of_a_sharded_store_has_all_groups_of_its_own_node() {
+    let disks = Disks::in_memory("groups-backup");
+    let flags = ["--snapshot-dir", "--leave-timeout", "0s", "--eviction", "none"];
+    let mut cluster = disks.cluster(3, &strict(&flags));
+    set(&cluster.nodes[0], 0..KEYS, "old");
+    cluster.up().for_each(|node| assert_eq!(node.client().ask("SAVE"), "+OK"));
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let config = disks.of("ringlane.toml");
+    std::fs::write(&config, "node-id = \"n1\"\n").unwrap();
+    let restore = |into: &str, flags: &[&str]| {
+        run(&[&["restore", &disks.of("n0"), "--snapshot-dir", &disks.of(into)], flags].concat())
+    };
+    for (code, said) in [restore("n1", &[]), restore("new", &["--config", &config])] {
+        assert!(code == Some(1) && said.contains("node n0, but this is node n1"), "{said}");
+    }
+    let (code, said) = restore("n1", &["--node-id", "n0"]);
+    assert!(code == Some(0) && said.contains("the backup of node n0"), "{said}");
+
+    std::fs::remove_dir_all(disks.of("n2")).unwrap();
+    let node = &mut cluster.nodes[2];
+    node.start();
+    assert!(node.client().ask("SAVE").contains("no snapshot was saved"));
+    assert!(node.leave().0.success());
+    assert!(run(&["verify", &disks.of("n2")]).1.contains("there is no snapshot"));
+}
+
+#[test]
+fn the_final_snapshot_of_a_node_that_copies_a_group_is_no_backup() {
+    let disks = Disks::in_memory("groups-copying-backup");
+    let flags = ["--snapshot-dir", "--leave-timeout", "0s", "--rebalance-rate", "1MiB"];
+    let mut cluster = disks.cluster(4, &strict(&flags));
+    for key in 0..40 {
+        cluster.nodes[0].client().store(&format!("{{large}}{key}"), &[b'x'; 300_000]);
+    }
+    let bytes = |node: &Node| {
+        let memory = node.client().info("memory");
+        let bytes = memory.lines().find_map(|it| it.strip_prefix("used_memory_dataset:"));
+        bytes.unwrap().parse::<u64>().unwrap()
+    };
+    let node = cluster.nodes.iter_mut().max_by_key(|it| bytes(it)).unwrap();
+    let directory = disks.of(&node.id);
+    node.kill();
+    std::fs::remove_dir_all(&directory).unwrap();
+    node.start();
+    // The empty groups are complete long before a quarter of the large one.
+    wait_for("a part of the keys", || bytes(node) > 3 << 20);
+    assert!(node.leave().0.success());
+    let (code, said) = run(&["verify", &directory]);
+    assert!(code == Some(1) && said.contains("is incomplete"), "{said}");
+    let (code, said) = run(&["merge", &disks.of("merged"), &directory]);
+    assert!(code == Some(0) && said.contains("is incomplete"), "{said}");
+}
+
 #[test]
 fn a_replica_that_has_become_a_spare_gives_no_backup() {
     let disks = Disks::in_memory("replica-spare-backup");
@@ -251,11 +331,6 @@ fn a_replica_that_has_become_a_spare_gives_no_backup() {
     let mut heavy = disks.node_by(&REPLICATED_LOG, "n3", loopback(), &[], &flags);
     heavy.start();
     cluster.nodes.push(heavy);
-    let run = |arguments: &[&str]| {
-        let output = ringlane().arg("snapshot").args(arguments).output().unwrap();
-        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        (output.status.code(), said)
-    };
     let find_spare = || cluster.up().find(|node| node.process().log().contains("saved 0 items"));
     wait_for("a snapshot that supersedes the spare's last backup", || find_spare().is_some());
     let spare = find_spare().unwrap();

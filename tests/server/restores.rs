@@ -72,6 +72,12 @@ fn a_restore_changes_nothing_while_the_node_runs_or_if_the_backup_is_damaged() {
     converse(&server, &[("SAVE", "+OK")]);
     expect_refusal("stop it first");
     stop(server);
+    fs::create_dir(directory.join("snapshots/stopped")).unwrap();
+    expect_refusal("stopped is in the way");
+    fs::remove_file(backup.join("snapshot-0000000001/libraries")).unwrap();
+    expect_refusal("libraries is missing");
+    // A node without scripts has this file instead.
+    fs::write(backup.join("snapshot-0000000001/no-libraries"), b"").unwrap();
     fs::write(backup.join("snapshot-0000000001/core-0"), b"").unwrap();
     expect_refusal("core-0");
 }
@@ -82,10 +88,13 @@ fn no_node_starts_from_a_restore_that_was_interrupted_or_has_missed_the_log() {
     let log = directory.join("journal");
     let flags = ["--log-dir", text(&log)];
     let backup = back_up_and_flush(&directory, &flags);
-    // A directory under the name of a file makes the removal of the old files fail.
-    let obstacle = directory.join("snapshots/stopped");
+    // The libraries of a merge are beside its snapshot, and are written last, under this name.
+    let merged = directory.join("merged");
+    assert_eq!(run(&["snapshot", "merge", text(&merged), text(&backup)]).0, Some(0));
+    fs::copy(backup.join("snapshot-0000000001/libraries"), merged.join("libraries")).unwrap();
+    let obstacle = directory.join("snapshots/libraries.new");
     fs::create_dir(&obstacle).unwrap();
-    assert_eq!(restore(&directory, &backup, &[]).0, Some(1));
+    assert_eq!(restore(&directory, &merged, &[]).0, Some(1));
     assert!(refusal(&directory, &flags).contains("was interrupted"));
     fs::remove_dir(obstacle).unwrap();
 
@@ -111,4 +120,61 @@ fn the_files_that_root_restores_belong_to_the_owner_of_the_directory() {
     for path in paths_below(&home) {
         assert_eq!(path.metadata().unwrap().uid(), NOBODY, "{path:?}");
     }
+}
+
+#[test]
+fn a_restore_can_be_repeated_from_a_snapshot_beside_the_memory_directory() {
+    let directory = scratch("restore-nested");
+    back_up_and_flush(&directory, &["--scripts", "off"]);
+    let memory = directory.join("snapshots/memory");
+    fs::create_dir(&memory).unwrap();
+    fs::write(memory.join("memory"), b"old").unwrap();
+    for _ in 0..2 {
+        let (code, said) =
+            restore(&directory, &generation(&directory, 1), &["--memory-dir", text(&memory)]);
+        assert_eq!(code, Some(0), "{said}");
+    }
+    assert!(!memory.join("memory").exists());
+    converse(&start(&directory, &[]), &[("GET kept", "1")]);
+}
+
+#[test]
+fn a_restore_does_not_silently_drop_the_log_beside_a_backup() {
+    let directory = scratch("restore-later-log");
+    let crashed = directory.join("snapshots");
+    let flags = ["--log-dir", text(&crashed), "--fsync", "always"];
+    let server = start(&directory, &flags);
+    converse(&server, &[("SAVE", "+OK"), ("SET later 1", "+OK")]);
+    server.signal("KILL");
+    server.ended();
+    let other = directory.join("other");
+    let (code, said) = restore(&other, &crashed, &[]);
+    assert!(code == Some(1) && said.contains("also has a write-ahead log"), "{said}");
+    let verified = run(&["snapshot", "verify", text(&crashed)]);
+    for (code, said) in [verified, restore(&other, &generation(&directory, 1), &[])] {
+        assert!(code == Some(0) && said.contains("warning: the write-ahead log"), "{said}");
+    }
+    stop(start(&directory, &flags));
+    assert_eq!(restore(&other, &crashed, &[]).0, Some(0));
+    converse(&start(&other, &[]), &[("GET later", "1")]);
+}
+
+#[test]
+fn no_node_loses_its_log_to_a_restore_into_another_directory() {
+    let directory = scratch("restore-mistyped");
+    let log = directory.join("journal");
+    let flags = ["--log-dir", text(&log)];
+    let backup = back_up_and_flush(&directory, &flags);
+    let other = directory.join("other");
+    let (code, said) = restore(&other, &backup, &flags);
+    assert!(code == Some(1) && said.contains("correct --snapshot-dir"), "{said}");
+    assert!(!other.exists() && !log.join("set-aside").exists());
+
+    // The command cannot tell the directory of another node from the right one.
+    fs::create_dir(&other).unwrap();
+    stop(start(&other, &[]));
+    assert_eq!(restore(&other, &backup, &flags).0, Some(0));
+    assert!(refusal(&directory, &flags).contains("a restore into another directory"));
+    assert_eq!(restore(&directory, &backup, &flags).0, Some(0));
+    converse(&start(&directory, &flags), &[("GET kept", "1")]);
 }

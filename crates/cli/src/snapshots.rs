@@ -73,7 +73,7 @@ pub(super) enum SnapshotCommand {
         /// A node's --snapshot-dir, or one snapshot in it.
         directory: PathBuf,
     },
-    /// Read snapshots in full, and count their keys; exit code 1 if one is corrupt or from a spare.
+    /// Read snapshots in full, and count their keys; exit code 1 if one is corrupt or incomplete.
     Verify {
         /// A node's --snapshot-dir, or one snapshot in it.
         directory: PathBuf,

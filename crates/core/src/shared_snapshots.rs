@@ -5,12 +5,30 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
+use crate::node::SharedNode;
 use ringlane_metrics::stats::persistence::SnapshotStatus;
 use ringlane_shard::SaveBacklog;
 
 /// Why an attempt has ended with neither a snapshot nor a failure.
 pub const NO_COPY: &str = "no snapshot was saved, because this node is a spare or has yet to copy the \
     keys: back up a node that has a share in `ringlane cluster status`";
+
+/// Why a requested snapshot is no backup, although it was written.
+pub const OUTDATED: &str = "the snapshot was saved, but may lack writes, because this node is not up to \
+    date with a leader: keep it only to rescue this node's data, and back up when `ringlane health \
+    cluster` passes";
+
+/// Whether a node's keys are those of its cluster, apart from the usual lag of a follower. Only a
+/// strict cluster can tell.
+pub fn is_up_to_date(node: &SharedNode) -> bool {
+    let (Some(_), Some(cluster)) = (&node.replication, &node.config.cluster) else { return true };
+    let Some(view) = node.members().filter(|it| it.is_filled) else { return false };
+    let Some(log) = node.running_log() else { return true };
+    let mut shares = view.members.iter().zip(&view.shares);
+    let is_replica = !node.config.has_leader()
+        || shares.any(|(member, share)| *member.id == *cluster.node_id && *share > 0.0);
+    is_replica && log.status().has_serving_leader
+}
 
 /// The snapshot state shared by all threads of a node.
 #[derive(Debug, Default)]
@@ -35,6 +53,8 @@ pub struct State {
     pub ended: u64,
     /// The number of the last attempt that has succeeded.
     pub succeeded: u64,
+    /// Whether the last attempt that has ended has written an [`OUTDATED`] snapshot.
+    pub is_outdated: bool,
     /// The cluster's new members, until the snapshot writer has recorded them.
     pub members: Option<Vec<Arc<str>>>,
 }
@@ -83,6 +103,7 @@ impl SharedSnapshots {
         let state = self.state();
         (state.ended >= number).then(|| match state.succeeded >= number {
             true => Ok(()),
+            false if state.is_outdated => Err(OUTDATED.into()),
             false => Err(state.status.failure.clone().unwrap_or_else(|| NO_COPY.into())),
         })
     }

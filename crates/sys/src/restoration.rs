@@ -2,7 +2,8 @@
 //!
 //! The backup is copied, and the old files are [set aside](crate::set_aside), before anything is removed. While
 //! the directories then hold parts of both, the mark in the snapshot directory's lock file keeps a node
-//! from starting. That mark also makes any warm-restart memory stale.
+//! from starting. That mark also makes any warm-restart memory stale. The log's lock file gets a mark too, so
+//! that the node does not start with the emptied log and other snapshots.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
@@ -52,6 +53,7 @@ pub fn restore(
     libraries: Option<&[u8]>,
 ) -> Result<Restoration, String> {
     let home = &directories.snapshots;
+    check_directories(directories, backup)?;
     let owner = Owner::of(home);
     let snapshots = SnapshotDirectory::locked_by(home, owner.lock(home, snapshot_directory::LOCK)?);
     let log = directories.log.as_deref().filter(|it| it.exists());
@@ -59,11 +61,34 @@ pub fn restore(
     let memory = directories.memory.as_deref().filter(|it| it.exists());
     let _memory_lock = memory.map(lock_memory).transpose()?;
     let places = Vec::from_iter([home.as_path()].into_iter().chain(log).chain(memory));
-    replace_data(&snapshots, &places, backup, libraries, owner).map_err(|error| {
+    replace_data(&snapshots, &places, log, backup, libraries, owner).map_err(|error| {
         let _ = snapshots.discard();
         let shown = home.display();
         format!("cannot restore into {shown} ({error}): correct that, and repeat the command")
     })
+}
+
+/// Refuses directories that cannot be those of one node, before anything is created in them.
+fn check_directories(directories: &DataDirectories, backup: &Generation) -> Result<(), String> {
+    let home = &directories.snapshots;
+    let is_used = home.join(snapshot_directory::LOCK).exists()
+        || data_in(home).is_ok_and(|paths| !paths.is_empty());
+    if let Some(log) = directories.log.as_deref().filter(|it| !is_used && has_log(it)) {
+        return Err(format!(
+            "{} has a write-ahead log, but no node has used {}: correct --snapshot-dir, or move \
+             the log away if its snapshots are lost",
+            log.display(),
+            home.display()
+        ));
+    }
+    let Ok(scratch) = home.join(snapshot_directory::UNFINISHED).canonicalize() else {
+        return Ok(());
+    };
+    let mut paths = [&backup.path].into_iter().chain(&directories.log).chain(&directories.memory);
+    match paths.find(|it| it.canonicalize().is_ok_and(|it| it.starts_with(&scratch))) {
+        Some(path) => Err(format!("a restore would delete {}: move it elsewhere", path.display())),
+        None => Ok(()),
+    }
 }
 
 /// Checks that a node with this `log` directory may start from `snapshots`, and records that it has.
@@ -72,8 +97,14 @@ pub fn restore(
 /// A sentence that says why the node does not start.
 pub fn confirm(snapshots: &Path, log: Option<&Path>) -> Result<(), String> {
     let shown = snapshots.display();
-    let mark = fs::read(snapshots.join(snapshot_directory::LOCK)).unwrap_or_default();
-    match RunMark::decode(&mark) {
+    let lock = snapshots.join(snapshot_directory::LOCK);
+    let log_lock = log.filter(|it| !has_log(it)).map(|it| it.join(log_directory::LOCK));
+    let emptied_log = log_lock.filter(|it| read_mark(it) == Some(FINISHED));
+    let record_start = |lock: &PathBuf| {
+        write_mark(lock, RunMark { lineage: random_seed(), run: 0 })
+            .map_err(|error| format!("cannot write to {}: {error}", lock.display()))
+    };
+    match read_mark(&lock) {
         Some(UNFINISHED) => Err(format!(
             "a restore into {shown} was interrupted: repeat `ringlane snapshot restore`"
         )),
@@ -83,21 +114,32 @@ pub fn confirm(snapshots: &Path, log: Option<&Path>) -> Result<(), String> {
                  `ringlane snapshot restore` with --log-dir",
                 log.display()
             )),
-            None => write_mark(snapshots, RunMark { lineage: random_seed(), run: 0 })
-                .map_err(|error| format!("cannot write to {shown}: {error}")),
+            None => emptied_log.iter().chain([&lock]).try_for_each(record_start),
         },
-        _ => Ok(()),
+        _ => match emptied_log {
+            Some(log_lock) => Err(format!(
+                "a restore into another directory than {shown} has set the write-ahead log aside: \
+                 repeat `ringlane snapshot restore` with this --snapshot-dir, or remove {} to \
+                 start without that log",
+                log_lock.display()
+            )),
+            None => Ok(()),
+        },
     }
 }
 
 fn replace_data(
     snapshots: &SnapshotDirectory,
     places: &[&Path],
+    log: Option<&Path>,
     backup: &Generation,
     libraries: Option<&[u8]>,
     owner: Owner,
 ) -> io::Result<Restoration> {
     let home = snapshots.path();
+    let found = places.iter().map(|it| data_in(it)).collect::<io::Result<Vec<_>>>()?;
+    found.iter().flatten().try_for_each(|it| check_removable(it))?;
+    let source = backup.path.canonicalize()?;
     let unfinished = snapshots.begin()?;
     owner.take(&unfinished)?;
     for entry in fs::read_dir(&backup.path)? {
@@ -110,16 +152,22 @@ fn replace_data(
     let reason = format!("replaced by a restore of {}", backup.path.display());
     let mut old = Vec::new();
     let mut sets = Vec::new();
-    for place in places {
-        let paths = data_in(place)?;
+    for (place, paths) in places.iter().zip(found) {
         // Two of the directories may be the same, and then have the same set.
         let set = set_aside::preserve(place, &paths, None, &reason);
         owner.take(&place.join(set_aside::ROOT))?;
         sets.extend(set?.filter(|it| !sets.contains(it)));
         old.extend(paths);
     }
+    // A backup among the node's own files stays, so that the command can be repeated.
+    old.retain(|it| !it.canonicalize().is_ok_and(|it| it == source));
+    old.retain(|it| libraries.is_none() || *it != home.join(LIBRARIES));
 
-    write_mark(home, UNFINISHED)?;
+    let lock = home.join(snapshot_directory::LOCK);
+    write_mark(&lock, UNFINISHED)?;
+    if let Some(log) = log {
+        write_mark(&log.join(log_directory::LOCK), FINISHED)?;
+    }
     // The numbers go on rising, so that later backups follow this one.
     let snapshot = snapshots.commit_above(backup.number)?;
     for path in old.iter().filter(|it| it.symlink_metadata().is_ok()) {
@@ -133,7 +181,7 @@ fn replace_data(
         owner.take(&home.join(LIBRARIES))?;
     }
     places.iter().try_for_each(|place| File::open(place)?.sync_all())?;
-    write_mark(home, FINISHED)?;
+    write_mark(&lock, FINISHED)?;
     Ok(Restoration { snapshot, sets })
 }
 
@@ -143,21 +191,34 @@ fn data_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
-        if snapshot_directory::is_data(name) || log_directory::is_data(name) || name == MEMORY_FILE
-        {
+        let is_memory = name == MEMORY_FILE && !path.is_dir();
+        if snapshot_directory::is_data(name) || log_directory::is_data(name) || is_memory {
             paths.push(path);
         }
     }
     Ok(paths)
 }
 
+/// Fails for a directory under the name of a file, and for a file under that of a snapshot.
+fn check_removable(path: &Path) -> io::Result<()> {
+    let kind = path.symlink_metadata()?.file_type();
+    let is_snapshot = Generation::at(path.to_owned()).is_some();
+    if kind.is_symlink() || kind.is_dir() == is_snapshot {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("{} is in the way", path.display())))
+}
+
+fn read_mark(lock: &Path) -> Option<RunMark> {
+    RunMark::decode(&fs::read(lock).ok()?)
+}
+
 /// Durably overwrites the mark, in the form that a node gives it while it runs.
-fn write_mark(snapshots: &Path, mark: RunMark) -> io::Result<()> {
-    let path = snapshots.join(snapshot_directory::LOCK);
-    let mut file = OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW).open(path)?;
+fn write_mark(lock: &Path, mark: RunMark) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW).open(lock)?;
     file.write_all(&[&mark.encode()[..], &[0]].concat())?;
     file.sync_all()?;
-    File::open(snapshots)?.sync_all()
+    File::open(lock.with_file_name("."))?.sync_all()
 }
 
 fn lock_memory(directory: &Path) -> Result<File, String> {

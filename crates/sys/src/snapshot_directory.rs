@@ -39,6 +39,10 @@ pub const STOPPED: &str = "stopped";
 /// The file that says that a replica has run without the write-ahead log since that was last rewritten.
 /// It may have acknowledged entries that the log lacks.
 pub const UNLOGGED: &str = "unlogged";
+/// An empty file in the final snapshot of a replica that was still copying some of its groups.
+pub const INCOMPLETE: &str = "incomplete";
+/// An empty file that a snapshot has in place of [`LIBRARIES`] if its node ran without scripts.
+pub const NO_LIBRARIES: &str = "no-libraries";
 const LIMITS: &str = "limits";
 /// The first word of the limits file, with the version of its format.
 const LIMITS_FORMAT: &str = "RLLIMITS-1 ";
@@ -47,7 +51,7 @@ const MEMBERS: &str = "members";
 const MEMBERS_FORMAT: &str = "RLMEMBERS-1 ";
 const MANIFEST: &str = "manifest";
 const PREFIX: &str = "snapshot-";
-const UNFINISHED: &str = "unfinished";
+pub(crate) const UNFINISHED: &str = "unfinished";
 /// Far more than a manifest has with any number of cores.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 

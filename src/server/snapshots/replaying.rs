@@ -158,6 +158,7 @@ impl SnapshotWriter {
         self.journal = Some(JournalHandle::start(node, directory, &recovery, base_bytes)?);
         self.begin_journals(node, Some(replay), has_left_out, surplus);
         if recovery.fault.is_some() {
+            self.has_damaged_log = true;
             shared(node).request();
         }
         Ok(())

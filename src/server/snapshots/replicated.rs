@@ -16,6 +16,7 @@ use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_config::Fsync;
 use ringlane_core::Checkpoint;
 use ringlane_core::shared_replication::{Pause, SharedReplication};
+use ringlane_core::shared_snapshots::is_up_to_date;
 use ringlane_journal::{JournalLayout, JournalRecovery, JournalReplay};
 use ringlane_snapshot::{CoreSummary, SnapshotManifest};
 use ringlane_sys::snapshot_directory::{self, STOPPED, UNLOGGED};
@@ -26,6 +27,8 @@ use ringlane_types::time::Instant;
 pub(super) const COPYING: &str = "the replica is copying its keys";
 /// The pause before each attempt at a snapshot that the write-ahead log needs.
 pub(super) const REPAIR_PAUSE: Duration = Duration::from_secs(2);
+/// How long a requested snapshot waits for a failover to end, or for the node to catch up.
+const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 
 /// What a node has loaded from its disk.
 #[derive(Clone, Copy)]
@@ -186,6 +189,20 @@ pub(super) fn is_repair_due(node: &Node, rested: Duration) -> bool {
         (it.needs_snapshot.load(SeqCst) || it.has_long_log.load(SeqCst)) && may_save(it)
     };
     rested >= REPAIR_PAUSE && node.running_log().is_some_and(is_needed)
+}
+
+/// Whether the node is up to date with its cluster, or becomes so soon.
+pub(super) fn await_up_to_date(node: &Node) -> bool {
+    let since = std::time::Instant::now();
+    while !is_up_to_date(node) {
+        let is_member = node.members().is_some_and(|it| it.epoch > 0);
+        let may_follow = is_member && !is_spare(node) && !node.is_copying() && !node.is_stopping();
+        if !may_follow || since.elapsed() >= CATCH_UP_TIME {
+            return false;
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+    true
 }
 
 /// Whether other nodes are the replicas, and this one keeps no keys.

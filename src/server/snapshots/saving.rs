@@ -37,6 +37,9 @@ impl SnapshotWriter {
     ) -> Result<SnapshotManifest, Unsaved> {
         let mut start = SaveStart { changes: 0, libraries: None };
         let saved = self.write(node, is_final, &mut start).and_then(|manifest| {
+            if self.is_blank(node, &manifest) {
+                return Err(Unsaved::NoCopy);
+            }
             let (home, log_sync) = (&self.config.directory, (!is_final).then_some(&node.log_sync));
             node.scripts.iter().try_for_each(|it| scripts::save(it, home, log_sync))?;
             Ok((manifest, self.directory.commit()?))
@@ -51,6 +54,7 @@ impl SnapshotWriter {
             path.display()
         );
         self.is_newest_a_backup = is_backup(&manifest);
+        self.has_damaged_log = false;
         self.retention.record_written(&path);
         let _files = node.stored.lock_files();
         if let Err(why) = self.retention.prune(node, &self.directory, self.config.keep as usize) {
@@ -84,6 +88,11 @@ impl SnapshotWriter {
         if let Some(scripts) = &node.scripts {
             let libraries = start.libraries.take().unwrap_or_else(|| scripts.dump());
             directory::replace(&path.join(scripts::LIBRARIES), &libraries)?;
+        } else {
+            directory::create(&path.join(directory::NO_LIBRARIES))?;
+        }
+        if is_final && node.is_copying() {
+            directory::create(&path.join(directory::INCOMPLETE))?;
         }
         if replica.is_none() && node.running_log().is_some() {
             // It has begun under the coordinators, and has no checkpoint.

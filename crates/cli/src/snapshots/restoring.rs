@@ -4,11 +4,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ringlane_config::Config;
+use ringlane_config::cluster::ClusterConfig;
+use ringlane_core::Checkpoint;
+use ringlane_snapshot::SnapshotManifest;
 use ringlane_sys::log_directory;
 use ringlane_sys::restoration::{self, DataDirectories};
 use ringlane_sys::snapshot_directory::{self, Generation};
 
-use super::verifying::count_keys;
+use super::verifying::{count_keys, later_log, log_warning};
 use crate::local_node::PACKAGE_FILE;
 use crate::settings::Settings;
 use crate::transfer::libraries;
@@ -31,19 +35,66 @@ pub(crate) struct RestoreArguments {
     /// The node's --memory-dir
     #[arg(long, value_name = "DIR")]
     memory_dir: Option<PathBuf>,
+    /// The node whose backup this must be [default: the node-id of --config, or of the node's snapshots]
+    #[arg(long, value_name = "ID")]
+    node_id: Option<String>,
 }
 
 /// Runs the command, and returns its output.
 pub(super) fn restore(arguments: &RestoreArguments) -> Result<String, String> {
-    let directories = arguments.directories()?;
+    let settings = arguments.settings().map_err(|error| error.0)?;
+    let directories = arguments.directories(&settings)?;
     let backup = newest(&arguments.backup)?;
+    let manifest = backup.manifest()?;
+    if backup.path != arguments.backup && later_log(&backup, &manifest).is_some() {
+        return Err(format!(
+            "{} also has a write-ahead log, which a restore does not copy: to keep its writes, start \
+             and stop a standalone node with a copy of that directory as --log-dir, and restore the \
+             copy; to give them up, name {}",
+            arguments.backup.display(),
+            backup.path.display()
+        ));
+    }
+    let warning = log_warning(&backup);
+    let owner = sole_owner(&manifest);
+    let node = arguments.node_id.clone().or_else(|| node_id(&settings, &directories.snapshots));
+    if let Some((owner, node)) = owner.zip(node).filter(|(owner, node)| owner != node) {
+        return Err(format!(
+            "{} has the keys of node {owner}, but this is node {node}: restore its own backup, or \
+             give --node-id {owner} if it takes the place of that node",
+            backup.path.display()
+        ));
+    }
     let keys = count_keys(&backup)?;
     let libraries = libraries_beside(&backup)?;
     let restored = restoration::restore(&directories, &backup, libraries.as_deref())?;
     let mut text =
         format!("restored {} as {}: {keys}\n", backup.path.display(), restored.snapshot.display());
     text.extend(restored.sets.iter().map(|it| format!("the old files are in {}\n", it.display())));
+    text.extend(
+        owner.map(|it| format!("this is the backup of node {it}: each node needs its own\n")),
+    );
+    text.extend(warning.map(|it| it + "\n"));
     Ok(text)
+}
+
+/// The node that has written a snapshot, if the other nodes of its cluster may have other keys.
+fn sole_owner(manifest: &SnapshotManifest) -> Option<&str> {
+    let checkpoint = Checkpoint::decode(&manifest.files[0].summary.recovery_metadata);
+    let is_of_store = checkpoint.is_some_and(|it| !it.is_of_groups());
+    Some(manifest.origin.node.as_str()).filter(|it| !it.is_empty() && !is_of_store)
+}
+
+/// The id of the node in its settings, or else in the newest of its `snapshots`.
+fn node_id(settings: &Settings, snapshots: &Path) -> Option<String> {
+    if settings.has("node-id") {
+        let cluster = Some(ClusterConfig::new(([127, 0, 0, 1], 0).into()));
+        let mut config = Config { cluster, ..Config::default() };
+        settings.store(&mut config);
+        return config.cluster.map(|it| it.node_id);
+    }
+    let newest = snapshot_directory::generations(snapshots).ok()?.pop()?;
+    Some(newest.manifest().ok()?.origin.node).filter(|it| !it.is_empty())
 }
 
 /// The newest snapshot in or at `path`. The numbers begin again on a node that has lost its disk.
@@ -72,14 +123,8 @@ fn libraries_beside(backup: &Generation) -> Result<Option<Vec<u8>>, String> {
 }
 
 impl RestoreArguments {
-    /// Flags take precedence over the environment, and that over the file. As with an address, a command
-    /// that names a directory reads neither, unless `--config` names a file.
-    fn directories(&self) -> Result<DataDirectories, String> {
-        let is_named = [&self.snapshot_dir, &self.log_dir, &self.memory_dir] != [&None; 3];
-        let settings = match is_named && self.config.is_none() {
-            true => Settings::default(),
-            false => self.settings().map_err(|error| error.0)?,
-        };
+    /// Flags take precedence over the `settings`.
+    fn directories(&self, settings: &Settings) -> Result<DataDirectories, String> {
         let inputs = settings.inputs();
         let log = self.log_dir.clone().or(inputs.log_dir);
         let snapshots = match (self.snapshot_dir.clone().or(inputs.snapshot_dir), &log) {
@@ -101,13 +146,19 @@ impl RestoreArguments {
         Ok(DataDirectories { snapshots, log, memory })
     }
 
-    /// The directories in the environment and in the configuration file.
+    /// The directories and the node id in the environment, or else in the configuration file. As with an
+    /// address, a command that names a directory reads neither, unless `--config` names a file.
     fn settings(&self) -> Result<Settings, CliError> {
+        let is_named = [&self.snapshot_dir, &self.log_dir, &self.memory_dir] != [&None; 3];
+        if is_named && self.config.is_none() {
+            return Ok(Settings::default());
+        }
         let path = self.config.clone();
         let path = path.or_else(|| environment::config_file(&|name| std::env::var_os(name)));
         let path = path.or_else(|| Some(PathBuf::from(PACKAGE_FILE)).filter(|it| it.exists()));
         let of_file = path.as_deref().map(directories_in).transpose()?.unwrap_or_default();
-        let variables = |name: &str| std::env::var_os(name).filter(|_| name.ends_with("_DIR"));
+        let is_needed = |name: &str| name.ends_with("_DIR") || name == "RINGLANE_NODE_ID";
+        let variables = |name: &str| std::env::var_os(name).filter(|_| is_needed(name));
         Ok(environment::read(&variables, &of_file, &mut Vec::new())?.or(of_file))
     }
 }
@@ -122,7 +173,9 @@ fn directories_in(path: &Path) -> Result<Settings, CliError> {
             "snapshot-dir" | "log-dir" if directory.is_relative() && !directory.exists() => {
                 Err("is not in this working directory: run the command in that of the node".into())
             }
-            "snapshot-dir" | "log-dir" | "memory-dir" => settings.set_in(base, setting, text),
+            "snapshot-dir" | "log-dir" | "memory-dir" | "node-id" => {
+                settings.set_in(base, setting, text)
+            }
             _ => Ok(()),
         }
     })?;

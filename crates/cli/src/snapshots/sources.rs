@@ -6,7 +6,7 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::time;
 
-use super::verifying::require_copy;
+use super::verifying::{later_log, require_all_groups, require_copy};
 use crate::transfer::{REPORT_EVERY, libraries};
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::link::VERSION_MIN;
@@ -16,7 +16,6 @@ use ringlane_snapshot::{
     LoadSelection, LoadVerdict, MergeChoice, SavedItem, SavedRecord, SnapshotManifest,
     SnapshotOrigin,
 };
-use ringlane_sys::log_directory::has_log_beyond;
 use ringlane_sys::snapshot_directory::Generation;
 use ringlane_types::key::{Database, is_intent};
 use ringlane_types::time::Instant;
@@ -148,6 +147,7 @@ impl Sources {
     fn warnings_of(&self, source: &Source) -> Vec<String> {
         let (path, mut warnings) = (&source.generation.path, Vec::new());
         warnings.extend(require_copy(&source.generation, &source.manifest).err());
+        warnings.extend(require_all_groups(&source.generation).err());
         if let Some(home) = source.later_log() {
             warnings.extend(is_in_use(home).then(|| only_in_log(home)));
         } else if !source.manifest.is_final && source.manifest.origin != SnapshotOrigin::default() {
@@ -215,9 +215,8 @@ impl Source {
         Ok(Self { generation, manifest, metadata, checkpoint })
     }
 
-    /// The snapshot's directory, if the write-ahead log there may have later changes.
     fn later_log(&self) -> Option<&Path> {
-        self.generation.path.parent().filter(|home| has_log_beyond(home, self.manifest.id))
+        later_log(&self.generation, &self.manifest)
     }
 
     fn libraries(&self) -> Result<BTreeMap<String, Vec<u8>>, String> {

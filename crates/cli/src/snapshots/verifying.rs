@@ -2,11 +2,15 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
+use std::path::Path;
 
 use crate::transfer::{libraries, wall_time};
 use ringlane_core::Checkpoint;
-use ringlane_snapshot::{LoadSelection, LoadVerdict, SavedRecord, SnapshotManifest};
-use ringlane_sys::snapshot_directory::Generation;
+use ringlane_snapshot::{
+    LoadSelection, LoadVerdict, SavedRecord, SnapshotManifest, SnapshotOrigin,
+};
+use ringlane_sys::log_directory::has_log_beyond;
+use ringlane_sys::snapshot_directory::{Generation, INCOMPLETE, NO_LIBRARIES};
 use ringlane_types::backing::is_condition;
 use ringlane_types::key::{Database, KeyBuf, is_intent};
 use ringlane_types::time::{Deadline, Instant};
@@ -47,8 +51,54 @@ pub(super) fn verify(all: &[Generation]) -> Result<String, String> {
     };
     let outcomes: Vec<Result<String, String>> = all.iter().map(check).collect();
     let is_sound = outcomes.iter().all(Result::is_ok);
-    let lines: Vec<_> = outcomes.into_iter().map(|it| it.unwrap_or_else(|fault| fault)).collect();
+    let mut lines = Vec::from_iter(outcomes.into_iter().map(|it| it.unwrap_or_else(|fault| fault)));
+    lines.extend(all.last().and_then(log_warning));
     if is_sound { Ok(lines.join("\n") + "\n") } else { Err(lines.join("\nringlane: ")) }
+}
+
+/// The snapshot's directory, if the write-ahead log there may have later changes.
+pub(super) fn later_log<'g>(
+    generation: &'g Generation,
+    manifest: &SnapshotManifest,
+) -> Option<&'g Path> {
+    let home = generation.path.parent()?;
+    let home = if home.as_os_str().is_empty() { Path::new(".") } else { home };
+    has_log_beyond(home, manifest.id).then_some(home)
+}
+
+/// The warning for a snapshot that has a [`later_log`].
+pub(super) fn log_warning(generation: &Generation) -> Option<String> {
+    let home = later_log(generation, &generation.manifest().ok()?)?.display();
+    let path = generation.path.display();
+    Some(format!("warning: the write-ahead log in {home} may have writes that {path} lacks"))
+}
+
+/// Fails for the snapshot of a node that had only some of its groups.
+pub(super) fn require_all_groups(generation: &Generation) -> Result<(), String> {
+    if !generation.path.join(INCOMPLETE).exists() {
+        return Ok(());
+    }
+    Err(format!(
+        "{} is incomplete, because its node was stopped while it copied keys: use an earlier \
+         snapshot, or merge it with those of the other nodes",
+        generation.path.display()
+    ))
+}
+
+/// Fails if the file of the function libraries is damaged, or if the snapshot had one and has lost it.
+fn check_libraries(generation: &Generation, manifest: &SnapshotManifest) -> Result<(), String> {
+    let is_earlier = ["0.1.", "0.2.", "0.3."].iter().any(|it| manifest.release.starts_with(it));
+    let may_lack = is_earlier
+        || manifest.origin == SnapshotOrigin::default()
+        || generation.path.join(NO_LIBRARIES).exists();
+    let file = libraries::file(&generation.path);
+    if !may_lack && !file.exists() {
+        return Err(format!(
+            "{} is missing: copy the snapshot again, or rescue its keys with `ringlane snapshot merge`",
+            file.display()
+        ));
+    }
+    libraries::read(&generation.path).map(drop)
 }
 
 /// Fails for the snapshot of a node that had no copy of its cluster's keys.
@@ -73,7 +123,8 @@ pub(super) fn require_copy(
 pub(super) fn count_keys(generation: &Generation) -> Result<KeyCount, String> {
     let manifest = generation.manifest()?;
     require_copy(generation, &manifest)?;
-    libraries::read(&generation.path)?;
+    require_all_groups(generation)?;
+    check_libraries(generation, &manifest)?;
     let now = wall_time();
     let selection = LoadSelection::new(&manifest, u64::MAX, Database::COUNT_MAX as u8, now);
     let is_of_member = !manifest.origin.node.is_empty();
