@@ -23,7 +23,7 @@ use super::node::Node;
 use super::warm::WarmMemory;
 use ringlane_config::size::Size;
 use ringlane_config::{Config, SnapshotConfig};
-use ringlane_core::shared_snapshots::{NO_COPY, OUTDATED, SharedSnapshots, is_up_to_date};
+use ringlane_core::shared_snapshots::{NO_COPY, OUTDATED, SharedSnapshots};
 use ringlane_metrics::faults::Fault;
 use ringlane_snapshot::SnapshotManifest;
 use ringlane_sys::log_directory::{JournalDirectory, has_log};
@@ -343,7 +343,7 @@ impl SnapshotWriter {
     fn is_blank(&self, node: &Node, manifest: &SnapshotManifest) -> bool {
         let has_joined = manifest.files.iter().any(|it| !it.summary.recovery_metadata.is_empty());
         node.running_log().is_none()
-            && !is_up_to_date(node)
+            && !node.is_up_to_date()
             && manifest.total(|file| file.summary.items) == 0
             && !(manifest.is_final && has_joined)
             && !self.has_damaged_log

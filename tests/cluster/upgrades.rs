@@ -27,7 +27,7 @@ fn previous() -> Option<String> {
     Some(skip_unless!(std::env::var("RINGLANE_PREVIOUS").ok(), "RINGLANE_PREVIOUS"))
 }
 
-/// Tells releases apart, which their versions do not: 0.3.0 calls itself 0.2.0.
+/// Distinguishes releases, which their versions do not: 0.3.0 calls itself 0.2.0.
 fn has_subcommand(binary: &str, name: &str) -> bool {
     Command::new(binary).args([name, "--help"]).output().unwrap().status.success()
 }

@@ -170,7 +170,7 @@ fn no_node_loses_its_log_to_a_restore_into_another_directory() {
     assert!(code == Some(1) && said.contains("correct --snapshot-dir"), "{said}");
     assert!(!other.exists() && !log.join("set-aside").exists());
 
-    // The command cannot tell the directory of another node from the right one.
+    // The command cannot distinguish the directory of another node from the right one.
     fs::create_dir(&other).unwrap();
     stop(start(&other, &[]));
     assert_eq!(restore(&other, &backup, &flags).0, Some(0));

@@ -619,6 +619,20 @@ impl SharedNode {
         self.replication.as_deref().filter(|log| log.is_running())
     }
 
+    /// Whether the node's keys are those of its cluster, apart from the usual lag of a follower. A cache
+    /// cannot know, and counts as up to date.
+    pub fn is_up_to_date(&self) -> bool {
+        let (Some(_), Some(cluster)) = (&self.replication, &self.config.cluster) else {
+            return true;
+        };
+        let Some(view) = self.members().filter(|view| view.is_filled) else { return false };
+        let Some(log) = self.running_log() else { return true };
+        let mut shares = view.members.iter().zip(&view.shares);
+        let is_replica = !self.config.has_leader()
+            || shares.any(|(member, share)| *member.id == *cluster.node_id && *share > 0.0);
+        is_replica && log.status().has_serving_leader
+    }
+
     /// The acknowledged writes that would end with this process, because no log has taken them yet.
     pub fn provisional_writes(&self) -> u64 {
         self.running_log().map_or(0, |log| log.provisional_writes.load(Ordering::SeqCst))

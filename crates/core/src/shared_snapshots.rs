@@ -5,7 +5,6 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
-use crate::node::SharedNode;
 use ringlane_metrics::stats::persistence::SnapshotStatus;
 use ringlane_shard::SaveBacklog;
 
@@ -17,18 +16,6 @@ pub const NO_COPY: &str = "no snapshot was saved, because this node is a spare o
 pub const OUTDATED: &str = "the snapshot was saved, but may lack writes, because this node is not up to \
     date with a leader: keep it only to rescue this node's data, and back up when `ringlane health \
     cluster` passes";
-
-/// Whether a node's keys are those of its cluster, apart from the usual lag of a follower. Only a
-/// strict cluster can tell.
-pub fn is_up_to_date(node: &SharedNode) -> bool {
-    let (Some(_), Some(cluster)) = (&node.replication, &node.config.cluster) else { return true };
-    let Some(view) = node.members().filter(|it| it.is_filled) else { return false };
-    let Some(log) = node.running_log() else { return true };
-    let mut shares = view.members.iter().zip(&view.shares);
-    let is_replica = !node.config.has_leader()
-        || shares.any(|(member, share)| *member.id == *cluster.node_id && *share > 0.0);
-    is_replica && log.status().has_serving_leader
-}
 
 /// The snapshot state shared by all threads of a node.
 #[derive(Debug, Default)]

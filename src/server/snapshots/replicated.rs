@@ -16,7 +16,6 @@ use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_config::Fsync;
 use ringlane_core::Checkpoint;
 use ringlane_core::shared_replication::{Pause, SharedReplication};
-use ringlane_core::shared_snapshots::is_up_to_date;
 use ringlane_journal::{JournalLayout, JournalRecovery, JournalReplay};
 use ringlane_snapshot::{CoreSummary, SnapshotManifest};
 use ringlane_sys::snapshot_directory::{self, STOPPED, UNLOGGED};
@@ -194,7 +193,7 @@ pub(super) fn is_repair_due(node: &Node, rested: Duration) -> bool {
 /// Whether the node is up to date with its cluster, or becomes so soon.
 pub(super) fn await_up_to_date(node: &Node) -> bool {
     let since = std::time::Instant::now();
-    while !is_up_to_date(node) {
+    while !node.is_up_to_date() {
         let is_member = node.members().is_some_and(|it| it.epoch > 0);
         let may_follow = is_member && !is_spare(node) && !node.is_copying() && !node.is_stopping();
         if !may_follow || since.elapsed() >= CATCH_UP_TIME {

@@ -11,7 +11,7 @@ use crate::context::CoreContext;
 use crate::context::encoded;
 use crate::core_message::ReplyTo;
 use crate::node::SharedNode;
-use crate::shared_snapshots::{NO_COPY, SaveTicket, is_up_to_date};
+use crate::shared_snapshots::{NO_COPY, SaveTicket};
 use ringlane_config::Fsync;
 use ringlane_protocol::resp::SaveQuery;
 use ringlane_types::data::DataWriter;
@@ -84,7 +84,7 @@ pub(super) fn plan_save(node: &SharedNode, query: SaveQuery) -> CommandPlan {
         _ if node.running_log().is_some_and(|log| log.status().is_spare()) => {
             reply.error(&format!("ERR {NO_COPY}"));
         }
-        _ if !is_up_to_date(node) => reply.error(
+        _ if !node.is_up_to_date() => reply.error(
             "ERR this node is not up to date with a leader: use SAVE to rescue the keys that it has",
         ),
         (SaveQuery::Begin, Some(snapshots)) if snapshots.is_busy() => {
