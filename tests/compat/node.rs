@@ -6,9 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use ringlane::server::host::HostFacts;
 pub use ringlane_harness::ShiftedClock;
-use ringlane_harness::{
-    Client, Server, cpu, free_port, http, repository, ringlane_by, scratch_dir,
-};
+use ringlane_harness::{Client, Server, free_port, http, repository, ringlane_by, scratch_dir};
 
 /// The Unix time at which every fixture is written, whatever the real date.
 pub const RECORDED_AT: u64 = 1_800_000_000;
@@ -40,10 +38,8 @@ impl Node {
 
     /// Starts the nodes [`IDS`] with one core each, and waits until they form a settled cluster.
     pub fn cluster(clock: &ShiftedClock, flags: impl Fn(&str) -> String) -> Vec<Self> {
-        // Nodes with stored data send each other all of it, which takes a test build seconds to
-        // encrypt. A part that is a second late is requested again, so starved nodes may never
-        // finish. They are therefore unpinned, and one cluster starts at a time.
-        let _cpu = cpu::exclusive();
+        // Nodes with stored data send each other all of it. A part that is a second late is requested
+        // again, so they are unpinned, and use any CPU that is free.
         let addresses = IDS.map(|_| format!("127.0.0.1:{}", free_port()));
         let spawn = |(id, address)| {
             let (join, flags) = (addresses.join(","), flags(id));

@@ -30,7 +30,8 @@ fn narrow(server: &Server) -> Client {
 }
 
 fn value(key: usize, bytes: usize) -> Vec<u8> {
-    (0..bytes).map(|i| b'a' + ((i / 1000 + i + key) % 26) as u8).collect()
+    let period = Vec::from_iter((0..26_000).map(|i| b'a' + ((i / 1000 + i + key) % 26) as u8));
+    ringlane_harness::repeated(&period, bytes)
 }
 
 fn store_all(client: &mut Client) {

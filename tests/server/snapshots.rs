@@ -56,7 +56,7 @@ pub(super) fn converse(server: &Server, exchanges: &[(&str, &str)]) {
 }
 
 pub(super) fn value(number: usize, bytes: usize) -> Vec<u8> {
-    number.to_le_bytes().into_iter().cycle().take(bytes).collect()
+    ringlane_harness::repeated(&number.to_le_bytes(), bytes)
 }
 
 pub(super) fn fill(server: &Server, keys: std::ops::Range<usize>, bytes: usize) {

@@ -19,7 +19,7 @@ use rustix::thread::{CpuSet, sched_getaffinity};
 use crate::paths::shared_file;
 
 /// The limit on tests that run at once, however idle the machine is.
-const SLOTS_PER_CPU: usize = 4;
+const SLOTS_PER_CPU: usize = 6;
 /// How long the CPUs are watched before a further test is admitted.
 const SAMPLE: Duration = Duration::from_millis(60);
 /// The unit of the times in `/proc/stat`.

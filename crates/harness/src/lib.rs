@@ -43,7 +43,7 @@ pub mod users;
 mod wait;
 
 pub use client::Client;
-pub use noise::Noise;
+pub use noise::{Noise, repeated};
 pub use paths::{binary, private_file, repository, scratch_dir};
 pub use ports::{free_port, free_ports, loopback};
 pub use process::{Process, full_pipe, ringlane, ringlane_by, signal};

@@ -1,4 +1,11 @@
-//! A seeded generator of test data.
+//! Generates test data. This crate is optimised, unlike the tests that call it.
+
+/// `pattern` again and again, cut off after `bytes`.
+pub fn repeated(pattern: &[u8], bytes: usize) -> Vec<u8> {
+    let mut all = pattern.repeat(bytes.div_ceil(pattern.len()));
+    all.truncate(bytes);
+    all
+}
 
 /// Repeatable noise: equal seeds give equal bytes.
 pub struct Noise(u64);

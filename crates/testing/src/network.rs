@@ -54,7 +54,7 @@ pub(crate) struct ReceiveId {
 #[derive(Debug, Default)]
 pub(crate) struct End {
     /// Each write, and when it arrives.
-    chunks: VecDeque<(Duration, Vec<u8>)>,
+    chunks: VecDeque<(Duration, VecDeque<u8>)>,
     queued_bytes: usize,
     received_bytes: u64,
     latency: Duration,
@@ -88,7 +88,9 @@ impl End {
         let mut bytes = Vec::new();
         while bytes.len() < bytes_max && self.readable_at().is_some_and(|at| at <= now) {
             let Some((_, chunk)) = self.chunks.front_mut() else { break };
-            bytes.extend(chunk.drain(..chunk.len().min(bytes_max - bytes.len())));
+            let count = chunk.len().min(bytes_max - bytes.len());
+            bytes.extend_from_slice(&chunk.make_contiguous()[..count]);
+            chunk.drain(..count);
             if chunk.is_empty() {
                 self.chunks.pop_front();
             }
@@ -136,7 +138,7 @@ impl Sockets {
         let peer = self.signal(number ^ 1);
         if !bytes.is_empty() && !peer.is_shut {
             peer.queued_bytes += bytes.len();
-            peer.chunks.push_back((now + peer.latency, bytes));
+            peer.chunks.push_back((now + peer.latency, bytes.into()));
         }
     }
 

@@ -442,7 +442,7 @@ fn witness(number: usize) -> String {
 }
 
 fn value_of(key: &str, bytes: usize) -> Vec<u8> {
-    key.bytes().chain(*b"|").cycle().take(bytes).collect()
+    ringlane_harness::repeated(format!("{key}|").as_bytes(), bytes)
 }
 
 /// Returns the reply to HELLO.
