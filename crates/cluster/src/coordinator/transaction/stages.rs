@@ -168,11 +168,8 @@ impl StepRunner<'_> {
                 turn,
             );
         }
-        turn.store.record_slice(if outcome.is_some() {
-            SliceMark::Ends
-        } else {
-            SliceMark::Pauses
-        });
+        let mark = if outcome.is_some() { SliceMark::Ends } else { SliceMark::Pauses };
+        turn.store.record_slice(mark);
         let transaction = task.transaction.insert(transaction);
         let Some(outcome) = outcome else {
             transaction.run_bytes = turn.store.undo_bytes() + run.steps.bytes();
