@@ -52,22 +52,26 @@ where
 }
 
 #[test]
+#[ignore = "explores many states: .ci/run models"]
 fn reads_are_fresh_and_stay_true_across_a_failover() {
     assert_holds(READS);
 }
 
 #[test]
+#[ignore = "explores many states: .ci/run models"]
 fn writes_and_transactions_survive_two_failovers() {
     assert_holds(TWO_FAILOVERS);
 }
 
 #[test]
+#[ignore = "explores many states: .ci/run models"]
 fn a_restart_with_or_without_data_loses_nothing() {
     assert_holds(RESTART);
     assert_holds(RESTART_AMID_FAILOVERS);
 }
 
 #[test]
+#[ignore = "explores many states: .ci/run models"]
 fn a_member_is_replaced_without_a_lost_write_or_a_stale_read() {
     assert_holds(READ_AMID_REPLACEMENT);
     assert_holds(FAILOVER_AMID_REPLACEMENT);

@@ -48,6 +48,7 @@ fn a_migration_survives_a_cancellation_and_a_restart() {
 }
 
 #[test]
+#[ignore = "explores many states: .ci/run models"]
 fn a_migration_survives_evictions_and_lost_tombstones() {
     assert_holds(DROPS);
     assert_holds(Migration { evicts: true, ..DROPS });
