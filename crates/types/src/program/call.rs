@@ -318,7 +318,10 @@ impl<'b> ProgramCall<'b> {
     pub fn staging(self) -> Option<Vec<u8>> {
         use ProgramKind::{BitOp, Copy, PfMerge};
         let stores_in_batches = !self.kind.takes() && !matches!(self.kind, PfMerge | Copy | BitOp);
-        let target = self.target().filter(|_| stores_in_batches)?;
+        if !stores_in_batches {
+            return None;
+        }
+        let target = self.target()?;
         let is_read = self.sources().any(|it| it == target) || self.patterns().next().is_some();
         is_read.then(|| {
             // A cluster needs the target's tag, and a key without braces is its own tag.
