@@ -26,6 +26,15 @@ pub struct Request {
     pub sent_at: Duration,
 }
 
+impl Request {
+    /// Whether the client must start again, because it would get no messages or invalidations. A node of
+    /// a store refuses to subscribe or track while it has no leader.
+    pub fn is_refused_subscription(&self) -> bool {
+        matches!(self.step, Step::Subscribe)
+            && self.replies.iter().any(|reply| matches!(reply, RedisReply::Error(_)))
+    }
+}
+
 /// Encodes commands whose arguments are separated by spaces. A tab stands for a space in a script.
 pub fn encode(commands: &[String]) -> Vec<u8> {
     let mut bytes = Vec::new();

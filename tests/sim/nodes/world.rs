@@ -240,6 +240,10 @@ impl World {
                         request.step, request.commands, request.replies
                     )
                 })?;
+                if request.is_refused_subscription() {
+                    self.disconnect(number);
+                    return Ok(());
+                }
             }
         }
         if self.clients[number].request.is_none() && self.clients[number].next_at <= now {
