@@ -110,7 +110,7 @@ fn act(signal: i32, earlier: &mut u32, node: &Node, files: &Reloading) {
         }
         Some(SignalAction::Reload) => files.request(node),
         Some(SignalAction::Save) => match &node.snapshots {
-            Some(snapshots) => _ = snapshots.request(),
+            Some(snapshots) => snapshots.request(),
             None => log::warn!(kind = "signal"; "{name} ignored: there is no --snapshot-dir"),
         },
         None => log::warn!(kind = "signal"; "{name} ignored"),

@@ -57,6 +57,7 @@ use self::core::Order;
 pub(super) use backups::Backups;
 use collection::CoreOrders;
 use retention::Retention;
+use saving::Occasion;
 use unsaved::Unsaved;
 
 /// How soon the snapshot writer notices that the node is stopping.
@@ -222,7 +223,9 @@ impl SnapshotWriter {
             {
                 return true;
             }
+            let asleep_since = Instant::now();
             drop(shared.wanted.wait_timeout(state, LOOK_EVERY));
+            replicated::pause_if_suspended(node, asleep_since.elapsed());
         }
         false
     }
@@ -257,11 +260,18 @@ impl SnapshotWriter {
     fn attempt(&mut self, node: &Node, is_final: bool) -> Result<(), String> {
         let mut state = shared(node).state();
         let was_wanted = std::mem::take(&mut state.is_wanted);
+        let is_awaited = std::mem::take(&mut state.is_awaited);
         state.begun += 1;
         state.status.saving_since = Some(node.clock.now());
         drop(state);
-        let is_outdated = was_wanted && !is_final && !replicated::await_up_to_date(node);
-        let outcome = self.save_backup(node, is_final);
+        let is_outdated = if is_final {
+            !node.has_left_up_to_date()
+        } else if is_awaited {
+            !replicated::await_leader(node)
+        } else {
+            !node.is_up_to_date()
+        };
+        let outcome = self.save_backup(node, Occasion { is_final, is_outdated });
         let mut state = shared(node).state();
         state.status.saving_since = None;
         state.is_outdated = is_outdated && outcome.is_ok();
@@ -269,7 +279,9 @@ impl SnapshotWriter {
             Ok(_) if is_outdated => {
                 state.ended = state.begun;
                 state.status.failure = None;
-                log::warn!(kind = "snapshot"; "{OUTDATED}");
+                if was_wanted {
+                    log::warn!(kind = "snapshot"; "{OUTDATED}");
+                }
                 Ok(())
             }
             Ok(manifest) => {
@@ -291,20 +303,7 @@ impl SnapshotWriter {
                 Ok(())
             }
             Err(unsaved) => {
-                let why = match unsaved {
-                    Unsaved::Failed(why) => why,
-                    _ if is_one_moment(node) => {
-                        "keys changed faster than their old values could be written; use a faster disk"
-                            .into()
-                    }
-                    _ => format!(
-                        "keys went faster than their deletions could be written; raise --snapshot-rate \
-                         from {}, or use a faster disk",
-                        Size(self.config.bytes_per_second)
-                    ),
-                };
-                let directory = self.config.directory.display();
-                let sentence = format!("no snapshot was saved in {directory}: {why}");
+                let sentence = self.describe_failure(node, unsaved);
                 node.record_fault(Fault::Snapshot);
                 (state.ended, state.status.failure) = (state.begun, Some(sentence.clone()));
                 Err(sentence)
@@ -312,21 +311,42 @@ impl SnapshotWriter {
         }
     }
 
+    fn describe_failure(&self, node: &Node, unsaved: Unsaved) -> String {
+        let why = match unsaved {
+            Unsaved::Failed(why) => why,
+            _ if is_one_moment(node) => {
+                "keys changed faster than their old values could be written; use a faster disk"
+                    .into()
+            }
+            _ => format!(
+                "keys went faster than their deletions could be written; raise --snapshot-rate \
+                 from {}, or use a faster disk",
+                Size(self.config.bytes_per_second)
+            ),
+        };
+        format!("no snapshot was saved in {}: {why}", self.config.directory.display())
+    }
+
     /// Takes a snapshot, and succeeds only if that can serve as a backup.
-    fn save_backup(&mut self, node: &Node, is_final: bool) -> Result<SnapshotManifest, Unsaved> {
-        let is_needed =
-            is_final || self.is_newest_a_backup || replicated::is_repair_due(node, Duration::MAX);
+    fn save_backup(
+        &mut self,
+        node: &Node,
+        occasion: Occasion,
+    ) -> Result<SnapshotManifest, Unsaved> {
+        let is_needed = occasion.is_final
+            || self.is_newest_a_backup
+            || replicated::is_repair_due(node, Duration::MAX);
         if replicated::is_spare(node) && !is_needed {
             return Err(Unsaved::NoCopy);
         }
         let was_copying = node.is_copying();
-        let mut outcome = self.save(node, is_final);
+        let mut outcome = self.save(node, occasion);
         // A series of flushes, or one long transaction, may be over by now.
         for _ in 0..RETRIES {
             if matches!(outcome, Err(Unsaved::Overrun))
                 && (is_one_moment(node) || node.running_log().is_some())
             {
-                outcome = self.save(node, is_final);
+                outcome = self.save(node, occasion);
             }
         }
         let manifest = outcome?;

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use ringlane::server::snapshots::directory::generations;
 use ringlane_harness::cluster::{Cluster, Node, REPLICATED_LOG};
 use ringlane_harness::{loopback, ringlane, wait_for};
 
@@ -249,22 +250,105 @@ fn run(arguments: &[&str]) -> (Option<i32>, String) {
     (output.status.code(), said)
 }
 
+fn newest_snapshot(directory: &str) -> String {
+    let newest = generations(directory.as_ref()).unwrap().pop().expect("a snapshot");
+    newest.path.display().to_string()
+}
+
 #[test]
 fn a_backup_without_a_leader_fails_but_rescues_the_keys() {
     let disks = Disks::in_memory("replica-cut-off-backup");
     let mut cluster = form(&disks, &["--snapshot-dir"]);
     let survivor = (cluster.leader() + 1) % 3;
-    let node = cluster.nodes.remove(survivor);
+    let mut node = cluster.nodes.remove(survivor);
+    let directory = disks.of(&node.id);
+    let expect_outdated = || {
+        let (code, said) = run(&["verify", &newest_snapshot(&directory)]);
+        assert!(code == Some(1) && said.contains("may lack writes"), "{said}");
+        assert!(said.ends_with(&format!("undamaged, and has {KEYS} keys\n")), "{said}");
+    };
     cluster.nodes.iter_mut().for_each(Node::kill);
     wait_for("the refusal", || node.client().ask("BGSAVE").contains("not up to date"));
     assert!(node.client().ask("SAVE").starts_with(OUTDATED));
-    let (code, said) = run(&["verify", &disks.of(&node.id)]);
-    assert!(code == Some(0) && said.ends_with(&format!("is sound: {KEYS} keys\n")), "{said}");
+    expect_outdated();
+
+    // Nobody waits for the outcome of this snapshot, as with a periodic one.
+    let requested = newest_snapshot(&directory);
+    assert!(node.client().ask("BGREWRITEAOF").starts_with('+'));
+    wait_for("the snapshot", || newest_snapshot(&directory) != requested);
+    expect_outdated();
+    assert!(node.leave().0.success());
+    expect_outdated();
+    let (code, said) = run(&["merge", &disks.of("merged"), &directory]);
+    assert!(code == Some(0) && said.contains("may lack writes"), "{said}");
+
     // The backup of a store fits every node.
     let other = disks.of(&cluster.nodes[0].id);
-    let (code, said) =
-        run(&["restore", &disks.of(&node.id), "--snapshot-dir", &other, "--node-id", "other"]);
-    assert_eq!(code, Some(0), "{said}");
+    let restore = ["restore", &directory, "--snapshot-dir", &other, "--node-id", "other"];
+    let (code, said) = run(&restore);
+    assert!(code == Some(1) && said.contains("give --allow-outdated"), "{said}");
+    let (code, said) = run(&[&restore[..], &["--allow-outdated"]].concat());
+    assert!(code == Some(0) && said.contains("may lack writes"), "{said}");
+    cluster.nodes.push(node);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    assert_eq!(cluster.nodes[cluster.leader()].client().ask("DBSIZE"), format!(":{KEYS}"));
+}
+
+#[test]
+fn a_late_leader_or_a_stop_of_all_nodes_makes_no_snapshot_outdated() {
+    let disks = Disks::in_memory("replica-late-leader-backup");
+    let mut cluster = form(&disks, &["--snapshot-dir", "--dead-after", "120s"]);
+    let leader = cluster.leader();
+    cluster.nodes[leader].freeze();
+    let mut client = cluster.nodes[(leader + 1) % 3].client();
+    wait_for("the follower to miss its leader", || client.ask("SAVE").starts_with(OUTDATED));
+    assert_eq!(client.ask("BGSAVE"), "+Background saving started");
+    cluster.nodes[leader].resume();
+    stop_all(&mut cluster);
+    for node in &cluster.nodes {
+        let (code, said) = run(&["verify", &newest_snapshot(&disks.of(&node.id))]);
+        assert!(code == Some(0) && said.ends_with(&format!("is sound: {KEYS} keys\n")), "{said}");
+    }
+}
+
+#[test]
+fn the_backup_of_a_follower_that_was_suspended_has_the_writes_that_it_has_missed() {
+    let disks = Disks::in_memory("replica-suspended-backup");
+    let mut cluster = form(&disks, &["--snapshot-dir"]);
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    let mut client = cluster.nodes[follower].client();
+    assert_eq!(client.ask("PING"), "+PONG");
+    cluster.nodes[follower].freeze();
+    cluster.wait_state(follower, "dead");
+    set(&cluster.nodes[leader], KEYS..2 * KEYS, "new");
+    client.send(b"SAVE\r\n");
+    cluster.nodes[follower].resume();
+    if client.line() != "+OK" {
+        wait_for("a backup", || cluster.nodes[follower].client().ask("SAVE") == "+OK");
+    }
+    let (_, said) = run(&["verify", &newest_snapshot(&disks.of(&cluster.nodes[follower].id))]);
+    assert!(said.ends_with(&format!("is sound: {} keys\n", 2 * KEYS)), "{said}");
+}
+
+#[test]
+fn a_restarted_follower_gives_a_backup_while_another_copies_the_keys() {
+    let disks = Disks::in_memory("replica-restarted-backup");
+    let mut cluster = form(&disks, &["--snapshot-dir", "--rebalance-rate", "1MiB"]);
+    let leader = cluster.leader();
+    let mut client = cluster.nodes[leader].client();
+    (0..80).for_each(|key| assert_eq!(client.ask(&format!("SETRANGE {key} 299999 x")), ":300000"));
+    await_followers(&cluster);
+    let copying = &mut cluster.nodes[(leader + 1) % 3];
+    copying.kill();
+    copying.start();
+    wait_for("the copy", || copying.process().log().contains("copying all keys"));
+    let follower = &mut cluster.nodes[(leader + 2) % 3];
+    assert!(follower.leave().0.success());
+    follower.start();
+    wait_for("a backup", || follower.client().ask("SAVE") == "+OK");
+    assert_eq!(cluster.nodes[(leader + 1) % 3].stat("transfers"), 1, "the copy has ended");
 }
 
 #[test]
@@ -283,6 +367,9 @@ fn a_backup_of_a_sharded_store_has_all_groups_of_its_own_node() {
     for (code, said) in [restore("n1", &[]), restore("new", &["--config", &config])] {
         assert!(code == Some(1) && said.contains("node n0, but this is node n1"), "{said}");
     }
+    let (code, said) = restore("new", &[]);
+    assert!(code == Some(1) && said.contains("the id of this node is unknown"), "{said}");
+    assert_eq!(restore("new", &["--node-id", "n0"]).0, Some(0));
     let (code, said) = restore("n1", &["--node-id", "n0"]);
     assert!(code == Some(0) && said.contains("the backup of node n0"), "{said}");
 
@@ -324,13 +411,13 @@ fn the_final_snapshot_of_a_node_that_copies_a_group_is_no_backup() {
 #[test]
 fn a_replica_that_has_become_a_spare_gives_no_backup() {
     let disks = Disks::in_memory("replica-spare-backup");
-    let mut cluster = form(&disks, &["--snapshot-dir"]);
+    let mut cluster = form(&disks, &["--snapshot-dir", "--zone", "one"]);
     cluster.up().for_each(|node| assert_eq!(node.client().ask("SAVE"), "+OK"));
     let join = format!("{}", cluster.nodes[0].cluster_address());
-    let flags = strict(&["-t", "1", "--weight", "100", "--join", &join]);
-    let mut heavy = disks.node_by(&REPLICATED_LOG, "n3", loopback(), &[], &flags);
-    heavy.start();
-    cluster.nodes.push(heavy);
+    let flags = strict(&["-t", "1", "--zone", "two", "--join", &join]);
+    let mut newcomer = disks.node_by(&REPLICATED_LOG, "n3", loopback(), &[], &flags);
+    newcomer.start();
+    cluster.nodes.push(newcomer);
     let find_spare = || cluster.up().find(|node| node.process().log().contains("saved 0 items"));
     wait_for("a snapshot that supersedes the spare's last backup", || find_spare().is_some());
     let spare = find_spare().unwrap();

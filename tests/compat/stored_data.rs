@@ -252,6 +252,26 @@ fn a_compressed_snapshot_opens_whole() {
 }
 
 #[test]
+fn a_snapshot_with_a_marker_file_opens_whole_and_keeps_its_meaning() {
+    let release = Release::named("snapshot-markers");
+    let clock = ShiftedClock::at(RECORDED_AT + TEN_YEARS);
+    for (marker, keys, code, verdict) in [
+        ("no-libraries", 20, 0, "is sound"),
+        ("outdated", 20, 1, "may lack writes"),
+        ("incomplete", 24, 1, "is incomplete"),
+    ] {
+        let data = SNAPSHOT.directory();
+        release.unpack(&format!("stored/{marker}"), &data.0);
+        let mut verify = ringlane_harness::ringlane();
+        let output = verify.args(["snapshot", "verify"]).arg(&data.0).output().unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.code() == Some(code) && said.contains(verdict), "{marker}: {said}");
+        let node = Node::start(&clock, 1, &format!("-m 16 {} {}", SNAPSHOT.flags, word(&data.0)));
+        assert_eq!(node.server.connect().ask("DBSIZE"), format!(":{keys}"), "{marker}");
+    }
+}
+
+#[test]
 fn a_write_ahead_log_opens_whole() {
     LOG.check();
 }

@@ -73,7 +73,7 @@ pub(super) enum SnapshotCommand {
         /// A node's --snapshot-dir, or one snapshot in it.
         directory: PathBuf,
     },
-    /// Read snapshots in full, and count their keys; exit code 1 if one is corrupt or incomplete.
+    /// Read snapshots in full, and count their keys; exit code 1 if one is corrupt or may lack keys.
     Verify {
         /// A node's --snapshot-dir, or one snapshot in it.
         directory: PathBuf,

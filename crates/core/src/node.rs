@@ -149,6 +149,8 @@ pub struct SharedNode {
     soft_limit: Mutex<SoftLimit>,
     flushed_at_millis: AtomicU64,
     leaving: AtomicBool,
+    /// Whether the node was up to date when it began to leave or to stop.
+    left_up_to_date: OnceLock<bool>,
     draining: AtomicBool,
     hurried: AtomicBool,
     stopping: AtomicBool,
@@ -257,6 +259,7 @@ impl SharedNode {
             micro_clock: Arc::default(),
             flushed_at_millis: AtomicU64::new(0),
             leaving: AtomicBool::new(false),
+            left_up_to_date: OnceLock::new(),
             draining: AtomicBool::new(false),
             hurried: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
@@ -532,6 +535,7 @@ impl SharedNode {
     /// need.
     pub fn drain(&self) {
         self.draining.store(true, Ordering::SeqCst);
+        self.record_departure();
         self.leaving.store(true, Ordering::SeqCst);
         self.wake_control();
     }
@@ -547,6 +551,7 @@ impl SharedNode {
             return self.stop();
         }
         self.draining.store(false, Ordering::SeqCst);
+        self.record_departure();
         self.leaving.store(true, Ordering::SeqCst);
         self.wake_control();
     }
@@ -569,6 +574,7 @@ impl SharedNode {
 
     /// Signals all cores to stop.
     pub fn stop(&self) {
+        self.record_departure();
         if !self.stopping.swap(true, Ordering::SeqCst) {
             let now = self.clock.uptime().as_millis() as u64;
             self.stopping_since_millis.store(now, Ordering::SeqCst);
@@ -619,18 +625,32 @@ impl SharedNode {
         self.replication.as_deref().filter(|log| log.is_running())
     }
 
-    /// Whether the node's keys are those of its cluster, apart from the usual lag of a follower. A cache
-    /// cannot know, and counts as up to date.
+    /// Whether the node's keys are those of its cluster, apart from the usual lag of a follower and from
+    /// an interruption as short as a failover. A cache cannot know, and counts as up to date.
     pub fn is_up_to_date(&self) -> bool {
         let (Some(_), Some(cluster)) = (&self.replication, &self.config.cluster) else {
             return true;
         };
-        let Some(view) = self.members().filter(|view| view.is_filled) else { return false };
-        let Some(log) = self.running_log() else { return true };
-        let mut shares = view.members.iter().zip(&view.shares);
-        let is_replica = !self.config.has_leader()
-            || shares.any(|(member, share)| *member.id == *cluster.node_id && *share > 0.0);
-        is_replica && log.status().has_serving_leader
+        let Some(view) = self.members() else { return false };
+        let mut members = view.members.iter().zip(&view.shares);
+        let Some((me, share)) = members.find(|(member, _)| *member.id == *cluster.node_id) else {
+            return false;
+        };
+        // `is_filled` also waits for the copies of other nodes.
+        let has_caught_up = view.is_filled || me.weight.is_some() && me.settled >= view.epoch;
+        let Some(log) = self.running_log() else { return has_caught_up };
+        let is_replica = !self.config.has_leader() || *share > 0.0;
+        has_caught_up && is_replica && log.status().outage.is_none()
+    }
+
+    /// Whether the node was up to date when it began to leave or to stop. That it has no leader
+    /// afterwards is part of the stop.
+    pub fn has_left_up_to_date(&self) -> bool {
+        self.left_up_to_date.get() == Some(&true)
+    }
+
+    fn record_departure(&self) {
+        self.left_up_to_date.get_or_init(|| self.is_up_to_date());
     }
 
     /// The acknowledged writes that would end with this process, because no log has taken them yet.

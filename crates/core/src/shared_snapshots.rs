@@ -34,6 +34,8 @@ pub struct State {
     pub status: SnapshotStatus,
     /// A snapshot has been requested and has not begun.
     pub is_wanted: bool,
+    /// A client waits for the outcome of that snapshot.
+    pub is_awaited: bool,
     /// The number of the last attempt that has begun.
     pub begun: u64,
     /// The number of the last attempt that has ended.
@@ -72,9 +74,16 @@ impl SharedSnapshots {
 
     /// Requests a snapshot, to start after any snapshot in progress. All requests made in the
     /// meantime share the new snapshot.
-    pub fn request(&self) -> SaveTicket {
+    pub fn request(&self) {
+        self.state().is_wanted = true;
+        self.wanted.notify_one();
+    }
+
+    /// Like [`Self::request`], for a client that waits for the outcome.
+    pub fn request_awaited(&self) -> SaveTicket {
         let mut state = self.state();
         state.is_wanted = true;
+        state.is_awaited = true;
         self.wanted.notify_one();
         SaveTicket(state.begun + 1)
     }

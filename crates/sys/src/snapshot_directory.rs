@@ -41,6 +41,8 @@ pub const STOPPED: &str = "stopped";
 pub const UNLOGGED: &str = "unlogged";
 /// An empty file in the final snapshot of a replica that was still copying some of its groups.
 pub const INCOMPLETE: &str = "incomplete";
+/// An empty file in a snapshot of a strict cluster's node that was not up to date with a leader.
+pub const OUTDATED: &str = "outdated";
 /// An empty file that a snapshot has in place of [`LIBRARIES`] if its node ran without scripts.
 pub const NO_LIBRARIES: &str = "no-libraries";
 const LIMITS: &str = "limits";

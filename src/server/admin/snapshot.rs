@@ -52,7 +52,7 @@ impl Admin {
                     );
                 }
             }
-            let ticket = snapshots.request();
+            let ticket = snapshots.request_awaited();
             while snapshots.outcome(ticket).is_none() {
                 tasks::sleep(LOOK_EVERY).await;
             }

@@ -26,8 +26,10 @@ use ringlane_types::time::Instant;
 pub(super) const COPYING: &str = "the replica is copying its keys";
 /// The pause before each attempt at a snapshot that the write-ahead log needs.
 pub(super) const REPAIR_PAUSE: Duration = Duration::from_secs(2);
-/// How long a requested snapshot waits for a failover to end, or for the node to catch up.
+/// How long an awaited snapshot waits for a failover to end, or for the node to catch up.
 const CATCH_UP_TIME: Duration = Duration::from_secs(3);
+/// A snapshot writer that has slept for this long has been suspended, with its process.
+const SUSPENSION_MIN: Duration = Duration::from_secs(1);
 
 /// What a node has loaded from its disk.
 #[derive(Clone, Copy)]
@@ -190,10 +192,11 @@ pub(super) fn is_repair_due(node: &Node, rested: Duration) -> bool {
     rested >= REPAIR_PAUSE && node.running_log().is_some_and(is_needed)
 }
 
-/// Whether the node is up to date with its cluster, or becomes so soon.
-pub(super) fn await_up_to_date(node: &Node) -> bool {
+/// Whether the node is up to date and hears from a leader that serves, now or soon.
+pub(super) fn await_leader(node: &Node) -> bool {
     let since = std::time::Instant::now();
-    while !node.is_up_to_date() {
+    let is_served = || node.running_log().is_none_or(|it| it.status().has_serving_leader);
+    while !(node.is_up_to_date() && is_served()) {
         let is_member = node.members().is_some_and(|it| it.epoch > 0);
         let may_follow = is_member && !is_spare(node) && !node.is_copying() && !node.is_stopping();
         if !may_follow || since.elapsed() >= CATCH_UP_TIME {
@@ -202,6 +205,18 @@ pub(super) fn await_up_to_date(node: &Node) -> bool {
         std::thread::sleep(LOOK_EVERY);
     }
     true
+}
+
+/// Gives a node that was suspended the time to catch up, or to notice that it cannot. Until then, it takes
+/// itself for up to date.
+pub(super) fn pause_if_suspended(node: &Node, slept: Duration) {
+    if node.replication.is_none() || slept < SUSPENSION_MIN {
+        return;
+    }
+    let since = std::time::Instant::now();
+    while since.elapsed() < CATCH_UP_TIME && !node.is_stopping() {
+        std::thread::sleep(LOOK_EVERY);
+    }
 }
 
 /// Whether other nodes are the replicas, and this one keeps no keys.

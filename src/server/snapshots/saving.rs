@@ -28,15 +28,25 @@ use ringlane_types::time::Instant as WallTime;
 /// The most lag that the rate limiter makes up by writing faster.
 const BURST: Duration = Duration::from_millis(20);
 
+/// The circumstances of a snapshot.
+#[derive(Clone, Copy)]
+pub(super) struct Occasion {
+    /// The node has stopped serving.
+    pub(super) is_final: bool,
+    /// The node may lack writes of its cluster.
+    pub(super) is_outdated: bool,
+}
+
 impl SnapshotWriter {
     /// Takes a snapshot, and removes those that are no longer kept. A failure leaves everything as it was.
     pub(super) fn save(
         &mut self,
         node: &Node,
-        is_final: bool,
+        occasion: Occasion,
     ) -> Result<SnapshotManifest, Unsaved> {
+        let is_final = occasion.is_final;
         let mut start = SaveStart { changes: 0, libraries: None };
-        let saved = self.write(node, is_final, &mut start).and_then(|manifest| {
+        let saved = self.write(node, occasion, &mut start).and_then(|manifest| {
             if self.is_blank(node, &manifest) {
                 return Err(Unsaved::NoCopy);
             }
@@ -68,9 +78,10 @@ impl SnapshotWriter {
     fn write(
         &self,
         node: &Node,
-        is_final: bool,
+        occasion: Occasion,
         start: &mut SaveStart,
     ) -> Result<SnapshotManifest, Unsaved> {
+        let Occasion { is_final, is_outdated } = occasion;
         let _saving = self.orders.lock();
         let (id, begun, path) = (random_seed(), node.clock.now(), self.directory.begin()?);
         let format =
@@ -93,6 +104,9 @@ impl SnapshotWriter {
         }
         if is_final && node.is_copying() {
             directory::create(&path.join(directory::INCOMPLETE))?;
+        }
+        if is_outdated {
+            directory::create(&path.join(directory::OUTDATED))?;
         }
         if replica.is_none() && node.running_log().is_some() {
             // It has begun under the coordinators, and has no checkpoint.

@@ -12,7 +12,7 @@ use ringlane_sys::log_directory;
 use ringlane_sys::restoration::{self, DataDirectories};
 use ringlane_sys::snapshot_directory::{self, Generation};
 
-use super::verifying::{count_keys, later_log, log_warning};
+use super::verifying::{count_keys, later_log, log_warning, outdated_warning};
 use crate::local_node::PACKAGE_FILE;
 use crate::settings::Settings;
 use crate::transfer::libraries;
@@ -38,6 +38,9 @@ pub(crate) struct RestoreArguments {
     /// The node whose backup this must be [default: the node-id of --config, or of the node's snapshots]
     #[arg(long, value_name = "ID")]
     node_id: Option<String>,
+    /// Accept the backup of a node that was not up to date with a leader, and lose the writes that it lacks
+    #[arg(long)]
+    allow_outdated: bool,
 }
 
 /// Runs the command, and returns its output.
@@ -58,14 +61,16 @@ pub(super) fn restore(arguments: &RestoreArguments) -> Result<String, String> {
     let warning = log_warning(&backup);
     let owner = sole_owner(&manifest);
     let node = arguments.node_id.clone().or_else(|| node_id(&settings, &directories.snapshots));
-    if let Some((owner, node)) = owner.zip(node).filter(|(owner, node)| owner != node) {
-        return Err(format!(
-            "{} has the keys of node {owner}, but this is node {node}: restore its own backup, or \
-             give --node-id {owner} if it takes the place of that node",
-            backup.path.display()
-        ));
+    if let Some(owner) = owner {
+        check_owner(&backup, owner, node.as_deref())?;
     }
     let keys = count_keys(&backup)?;
+    let outdated = outdated_warning(&backup);
+    if let Some(warning) = outdated.as_ref().filter(|_| !arguments.allow_outdated) {
+        return Err(format!(
+            "{warning}: restore another backup, or give --allow-outdated if none has later writes"
+        ));
+    }
     let libraries = libraries_beside(&backup)?;
     let restored = restoration::restore(&directories, &backup, libraries.as_deref())?;
     let mut text =
@@ -75,6 +80,7 @@ pub(super) fn restore(arguments: &RestoreArguments) -> Result<String, String> {
         owner.map(|it| format!("this is the backup of node {it}: each node needs its own\n")),
     );
     text.extend(warning.map(|it| it + "\n"));
+    text.extend(outdated.map(|it| format!("warning: {it}\n")));
     Ok(text)
 }
 
@@ -83,6 +89,22 @@ fn sole_owner(manifest: &SnapshotManifest) -> Option<&str> {
     let checkpoint = Checkpoint::decode(&manifest.files[0].summary.recovery_metadata);
     let is_of_store = checkpoint.is_some_and(|it| !it.is_of_groups());
     Some(manifest.origin.node.as_str()).filter(|it| !it.is_empty() && !is_of_store)
+}
+
+/// Fails unless the `node` that is to start from a backup is known to be its `owner`.
+fn check_owner(backup: &Generation, owner: &str, node: Option<&str>) -> Result<(), String> {
+    let path = backup.path.display();
+    match node {
+        Some(node) if node == owner => Ok(()),
+        Some(node) => Err(format!(
+            "{path} has the keys of node {owner}, but this is node {node}: restore its own backup, \
+             or give --node-id {owner} if it takes the place of that node"
+        )),
+        None => Err(format!(
+            "{path} has the keys of node {owner}, and the id of this node is unknown: each node needs \
+             its own backup, so give the id of this node, or of the one that it replaces, as --node-id"
+        )),
+    }
 }
 
 /// The id of the node in its settings, or else in the newest of its `snapshots`.

@@ -6,7 +6,7 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::time;
 
-use super::verifying::{later_log, require_all_groups, require_copy};
+use super::verifying::{later_log, outdated_warning, require_all_groups, require_copy};
 use crate::transfer::{REPORT_EVERY, libraries};
 use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::link::VERSION_MIN;
@@ -115,6 +115,9 @@ impl Sources {
             })?;
         }
         let mut warnings = BTreeSet::from_iter(self.0.iter().flat_map(|it| self.warnings_of(it)));
+        // Later keys win over those of an outdated snapshot, and a missing member is one of the gaps.
+        let outdated = self.0.iter().map(|it| outdated_warning(&it.generation));
+        warnings.extend(outdated.collect::<Option<Vec<_>>>().unwrap_or_default());
         // With the first link version, each node has its own libraries.
         let shares_libraries =
             |it: &Source| it.metadata.as_ref().is_some_and(|it| it.link_version > VERSION_MIN);

@@ -10,7 +10,7 @@ use ringlane_snapshot::{
     LoadSelection, LoadVerdict, SavedRecord, SnapshotManifest, SnapshotOrigin,
 };
 use ringlane_sys::log_directory::has_log_beyond;
-use ringlane_sys::snapshot_directory::{Generation, INCOMPLETE, NO_LIBRARIES};
+use ringlane_sys::snapshot_directory::{Generation, INCOMPLETE, NO_LIBRARIES, OUTDATED};
 use ringlane_types::backing::is_condition;
 use ringlane_types::key::{Database, KeyBuf, is_intent};
 use ringlane_types::time::{Deadline, Instant};
@@ -47,7 +47,11 @@ impl fmt::Display for KeyCount {
 /// Runs the command, and returns its output.
 pub(super) fn verify(all: &[Generation]) -> Result<String, String> {
     let check = |generation: &Generation| {
-        Ok(format!("{} is sound: {}", generation.path.display(), count_keys(generation)?))
+        let keys = count_keys(generation)?;
+        match outdated_warning(generation) {
+            Some(warning) => Err(format!("{warning}; it is undamaged, and has {keys}")),
+            None => Ok(format!("{} is sound: {keys}", generation.path.display())),
+        }
     };
     let outcomes: Vec<Result<String, String>> = all.iter().map(check).collect();
     let is_sound = outcomes.iter().all(Result::is_ok);
@@ -71,6 +75,15 @@ pub(super) fn log_warning(generation: &Generation) -> Option<String> {
     let home = later_log(generation, &generation.manifest().ok()?)?.display();
     let path = generation.path.display();
     Some(format!("warning: the write-ahead log in {home} may have writes that {path} lacks"))
+}
+
+/// The warning for the snapshot of a node that was not up to date with a leader.
+pub(super) fn outdated_warning(generation: &Generation) -> Option<String> {
+    let path = generation.path.display();
+    let is_outdated = generation.path.join(OUTDATED).exists();
+    is_outdated.then(|| {
+        format!("{path} may lack writes, because its node was not up to date with a leader")
+    })
 }
 
 /// Fails for the snapshot of a node that had only some of its groups.

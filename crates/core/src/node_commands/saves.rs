@@ -79,7 +79,7 @@ pub(super) fn plan_save(node: &SharedNode, query: SaveQuery) -> CommandPlan {
         }
         (_, None) => reply.error("ERR this node takes no snapshots: start it with --snapshot-dir"),
         (SaveQuery::Wait, Some(snapshots)) => {
-            return CommandPlan::Job(Job::Save(snapshots.request()));
+            return CommandPlan::Job(Job::Save(snapshots.request_awaited()));
         }
         _ if node.running_log().is_some_and(|log| log.status().is_spare()) => {
             reply.error(&format!("ERR {NO_COPY}"));
