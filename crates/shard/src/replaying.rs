@@ -78,6 +78,9 @@ impl Shard {
         let mut first_error = None;
         let left_out = self.replay_each(batch, is_announced, time, |shard, change| {
             let mut error = NotApplied::NoSpace;
+            if let JournalRecord::Key(key, state) = change {
+                shard.limit_save(Some(*key).filter(|_| !matches!(state, KeyState::Gone(_))));
+            }
             shard.save_before(change, time);
             let (outcome, deadline) = match *change {
                 // The delta of a backed key stands for its commit, which the caller tracks.
@@ -109,6 +112,7 @@ impl Shard {
         self.allocator.replace_items_max(items_max);
         self.collections.replayed_versions().clear();
         self.observers.resume_journal(journal);
+        self.limit_save(None);
         if left_out == 0 { Ok(()) } else { Err(first_error.unwrap_or(NotApplied::NoSpace)) }
     }
 
@@ -176,10 +180,24 @@ impl Shard {
         }
     }
 
-    /// Under a policy that evicts only keys with a TTL, logs a key whole when it loses its TTL. A follower
-    /// may have evicted the key, and must have it from then on.
-    pub fn log_for_evicting_replicas(&mut self) {
+    /// Gives up a follower's snapshot if its old values, with that of a key about to be `changed`, take memory that
+    /// the leader may fill at any time, through any core. A follower that waited for the disk would fall behind.
+    #[inline]
+    pub fn limit_save(&mut self, changed: Option<Key<'_>>) {
+        if self.observers.is_saving() && !self.allocator.evicts_any_key() {
+            self.observers.limit_save(changed, &mut self.items);
+        }
+    }
+
+    /// Logs what a follower needs beyond a replay.
+    ///
+    /// Under a policy that evicts only keys with a TTL, that is the whole key when it loses its TTL. A follower
+    /// may have evicted the key, and must have it from then on. With one leader, it is also every expiry: the
+    /// time of a follower lags, so it would lack the memory that the leader reuses. With several groups, each
+    /// replica expires short strings itself, for its own subscribers.
+    pub fn log_for_replicas(&mut self) {
         self.observers.repeat_persisted(self.allocator.evicts_only_volatile());
+        self.observers.record_expiries(!self.versions.has_tombstones());
     }
 
     /// Prepares to log the keys of a further group, which another node has logged so far.
@@ -512,5 +530,43 @@ impl Shard {
 fn forget(overdue: &mut Overdue, key: Key<'_>) {
     if !overdue.is_empty() {
         overdue.remove(&KeyBuf::from(key));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+
+    use super::*;
+    use crate::{Eviction, ShardConfig};
+    use ringlane_types::hash::HashSecret;
+    use ringlane_types::request::Store;
+
+    #[test]
+    fn a_follower_whose_time_lags_has_the_memory_of_the_keys_that_have_expired_on_the_leader() {
+        let config = ShardConfig {
+            memory_bytes: 4 << 20,
+            item_bytes_max: 1 << 20,
+            eviction: Eviction::None,
+        };
+        let [mut leader, mut follower] =
+            [1, 2].map(|seed| Shard::new(&config, Rc::new(HashSecret::of_seed(seed)), 0, 1));
+        leader.begin_journal(true);
+        leader.log_for_replicas();
+        let log_time = Instant::from_millis(1_700_000_000_000);
+        for round in 0..2 {
+            let now = log_time.after(Duration::from_secs(2 * round));
+            let deadline = Deadline::at(now.after(Duration::from_secs(1)));
+            while leader.maintain(now, 1024) {}
+            for number in 0..800 {
+                let key = format!("{round} {number}").into_bytes();
+                let operation = Operation::Store(Store { deadline, ..Store::set(&[1; 3900]) });
+                let request = Request { key: &key, hash: leader.hash_key(&key[..]), operation };
+                assert!(matches!(leader.execute(&request, now), Response::Stored { .. }));
+            }
+            leader.take_journal_records(|records, _| {
+                assert_eq!(follower.apply_replicated(records, false, log_time), Ok(()));
+            });
+        }
     }
 }

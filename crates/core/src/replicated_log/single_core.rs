@@ -86,7 +86,7 @@ impl SingleCore {
             self.time = self.time.max(time);
             engine.set_log_time(Some(time));
         } else {
-            engine.shard_mut().log_for_evicting_replicas();
+            engine.shard_mut().log_for_replicas();
         }
     }
 
@@ -284,7 +284,10 @@ impl SingleCore {
                 Report::Led(GROUP, LeaderReport::EndOfTurn(self.commits.end_turn())),
             );
         }
-        if matches!(self.role, Role::Closing | Role::Sealing) {
+        if self.is_following() {
+            // Other cores may have taken the free memory.
+            cx.engine.shard_mut().limit_save(None);
+        } else if matches!(self.role, Role::Closing | Role::Sealing) {
             self.end_step_if_quiet(cx, cores);
         }
         if let Some(until) = self.reads_end_at

@@ -237,7 +237,7 @@ fn coordinator(engine: &mut Engine) -> &mut Coordinator {
 pub(super) fn instruct(engine: &mut Engine, shared: &SharedReplication) {
     engine.heed_journal(false, shared.holders.load(SeqCst) > 0);
     engine.set_log_time(Some(shared.log_time()));
-    engine.shard_mut().log_for_evicting_replicas();
+    engine.shard_mut().log_for_replicas();
 }
 
 /// Executes the flushes among another leader's `records`. Each also covers the keys that this node leads, so

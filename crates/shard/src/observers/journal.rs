@@ -56,6 +56,8 @@ pub(crate) struct Journal {
     records_misses: bool,
     /// A key that loses its deadline is recorded whole.
     repeats_persisted: bool,
+    /// Every expiry is recorded.
+    records_expiries: bool,
     /// The records are for the logs of several groups.
     is_of_leader: bool,
     /// A mark has followed the last flush.
@@ -114,6 +116,10 @@ impl Observers {
 
     pub(crate) fn repeat_persisted(&mut self, repeats: bool) {
         self.journal.iter_mut().for_each(|journal| journal.repeats_persisted = repeats);
+    }
+
+    pub(crate) fn record_expiries(&mut self, records: bool) {
+        self.journal.iter_mut().for_each(|journal| journal.records_expiries = records);
     }
 
     pub(crate) fn begin_leading(&mut self) {
@@ -272,7 +278,8 @@ impl Observers {
         let Some(journal) = &mut self.journal else { return };
         let is_short = items.type_of(head) == ValueType::String
             && head.value_bytes(items.memory()) < LONG_BYTES;
-        if reason == RemovalReason::Evicted || reason == RemovalReason::Expired && !is_short {
+        let records_expiry = journal.records_expiries || !is_short;
+        if reason == RemovalReason::Evicted || reason == RemovalReason::Expired && records_expiry {
             journal.long_strings.forget(items.hash_of(head));
             let key = head.full_key(items.memory());
             JournalRecord::Key(key, KeyState::Gone(None)).put(&mut journal.records);

@@ -22,7 +22,7 @@ use ringlane_collections::{BlockId, Collection};
 use ringlane_snapshot::{CoreSummary, SavedItem, SavedRecord, SavedRecords, put_element};
 use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::Databases;
+use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{ItemRef, Request};
 use ringlane_types::time::Instant;
 use rolling::Rolling;
@@ -183,6 +183,16 @@ impl Observers {
     pub(crate) fn forgo_pinning(&mut self, head: &Head, items: &Items) {
         if let Some(Scan::Moment(moment)) = self.scan_mut() {
             moment.is_lost |= items.is_flushed(head) && moment.would_pin(head, items);
+        }
+    }
+
+    /// Gives up the snapshot, and frees the values that it pins, if those take too much memory, or would once
+    /// the `changed` key has changed.
+    pub(crate) fn limit_save(&mut self, changed: Option<Key<'_>>, items: &mut Items) {
+        let Some(Scan::Moment(moment)) = self.scan_mut() else { return };
+        let found = changed.and_then(|key| items.find_any(key.bytes, items.hash_key(key)));
+        if moment.exceeds_spare_memory(found.map(|(_, head)| head), items) {
+            moment.abandon().for_each(|it| self.unpin_saved(it, items));
         }
     }
 

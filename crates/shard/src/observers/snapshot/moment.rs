@@ -30,6 +30,8 @@ const LIMIT_BYTES_MIN: usize = 4 << 20;
 /// A backlog that grows to this multiple of that share of the shard's memory limit, although clients
 /// pause, loses the snapshot.
 const LOST_TIMES: usize = 4;
+/// On a follower, removed values may always take the shard's part of the memory limit divided by this.
+const SPARE_DIVISOR: usize = 8;
 /// Bytes of the backlog that one slice takes. They only have to be copied.
 const BACKLOG_SLICE_BYTES: usize = 256 << 10;
 /// The bookkeeping for a pinned item.
@@ -118,6 +120,18 @@ impl Moment {
             bytes if bytes > self.limit_bytes / 4 => SaveBacklog::Long,
             _ => SaveBacklog::Short,
         }
+    }
+
+    /// Whether the removed values exceed half of the free memory, and half of a follower's overdraft. A long
+    /// string that is about to be `changed` counts as removed, because the change makes a copy.
+    pub(super) fn exceeds_spare_memory(&self, changed: Option<Head>, items: &Items) -> bool {
+        let is_kept = |head: &Head| {
+            items.type_of(head) == ValueType::String
+                && (self.pinned.contains_key(&head.item.0) || self.would_pin(head, items))
+        };
+        let copied = changed.filter(is_kept).map_or(0, |head| head.value_bytes(items.memory()));
+        let share = items.slab().share_pages() as usize * items.slab().page_bytes();
+        self.removed_bytes + copied > (free_bytes(items) / 2).max(share / SPARE_DIVISOR)
     }
 
     /// Whether background work may add to the backlog without making it long.

@@ -507,6 +507,48 @@ fn a_flush_of_a_full_shard_frees_its_long_values_and_loses_the_snapshot() {
     assert_eq!(old.save_removals(&mut Vec::new(), NOW), Err(SnapshotLost));
 }
 
+/// A leader and its follower, which are nearly full of values of these `bytes`. The follower has begun a snapshot.
+fn saving_follower(bytes: usize) -> [Shard; 2] {
+    let [mut leader, mut follower] = [1, 2].map(|seed| shard(8, Eviction::None, seed));
+    leader.begin_journal(true);
+    (0..6_000_000 / bytes).for_each(|it| set(&mut leader, &it.to_string(), &vec![1; bytes]));
+    replicate(&mut leader, &mut follower);
+    follower.begin_save(NOW);
+    [leader, follower]
+}
+
+#[track_caller]
+fn replicate(leader: &mut Shard, follower: &mut Shard) {
+    let mut batch = Vec::new();
+    leader.take_journal_records(|records, _| batch = mem::take(records));
+    assert_eq!(follower.apply_replicated(&batch, false, NOW), Ok(()));
+}
+
+#[test]
+fn a_follower_loses_its_snapshot_and_not_its_keys_if_the_memory_holds_only_one() {
+    for (count, bytes) in [(60, 100_000), (1, 2_000_000)] {
+        let [mut leader, mut follower] = saving_follower(bytes);
+        (0..count).for_each(|number| set(&mut leader, &number.to_string(), &vec![2; bytes]));
+        replicate(&mut leader, &mut follower);
+        assert_eq!(follower.save_removals(&mut Vec::new(), NOW), Err(SnapshotLost));
+        assert!(contents(&follower) == contents(&leader));
+        follower.end_save();
+        follower.check_invariants();
+    }
+}
+
+#[test]
+fn a_follower_frees_deleted_values_before_another_core_could_lack_their_memory() {
+    for (deleted, outcome) in [(5, Ok(())), (40, Err(SnapshotLost))] {
+        let [mut leader, mut follower] = saving_follower(100_000);
+        for number in 0..deleted {
+            ask(&mut leader, &number.to_string(), Operation::Delete(Delete::default()));
+        }
+        replicate(&mut leader, &mut follower);
+        assert_eq!(follower.save_removals(&mut Vec::new(), NOW), outcome);
+    }
+}
+
 #[test]
 fn flushes_that_clear_the_index_lose_the_snapshot_of_a_moment() {
     let mut old = shard(8, Eviction::Lru, 10);
