@@ -22,6 +22,7 @@ pub mod group;
 mod large_keys;
 mod learners;
 mod long_entries;
+mod overload;
 
 const CLIENTS: usize = 4;
 /// With several groups, each command is sent for three tags in place of this one.

@@ -89,12 +89,16 @@ impl Backlog {
         self.entries.truncate((index - self.base.index) as usize);
     }
 
-    /// Drops the oldest entries, up to `index` at most, until the rest has `bytes_max`.
-    ///
-    /// Entries in `demand` may exceed that. One long value can be larger than the whole limit, and would
-    /// otherwise make the slower of two healthy followers copy all keys.
+    /// The bytes by which entries in `demand` may exceed the limit. One long value can be larger than the
+    /// whole limit, and would otherwise make clients wait for the slower of two healthy followers.
+    pub(crate) fn margin(&self, demand: Demand) -> u64 {
+        2 * self.longest + demand.awaited_bytes
+    }
+
+    /// Drops the oldest entries, up to `index` at most, until the rest has `bytes_max` and the margin
+    /// for the `demand`.
     pub(crate) fn trim(&mut self, index: u64, bytes_max: u64, demand: Demand) {
-        let excess = 2 * self.longest + demand.awaited_bytes;
+        let excess = self.margin(demand);
         let limit = |base: Position| bytes_max + if base.index < demand.sent { 0 } else { excess };
         while self.base.index < index && self.bytes_after(0) > limit(self.base) {
             let entry = self.entries.pop_front().expect("only entries have bytes");

@@ -94,6 +94,11 @@ impl Feed {
         self.stage == Stage::Following && self.sent >= index
     }
 
+    /// The index of the last entry that the subscriber has been sent, if it has or gets all keys up to that.
+    pub(crate) fn followed(&self) -> Option<u64> {
+        (self.stage == Stage::Following).then_some(self.sent)
+    }
+
     pub(crate) fn demand(&self) -> Option<Demand> {
         (!self.is_waiting())
             .then_some(Demand { sent: self.sent, awaited_bytes: self.awaited_bytes })

@@ -17,6 +17,7 @@ use source::Source;
 pub struct Limits {
     /// Bytes of entries that are kept for other replicas. One that is further behind gets a copy,
     /// which starts again unless this exceeds what is appended while its link has no capacity.
+    /// A linked follower causes an [overrun](Replica::overrun_bytes) instead.
     pub backlog_bytes_max: u64,
     /// Bytes of uncommitted entries at which the leader stops executing. They are always kept.
     pub uncommitted_bytes_max: u64,
@@ -231,6 +232,24 @@ impl Replica {
             self.log.backlog().bytes_after(self.source.released(leader))
                 < self.uncommitted_bytes_max
         })
+    }
+
+    /// The bytes that the backlog keeps beyond its limit, because a follower has yet to be sent them. The caller
+    /// bounds them: it begins no request until they are sent, or calls [`Self::end_overrun`].
+    pub fn overrun_bytes(&self) -> u64 {
+        let Role::Leading(leader) = &self.role else { return 0 };
+        let backlog = self.log.backlog();
+        let unsent = self.source.slowest(leader).map_or(0, |index| backlog.bytes_after(index));
+        unsent.saturating_sub(self.log.backlog_bytes_max + backlog.margin(self.source.demand()))
+    }
+
+    /// Brings the backlog within its limit. The followers that it was waiting for have to copy all keys, unless
+    /// the commit needs them.
+    pub fn end_overrun(&mut self, effects: &mut impl Effects) {
+        if let Role::Leading(leader) = &self.role {
+            self.log.trim(self.source.released(leader), self.source.demand());
+            self.feed(effects);
+        }
     }
 
     /// Whether this node leads a term in which barriers can be confirmed. A leader that continues in a
@@ -584,7 +603,7 @@ impl Replica {
     pub fn limit_backlog(&mut self, bytes_max: u64, committed: u64) {
         self.log.backlog_bytes_max = bytes_max;
         let index = match &self.role {
-            Role::Leading(leader) => self.source.released(leader),
+            Role::Leading(leader) => self.source.dispensable(leader),
             Role::Following(_) if self.intake.as_ref().is_some_and(|it| !it.is_requested()) => {
                 committed.min(self.log.end().index)
             }
@@ -600,7 +619,7 @@ impl Replica {
         if before == 0 && leader.committed() > 0 && !leader.is_settled() {
             effects.report(Event::CanSettle { term: self.promised });
         }
-        self.log.trim(self.source.released(leader), self.source.demand());
+        self.log.trim(self.source.dispensable(leader), self.source.demand());
         self.feed(effects);
     }
 

@@ -33,6 +33,7 @@ mod backlog;
 mod inquiry;
 mod leading;
 mod learning;
+mod overrun;
 mod recent_changes;
 mod service;
 
@@ -41,6 +42,8 @@ pub(super) use backlog::divide_backlog;
 use inquiry::Inquiry;
 use leading::Leading;
 pub(super) use learning::SpareMemory;
+use overrun::Overrun;
+pub(super) use overrun::feed_overrun;
 pub(super) use service::{Service, grace_of};
 
 /// The pause before a replica whose store has failed tries again. It doubles up to the maximum.
@@ -118,6 +121,7 @@ pub(super) struct Group {
     /// The epoch in which the leader has last allowed this node to exit, and the uptime at which that expires.
     released: Option<(u64, Duration)>,
     lag: Lag,
+    overrun: Option<Overrun>,
     recent_writes: RecentWrites,
     lease: GrantedLease,
     /// The messages that wait for the end of a lease or of this leader, so that other groups need not.
@@ -150,6 +154,7 @@ impl Group {
             service: None,
             released: None,
             lag: Lag::default(),
+            overrun: None,
             lease,
             parked: VecDeque::new(),
             parked_bytes: 0,
@@ -214,6 +219,7 @@ impl Group {
             || self.lease.is_contested()
             || self.settlement == Settlement::Settled && self.store().condition().is_copying
             || self.leading.has_work()
+            || self.overrun.is_some()
             || self.succession.next_deadline().is_some()
             || self.around.has_work()
             || self.service.as_deref().is_some_and(Service::has_work)

@@ -9,7 +9,7 @@ use super::checkpoints::Checkpoints;
 use super::cores::Cores;
 use super::counts::Counts;
 use super::full_members::FullMembers;
-use super::group::{Goal, Group, GroupContext, Service, SpareMemory, divide_backlog};
+use super::group::{Goal, Group, GroupContext, Service, SpareMemory, divide_backlog, feed_overrun};
 use super::group_state::{GroupState, put_header};
 use super::groups::Groups;
 use super::lease::GrantedLease;
@@ -438,6 +438,7 @@ impl Work {
         }
         self.review.on_turn(now);
         self.single.iter_mut().for_each(|single| single.send(self.groups.first(), cx));
+        feed_overrun(self.groups.awake_mut(), cx);
         while self.step(cx) {}
         self.counts.review(&self.groups, now, cx.cores);
         self.verdicts.review(&mut self.groups, cx);

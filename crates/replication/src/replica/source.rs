@@ -68,7 +68,7 @@ impl Source {
         })
     }
 
-    /// The index up to which the backlog of the `leader` may drop entries.
+    /// The index up to which the backlog of the `leader` may drop entries, if it waits for no slow follower.
     ///
     /// With W = 1, that is not the commit, but what the fastest follower has stored. Otherwise all followers
     /// could fall behind, and give up their data for a copy at once.
@@ -78,6 +78,16 @@ impl Source {
         }
         let following = leader.acknowledged().filter(|it| self.has_sent(it.node, 0));
         following.map(|it| it.stored).max().unwrap_or(leader.committed())
+    }
+
+    /// The index after which the slowest follower of the `leader` needs the entries in order to keep its keys.
+    pub(super) fn slowest(&self, leader: &Leader) -> Option<u64> {
+        leader.followers().filter_map(|node| self.feeds.get(&node)?.followed()).min()
+    }
+
+    /// The index up to which the backlog of the `leader` may drop entries without costing a follower its keys.
+    pub(super) fn dispensable(&self, leader: &Leader) -> u64 {
+        self.released(leader).min(self.slowest(leader).unwrap_or(u64::MAX))
     }
 
     /// Whether the subscriber's store has failed in this term, and it is not following again yet.

@@ -130,6 +130,9 @@ impl World {
     pub fn request(&mut self, node: usize, writes: &[Write]) -> bool {
         let expected = self.history.revealed;
         let request = self.call(node, |replica, effects| {
+            if replica.overrun_bytes() > 0 {
+                replica.end_overrun(effects);
+            }
             replica.may_execute().then_some(())?;
             let barrier = match writes {
                 [] => replica.confirm_reads(effects),

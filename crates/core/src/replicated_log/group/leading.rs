@@ -51,7 +51,8 @@ impl Group {
 
     /// Whether the log takes no further changes for now.
     pub(crate) fn is_behind(&self, cx: &GroupContext<'_, '_>) -> bool {
-        self.replica().is_some_and(|it| !it.may_execute()) || self.is_full(cx)
+        self.replica().is_some_and(|it| !it.may_execute() || it.overrun_bytes() > 0)
+            || self.is_full(cx)
     }
 
     /// Runs `act` on the service, if there is one.
@@ -72,6 +73,7 @@ impl Group {
 
     /// Starts, continues or ends the service. True if it has entered another phase.
     pub(crate) fn advance_service(&mut self, cx: &mut GroupContext<'_, '_>) -> bool {
+        self.review_overrun(cx);
         self.probe(cx);
         if self.is_ready() {
             self.service = Some(Box::new(Service::start(self, cx)));

@@ -27,9 +27,9 @@ use ringlane_types::time::Instant;
 /// How long an uncommitted entry delays the next. Meanwhile turns gather, and share its system calls.
 const GATHER_MAX: Duration = Duration::from_millis(1);
 /// A long entry has one second more for its commit for each of these.
-const BYTES_PER_SECOND_MIN: usize = 8 << 20;
+pub(super) const BYTES_PER_SECOND_MIN: usize = 8 << 20;
 
-/// How long a change of role waits for a slow client, given the operation `timeout`.
+/// How long a change of role waits for a slow client, or a leader for a slow follower, given the operation `timeout`.
 pub(crate) fn grace_of(timeout: Duration) -> Duration {
     timeout / 5
 }
