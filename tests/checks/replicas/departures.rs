@@ -1,12 +1,12 @@
 //! Scripted cases of members that are gone for good.
 
 use ringlane_config::ClusterConfig;
-use ringlane_simulation::Fault;
+use ringlane_simulation::{Fault, Shape};
 use ringlane_types::scan_cursor::KeyCursor;
 
 use super::cases::{SECOND, form};
 use super::group::Group;
-use super::learners::filled;
+use super::learners::{filled, grow_into_second_zone};
 
 fn drain(group: &mut Group, node: usize) {
     assert!(group.simulation.leave(node));
@@ -112,7 +112,7 @@ fn a_stale_node_of_a_short_group_does_not_win_a_full_restart() {
 
 #[test]
 fn a_term_that_the_roster_has_forgotten_keeps_its_writes_and_its_number() {
-    let mut group = form(Group::shape(3, 1).with_disk());
+    let mut group = form(Shape { zones: 1, ..Group::shape(3, 1).with_disk() });
     group.simulation.pass(SECOND);
     let term_at = |group: &mut Group, node| group.status(node).position.unwrap().term;
     let known = term_at(&mut group, 0);
@@ -124,8 +124,7 @@ fn a_term_that_the_roster_has_forgotten_keeps_its_writes_and_its_number() {
     assert!(forgotten > known + 1000, "the former leader counts on from {known}");
     assert_eq!(KeyCursor::tag_of(forgotten), KeyCursor::tag_of(known + 1));
     assert!([1, 2].iter().all(|node| group.simulation.inject(Fault::Crash, *node, 3 * SECOND)));
-    group.simulation.shape.config.cluster.as_mut().unwrap().weight = 100;
-    group.simulation.grow();
+    grow_into_second_zone(&mut group);
     group.await_health();
     assert_eq!(group.call("GET key").text(), "value");
 }

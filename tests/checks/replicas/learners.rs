@@ -8,13 +8,13 @@ use super::group::Group;
 
 const KEYS: i64 = 120;
 
-/// Three nodes, led by the first, whose keys take six seconds to copy.
+/// Three nodes of one zone, led by the first, whose keys take six seconds to copy.
 pub(super) fn filled() -> Group {
     filled_as(Group::shape(3, 1))
 }
 
 fn filled_as(shape: Shape) -> Group {
-    let mut shape = shape.with_memory(32 << 20);
+    let mut shape = Shape { zones: 1, ..shape.with_memory(32 << 20) };
     let cluster = shape.config.cluster.as_mut().unwrap();
     (cluster.rebalance_bytes_per_second, cluster.leave_timeout) = (1 << 20, 60 * SECOND);
     let mut group = form(shape);
@@ -22,10 +22,17 @@ fn filled_as(shape: Shape) -> Group {
     group
 }
 
-/// Starts a node that the ring prefers to one of the replicas, and lets it copy some keys.
-fn add_heavy_node(group: &mut Group) -> usize {
-    group.simulation.shape.config.cluster.as_mut().unwrap().weight = 100;
+/// Starts a fourth node in a second zone, so that it displaces a replica.
+pub(super) fn grow_into_second_zone(group: &mut Group) -> usize {
+    group.simulation.shape.zones = 2;
     let new = group.simulation.grow();
+    group.simulation.shape.zones = 1;
+    new
+}
+
+/// Starts a node that is to displace a replica, and lets it copy some keys.
+fn add_learner(group: &mut Group) -> usize {
+    let new = grow_into_second_zone(group);
     let copies = |it: &ringlane_simulation::Simulation| {
         it.nodes[new].as_ref().and_then(|it| it.log_status()).is_some_and(|it| it.copied_bytes > 0)
     };
@@ -39,7 +46,7 @@ fn add_heavy_node(group: &mut Group) -> usize {
 fn any_replica_can_die_while_a_new_node_copies_the_keys() {
     for victim in 0..3 {
         let mut group = filled();
-        add_heavy_node(&mut group);
+        add_learner(&mut group);
         group.simulation.crash(victim);
         let crashed_at = group.simulation.net.now();
         assert_eq!(group.call("SET new 1; DBSIZE"), Number(KEYS + 1));
@@ -50,7 +57,7 @@ fn any_replica_can_die_while_a_new_node_copies_the_keys() {
 #[test]
 fn a_replica_drops_its_keys_only_when_the_new_node_has_them() {
     let mut group = filled();
-    let new = add_heavy_node(&mut group);
+    let new = add_learner(&mut group);
     let holders =
         |group: &mut Group| (0..3).filter(|it| group.status(*it).position.is_some()).count();
     assert_eq!(holders(&mut group), 3);
@@ -64,7 +71,7 @@ fn a_replica_drops_its_keys_only_when_the_new_node_has_them() {
 fn a_node_that_lacks_the_memory_displaces_no_replica_and_can_leave() {
     let mut group = filled();
     group.simulation.shape = group.simulation.shape.clone().with_memory(2 << 20);
-    let new = add_heavy_node(&mut group);
+    let new = add_learner(&mut group);
     group.simulation.pass(10 * SECOND);
     let summary = group.simulation.node(0).summary().unwrap();
     assert_eq!(summary, "rebalancing: 4 of 4 alive; node n3 is copying its ranges");
@@ -78,7 +85,7 @@ fn a_node_that_lacks_the_memory_displaces_no_replica_and_can_leave() {
 fn a_replica_that_stalls_during_the_copy_keeps_its_place_and_its_keys() {
     for stalled in 1..3 {
         let mut group = filled();
-        let new = add_heavy_node(&mut group);
+        let new = add_learner(&mut group);
         group.simulation.inject(Fault::Pause, stalled, 2 * SECOND);
         group.simulation.pass(3 * SECOND);
         assert!(group.status(new).is_copying && group.status(stalled).position.is_some());
@@ -90,11 +97,10 @@ fn a_replica_that_stalls_during_the_copy_keeps_its_place_and_its_keys() {
 #[test]
 fn a_restart_of_all_nodes_during_the_copy_displaces_no_replica() {
     let mut group = filled_as(Group::shape(3, 1).with_disk());
-    let new = add_heavy_node(&mut group);
+    let new = add_learner(&mut group);
     (0..=new).for_each(|node| group.simulation.crash(node));
     for node in 0..=new {
-        group.simulation.shape.config.cluster.as_mut().unwrap().weight =
-            if node == new { 100 } else { 1 };
+        group.simulation.shape.zones = if node == new { 2 } else { 1 };
         group.simulation.start(node);
     }
     group.leader();
@@ -106,7 +112,7 @@ fn a_restart_of_all_nodes_during_the_copy_displaces_no_replica() {
 #[test]
 fn no_election_waits_for_a_member_that_has_exited_while_a_learner_copies() {
     let mut group = filled();
-    let new = add_heavy_node(&mut group);
+    let new = add_learner(&mut group);
     assert!(group.simulation.leave(2));
     group.simulation.pass(SECOND / 2);
     group.simulation.crash(2);
@@ -127,7 +133,10 @@ fn new_nodes_become_spares_and_a_replica_takes_its_place_back() {
         };
         (0..6).all(|node| is_spare(node) == Some(node >= 3))
     };
-    (3..6).for_each(|_| _ = group.simulation.grow());
+    for weight in [1, 100, 1] {
+        group.simulation.shape.config.cluster.as_mut().unwrap().weight = weight;
+        group.simulation.grow();
+    }
     group.simulation.wait_for("the new nodes are the spares", are_in_place).unwrap();
     assert!((3..6).all(|node| group.status(node).full_copies == 0));
     for node in 0..3 {

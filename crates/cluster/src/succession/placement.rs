@@ -1,8 +1,8 @@
 //! Chooses the replicas of a cluster with a leader.
 //!
 //! Every replica has all keys, so moving them gains nothing, and costs a node its backups. The ring therefore
-//! only fills vacancies. A replica yields its place to a node that spreads the replicas over more zones, to a
-//! heavier node that the ring names, and to the replica for which it has stood in.
+//! only fills vacancies. A replica yields its place to a node that spreads the replicas over more zones, and to
+//! the replica for which it has stood in.
 //!
 //! Only the leader acts on who has stood in for whom, because the roster does not record that. The other nodes
 //! learn of it from the term's learner.
@@ -27,10 +27,9 @@ pub(crate) fn choose_replicas(view: &View, incumbents: &[NodeId]) -> Vec<NodeId>
     let point = ring.point_of(key.placed_as(Databases::ALL));
     let count = ring.replicas(point).len();
     let mut candidates = Vec::from_iter(ring.walk(point).map(|it| view.member(it)).enumerate());
-    candidates.sort_by_key(|(place, member)| {
+    candidates.sort_by_key(|(_, member)| {
         let seniority = incumbents.iter().position(|it| *it == node_of(member));
-        let weight = if seniority.is_some() || *place < count { member.weight } else { 0 };
-        (Reverse(weight), seniority.unwrap_or(usize::MAX))
+        seniority.unwrap_or(usize::MAX)
     });
     // As on the ring, a zone gets a further replica only when the others have as many.
     let mut chosen: Vec<(usize, &RosterMember)> = Vec::new();
