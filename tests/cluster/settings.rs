@@ -40,11 +40,14 @@ fn the_members_agree_on_higher_quorums_and_take_them_back() {
     cluster.wait_state(2, "dead");
     assert!(client.try_store("other", b"2").starts_with("SERVER_ERROR"));
     assert_eq!(client.fetch("key").as_deref(), Some(&b"1"[..]));
+    let master = |cluster: &Cluster| cluster.nodes[1].client().ask("SENTINEL MASTERS");
+    wait_for("Sentinel to name no master", || master(&cluster) == "*0");
     let (status, why) = patch(&cluster.nodes[1], r#"{"write-quorum": 2, "read-quorum": 3}"#);
     assert!(status == 409 && why.contains("2 of 3 are alive"), "{why}");
     wait_for("an agreement", || patch(&cluster.nodes[1], r#"{"write-quorum": 2}"#).0 == 200);
     agreed(&cluster, 2);
     wait_for("a write on two", || client.try_store("other", b"2") == "STORED");
+    wait_for("Sentinel to name a master", || master(&cluster) != "*0");
 }
 
 #[test]

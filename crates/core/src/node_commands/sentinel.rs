@@ -117,7 +117,9 @@ impl Service {
 /// The members that can serve clients, with the master first. Empty if this node sees too few of
 /// them, so that the client asks another node.
 fn healthy_members(cx: &CoreContext<'_>) -> Vec<Member> {
-    let Some((config, view)) = cx.node.config.cluster.as_ref().zip(cx.node.members()) else {
+    // Only these have the quorums in effect.
+    let settings = cx.node.settings();
+    let Some((config, view)) = settings.cluster.as_ref().zip(cx.node.members()) else {
         return Vec::new();
     };
     let (alive, needed) = alive_and_needed(&view, config.replication);
