@@ -1,7 +1,7 @@
 //! Tests that `warm`, `snapshot import` and `snapshot export` report what they leave out, and when they fail for it.
 
 use std::io::Write;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::OpenOptionsExt;
 
 use ringlane_harness::cluster::{Cluster, Node};
@@ -318,18 +318,22 @@ fn a_strict_cluster_that_restarts_without_its_data_fails_a_follower() {
     assert_fails(follower, "was down meanwhile");
 }
 
+fn has_listed_libraries(client: &mut Client) -> bool {
+    call(client, &["INFO", "commandstats"])[0].contains("function|list")
+}
+
 /// Starts `verify` on two empty servers, and pauses it after it has surveyed them.
 fn pause_verify(node: SocketAddr, peer: &Server) -> Process {
     // The command reads a library that differs again after the tolerance.
     let client = &mut peer.connect();
     assert_eq!(call(client, &["FUNCTION", "LOAD", LIBRARY]), ["lib"]);
-    let [node, source] = [node, peer.address()].map(|it| it.to_string());
-    let line = ["verify", "--address", &node, "--peer", &source, "--tolerance", "5s"];
+    let [address, source] = [node, peer.address()].map(|it| it.to_string());
+    let line = ["verify", "--address", &address, "--peer", &source, "--tolerance", "5s"];
     let mut with_output_in_log = ringlane_by(&["sh", "-c", r#"exec "$0" "$@" >&2"#]);
     let verifying = Process::spawn(with_output_in_log.args(line));
-    wait_for("its listing", || {
-        call(client, &["INFO", "commandstats"])[0].contains("function|list")
-    });
+    // It must not be paused between connecting to the node and asking it.
+    let at_node = &mut Client::new(TcpStream::connect(node).unwrap());
+    wait_for("both listings", || has_listed_libraries(client) && has_listed_libraries(at_node));
     verifying.signal("STOP");
     run_all(client, &["FUNCTION FLUSH"]);
     verifying
