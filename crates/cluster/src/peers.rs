@@ -141,6 +141,12 @@ impl Peers {
         self.silences = silences;
     }
 
+    /// Whether any core of this node has found the node of `peer` silent since `peer` was last heard.
+    pub(crate) fn is_known_silent(&self, peer: PeerCore, now: Instant) -> bool {
+        let heard = self.signs.get(&peer).map(|signs| signs.heard).unwrap_or_default();
+        self.silences.is_known(peer.node, heard, now)
+    }
+
     /// Whether `peer` is stalled, and this core or another one has waited `time` for its node.
     pub(crate) fn is_hung_for(&self, peer: PeerCore, time: Duration, now: Instant) -> bool {
         self.is_stalled_for(peer, time, now)

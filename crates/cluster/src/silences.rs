@@ -26,6 +26,14 @@ struct Silence {
 }
 
 impl Silences {
+    /// Whether a core has lately met a silence of `node` that began after this core `heard` it.
+    pub(crate) fn is_known(&self, node: NodeKey, heard: Instant, now: Instant) -> bool {
+        let silences = self.0.lock().expect("a panic ends the process");
+        silences.get(&node).is_some_and(|silence| {
+            heard < silence.since && now.since(silence.met_at) < REMEMBERED_FOR
+        })
+    }
+
     /// Records that a core of `node`, which was last `heard` at that time, has been `stalled` since then.
     /// Returns the length of the silence that this is a part of.
     pub(crate) fn record(
@@ -55,6 +63,7 @@ mod tests {
         for (heard, stalled, millis) in [(900, 2000, 600), (1700, 2000, 0), (900, 20_000, 0)] {
             let (silences, node, at) = (Silences::default(), NodeKey(1), Instant::from_millis);
             silences.record(node, at(950), at(1000), at(1600));
+            assert_eq!(silences.is_known(node, at(heard), at(stalled)), millis > 0);
             assert_eq!(
                 silences.record(node, at(heard), at(stalled), at(stalled)).as_millis(),
                 millis

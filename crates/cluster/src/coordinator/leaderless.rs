@@ -143,12 +143,19 @@ impl Coordinator {
         forwarded: &Forwarded,
         now: Instant,
     ) -> bool {
-        // The node may only be busy with this read, so each attempt gets more time.
-        let patience = PATIENCE * (1 << task.departures.min(16));
-        if !self.is_strict_read(task) || now.since(forwarded.sent_at) < patience {
+        let waited = now.since(forwarded.sent_at);
+        if !self.is_strict_read(task) || waited < CHECK_EVERY {
             return false;
         }
-        self.topology.peers.record_if_silent(forwarded.to, now.before(PATIENCE), now);
+        // A pipeline would otherwise wait in full for each core of a hung node.
+        let is_known =
+            task.departures == 0 && self.topology.peers.is_known_silent(forwarded.to, now);
+        let silence = if is_known { CHECK_EVERY } else { PATIENCE };
+        // The node may only be busy with this read, so each attempt gets more time.
+        if waited < silence * (1 << task.departures.min(16)) {
+            return false;
+        }
+        self.topology.peers.record_if_silent(forwarded.to, now.before(silence), now);
         // The reply to a later request of the connection would make this one fail.
         let successor = task.chain.successor.and_then(|id| self.operations.get(id));
         let leaves = self.topology.peers.is_stalled(forwarded.to, now)
