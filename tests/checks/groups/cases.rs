@@ -134,13 +134,17 @@ fn a_flush_reaches_every_log_and_no_replica_loses_its_place() {
         (1..4).filter_map(|node| Connection::open(&mut cluster.simulation, node, 0)),
     );
     let pushes = Vec::from_iter((0..3).flat_map(|_| for_all("RPUSH # new")).map(|it| words(&it)));
-    cluster.expect_all(0, "RPUSH # old", 1);
-    writers.iter().for_each(|writer| writer.send(&cluster.simulation, &pushes));
-    cluster.call(0, "FLUSHALL");
-    cluster.settle();
-    assert_eq!(cluster.each(|it| it.store_failures), [0; 4]);
-    let lengths = cluster.call_all(0, for_all("LLEN #"));
-    assert!(lengths.iter().any(|it| matches!(it, Number(1..9))), "the flush has met no write");
+    // With some seeds, a flush passes before or after all the writes.
+    let lengths = (0..10).find_map(|_| {
+        cluster.call_all(0, for_all("RPUSH # old"));
+        writers.iter().for_each(|writer| writer.send(&cluster.simulation, &pushes));
+        cluster.call(0, "FLUSHALL");
+        cluster.settle();
+        assert_eq!(cluster.each(|it| it.store_failures), [0; 4]);
+        let lengths = cluster.call_all(0, for_all("LLEN #"));
+        lengths.iter().any(|length| matches!(length, Number(1..9))).then_some(lengths)
+    });
+    let lengths = lengths.expect("no flush has met a write");
     writers.into_iter().for_each(|writer| writer.close(&cluster.simulation));
     cluster.cut_power();
     cluster.expect_all(0, "LREM # 0 old", 0);
