@@ -220,6 +220,7 @@ impl Check for Cost {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn instructions() {
     if callgrind::is_running() {
         return Cost::check(Meter::Instructions, "KEYS");
@@ -234,6 +235,7 @@ fn logged_bytes() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn replicated_bytes() {
     Cost::check(Meter::Replicated, "SUNIONSTORE");
 }

@@ -126,7 +126,7 @@ impl Check for Limits {
     fn case_count(&self) -> u64 {
         PARTS
             * match self {
-                Self::Node => Eviction::NAMES.len() as u64,
+                Self::Node => ringlane_seeded::cases(4, Eviction::NAMES.len() as u64),
                 Self::Cluster | Self::Log => 2,
                 Self::Groups => 1,
             }
@@ -293,6 +293,7 @@ fn one_node() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn cluster() {
     cpu::take_slot();
     let changes = ["Join", "Leave", "Crash", "Partition", "recovery"];

@@ -49,6 +49,7 @@ fn one_node() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn strict_cluster() {
     cpu::take_slot();
     let faults = "Stall Pause Reset Partition Cut Crash Disconnect Join Leave".split(' ');

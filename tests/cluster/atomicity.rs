@@ -190,6 +190,7 @@ fn run(network: &Network, duration: Duration) {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn no_fault_loses_or_duplicates_a_job_or_changes_a_total() {
     let seconds = std::env::var("RINGLANE_FAULT_SECONDS").map_or(0, |it| it.parse().unwrap());
     let Some(network) = Network::of(3) else { return };

@@ -170,6 +170,7 @@ fn work(client: &mut Client, first: usize, is_over: &AtomicBool) -> (VecDeque<St
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn a_busy_queue_moves_to_new_nodes_and_outlives_all_that_had_it() {
     const LENGTH: usize = 10_000;
     for protocol in BOTH_PROTOCOLS {

@@ -206,6 +206,7 @@ fn requests_outlast(outage: Duration) {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn no_request_fails_while_etcd_is_down_for_longer_than_a_lease() {
     requests_outlast(BEYOND_A_LEASE);
 }

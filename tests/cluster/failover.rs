@@ -140,6 +140,7 @@ fn with_one_copy_a_killed_node_costs_its_own_keys_only() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn five_nodes_lose_one_and_nothing_else() {
     let mut cluster = Cluster::form(5, &THREE_COPIES);
     let load = Load::start("five", &cluster.addresses()[1..], Plan { keys: 100, ..PLAN });

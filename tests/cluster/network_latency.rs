@@ -29,6 +29,7 @@ pub fn behind_relay(millis: std::ops::Range<u64>, further: &[&str]) -> (Cluster,
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn a_slow_network_makes_it_slower_and_breaks_nothing() {
     let (cluster, relay) = behind_relay(MILLIS, &[]);
     let addresses = cluster.addresses();

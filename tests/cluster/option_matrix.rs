@@ -79,6 +79,7 @@ fn options_hold_in_a_cluster_of_one() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn options_hold_in_a_cluster_of_two() {
     in_clusters(2);
 }

@@ -106,6 +106,7 @@ fn a_partition_stops_the_minority_only_and_heals_by_itself() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn a_node_that_is_not_heard_stops_alone_and_heals_by_itself() {
     the_majority_goes_on_and_the_minority_says_so(|network| {
         for other in 0..2 {
@@ -115,6 +116,7 @@ fn a_node_that_is_not_heard_stops_alone_and_heals_by_itself() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn a_node_that_hears_nobody_stops_alone_and_heals_by_itself() {
     the_majority_goes_on_and_the_minority_says_so(|network| {
         for other in 0..2 {

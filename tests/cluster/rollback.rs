@@ -71,6 +71,7 @@ fn a_full_coordinator_loses_no_job() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn full_replicas_stop_the_writes_and_lose_no_job() {
     let flags =
         |memory| [&THREE_COPIES[..], &FLAGS, &["--eviction", "none", "-m", memory]].concat();

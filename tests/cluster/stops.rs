@@ -36,6 +36,7 @@ fn raise_rate(node: &Node) {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn five_nodes_become_three_and_five_again_with_every_key_readable() {
     let flags = ["--rebalance-rate", "1MiB", "--leave-timeout", "1ms", "--dead-after", "30s"];
     let flags = [&THREE_COPIES[..], &flags, &["--cpus", "{cpu},{cpu}", "-m", "128"]].concat();

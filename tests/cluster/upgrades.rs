@@ -427,6 +427,7 @@ fn a_cluster_with_logs_migrates_to_groups() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run upgrade-all"]
 fn a_cluster_with_warm_restarts_migrates_to_groups() {
     migrate("groups-warm", "--memory-dir {memory}", "warm restart: took over");
 }

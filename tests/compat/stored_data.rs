@@ -212,6 +212,10 @@ impl Fixture {
         assert!(!releases.is_empty(), "{} has not been recorded", self.name);
         for release in releases {
             self.open(&release, FIVE_MINUTES, 2);
+            // A short run tries the variants on the last release alone.
+            if ringlane_seeded::cases(RELEASED.last() != Some(&&*release.name), false) {
+                continue;
+            }
             self.open(&release, TEN_YEARS, 2);
             if !self.is_cluster() {
                 self.open(&release, FIVE_MINUTES, 1);

@@ -92,6 +92,7 @@ fn once(attacks: &[Attack]) {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run attacks"]
 fn stalled_clients() {
     once(&stalls::ATTACKS);
 }
@@ -102,6 +103,7 @@ fn resets_and_half_closes() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run attacks"]
 fn floods_of_requests() {
     once(&floods::ATTACKS);
 }
@@ -118,6 +120,7 @@ fn limits_of_the_process() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run attacks"]
 fn subscribers() {
     once(&channels::ATTACKS);
 }

@@ -321,6 +321,7 @@ fn cluster([copies, writes, reads]: [&str; 3]) -> Cluster {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn no_client_of_a_cluster_keeps_what_has_changed() {
     for replication in [["3", "2", "2"], ["1", "1", "1"]] {
         let cluster = cluster(replication);

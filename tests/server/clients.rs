@@ -23,6 +23,7 @@ fn run(name: &str) {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn a_source_tree_survives_pymemcache_and_libmemcached() {
     run("tree.py");
 }
@@ -63,6 +64,7 @@ fn javascript_clients_of_redis_get_right_answers() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn redis_py_chooses_nodes_by_slots() {
     run("redis_cluster_py.py");
 }
@@ -84,6 +86,7 @@ fn redis_py_follows_announcements_of_a_drain() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn javascript_clients_and_redis_cli_choose_nodes_by_slots() {
     run("redis_cluster_js.py");
 }
@@ -105,6 +108,7 @@ fn hiredis_does_its_everyday_work_and_outlives_a_kill() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn ioredis_and_node_redis_do_their_everyday_work_and_outlive_a_kill() {
     run("everyday_js.py");
 }
@@ -115,6 +119,7 @@ fn redis_py_does_its_everyday_work_and_outlives_a_kill() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn the_command_line_tools_of_redis_and_valkey_work() {
     run("redis_tools.py");
 }
@@ -213,6 +218,7 @@ fn random_commands_get_the_replies_of_valkey() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn a_follower_has_every_random_write_to_redis_and_valkey() {
     run("following_test.py");
 }

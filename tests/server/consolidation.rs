@@ -42,6 +42,7 @@ fn an_idle_node_uses_one_thread_unless_its_cores_have_dedicated_cpus() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn the_number_of_threads_follows_the_load() {
     let _cpu = cpu::exclusive();
     skip_unless!(allowed_cpus().len() >= 2, "two CPUs");

@@ -289,6 +289,7 @@ fn a_server_that_grows_by_leaps_keeps_everything() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run conservation"]
 fn one_core_with_room_for_all_keeps_everything() {
     run(&PHASES[1]);
 }
@@ -299,6 +300,7 @@ fn two_cores_with_room_for_all_keep_everything() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run conservation"]
 fn with_too_little_room_nothing_stale_or_foreign_is_read() {
     run(&PHASES[3]);
 }

@@ -45,7 +45,8 @@ fn every_change_of_a_flood_is_told() {
     let flags = ["-t", "2", "-m", "64", "--notify-keyspace-events", "E$g"];
     let server = Server::start(&[&flags[..], &capacity].concat());
     let reported = subscriber(&server, &["__keyevent@0__:*"]);
-    let (writers, each) = (3u64, 200_000u64);
+    let writers = 3u64;
+    let each = ringlane_seeded::cases(40_000u64, 200_000);
     std::thread::scope(|scope| {
         for writer in 0..writers {
             let server = &server;

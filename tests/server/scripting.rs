@@ -141,10 +141,9 @@ fn a_transaction_does_not_wait_for_scripts_on_other_keys() {
         client.send(&resp::command(&Vec::from_iter(words)));
     }
     let client = &mut server.connect();
-    for number in 0..200 {
-        assert_eq!(ask(client, &["MULTI"]), "+OK");
-        assert_eq!(ask(client, &["INCR", &format!("counter{number}")]), "+QUEUED");
-        assert_eq!(ask(client, &["EXEC"]), ":1");
+    for number in 0..ringlane_seeded::cases(40, 200) {
+        client.send(format!("MULTI\r\nINCR counter{number}\r\nEXEC\r\n").as_bytes());
+        assert_eq!([(); 3].map(|()| reply(client)), ["+OK", "+QUEUED", ":1"]);
     }
 }
 

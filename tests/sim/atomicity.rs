@@ -42,6 +42,7 @@ fn audit(count: u64, options: fn(u64) -> Options) {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run sim"]
 fn debits_equal_credits_whatever_fails() {
     audit(400, with_counters);
 }

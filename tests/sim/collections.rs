@@ -44,6 +44,7 @@ fn long_answers_searches_and_removals_are_of_one_version_whatever_fails() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run sim"]
 fn collections_come_back_from_snapshots_logs_and_memory_of_any_age() {
     let (count, totals) = run((8, 100), with_data);
     assert!(totals.restored > count && totals.warm_starts > 0 && totals.power_cuts > 0);
@@ -57,6 +58,7 @@ fn collections_lose_and_double_nothing_acknowledged_whatever_fails() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run sim"]
 fn without_faults_hardly_a_collection_is_copied() {
     let calm = |seed| Options { collections: true, shards: true, ..Options::without_faults(seed) };
     let totals =
@@ -118,6 +120,7 @@ fn replicas_that_draw_for_themselves_are_caught() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run sim"]
 fn a_copy_that_lacks_pieces_is_caught() {
     is_caught(Sabotage::SkipPieces);
 }

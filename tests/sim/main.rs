@@ -179,6 +179,7 @@ fn promises_hold_when_nodes_return_without_one_of_their_cores() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run sim"]
 fn logs_that_all_lose_acknowledged_writes_are_caught() {
     let sabotage = Some(Sabotage::SyncNothing);
     let run = |seed| World::run(seed, Options { sabotage, ..with_data(seed) });
@@ -202,6 +203,7 @@ fn transactions_keep_one_order_and_their_conditions_whatever_fails() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run sim"]
 fn transactions_on_the_same_keys_take_place_whole_beside_other_writes() {
     let calm = |seed| Options { transactions: true, ..Options::without_faults(seed) };
     let totals = run_seeds(1, if cfg!(debug_assertions) { 10 } else { 100 }, calm).0;
@@ -343,6 +345,7 @@ fn no_deleted_key_comes_back_with_a_node() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run sim"]
 fn a_minority_decides_nothing_however_long_it_is_cut_off_and_whoever_restarts() {
     withstands(|seed, _| World::outlast_a_partition(seed), None);
 }

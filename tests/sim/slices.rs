@@ -142,6 +142,7 @@ fn seeds(in_debug: u64, otherwise: u64) -> (u64, u64) {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run sim"]
 fn counters_keep_one_order_whatever_fails_between_two_slices() {
     let (first, count) = seeds(12, 200);
     let options = |seed| Options { keeps_data: seed % 3 == 0, ..with_transactions(seed) };

@@ -33,7 +33,7 @@ pub fn run_test(name: &str) {
         .arg(format!("--dump-before={}::end_count", module_path!()))
         .arg(format!("--callgrind-out-file={}", file.display()))
         .arg(env::current_exe().expect("the test has a binary"))
-        .args([name, "--exact", "--nocapture"])
+        .args([name, "--exact", "--include-ignored", "--nocapture"])
         .env(OUTPUT, &file)
         .env("GLIBC_TUNABLES", VECTOR_COPIES)
         .output()

@@ -125,6 +125,7 @@ fn wake_ups() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn instructions() {
     if callgrind::is_running() {
         return check(Meter::Instructions);

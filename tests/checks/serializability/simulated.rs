@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use ringlane_config::{ClusterConfig, Fsync};
+use ringlane_seeded::cases;
 use ringlane_simulation::{Fault, OPERATION_TIMEOUT, Shape, SimNode, Simulation};
 
 use super::anomalies::may_follow_from_early_read;
@@ -114,9 +115,12 @@ impl Check for Simulated {
 
     fn case_count(&self) -> u64 {
         match self {
-            Self::Node | Self::LogFaults | Self::GroupFaults => 60,
-            Self::Cluster | Self::Log => 40,
-            Self::Groups | Self::RareQuorums => 20,
+            Self::Node => 60,
+            Self::LogFaults | Self::GroupFaults => cases(30, 60),
+            Self::Cluster => 40,
+            Self::Log => cases(20, 40),
+            Self::Groups => cases(12, 20),
+            Self::RareQuorums => 20,
         }
     }
 

@@ -456,6 +456,7 @@ fn changes_nothing(command: RespCommand) -> bool {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn each_command_of_redis_is_short_turns_at_its_largest() {
     let (server, _subscribers) = crowded();
     let is_changed = Cell::new(true);

@@ -41,6 +41,7 @@ fn run_with_routers(seed: u64) -> Result<Stats, String> {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run sim"]
 fn the_guarantees_hold_for_the_clients_of_routers() {
     let count = crate::setting("RINGLANE_SIM_SEEDS").unwrap_or(16);
     let mut totals = Stats::default();

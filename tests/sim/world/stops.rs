@@ -149,6 +149,7 @@ fn two_stops_leave_every_key_readable() {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run sim"]
 fn the_last_replica_of_a_range_waits_until_it_is_copied() {
     scale_in_and_out(3);
 }

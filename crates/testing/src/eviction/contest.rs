@@ -167,6 +167,7 @@ impl ExactS3Fifo {
 }
 
 #[test]
+#[ignore = "takes long: .ci/run slow"]
 fn contest_of_all_policies() {
     use Trace::{Loop, Scans, Shifts, Zipf};
     let traces = [
