@@ -172,8 +172,9 @@ fn locked_inodes(pid: u32, locks: &str) -> BTreeSet<u64> {
 
 fn listening_sockets() -> Vec<Listening> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(File::open);
-    let lines = tables.flat_map(|table| BufReader::new(table).lines().map_while(Result::ok));
-    lines.filter_map(|line| parse_listening(&line)).collect()
+    // After its heading, a table lists the listening sockets, and then every connection of the host.
+    let rows = tables.map(|table| BufReader::new(table).lines().skip(1));
+    rows.flat_map(|rows| rows.map_while(|row| parse_listening(&row.ok()?))).collect()
 }
 
 /// Parses a line of `/proc/net/tcp`, whose addresses are 32-bit words in the host's byte order.
