@@ -1,7 +1,7 @@
 //! Shares the machine's CPUs among the tests that start processes.
 //!
-//! A test takes a *slot* when it starts its first process, and keeps it until its thread ends. As
-//! many tests as there are CPUs always get one. Most tests mostly wait, so more are admitted while
+//! A test takes a *slot* when it starts its first process, and keeps it until its thread ends. Two
+//! tests for each CPU always get one. Most tests mostly wait, so more are admitted while
 //! a CPU is idle, as with `make --load-average`. A slow or busy machine thus runs fewer tests at
 //! once, instead of starving their servers.
 //!
@@ -69,7 +69,7 @@ struct Slots {
 impl Slots {
     fn of_machine() -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, NonZero::get);
-        Self { name: "slot", count: SLOTS_PER_CPU * cpus, guaranteed: cpus, idle_time }
+        Self { name: "slot", count: SLOTS_PER_CPU * cpus, guaranteed: 2 * cpus, idle_time }
     }
 
     fn take_one(self) {

@@ -5,10 +5,20 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::scratch_dir;
+
+/// Compiles the library as the file `output`, and returns its bytes.
+fn compile(output: &Path) -> Vec<u8> {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/shifted_clock.c");
+    let mut compiler = Command::new("cc");
+    compiler.args(["-Wall", "-shared", "-fPIC", "-o"]).arg(output).arg(source).arg("-ldl");
+    assert!(compiler.status().expect("Rust needs cc to link").success());
+    std::fs::read(output).expect("the compiler has written it")
+}
 
 /// A clock that differs from the host's by whole seconds.
 pub struct ShiftedClock {
@@ -23,12 +33,10 @@ impl ShiftedClock {
         let test = std::thread::current().name().unwrap_or_default().replace("::", "-");
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let directory = scratch_dir(&format!("clocks/{test}-{number}"));
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/shifted_clock.c");
-        let mut compiler = Command::new("cc");
-        compiler.args(["-Wall", "-shared", "-fPIC", "-o"]).arg(directory.join("clock.so"));
-        assert!(
-            compiler.arg(source).arg("-ldl").status().expect("Rust needs cc to link").success()
-        );
+        static LIBRARY: OnceLock<Vec<u8>> = OnceLock::new();
+        let path = directory.join("clock.so");
+        std::fs::write(&path, LIBRARY.get_or_init(|| compile(&path)))
+            .expect("the directory is writable");
         let shift = File::create(directory.join("shift")).expect("the directory is writable");
         let clock = Self { directory, shift };
         clock.set_ahead_by(seconds);

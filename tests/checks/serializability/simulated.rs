@@ -117,10 +117,8 @@ impl Check for Simulated {
         match self {
             Self::Node => 60,
             Self::LogFaults | Self::GroupFaults => cases(30, 60),
-            Self::Cluster => 40,
-            Self::Log => cases(20, 40),
-            Self::Groups => cases(12, 20),
-            Self::RareQuorums => 20,
+            Self::Cluster | Self::Log => 40,
+            Self::Groups | Self::RareQuorums => 20,
         }
     }
 
