@@ -65,6 +65,21 @@ fn clients_wait_only_a_second_for_a_follower_that_hangs() {
 }
 
 #[test]
+fn short_waits_for_a_slow_follower_add_up() {
+    let mut group = form(shape());
+    let before = copies(&mut group);
+    let client = Connection::open(&mut group.simulation, 0, 0).unwrap();
+    client.send(&group.simulation, &flood("key", 40));
+    // The follower catches up after each pause, which is shorter than the leader's patience.
+    for _ in 0..6 {
+        group.simulation.inject(Fault::Pause, 2, SECOND * 3 / 4);
+        group.simulation.pass(SECOND * 3 / 4 + SECOND / 1000);
+    }
+    group.simulation.pass(4 * SECOND);
+    assert!(copies(&mut group)[2] > before[2], "the clients have waited for every pause");
+}
+
+#[test]
 fn a_busy_group_does_not_take_all_of_the_link_to_a_slow_follower() {
     let mut group = form(shape().with_groups());
     let before = copies(&mut group);

@@ -219,7 +219,7 @@ impl Group {
             || self.lease.is_contested()
             || self.settlement == Settlement::Settled && self.store().condition().is_copying
             || self.leading.has_work()
-            || self.overrun.is_some()
+            || self.is_overrun()
             || self.succession.next_deadline().is_some()
             || self.around.has_work()
             || self.service.as_deref().is_some_and(Service::has_work)
