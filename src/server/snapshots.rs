@@ -315,7 +315,8 @@ impl SnapshotWriter {
         let why = match unsaved {
             Unsaved::Failed(why) => why,
             _ if is_one_moment(node) => {
-                "keys changed faster than their old values could be written; use a faster disk"
+                "keys changed faster than their old values could be written; use a faster disk, \
+                 or raise --memory"
                     .into()
             }
             _ => format!(

@@ -72,6 +72,11 @@ impl Slab {
         self.pages_free() + self.loan().map_or(0, part) as u32
     }
 
+    /// The free pages of the slab, with all those of the pool.
+    pub(crate) fn pages_available(&self) -> u32 {
+        self.pages_free() + self.loan().map_or(0, |loan| loan.pool.free().max(0) as u32)
+    }
+
     /// The pages by which the node exceeds its limit.
     pub(crate) fn pages_owed(&self) -> u32 {
         self.loan().map_or(0, |loan| (-loan.pool.free()).max(0) as u32)

@@ -122,7 +122,7 @@ impl Moment {
         }
     }
 
-    /// Whether the removed values exceed half of the free memory, and half of a follower's overdraft. A long
+    /// Whether the removed values exceed the node's free memory, and half of a follower's overdraft. A long
     /// string that is about to be `changed` counts as removed, because the change makes a copy.
     pub(super) fn exceeds_spare_memory(&self, changed: Option<Head>, items: &Items) -> bool {
         let is_kept = |head: &Head| {
@@ -131,7 +131,8 @@ impl Moment {
         };
         let copied = changed.filter(is_kept).map_or(0, |head| head.value_bytes(items.memory()));
         let share = items.slab().share_pages() as usize * items.slab().page_bytes();
-        self.removed_bytes + copied > (free_bytes(items) / 2).max(share / SPARE_DIVISOR)
+        let free = items.slab().pages_available() as usize * items.slab().page_bytes();
+        self.removed_bytes + copied > free.max(share / SPARE_DIVISOR)
     }
 
     /// Whether background work may add to the backlog without making it long.
