@@ -78,16 +78,31 @@ impl<'p> Publisher<'p> {
         Ok(format!("CREATE PUBLICATION \"{name}\" FOR TABLE ONLY {list}{options}"))
     }
 
-    /// The locks of these statements block no read or write.
+    /// A table that is locked does not keep the others from being repaired. Tables are added only once all repairs
+    /// are done.
     async fn publish(&self, tables: Vec<String>) -> Result<(), Failure> {
-        for statement in self.statements(tables).await? {
-            let work = async {
-                self.connection.execute(&Query::unnamed(sql::YIELD, &[]), &[]).await?;
-                self.connection.execute(&Query::unnamed(&statement, &[]), &[]).await
-            };
-            self.connection.transaction(work).await.map_err(|failure| failure.of(&statement))?;
-            log::info!("executed {statement}");
+        let adds_tables = !tables.is_empty();
+        let mut repairs = self.statements(tables).await?;
+        let addition = repairs.pop_if(|_| adds_tables);
+        let mut outcome = Ok(());
+        for statement in &repairs {
+            outcome = outcome.and(self.execute(statement).await);
         }
+        outcome?;
+        match addition {
+            Some(statement) => self.execute(&statement).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The locks of these statements block no read or write.
+    async fn execute(&self, statement: &str) -> Result<(), Failure> {
+        let work = async {
+            self.connection.execute(&Query::unnamed(sql::YIELD, &[]), &[]).await?;
+            self.connection.execute(&Query::unnamed(statement, &[]), &[]).await
+        };
+        self.connection.transaction(work).await.map_err(|failure| failure.of(statement))?;
+        log::info!("executed {statement}");
         Ok(())
     }
 }

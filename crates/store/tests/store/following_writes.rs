@@ -104,6 +104,19 @@ fn the_publication_of_an_earlier_release_is_repaired_even_without_a_node() {
 }
 
 #[test]
+fn a_locked_table_does_not_keep_another_from_being_repaired() {
+    let database = require!(Postgresql::start_logical_18(), "PostgreSQL 18");
+    let [first, last] = ["first", "last"].map(|name| VIRTUAL.replace("computed", name));
+    database.query(&format!(
+        "{ITEMS} {first} {VIRTUAL} {last} CREATE PUBLICATION ringlane FOR TABLE first, computed, last"
+    ));
+    let maintenance = Program::connect(&database.url()).unwrap();
+    maintenance.execute("BEGIN; LOCK first, last IN SHARE UPDATE EXCLUSIVE MODE").unwrap();
+    let _sidecar = without_node("locked", &database.url(), &sections(&["items"])).spawn(&[]);
+    wait_for("the updates to work", || is_writable(&database, "computed"));
+}
+
+#[test]
 fn a_publication_with_another_name_is_changed_only_for_the_followed_tables() {
     let database = require!(Postgresql::start_logical_18(), "PostgreSQL 18");
     database.query(&format!(
