@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use ringlane_harness::cluster::{BOTH_PROTOCOLS, Cluster};
+use ringlane_harness::cluster::{BOTH_PROTOCOLS, COORDINATORS, Cluster};
 use ringlane_harness::{Client, wait_for};
 
 use crate::THREE_COPIES;
@@ -74,7 +74,8 @@ fn a_node_that_has_missed_more_deletions_than_are_kept_restores_no_key() {
 fn tombstones_of_a_calm_cluster_go_early_and_stay_away() {
     // They live for 215 s then, and the cluster has been calm for long enough after 275 s.
     let flags = [&THREE_COPIES[..], &["--hint-age", "90s"]].concat();
-    let cluster = Cluster::form(3, &flags);
+    // Groups do not report when all writes have reached all replicas.
+    let cluster = Cluster::form_by(&COORDINATORS, 3, &flags);
     let tombstones = || cluster.up().map(|node| node.stat("tombstones")).sum::<u64>();
     sleep(Duration::from_secs(150));
     let deleted = Instant::now();
