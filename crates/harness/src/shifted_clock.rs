@@ -11,15 +11,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::scratch_dir;
 
-/// Compiles the library as the file `output`, and returns its bytes.
-fn compile(output: &Path) -> Vec<u8> {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/shifted_clock.c");
-    let mut compiler = Command::new("cc");
-    compiler.args(["-Wall", "-shared", "-fPIC", "-o"]).arg(output).arg(source).arg("-ldl");
-    assert!(compiler.status().expect("Rust needs cc to link").success());
-    std::fs::read(output).expect("the compiler has written it")
-}
-
 /// A clock that differs from the host's by whole seconds.
 pub struct ShiftedClock {
     directory: PathBuf,
@@ -35,12 +26,21 @@ impl ShiftedClock {
         let directory = scratch_dir(&format!("clocks/{test}-{number}"));
         static LIBRARY: OnceLock<Vec<u8>> = OnceLock::new();
         let path = directory.join("clock.so");
-        std::fs::write(&path, LIBRARY.get_or_init(|| compile(&path)))
+        std::fs::write(&path, LIBRARY.get_or_init(|| Self::compile(&path)))
             .expect("the directory is writable");
         let shift = File::create(directory.join("shift")).expect("the directory is writable");
         let clock = Self { directory, shift };
         clock.set_ahead_by(seconds);
         clock
+    }
+
+    /// Compiles the library as the file `output`, and returns its bytes.
+    fn compile(output: &Path) -> Vec<u8> {
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/shifted_clock.c");
+        let mut compiler = Command::new("cc");
+        compiler.args(["-Wall", "-shared", "-fPIC", "-o"]).arg(output).arg(source).arg("-ldl");
+        assert!(compiler.status().expect("Rust needs cc to link").success());
+        std::fs::read(output).expect("the compiler has written it")
     }
 
     /// A clock that shows this Unix time now.
