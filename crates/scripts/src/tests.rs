@@ -20,7 +20,7 @@ fn clock() -> Duration {
     Duration::from_micros(50) * READINGS.get()
 }
 
-fn node() -> Arc<Scripts> {
+pub(crate) fn node() -> Arc<Scripts> {
     node_with(Duration::from_millis(200))
 }
 

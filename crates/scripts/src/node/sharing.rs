@@ -220,8 +220,8 @@ impl Scripts {
         self.sharing.entries().map_or_else(Vec::new, |it| message(&it, merged, |_| false))
     }
 
-    /// A message that asks for all entries. Equal checksums do not show that the stamps and tombstones are equal, which a
-    /// node lacks after a restart.
+    /// A message that asks for all entries. With a node of 0.3.0, equal checksums do not show that the stamps and
+    /// tombstones are equal, which a node lacks after a restart.
     pub fn first_probe() -> Vec<u8> {
         [u64::MAX.to_le_bytes(); 2].concat()
     }
@@ -312,8 +312,12 @@ impl Scripts {
     }
 }
 
+/// Covers the stamps, or a node that has deleted a library and loaded it again would seem unchanged. The checksum
+/// of a node of 0.3.0 omits them, which costs one needless transfer after each change.
 fn checksum(entries: &Entries) -> u64 {
-    entries.values().fold(0, |sum, entry| sum.wrapping_add(entry.checksum))
+    entries
+        .values()
+        .fold(0, |sum, entry| sum.wrapping_add(entry.checksum).wrapping_add(entry.stamp))
 }
 
 fn message(entries: &Entries, merged: u64, is_wanted: impl Fn(&Entry) -> bool) -> Vec<u8> {
@@ -332,4 +336,34 @@ fn message(entries: &Entries, merged: u64, is_wanted: impl Fn(&Entry) -> bool) -
 fn read_entry<'b>(reader: &mut Reader<'b>) -> Result<(Name, u64, Option<&'b [u8]>), CodecError> {
     let (bits, name, stamp, text) = (reader.u8()?, reader.long()?, reader.u64()?, reader.long()?);
     Ok(((bits & 1 != 0, name.to_vec()), stamp, (bits & 2 != 0).then_some(text)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::node;
+
+    const LIBRARY: &[u8] = b"#!lua name=lib\nredis.register_function('f', function() end)";
+
+    /// Loads or deletes the library at the time `millis`. No other node hears of it.
+    fn change(scripts: &Arc<Scripts>, text: Option<&[u8]>, millis: u64) {
+        scripts.apply(&(true, b"lib".to_vec()), text).unwrap();
+        scripts.sharing.record_change();
+        scripts.take_changes(millis).unwrap();
+    }
+
+    #[test]
+    fn a_probe_finds_a_library_that_was_deleted_and_loaded_again() {
+        let [here, there] = [node(), node()];
+        here.begin_sharing();
+        there.begin_sharing();
+        change(&there, Some(LIBRARY), 10);
+        let first = there.merge(&Scripts::first_probe(), 20);
+        here.merge(&first, 20);
+        change(&here, None, 30);
+        change(&there, None, 40);
+        change(&there, Some(LIBRARY), 50);
+        here.merge(&there.merge(&here.probe(Scripts::checksum_in(&first)), 60), 60);
+        assert_eq!(here.registry().loaded().count(), 1);
+    }
 }
