@@ -152,7 +152,9 @@ pub fn explore(check: &impl Check) -> Report {
         let tries = setting("RINGLANE_CHECK_SHRINK").map_or(tries, |tries| tries as usize);
         println!("{}", describe(check, generate(finding.case), finding, tries));
     }
-    assert!(unknown.is_empty(), "not in known_failures.txt:\n{}", summary(unknown.into_iter()));
+    // With `--nocapture`, the first lines of several tests are mixed.
+    let heading = format!("RINGLANE_SEED={seed}: not in known_failures.txt");
+    assert!(unknown.is_empty(), "{heading}:\n{}", summary(unknown.into_iter()));
     let missing = missing(&findings);
     assert!(missing.is_empty(), "no longer found; remove from known_failures.txt: {missing:#?}");
     total
