@@ -320,12 +320,15 @@ fn a_crash_of_all_nodes_neither_finalizes_an_upgrade_nor_reverts_that() {
     if !deployment.has_new_link() {
         return deployment.crash(false);
     }
-    // The first segment that the release cannot read. 0.1.0 meets those of link version 18 first.
-    let format = if deployment.previous_link == "17" { "format 2" } else { "format 3" };
+    // The release names the first segment that it cannot read. A node may begin one of format 2 between the
+    // finalization and the start of its groups.
+    let unreadable: &[u32] = if deployment.previous_link == "17" { &[2, 3] } else { &[3] };
     let node = &mut deployment.cluster.nodes[2];
     node.kill();
     node.release = Some(deployment.previous.clone());
-    assert!(!node.spawn().wait().success() && node.log().contains(format), "{}", node.log());
+    assert!(!node.spawn().wait().success(), "{}", node.log());
+    let is_named = |format: &u32| node.log().contains(&format!("has format {format} in segment"));
+    assert!(unreadable.iter().any(is_named), "{}", node.log());
 }
 
 #[test]
