@@ -200,7 +200,6 @@ impl SharedNode {
     pub fn new(config: Config, parts: NodeParts) -> Self {
         let NodeParts { host, layers, scripts, other_files, layout, replicated_log } = parts;
         let page_pool = page_pool(&config, &host, layout.is_pooled);
-        let cores = (0..config.core_count()).map(|_| CoreLoad::default()).collect();
         let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());
         let (detail, clock) = (config.prefix_delimiter.is_some(), Clock::start(host.clone()));
         let journal = config.journal.as_ref().map(|it| SharedJournal::new(it, config.core_count()));
@@ -235,12 +234,12 @@ impl SharedNode {
             core_conditions: CoreConditions::new(config.core_count()),
             faults: Faults::default(),
             thread_count: AtomicUsize::new(config.core_count()),
+            cores: (0..config.core_count()).map(|_| CoreLoad::default()).collect(),
             config,
             boot: Boot(clock.now().as_millis()),
             clock,
             host,
             layers,
-            cores,
             connections: AtomicU32::new(0),
             redis_connections: AtomicU32::new(0),
             quotas: Quotas::default(),

@@ -309,7 +309,7 @@ impl Replicator {
             node.snapshots
                 .iter()
                 .filter(|_| checkpoint.has_keys() && node.journal.is_none())
-                .for_each(|it| _ = it.request());
+                .for_each(|snapshots| snapshots.request());
             self.work.groups.divide_as(&checkpoint, node.clock.uptime());
             self.ledger =
                 Ledger::new(checkpoint, node, node.replication.as_ref().expect("it replicates"));
