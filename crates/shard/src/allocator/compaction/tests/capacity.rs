@@ -81,17 +81,17 @@ fn most_memory_stays_usable_while_keys_of_all_sizes_are_replaced() {
 #[test]
 #[ignore = "slow: checks the figures of docs/reference/memory.md"]
 fn usable_memory() {
-    let mut is_true = true;
+    let mut too_low = Vec::new();
     for (mebibytes, least) in [(2, [69, 47]), (8, [78, 77]), (16, [84, 88]), (64, [86, 90])] {
         let new = || Bench::new(Eviction::None, mebibytes * MIB, 1).with_addresses();
         let phases = usage_after(&mut new(), &HISTORY);
         let churn = [12, 16]
             .map(|bits| usage_under_churn(&mut new(), (24 * mebibytes * MIB) >> bits, bits));
-        println!("{mebibytes} MiB: {phases:?} after changes, {churn:?} under replacement");
-        is_true &= phases.iter().all(|percent| *percent >= least[0]);
-        is_true &= churn.iter().all(|percent| *percent >= least[1]);
+        if phases.iter().min() < Some(&least[0]) || churn.iter().min() < Some(&least[1]) {
+            too_low.push(format!("{mebibytes} MiB: {phases:?}, {churn:?}"));
+        }
     }
-    assert!(is_true, "a figure of the manual is too high");
+    assert!(too_low.is_empty(), "below the manual's figures: {too_low:#?}");
 }
 
 #[test]
