@@ -411,6 +411,10 @@ impl Membership {
         now: Instant,
         effects: &mut Vec<MembershipEffect>,
     ) {
+        // A router that was accepted before the roster arrived would take this node for alive.
+        if self.refuses(self.datagrams.contacts.trailer_of(to).role) {
+            return;
+        }
         self.datagrams.send_gossip(self.foca.identity(), to, gossip, now, effects);
     }
 

@@ -59,6 +59,12 @@ impl Membership {
             && self.admission.roster_version.is_none()
     }
 
+    /// Whether the roster is too old for nodes of this `role`. A node of version 17 would take a router for a node
+    /// that is about to join.
+    pub(super) fn refuses(&self, role: Role) -> bool {
+        role == Role::Router && self.admission.roster_version == Some(VERSION_MIN)
+    }
+
     /// Whether `--join` or `--members` names the node that was reached at `address`.
     pub(super) fn names(&self, node: &Identity, address: SocketAddr) -> bool {
         self.join.contains(&address) || self.join.contains(&node.gossip)
@@ -89,10 +95,8 @@ impl Membership {
         if roster_version.is_some_and(|version| head.trailer.link_version < version) {
             return Err(Rejection::Refused(GossipRefusal::Version));
         }
-        // A node of version 17 would take a router for a node that is about to join.
         let is_router = self.datagrams.envelope.trailer.role == Role::Router;
-        if is_router && head.trailer.link_version == VERSION_MIN
-            || head.trailer.role == Role::Router && roster_version == Some(VERSION_MIN)
+        if is_router && head.trailer.link_version == VERSION_MIN || self.refuses(head.trailer.role)
         {
             return Err(Rejection::Refused(GossipRefusal::Router));
         }

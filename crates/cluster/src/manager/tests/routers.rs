@@ -72,6 +72,28 @@ fn a_refused_router_has_no_member_declared_dead_during_an_upgrade() {
 }
 
 #[test]
+fn a_router_that_a_starting_node_has_accepted_keeps_showing_the_refusal() {
+    let mut world = World::new();
+    world.link_version = 17;
+    world.start("a", 1, &[]);
+    world.run(5);
+    let router = world.start_router("r", 8, &[1, 2]);
+    world.unlinked = true;
+    world.start("b", 2, &[1]);
+    world.run(3);
+    assert_eq!(world.nodes[router].manager.living().count(), 1, "it has no roster yet");
+    world.unlinked = false;
+    world.run(15);
+    for _ in 0..30 {
+        world.run(1);
+        let manager = &world.nodes[router].manager;
+        let awaits = manager.awaits().expect("it is refused");
+        assert!(awaits.contains("run `ringlane cluster finalize`"), "{awaits}");
+        assert_eq!(manager.living().count(), 0);
+    }
+}
+
+#[test]
 fn a_member_that_restarts_as_a_router_leaves_the_roster_and_can_come_back() {
     let mut world = World::new();
     for (id, number) in [("a", 1), ("b", 2), ("c", 3)] {
