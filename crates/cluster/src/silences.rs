@@ -25,13 +25,22 @@ struct Silence {
     met_at: Instant,
 }
 
+impl Silence {
+    fn is_remembered(&self, now: Instant) -> bool {
+        now.since(self.met_at) < REMEMBERED_FOR
+    }
+
+    /// Whether it lasts for a core that has last `heard` the node at that time.
+    fn lasts(&self, heard: Instant, now: Instant) -> bool {
+        heard < self.since && self.is_remembered(now)
+    }
+}
+
 impl Silences {
     /// Whether a core has lately met a silence of `node` that began after this core `heard` it.
     pub(crate) fn is_known(&self, node: NodeKey, heard: Instant, now: Instant) -> bool {
         let silences = self.0.lock().expect("a panic ends the process");
-        silences.get(&node).is_some_and(|silence| {
-            heard < silence.since && now.since(silence.met_at) < REMEMBERED_FOR
-        })
+        silences.get(&node).is_some_and(|silence| silence.lasts(heard, now))
     }
 
     /// Records that a core of `node`, which was last `heard` at that time, has been `stalled` since then.
@@ -44,12 +53,13 @@ impl Silences {
         now: Instant,
     ) -> Duration {
         let mut silences = self.0.lock().expect("a panic ends the process");
-        silences.retain(|key, it| {
-            now.since(it.met_at) < REMEMBERED_FOR && (*key != node || heard < it.since)
+        silences.retain(|key, silence| {
+            if *key == node { silence.lasts(heard, now) } else { silence.is_remembered(now) }
         });
         let new = Silence { since: stalled, length: Duration::ZERO, met_at: now };
         let silence = silences.entry(node).or_insert(new);
-        (silence.length, silence.met_at) = (silence.length.max(now.since(stalled)), now);
+        silence.length = silence.length.max(now.since(stalled));
+        silence.met_at = now;
         silence.length
     }
 }
