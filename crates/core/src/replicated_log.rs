@@ -37,6 +37,7 @@ mod post;
 mod regrouper;
 mod remote_clients;
 mod replica_reads;
+mod replica_space;
 mod replicator;
 mod review;
 mod single_core;

@@ -200,6 +200,8 @@ pub(crate) enum Order {
     GiveUpOn(NodeKey),
     /// Apply records. While the node `is_copying` all keys, a delta may lack its base.
     Apply { group: GroupKey, records: Vec<u8>, is_copying: bool },
+    /// Free what a snapshot holds, if any core would lack that memory for a record of these `bytes`.
+    LimitSave { group: GroupKey, bytes: usize },
     /// Remove the keys of one of several groups.
     Drop(KeySet),
     /// Take the database numbers of this layout, which a snapshot records.
@@ -321,7 +323,7 @@ pub(crate) enum Report {
     Resume,
     /// The core has completed an [`Order::EndReads`].
     ReadsEnded,
-    /// The core has completed an [`Order::Apply`] or an [`Order::Drop`].
+    /// The core has completed an [`Order::Apply`], [`Order::LimitSave`] or [`Order::Drop`].
     Applied {
         group: GroupKey,
         is_stored: bool,
@@ -359,6 +361,8 @@ pub struct SharedReplication {
     pub provisional_writes: AtomicU64,
     /// The leader needs such a follower for its write quorum.
     pub(crate) are_followers_full: AtomicBool,
+    /// With several groups, the bytes that every other node can still store.
+    pub(crate) least_space: AtomicU64,
     /// When `notify-keyspace-events` was last set on any node, in milliseconds; 0 for the value that this
     /// node has started with. It changes only under the lock of the settings.
     pub(crate) events_version: AtomicU64,
@@ -424,6 +428,7 @@ impl SharedReplication {
             overdrawn_cores: AtomicU32::new(0),
             provisional_writes: AtomicU64::new(0),
             are_followers_full: AtomicBool::new(false),
+            least_space: AtomicU64::new(u64::MAX),
             events_version: AtomicU64::new(0),
             last_part: AtomicU64::new(0),
             holders: AtomicU32::new(0),

@@ -468,7 +468,7 @@ impl Allocator {
         self.evicts_any_key
             && items.keys_in_use.is_empty()
             && 4 * (own_bytes + bytes + held_bytes) < slab.pages_max() as usize * slab.page_bytes()
-            || items.slab_mut().secure_pages(pages)
+            || self.may_grow_by(pages, items) && items.slab_mut().secure_pages(pages)
     }
 
     /// Links a removed but still pinned item to its key again. Returns false if the index is full.

@@ -417,6 +417,19 @@ impl Shard {
         self.allocator.is_overdrawn(&self.items)
     }
 
+    /// The bytes that a replica can still store of the log, its overdraft included. `None` if it can evict instead.
+    pub fn replica_space(&self) -> Option<u64> {
+        let pages = self.allocator.replica_space(&self.items)?;
+        Some(pages as u64 * self.items.slab().page_bytes() as u64)
+    }
+
+    /// Lets requests take at most these `bytes` beyond the pages now in use, until the next call. Beyond that they
+    /// are out of memory. Policies that evict any key ignore it.
+    pub fn limit_growth(&mut self, bytes: u64) {
+        let pages = bytes / self.items.slab().page_bytes() as u64;
+        self.allocator.limit_growth(pages.try_into().unwrap_or(u32::MAX), &self.items);
+    }
+
     /// Reserves address space, so that this new shard's memory limit can rise to `bytes`. It costs
     /// no memory until it is used.
     ///

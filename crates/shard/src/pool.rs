@@ -21,7 +21,7 @@ const AMPLE_DIVISOR: i64 = 8;
 const CREDIT_DIVISOR: i64 = 32;
 const CREDIT_PAGES_MIN: i64 = 8;
 /// The same for loading, which must not evict or fail: see [`Overdraft::Restore`](crate::Overdraft).
-const RESTORE_DIVISOR: i64 = 4;
+pub(crate) const RESTORE_DIVISOR: i64 = 4;
 /// Clients pause for a debt only while some of it has been repaid within this time.
 const PATIENCE_MILLIS: u64 = 200;
 
@@ -150,9 +150,14 @@ impl PagePool {
         }
     }
 
-    /// Takes up to `pages` for loading, although no shard may be able to repay them soon.
+    /// Takes up to `pages` for loading, although no shard may be able to repay them soon. The others are woken,
+    /// because their snapshots may hold old values.
     pub(crate) fn borrow_to_restore(&self, pages: u32) -> u32 {
-        self.take(pages, -self.total() / RESTORE_DIVISOR)
+        let taken = self.take(pages, -self.total() / RESTORE_DIVISOR);
+        if taken > 0 && self.level() == PoolLevel::InDebt {
+            (0..self.core_count()).for_each(&self.wake);
+        }
+        taken
     }
 
     /// Whether half of the credit for loading is used.

@@ -79,7 +79,10 @@ impl Shard {
         let left_out = self.replay_each(batch, is_announced, time, |shard, change| {
             let mut error = NotApplied::NoSpace;
             if let JournalRecord::Key(key, state) = change {
-                shard.limit_save(Some(*key).filter(|_| !matches!(state, KeyState::Gone(_))));
+                shard.limit_save_before(
+                    Some(*key).filter(|_| !matches!(state, KeyState::Gone(_))),
+                    0,
+                );
             }
             shard.save_before(change, time);
             let (outcome, deadline) = match *change {
@@ -112,7 +115,7 @@ impl Shard {
         self.allocator.replace_items_max(items_max);
         self.collections.replayed_versions().clear();
         self.observers.resume_journal(journal);
-        self.limit_save(None);
+        self.limit_save(0);
         if left_out == 0 { Ok(()) } else { Err(first_error.unwrap_or(NotApplied::NoSpace)) }
     }
 
@@ -180,12 +183,17 @@ impl Shard {
         }
     }
 
-    /// Gives up a follower's snapshot if its old values, with that of a key about to be `changed`, take memory that
-    /// the leader may fill at any time, through any core. A follower that waited for the disk would fall behind.
+    /// Gives up a follower's snapshot if its old values keep any core of the node from storing `bytes` within the
+    /// memory limit. A follower that waited for the disk would fall behind.
     #[inline]
-    pub fn limit_save(&mut self, changed: Option<Key<'_>>) {
+    pub fn limit_save(&mut self, bytes: usize) {
+        self.limit_save_before(None, bytes);
+    }
+
+    #[inline]
+    fn limit_save_before(&mut self, changed: Option<Key<'_>>, added_bytes: usize) {
         if self.observers.is_saving() && !self.allocator.evicts_any_key() {
-            self.observers.limit_save(changed, &mut self.items);
+            self.observers.limit_save(changed, added_bytes, &mut self.items);
         }
     }
 

@@ -527,6 +527,37 @@ fn a_full_follower_stops_the_growth_of_its_own_groups_only() {
 }
 
 #[test]
+fn a_write_that_fits_its_leader_but_not_its_followers_is_refused() {
+    let mut cluster = form(Cluster::shape(4, 1).with_memory(8 << 20));
+    let is_on_first_node = |tag: &i64| {
+        let before = cluster.items()[0];
+        cluster.call(0, &format!("INCR {{{tag}}}probe"));
+        cluster.simulation.pass(SECOND / 100);
+        cluster.items()[0] > before
+    };
+    let (shared, others): (Vec<_>, Vec<_>) = (0..24).partition(is_on_first_node);
+    for key in 0..330 {
+        let reply = cluster.call(0, &format!("SETRANGE {{{}}}{key} 19999 x", others[0]));
+        assert_eq!(reply, Number(20_000));
+    }
+    for tag in shared {
+        let one = vec![format!("SETRANGE {{{tag}}}large 3999999 x")];
+        let parts = (0..40).map(|part| format!("SETRANGE {{{tag}}}{part} 99999 x"));
+        let transaction =
+            Vec::from_iter(["MULTI".into()].into_iter().chain(parts).chain(["EXEC".into()]));
+        for commands in [one, transaction] {
+            let replies = format!("{:?}", cluster.try_all(0, commands));
+            assert!(replies.contains("OOM"), "{replies}");
+            assert_eq!(cluster.each(|it| it.store_failures), [0; 4]);
+        }
+        let key = format!("{{{tag}}}medium");
+        let replies =
+            cluster.call_all(0, [format!("SETRANGE {key} 299999 x"), format!("DEL {key}")]);
+        assert_eq!(replies, [Number(300_000), Number(1)]);
+    }
+}
+
+#[test]
 fn a_node_that_returns_to_more_keys_than_it_can_store_loses_none_and_catches_up_once_they_fit() {
     let mut cluster = form(Cluster::shape(6, 1).with_memory(4 << 20));
     let mut tags = Vec::from_iter(0..KEYS);

@@ -76,6 +76,9 @@ impl LogCore {
         shared: &SharedReplication,
     ) -> Option<Instant> {
         self.instruct(cx.engine, shared);
+        if let Execution::Spread(spread) = &mut self.execution {
+            spread.limit_growth(cx, shared);
+        }
         (self.single().is_none_or(|it| !it.is_following()) && shared.pauses_clients()).then(|| {
             self.paused_until = cx.now.after(Duration::from_millis(1));
             self.paused_until
@@ -141,6 +144,10 @@ impl LogCore {
                 }
                 let is_stored = outcome.is_ok();
                 cores.report(cx.engine.config().core, Report::Applied { group, is_stored });
+            }
+            Order::LimitSave { group, bytes } => {
+                cx.engine.shard_mut().limit_save(bytes);
+                cores.report(cx.engine.config().core, Report::Applied { group, is_stored: true });
             }
             Order::Rearrange(layout) => {
                 cx.engine.take_replayed_layout(&JournalReplay {

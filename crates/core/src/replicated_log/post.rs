@@ -38,6 +38,8 @@ pub(super) enum Topic {
     Testimony,
     /// In this epoch, the group has its quorums without the receiver, which has left the roster.
     Released,
+    /// How many bytes the sender can still store. Releases before 0.4.0 ignore it.
+    Space,
 }
 
 impl Topic {
@@ -45,7 +47,12 @@ impl Topic {
     pub(super) fn is_of_group(self) -> bool {
         !matches!(
             self,
-            Self::Scripts | Self::ScriptProbe | Self::AllScripts | Self::Full | Self::Events
+            Self::Scripts
+                | Self::ScriptProbe
+                | Self::AllScripts
+                | Self::Full
+                | Self::Events
+                | Self::Space
         )
     }
 
@@ -66,6 +73,7 @@ impl Topic {
             Self::Inquiry,
             Self::Testimony,
             Self::Released,
+            Self::Space,
         ];
         Some((*topics.get(usize::from(*topic))?, body))
     }

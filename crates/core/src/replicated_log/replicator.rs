@@ -16,6 +16,7 @@ use super::lease::GrantedLease;
 use super::ledger::Ledger;
 use super::origin::Origin;
 use super::post::{Post, Topic};
+use super::replica_space::{SpaceReports, UNLIMITED};
 use super::review::Review;
 use super::single_group::SingleGroup;
 use super::store::{Condition, Shards, Store};
@@ -65,6 +66,7 @@ struct Work {
     streams: Streams,
     single: Option<SingleGroup>,
     full_members: FullMembers,
+    space_reports: SpaceReports,
     counts: Counts,
     verdicts: Verdicts,
     /// The digests of the groups that the cores may use for stale reads.
@@ -108,6 +110,7 @@ impl Replicator {
             streams: Streams::default(),
             single: has_leader.then(|| SingleGroup::new(node)),
             full_members: FullMembers::default(),
+            space_reports: SpaceReports::default(),
             counts: Counts::default(),
             verdicts: Verdicts::default(),
             readable: Vec::new(),
@@ -238,6 +241,8 @@ impl Replicator {
         };
         work.review.is_due = true;
         work.full_members.on_link(node);
+        work.space_reports.on_link(node, boot.is_some());
+        cores.shared.least_space.store(work.space_reports.least(), SeqCst);
         work.single.iter_mut().for_each(|single| single.on_link(node));
         work.groups.iter_mut().for_each(|group| group.on_link(node, boot, &mut self.post, cores));
     }
@@ -326,7 +331,12 @@ impl Replicator {
         if time != cores.shared.log_time() {
             cores.shared.set_log_time(time);
         }
-        let Work { groups, is_stopping, .. } = &mut self.work;
+        let Work { groups, is_stopping, space_reports, .. } = &mut self.work;
+        // A router never joins.
+        if self.grouping == Grouping::ByRing && groups.has_joined() {
+            let space = cx.engine.shard().replica_space().unwrap_or(UNLIMITED);
+            space_reports.report(space, &mut self.post);
+        }
         let has_changed = groups.awake_mut().fold(false, |any, it| {
             let condition = it.store().condition();
             any | (std::mem::replace(&mut it.last_condition, condition) != condition)
@@ -534,6 +544,10 @@ impl Work {
                     }
                 }
                 Some((Topic::Full, body)) => self.full_members.on_message(from, body),
+                Some((Topic::Space, body)) => {
+                    self.space_reports.on_message(from, body);
+                    cx.cores.shared.least_space.store(self.space_reports.least(), SeqCst);
+                }
                 Some((topic, body)) => {
                     self.single.iter_mut().for_each(|it| it.on_message(from, topic, body, cx))
                 }

@@ -286,7 +286,7 @@ impl SingleCore {
         }
         if self.is_following() {
             // Other cores may have taken the free memory.
-            cx.engine.shard_mut().limit_save(None);
+            cx.engine.shard_mut().limit_save(0);
         } else if matches!(self.role, Role::Closing | Role::Sealing) {
             self.end_step_if_quiet(cx, cores);
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::cores::Cores;
 use super::divider::Divider;
+use super::replica_space::GrowthLimit;
 use crate::context::CoreContext;
 use crate::links::LinkTable;
 use crate::shared_replication::{
@@ -32,6 +33,7 @@ pub(super) struct SpreadCore {
     /// The last time that was reported.
     time: Instant,
     drops: Drops,
+    growth: GrowthLimit,
     /// What the node counts of this core.
     provisional_writes: u64,
 }
@@ -43,6 +45,16 @@ impl SpreadCore {
 
     pub(super) fn is_closing(&self) -> bool {
         !self.closing.is_empty()
+    }
+
+    /// Limits the writes of this turn to what the other nodes can store. A transaction keeps the limit of its first turn.
+    pub(super) fn limit_growth(&mut self, cx: &mut CoreContext<'_>, shared: &SharedReplication) {
+        let space = shared.least_space.load(SeqCst);
+        if coordinator(cx.engine).held_point().is_none()
+            && let Some(bytes) = self.growth.renew(space, cx.node.config.memory_bytes, cx.now)
+        {
+            cx.engine.shard_mut().limit_growth(bytes);
+        }
     }
 
     /// Carries out an order that a cluster with a leader would carry out differently, or lacks.
@@ -170,6 +182,7 @@ impl SpreadCore {
             }
             if let Some(turn) = coordinator.end_turn_of(group, !records.is_empty()) {
                 if !records.is_empty() {
+                    self.growth.on_logged(records.len(), cx.node.config.memory_bytes, cx.now);
                     let next_version = coordinator.next_version(cx.now).0;
                     cores.shared.report_led(
                         self.core,

@@ -86,6 +86,8 @@ pub(super) struct Store {
 enum Step {
     /// A part of the log, as one slice for each core.
     Slices(Vec<Vec<u8>>),
+    /// Precedes a record of these bytes, if it is longer than a slice. The overdraft holds shorter ones.
+    LimitSave(usize),
     /// The removal of all keys of one of several groups.
     Drop,
 }
@@ -320,6 +322,9 @@ impl Store {
     }
 
     fn stage(&mut self, core: usize, record: &[u8]) {
+        if record.len() > self.shards.slice_bytes {
+            self.steps.push_back(Step::LimitSave(record.len()));
+        }
         match self.steps.back_mut() {
             Some(Step::Slices(slices))
                 if slices[core].len() + record.len() <= self.shards.slice_bytes =>
@@ -377,7 +382,8 @@ impl Store {
                 self.load_libraries();
             }
             round.steps = std::mem::take(&mut self.steps);
-            round.has_several_steps = round.steps.len() > 1;
+            let changing = round.steps.iter().filter(|step| !matches!(step, Step::LimitSave(_)));
+            round.has_several_steps = changing.count() > 1;
             self.running = Some(round);
         }
     }
@@ -390,6 +396,7 @@ impl Store {
         };
         let (group, is_copying, before) =
             (self.keys.arcs.first(), round.is_copying, self.orders.len());
+        let cores = 0..self.shards.core_count as u32;
         match round.steps.pop_front() {
             Some(Step::Slices(slices)) => {
                 for (core, records) in (0..).zip(slices).filter(|(_, records)| !records.is_empty())
@@ -397,8 +404,10 @@ impl Store {
                     self.orders.push((core, Order::Apply { group, records, is_copying }));
                 }
             }
+            Some(Step::LimitSave(bytes)) => {
+                self.orders.extend(cores.map(|core| (core, Order::LimitSave { group, bytes })));
+            }
             Some(Step::Drop) => {
-                let cores = 0..self.shards.core_count as u32;
                 self.orders.extend(cores.map(|core| (core, Order::Drop(self.keys.clone()))));
             }
             None => {}

@@ -57,6 +57,8 @@ pub(crate) struct Compaction {
     /// Pages that could not be emptied. While the list is full, no background drain starts.
     blocked: ArrayVec<u32, 64>,
     blocked_until: Instant,
+    /// See [`Shard::limit_growth`](crate::Shard::limit_growth).
+    ceiling_pages: u32,
     /// The index is shrinking to its target load.
     shrinks_index: bool,
     /// By class, the bytes that its recent moves into larger chunks have wasted.
@@ -68,6 +70,7 @@ impl Default for Compaction {
     fn default() -> Self {
         Self {
             headroom_pages: 0,
+            ceiling_pages: u32::MAX,
             overdraft: Overdraft::None,
             idle_until: Instant::default(),
             blocked: ArrayVec::new(),
@@ -108,6 +111,9 @@ impl Allocator {
         now: Instant,
         keys: &mut Keyspace<'_>,
     ) -> bool {
+        if !self.may_grow_by(1, keys.items) {
+            return false;
+        }
         keys.items.slab_mut().borrow_for_write(None);
         let (may_overdraw, headroom_pages) =
             (self.may_overdraw(keys.items), self.compaction.headroom_pages);

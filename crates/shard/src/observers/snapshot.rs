@@ -186,12 +186,17 @@ impl Observers {
         }
     }
 
-    /// Gives up the snapshot, and frees the values that it pins, if those take too much memory, or would once
-    /// the `changed` key has changed.
-    pub(crate) fn limit_save(&mut self, changed: Option<Key<'_>>, items: &mut Items) {
+    /// Gives up the snapshot, and frees the values that it pins, if their memory is needed for a copy of the
+    /// `changed` key, or for `added_bytes`.
+    pub(crate) fn limit_save(
+        &mut self,
+        changed: Option<Key<'_>>,
+        added_bytes: usize,
+        items: &mut Items,
+    ) {
         let Some(Scan::Moment(moment)) = self.scan_mut() else { return };
         let found = changed.and_then(|key| items.find_any(key.bytes, items.hash_key(key)));
-        if moment.exceeds_spare_memory(found.map(|(_, head)| head), items) {
+        if moment.exceeds_spare_memory(found.map(|(_, head)| head), added_bytes, items) {
             moment.abandon().for_each(|it| self.unpin_saved(it, items));
         }
     }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::Slab;
-use crate::pool::{Credit, LastUse, PagePool, PoolLevel};
+use crate::pool::{Credit, LastUse, PagePool, PoolLevel, RESTORE_DIVISOR};
 
 /// Free pages that a slab keeps beyond its reserve while the pool is short.
 const STOCK_PAGES_MIN: u32 = 2;
@@ -72,9 +72,21 @@ impl Slab {
         self.pages_free() + self.loan().map_or(0, part) as u32
     }
 
-    /// The free pages of the slab, with all those of the pool.
-    pub(crate) fn pages_available(&self) -> u32 {
-        self.pages_free() + self.loan().map_or(0, |loan| loan.pool.free().max(0) as u32)
+    /// The memory limit of the node, or of a slab without a pool.
+    pub(crate) fn node_pages(&self) -> i64 {
+        self.loan().map_or(self.pages_max.into(), |loan| loan.pool.total())
+    }
+
+    /// The free pages of the slab, with all those of the pool. Negative during an overdraft.
+    pub(crate) fn pages_free_on_node(&self) -> i64 {
+        let pooled = self.loan().map_or(0, |loan| loan.pool.free());
+        i64::from(self.pages_max) - i64::from(self.pages_in_use) + pooled
+    }
+
+    /// The pages by which a replica can exceed the limit, as far as it has addresses for them.
+    pub(crate) fn overdraft_pages(&self) -> i64 {
+        let total = self.node_pages();
+        (i64::from(self.capacity_pages()) - total).clamp(0, total / RESTORE_DIVISOR)
     }
 
     /// The pages by which the node exceeds its limit.

@@ -61,6 +61,27 @@ impl Allocator {
         exceeds && !self.evicts_any_key && !self.has_volatile_victims(items)
     }
 
+    /// The pages that a replica can still fill, or `None` if it can evict. The last 1/32 of the memory is left out,
+    /// because the same keys can need more pages than on their leader. Rounded, so that it seldom changes.
+    pub(crate) fn replica_space(&self, items: &Items) -> Option<i64> {
+        let slab = items.slab();
+        let pages = slab.pages_free_on_node() + slab.overdraft_pages() - slab.node_pages() / 32;
+        let step = (slab.node_pages() / 64).max(1);
+        (!self.evicts_any_key && !self.has_volatile_victims(items))
+            .then_some(pages.max(0) / step * step)
+    }
+
+    pub(crate) fn limit_growth(&mut self, pages: u32, items: &Items) {
+        self.compaction.ceiling_pages = items.slab().pages_in_use().saturating_add(pages);
+    }
+
+    /// Whether the limit on growth allows these further `pages`.
+    #[inline]
+    pub(crate) fn may_grow_by(&self, pages: u32, items: &Items) -> bool {
+        items.slab().pages_in_use().saturating_add(pages) <= self.compaction.ceiling_pages
+            || self.is_restoring()
+    }
+
     /// The maximum of pages in use under `overdraft`.
     #[inline]
     fn pages_with(&self, overdraft: Overdraft, items: &Items) -> u32 {

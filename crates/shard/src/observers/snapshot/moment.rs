@@ -122,17 +122,26 @@ impl Moment {
         }
     }
 
-    /// Whether the removed values exceed the node's free memory, and half of a follower's overdraft. A long
-    /// string that is about to be `changed` counts as removed, because the change makes a copy.
-    pub(super) fn exceeds_spare_memory(&self, changed: Option<Head>, items: &Items) -> bool {
+    /// Whether the removed values take more than half of a follower's overdraft, and the node would exceed its limit
+    /// with `added_bytes`. A long string that is about to be `changed` counts as removed, and its copy as added.
+    pub(super) fn exceeds_spare_memory(
+        &self,
+        changed: Option<Head>,
+        added_bytes: usize,
+        items: &Items,
+    ) -> bool {
         let is_kept = |head: &Head| {
             items.type_of(head) == ValueType::String
                 && (self.pinned.contains_key(&head.item.0) || self.would_pin(head, items))
         };
         let copied = changed.filter(is_kept).map_or(0, |head| head.value_bytes(items.memory()));
-        let share = items.slab().share_pages() as usize * items.slab().page_bytes();
-        let free = items.slab().pages_available() as usize * items.slab().page_bytes();
-        self.removed_bytes + copied > free.max(share / SPARE_DIVISOR)
+        let slab = items.slab();
+        let share = slab.share_pages() as usize * slab.page_bytes();
+        // Short records need no announcement, so free memory has to stand in for a missing overdraft.
+        let reserve = (slab.node_pages() / SPARE_DIVISOR as i64 - slab.overdraft_pages()).max(0);
+        let spare = (slab.pages_free_on_node() - reserve) * slab.page_bytes() as i64;
+        self.removed_bytes + copied > share / SPARE_DIVISOR
+            && added_bytes.max(copied) as i64 > spare
     }
 
     /// Whether background work may add to the backlog without making it long.

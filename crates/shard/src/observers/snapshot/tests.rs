@@ -538,27 +538,34 @@ fn a_follower_loses_its_snapshot_and_not_its_keys_if_the_memory_holds_only_one()
 }
 
 #[test]
-fn a_follower_that_is_a_third_full_keeps_its_snapshot_although_all_its_values_change() {
-    let [mut leader, mut follower] = [1, 2].map(|seed| shard(16, Eviction::None, seed));
-    leader.begin_journal(true);
-    for round in 0..2 {
-        (0..50).for_each(|number| set(&mut leader, &number.to_string(), &vec![round; 100_000]));
-        replicate(&mut leader, &mut follower);
-        if round == 0 {
-            follower.begin_save(NOW);
+fn a_follower_keeps_its_snapshot_while_the_old_and_the_new_values_fit() {
+    for (count, bytes) in [(50, 100_000), (62, 100_000), (3, 1_900_000)] {
+        let [mut leader, mut follower] = [1, 2].map(|seed| shard(16, Eviction::None, seed));
+        leader.begin_journal(true);
+        for round in 0..4 {
+            for number in 0..count {
+                set(&mut leader, &number.to_string(), &vec![round; bytes]);
+                follower.limit_save(bytes);
+                replicate(&mut leader, &mut follower);
+            }
+            if round == 0 {
+                follower.begin_save(NOW);
+            }
         }
+        assert_eq!(follower.save_removals(&mut Vec::new(), NOW), Ok(()), "{count} values");
     }
-    assert_eq!(follower.save_removals(&mut Vec::new(), NOW), Ok(()));
 }
 
 #[test]
 fn a_follower_frees_deleted_values_before_another_core_could_lack_their_memory() {
-    for (deleted, outcome) in [(5, Ok(())), (40, Err(SnapshotLost))] {
+    let cases = [(5, 3_000_000, Ok(())), (40, 200_000, Ok(())), (40, 3_000_000, Err(SnapshotLost))];
+    for (deleted, added_bytes, outcome) in cases {
         let [mut leader, mut follower] = saving_follower(100_000);
         for number in 0..deleted {
             ask(&mut leader, &number.to_string(), Operation::Delete(Delete::default()));
         }
         replicate(&mut leader, &mut follower);
+        follower.limit_save(added_bytes);
         assert_eq!(follower.save_removals(&mut Vec::new(), NOW), outcome);
     }
 }
