@@ -19,6 +19,7 @@ use ringlane_metrics::stats::ConnectionAddress;
 use ringlane_types::time::Instant;
 use transport::Transport;
 
+pub(crate) mod ebb;
 pub(crate) mod eof_probe;
 mod forwarding;
 mod layered;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster_io::CoreCluster;
+use crate::connection::ebb::Traffic;
 use crate::context::CoreContext;
 use crate::core_message::CoreMessage;
 use crate::core_state::CoreState;
@@ -73,6 +74,7 @@ pub struct Core {
     key_changes: KeyChanges,
     unauthenticated: UnauthenticatedClients,
     slow_clients: SlowClientTracker,
+    traffic: Traffic,
     sending: Sending,
     io: IoQueue,
     number: usize,
@@ -131,6 +133,7 @@ impl Core {
             key_changes: KeyChanges::default(),
             unauthenticated: UnauthenticatedClients::default(),
             slow_clients: SlowClientTracker::default(),
+            traffic: Traffic::default(),
             sending: Sending::default(),
             io: IoQueue::with_capacity(256),
             number,

@@ -24,8 +24,8 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::time::Duration;
 
+use super::ebb::Ebb;
 use ringlane_protocol::pipeline::Claim;
 use ringlane_types::time::Instant;
 
@@ -38,9 +38,6 @@ pub(crate) const UNCOUNTED_BYTES: usize = 8 << 10;
 const SHORT_BYTES: usize = 32 << 10;
 /// Maximum bytes of long replies in transit to one core.
 const UNDER_WAY_BYTES: usize = 4 << 20;
-/// Minimum peak, and time below it, after which returning memory pays off.
-const MUCH_BYTES: usize = 1 << 20;
-const EBB: Duration = Duration::from_secs(2);
 /// Maximum unprocessed input buffered for a stalled connection.
 const PENDING_BYTES_MAX: usize = 64 << 10;
 
@@ -94,9 +91,9 @@ pub(crate) struct ConnectionMemory {
     turn: Cell<Option<u32>>,
     /// The connection whose reply was admitted although too many were in transit.
     first: Cell<Option<u32>>,
-    /// Peak since [`ConnectionMemory::should_trim`] was last called, and when usage was last high.
+    /// Peak since [`ConnectionMemory::should_trim`] was last called.
     recent_peak: Cell<usize>,
-    much_at: Cell<Option<Instant>>,
+    ebb: Ebb,
     /// Memory was released since a connection last failed to get some.
     freed: Cell<bool>,
     /// A request for memory was denied since the last search for stalled connections.
@@ -169,7 +166,7 @@ impl ConnectionMemory {
             turn: Cell::new(None),
             first: Cell::new(None),
             recent_peak: Cell::new(0),
-            much_at: Cell::new(None),
+            ebb: Ebb::default(),
             freed: Cell::new(false),
             wanted: Cell::new(false),
         })
@@ -440,15 +437,7 @@ impl ConnectionMemory {
     /// Whether usage has been low for a while after a peak: the time to return memory to the
     /// operating system. Call it periodically; true once per peak.
     pub(crate) fn should_trim(&self, now: Instant) -> bool {
-        if self.recent_peak.replace(self.total_held()) >= MUCH_BYTES {
-            self.much_at.set(Some(now));
-            return false;
-        }
-        let ebbed = self.much_at.get().is_some_and(|at| now.since(at) >= EBB);
-        if ebbed {
-            self.much_at.set(None);
-        }
-        ebbed
+        self.ebb.has_ebbed(self.recent_peak.replace(self.total_held()) as u64, now)
     }
 
     /// Records that another resource was released that connections may wait for.

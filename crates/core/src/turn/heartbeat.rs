@@ -30,7 +30,10 @@ impl Core {
         let soft_limit = *cx.node.soft_limit();
         cx.engine.pubsub_mut().enforce_soft_limit(soft_limit, now);
         cx.clients.probe_for_eof(&cx.node.host, now, &mut self.io);
-        if cx.clients.memory().should_trim(now) || cx.engine.pubsub_mut().should_trim() {
+        let moved_bytes = cx.clients.counters.bytes_read + cx.clients.counters.bytes_written;
+        let has_traffic_ebbed = self.traffic.has_ebbed(moved_bytes, now);
+        let has_memory_ebbed = cx.clients.memory().should_trim(now);
+        if has_traffic_ebbed || has_memory_ebbed || cx.engine.pubsub_mut().should_trim() {
             cx.clients.trim();
             self.io.push_back(IoRequest::TrimHeap);
         }
