@@ -320,8 +320,8 @@ impl SnapshotWriter {
                     .into()
             }
             _ => format!(
-                "keys went faster than their deletions could be written; raise --snapshot-rate \
-                 from {}, or use a faster disk",
+                "keys changed faster than their deletions or old values could be written; raise \
+                 --snapshot-rate from {}, or use a faster disk",
                 Size(self.config.bytes_per_second)
             ),
         };

@@ -111,6 +111,9 @@ pub trait ReplicaStore {
         false
     }
 
+    /// Makes the following requests run out of memory once the store has grown by `bytes`, which other replicas lack.
+    fn limit_growth(&mut self, _bytes: Option<u64>) {}
+
     /// Which writes coordinators should refuse for this store's keys.
     fn memory_pressure(&self) -> MemoryPressure {
         MemoryPressure::Normal

@@ -4,6 +4,7 @@
 //! All cores report through one queue. A core reports its changes before any output of the turn
 //! leaves it, so that queue has every change before its consequences.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Mutex, MutexGuard};
@@ -189,6 +190,8 @@ pub(crate) enum Order {
     Require(Quorums),
     /// Refuse the writes that add data, or no longer: see [`SharedReplication::are_followers_full`].
     ReviewMemory,
+    /// With several groups, the bytes that nodes can still store, if that is less than here.
+    Spaces(BTreeMap<NodeKey, u64>),
     /// Forward commands to this leader. Without one they wait.
     ForwardTo(Option<Leader>),
     /// Execute the reads that accept a replica's value.
@@ -361,8 +364,6 @@ pub struct SharedReplication {
     pub provisional_writes: AtomicU64,
     /// The leader needs such a follower for its write quorum.
     pub(crate) are_followers_full: AtomicBool,
-    /// With several groups, the bytes that every other node can still store.
-    pub(crate) least_space: AtomicU64,
     /// When `notify-keyspace-events` was last set on any node, in milliseconds; 0 for the value that this
     /// node has started with. It changes only under the lock of the settings.
     pub(crate) events_version: AtomicU64,
@@ -428,7 +429,6 @@ impl SharedReplication {
             overdrawn_cores: AtomicU32::new(0),
             provisional_writes: AtomicU64::new(0),
             are_followers_full: AtomicBool::new(false),
-            least_space: AtomicU64::new(u64::MAX),
             events_version: AtomicU64::new(0),
             last_part: AtomicU64::new(0),
             holders: AtomicU32::new(0),

@@ -149,6 +149,10 @@ impl ReplicaStore for ShardStore<'_> {
         });
     }
 
+    fn limit_growth(&mut self, bytes: Option<u64>) {
+        self.shard.limit_growth(bytes);
+    }
+
     #[inline]
     fn memory_pressure(&self) -> MemoryPressure {
         self.shard.memory_pressure()

@@ -423,11 +423,19 @@ impl Shard {
         Some(pages as u64 * self.items.slab().page_bytes() as u64)
     }
 
-    /// Lets requests take at most these `bytes` beyond the pages now in use, until the next call. Beyond that they
-    /// are out of memory. Policies that evict any key ignore it.
-    pub fn limit_growth(&mut self, bytes: u64) {
-        let pages = bytes / self.items.slab().page_bytes() as u64;
-        self.allocator.limit_growth(pages.try_into().unwrap_or(u32::MAX), &self.items);
+    /// The bytes of the node's free pages, or a negative number during an overdraft.
+    pub fn free_bytes_on_node(&self) -> i64 {
+        self.items.slab().pages_free_on_node() * self.items.slab().page_bytes() as i64
+    }
+
+    /// Counts growth from the time at which the node had these `free_bytes`.
+    pub fn set_growth_base(&mut self, free_bytes: i64) {
+        self.allocator.set_growth_base(free_bytes);
+    }
+
+    /// Makes requests run out of memory once the node has grown by `bytes`. Policies that evict any key ignore it.
+    pub fn limit_growth(&mut self, bytes: Option<u64>) {
+        self.allocator.limit_growth(bytes);
     }
 
     /// Reserves address space, so that this new shard's memory limit can rise to `bytes`. It costs

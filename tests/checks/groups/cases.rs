@@ -526,8 +526,8 @@ fn a_full_follower_stops_the_growth_of_its_own_groups_only() {
     assert_eq!(cluster.each(|it| it.store_failures), [0; 5]);
 }
 
-#[test]
-fn a_write_that_fits_its_leader_but_not_its_followers_is_refused() {
+/// Four nodes, of which only the first is not nearly full, and tags that this node holds.
+fn form_uneven() -> (Cluster, Vec<i64>) {
     let mut cluster = form(Cluster::shape(4, 1).with_memory(8 << 20));
     let is_on_first_node = |tag: &i64| {
         let before = cluster.items()[0];
@@ -535,11 +535,35 @@ fn a_write_that_fits_its_leader_but_not_its_followers_is_refused() {
         cluster.simulation.pass(SECOND / 100);
         cluster.items()[0] > before
     };
-    let (shared, others): (Vec<_>, Vec<_>) = (0..24).partition(is_on_first_node);
+    let (shared, others): (Vec<_>, Vec<_>) = (0..40).partition(is_on_first_node);
     for key in 0..330 {
         let reply = cluster.call(0, &format!("SETRANGE {{{}}}{key} 19999 x", others[0]));
         assert_eq!(reply, Number(20_000));
     }
+    (cluster, shared)
+}
+
+#[test]
+fn a_leader_hears_of_full_followers_before_a_series_of_writes_exceeds_their_overdraft() {
+    let (mut cluster, shared) = form_uneven();
+    for (tag, depth) in shared.into_iter().zip([1, 20].into_iter().cycle()).take(12) {
+        let keys = Vec::from_iter((0..20).map(|key| format!("{{{tag}}}{key}")));
+        for pipeline in keys.chunks(depth) {
+            let commands = pipeline.iter().map(|key| format!("SETRANGE {key} 249999 x"));
+            cluster.try_all(0, commands).unwrap();
+        }
+        assert_eq!(cluster.each(|it| it.store_failures), [0; 4]);
+        let [Number(stored)] = cluster.call_all(0, [format!("DEL {}", keys.join(" "))])[..] else {
+            panic!("DEL replies with a number");
+        };
+        assert!((1..20).contains(&stored), "{stored}");
+        cluster.simulation.pass(SECOND / 2);
+    }
+}
+
+#[test]
+fn a_write_that_fits_its_leader_but_not_its_followers_is_refused() {
+    let (mut cluster, shared) = form_uneven();
     for tag in shared {
         let one = vec![format!("SETRANGE {{{tag}}}large 3999999 x")];
         let parts = (0..40).map(|part| format!("SETRANGE {{{tag}}}{part} 99999 x"));
@@ -555,6 +579,25 @@ fn a_write_that_fits_its_leader_but_not_its_followers_is_refused() {
             cluster.call_all(0, [format!("SETRANGE {key} 299999 x"), format!("DEL {key}")]);
         assert_eq!(replies, [Number(300_000), Number(1)]);
     }
+}
+
+#[test]
+fn a_full_node_does_not_limit_a_large_write_to_a_group_without_it() {
+    let mut cluster = form(Cluster::shape(6, 1).with_memory(8 << 20));
+    let holders = Vec::from_iter((0..60).map(|tag| {
+        let before = cluster.items();
+        cluster.call(0, &format!("INCR {{{tag}}}probe"));
+        cluster.simulation.pass(SECOND / 100);
+        Vec::from_iter(cluster.items().into_iter().zip(before).map(|(now, before)| now > before))
+    }));
+    let are_apart = |one: &[bool], other: &[bool]| one.iter().zip(other).all(|(a, b)| !(*a && *b));
+    let mut pairs = (0..60).flat_map(|full| (0..full).map(move |empty| (full, empty)));
+    let (full, empty) =
+        pairs.find(|(full, empty)| are_apart(&holders[*full], &holders[*empty])).unwrap();
+    for key in 0..330 {
+        assert_eq!(cluster.call(0, &format!("SETRANGE {{{full}}}{key} 19999 x")), Number(20_000));
+    }
+    assert_eq!(cluster.call(0, &format!("SETRANGE {{{empty}}}large 3999999 x")), Number(4_000_000));
 }
 
 #[test]

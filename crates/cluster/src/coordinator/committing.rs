@@ -8,6 +8,7 @@
 //! Each request waits only for its own group. If the leader resigns first, a write has an unknown outcome,
 //! and a read goes to the next leader.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::leading::{GroupQuorums, ListingOutcome, Waiter};
@@ -15,6 +16,7 @@ use super::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use super::phase::{Commit, Phase};
 use super::repeating::ServiceStart;
 use super::{AckCount, CHECK_EVERY, Coordinator, Effects, Turn};
+use crate::identity::NodeKey;
 use crate::message::OperationId;
 use crate::store::ReplicaStore;
 use crate::version::Version;
@@ -54,6 +56,20 @@ impl Coordinator {
     /// Lets stale reads use the shard's keys of these `groups`.
     pub fn set_readable(&mut self, groups: &[Arcs]) {
         self.topology.leading.readable = ArcIndex::new(groups);
+    }
+
+    /// Takes the bytes that other nodes can still store, for those that have less space than this one.
+    pub fn set_spaces<S: ReplicaStore, O: Effects>(
+        &mut self,
+        spaces: BTreeMap<NodeKey, u64>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        self.replica.set_spaces(spaces, turn.store);
+    }
+
+    /// Notifies the other leaders if their records have filled the shard, or have freed memory.
+    pub fn on_applied<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+        self.replica.announce_memory(&self.topology, &mut self.timers, turn);
     }
 
     /// The tag of the transaction that is between two slices. Its changes must not be logged yet.

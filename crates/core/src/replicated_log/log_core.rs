@@ -77,7 +77,7 @@ impl LogCore {
     ) -> Option<Instant> {
         self.instruct(cx.engine, shared);
         if let Execution::Spread(spread) = &mut self.execution {
-            spread.limit_growth(cx, shared);
+            spread.begin_turn(cx);
         }
         (self.single().is_none_or(|it| !it.is_following()) && shared.pauses_clients()).then(|| {
             self.paused_until = cx.now.after(Duration::from_millis(1));
@@ -141,6 +141,11 @@ impl LogCore {
                 let outcome = cx.engine.shard_mut().apply_replicated(&records, is_copying, time);
                 if outcome == Err(NotApplied::OtherBase) {
                     cores.shared.status().divergences += 1;
+                }
+                if self.single().is_none() {
+                    cx.engine.coordinate(cx.now, links, |coordinator, turn| {
+                        coordinator.on_applied(turn)
+                    });
                 }
                 let is_stored = outcome.is_ok();
                 cores.report(cx.engine.config().core, Report::Applied { group, is_stored });

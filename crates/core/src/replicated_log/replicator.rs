@@ -242,7 +242,6 @@ impl Replicator {
         work.review.is_due = true;
         work.full_members.on_link(node);
         work.space_reports.on_link(node, boot.is_some());
-        cores.shared.least_space.store(work.space_reports.least(), SeqCst);
         work.single.iter_mut().for_each(|single| single.on_link(node));
         work.groups.iter_mut().for_each(|group| group.on_link(node, boot, &mut self.post, cores));
     }
@@ -336,6 +335,9 @@ impl Replicator {
         if self.grouping == Grouping::ByRing && groups.has_joined() {
             let space = cx.engine.shard().replica_space().unwrap_or(UNLIMITED);
             space_reports.report(space, &mut self.post);
+            if let Some(spaces) = space_reports.take_scarce() {
+                cores.order_all(&Order::Spaces(spaces));
+            }
         }
         let has_changed = groups.awake_mut().fold(false, |any, it| {
             let condition = it.store().condition();
@@ -544,10 +546,7 @@ impl Work {
                     }
                 }
                 Some((Topic::Full, body)) => self.full_members.on_message(from, body),
-                Some((Topic::Space, body)) => {
-                    self.space_reports.on_message(from, body);
-                    cx.cores.shared.least_space.store(self.space_reports.least(), SeqCst);
-                }
+                Some((Topic::Space, body)) => self.space_reports.on_message(from, body),
                 Some((topic, body)) => {
                     self.single.iter_mut().for_each(|it| it.on_message(from, topic, body, cx))
                 }
@@ -555,6 +554,10 @@ impl Work {
             }
             Delivery::Taken
         });
+        // Before the commits that follow from these messages.
+        if let Some(spaces) = self.space_reports.take_scarce() {
+            cx.cores.order_all(&Order::Spaces(spaces));
+        }
     }
 
     fn store_changes(&mut self, cx: &mut GroupContext<'_, '_>) {

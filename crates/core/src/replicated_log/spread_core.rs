@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::cores::Cores;
 use super::divider::Divider;
-use super::replica_space::GrowthLimit;
+use super::replica_space::UncommittedGrowth;
 use crate::context::CoreContext;
 use crate::links::LinkTable;
 use crate::shared_replication::{
@@ -33,7 +33,7 @@ pub(super) struct SpreadCore {
     /// The last time that was reported.
     time: Instant,
     drops: Drops,
-    growth: GrowthLimit,
+    growth: UncommittedGrowth,
     /// What the node counts of this core.
     provisional_writes: u64,
 }
@@ -47,14 +47,12 @@ impl SpreadCore {
         !self.closing.is_empty()
     }
 
-    /// Limits the writes of this turn to what the other nodes can store. A transaction keeps the limit of its first turn.
-    pub(super) fn limit_growth(&mut self, cx: &mut CoreContext<'_>, shared: &SharedReplication) {
-        let space = shared.least_space.load(SeqCst);
-        if coordinator(cx.engine).held_point().is_none()
-            && let Some(bytes) = self.growth.renew(space, cx.node.config.memory_bytes, cx.now)
-        {
-            cx.engine.shard_mut().limit_growth(bytes);
-        }
+    /// Has the shard count its growth from before the writes that are not committed.
+    pub(super) fn begin_turn(&mut self, cx: &mut CoreContext<'_>) {
+        let shard = cx.engine.shard_mut();
+        let free =
+            self.growth.begin_turn(shard.free_bytes_on_node(), self.divider.held_bytes(), cx.now);
+        shard.set_growth_base(free);
     }
 
     /// Carries out an order that a cluster with a leader would carry out differently, or lacks.
@@ -68,6 +66,11 @@ impl SpreadCore {
         match order {
             Order::Lead(group, order) => self.lead(group, order, cx, links, cores),
             Order::Readable(groups) => coordinator(cx.engine).set_readable(&groups),
+            Order::Spaces(spaces) => {
+                cx.engine.coordinate(cx.now, links, |coordinator, turn| {
+                    coordinator.set_spaces(spaces, turn)
+                });
+            }
             Order::Counted { operation, replicas } => {
                 cx.engine
                     .coordinate(cx.now, links, |it, turn| it.on_counted(operation, replicas, turn));
@@ -105,6 +108,7 @@ impl SpreadCore {
             LeaderOrder::Open => {}
             LeaderOrder::Serve(quorums) => coordinator(cx.engine).serve(group, quorums),
             LeaderOrder::Commit { turn: committed, lease_until, .. } => {
+                self.growth.on_committed(group, committed);
                 cx.engine.coordinate(cx.now, links, |it, turn| {
                     it.on_committed(group, committed, lease_until, turn)
                 });
@@ -118,6 +122,7 @@ impl SpreadCore {
                 _ = self.closing.entry(group).and_modify(|until| *until = Duration::ZERO)
             }
             LeaderOrder::Follow(_) => {
+                self.growth.on_committed(group, u64::MAX);
                 cx.engine.coordinate(cx.now, links, |it, turn| it.resign(group, turn))
             }
         }
@@ -182,7 +187,9 @@ impl SpreadCore {
             }
             if let Some(turn) = coordinator.end_turn_of(group, !records.is_empty()) {
                 if !records.is_empty() {
-                    self.growth.on_logged(records.len(), cx.node.config.memory_bytes, cx.now);
+                    if UncommittedGrowth::counts(records.len(), cx.node.config.memory_bytes) {
+                        self.growth.on_logged(group, turn, cx.now);
+                    }
                     let next_version = coordinator.next_version(cx.now).0;
                     cores.shared.report_led(
                         self.core,

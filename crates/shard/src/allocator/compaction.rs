@@ -57,8 +57,9 @@ pub(crate) struct Compaction {
     /// Pages that could not be emptied. While the list is full, no background drain starts.
     blocked: ArrayVec<u32, 64>,
     blocked_until: Instant,
-    /// See [`Shard::limit_growth`](crate::Shard::limit_growth).
-    ceiling_pages: u32,
+    /// The free bytes of the node from which growth counts, and [its limit](crate::Shard::limit_growth).
+    growth_base: i64,
+    growth_max: Option<u64>,
     /// The index is shrinking to its target load.
     shrinks_index: bool,
     /// By class, the bytes that its recent moves into larger chunks have wasted.
@@ -70,7 +71,8 @@ impl Default for Compaction {
     fn default() -> Self {
         Self {
             headroom_pages: 0,
-            ceiling_pages: u32::MAX,
+            growth_base: 0,
+            growth_max: None,
             overdraft: Overdraft::None,
             idle_until: Instant::default(),
             blocked: ArrayVec::new(),

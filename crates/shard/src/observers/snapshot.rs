@@ -194,10 +194,26 @@ impl Observers {
         added_bytes: usize,
         items: &mut Items,
     ) {
-        let Some(Scan::Moment(moment)) = self.scan_mut() else { return };
+        let Some(scan) = self.scan_mut() else { return };
         let found = changed.and_then(|key| items.find_any(key.bytes, items.hash_key(key)));
-        if moment.exceeds_spare_memory(found.map(|(_, head)| head), added_bytes, items) {
-            moment.abandon().for_each(|it| self.unpin_saved(it, items));
+        let string =
+            found.map(|(_, head)| head).filter(|head| items.type_of(head) == ValueType::String);
+        let (removed_bytes, kept) = match scan {
+            Scan::Moment(moment) => {
+                (moment.removed_bytes, string.filter(|head| moment.keeps(head, items)))
+            }
+            Scan::Rolling(rolling) => {
+                (rolling.removed_bytes, string.filter(|head| rolling.pinned() == Some(head.item)))
+            }
+        };
+        // The change of a string that is kept makes a copy.
+        let copied = kept.map_or(0, |head| head.value_bytes(items.memory()));
+        if lacks_memory(removed_bytes + copied, added_bytes.max(copied), items) {
+            let pinned = match scan {
+                Scan::Moment(moment) => Vec::from_iter(moment.abandon()),
+                Scan::Rolling(rolling) => Vec::from_iter(rolling.abandon()),
+            };
+            pinned.into_iter().for_each(|item| self.unpin_saved(item, items));
         }
     }
 
@@ -232,7 +248,7 @@ impl Observers {
             Scan::Moment(moment) => moment.is_lost,
             Scan::Rolling(rolling) => {
                 rolling.put_removals(out, now, items, versions);
-                rolling.has_overflowed
+                rolling.is_lost
             }
         };
         if is_lost { Err(SnapshotLost) } else { Ok(()) }
@@ -274,6 +290,18 @@ impl Observers {
             None => {}
         }
     }
+}
+
+/// Whether a snapshot's `old_bytes` exceed half of a follower's overdraft, and the node would exceed its limit with
+/// `added_bytes`.
+fn lacks_memory(old_bytes: usize, added_bytes: usize, items: &Items) -> bool {
+    const SPARE_DIVISOR: usize = 8;
+    let slab = items.slab();
+    let share = slab.share_pages() as usize * slab.page_bytes();
+    // Other cores do not hear of short records, so free memory has to stand in for a missing overdraft.
+    let reserve = (slab.node_pages() / SPARE_DIVISOR as i64 - slab.overdraft_pages()).max(0);
+    let spare = (slab.pages_free_on_node() - reserve) * slab.page_bytes() as i64;
+    old_bytes > share / SPARE_DIVISOR && added_bytes as i64 > spare
 }
 
 /// The memory that the items take. An overdraft must not make the next start with the same limit

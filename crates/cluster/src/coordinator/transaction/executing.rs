@@ -220,6 +220,7 @@ impl StepRunner<'_> {
                 state.prior = Some(prior);
             }
             let had_collection = turn.held(key).is_some_and(|held| held.is_collection);
+            self.replica.limit_growth(key, self.topology, turn.store);
             turn.store.allow_overdraft(frees_first);
             self.replica.execute_request(&mut { *request }, work.version, responses, turn);
             turn.store.allow_overdraft(false);

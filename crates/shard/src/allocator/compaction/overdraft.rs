@@ -71,15 +71,24 @@ impl Allocator {
             .then_some(pages.max(0) / step * step)
     }
 
-    pub(crate) fn limit_growth(&mut self, pages: u32, items: &Items) {
-        self.compaction.ceiling_pages = items.slab().pages_in_use().saturating_add(pages);
+    pub(crate) fn set_growth_base(&mut self, free_bytes: i64) {
+        self.compaction.growth_base = free_bytes;
+    }
+
+    pub(crate) fn limit_growth(&mut self, bytes: Option<u64>) {
+        self.compaction.growth_max = bytes;
     }
 
     /// Whether the limit on growth allows these further `pages`.
     #[inline]
     pub(crate) fn may_grow_by(&self, pages: u32, items: &Items) -> bool {
-        items.slab().pages_in_use().saturating_add(pages) <= self.compaction.ceiling_pages
-            || self.is_restoring()
+        let Some(bytes_max) = self.compaction.growth_max else { return true };
+        let slab = items.slab();
+        let left = (slab.pages_free_on_node() - i64::from(pages)) * slab.page_bytes() as i64;
+        // A transaction that drains a full queue needs a few pages.
+        let least = slab.node_pages() / 64 * slab.page_bytes() as i64;
+        let allowed = least.max(bytes_max.try_into().unwrap_or(i64::MAX));
+        self.compaction.growth_base - left <= allowed || self.is_restoring()
     }
 
     /// The maximum of pages in use under `overdraft`.

@@ -30,8 +30,6 @@ const LIMIT_BYTES_MIN: usize = 4 << 20;
 /// A backlog that grows to this multiple of that share of the shard's memory limit, although clients
 /// pause, loses the snapshot.
 const LOST_TIMES: usize = 4;
-/// On a follower, removed values may always take the shard's part of the memory limit divided by this.
-const SPARE_DIVISOR: usize = 8;
 /// Bytes of the backlog that one slice takes. They only have to be copied.
 const BACKLOG_SLICE_BYTES: usize = 256 << 10;
 /// The bookkeeping for a pinned item.
@@ -63,7 +61,7 @@ pub(super) struct Moment {
     /// Heap memory of `records`, `pinned` and the copied blocks.
     heap_bytes: usize,
     /// The size of the pinned values that have been deleted or replaced.
-    removed_bytes: usize,
+    pub(super) removed_bytes: usize,
     limit_bytes: usize,
     lost_bytes: usize,
     pub(super) is_lost: bool,
@@ -122,26 +120,9 @@ impl Moment {
         }
     }
 
-    /// Whether the removed values take more than half of a follower's overdraft, and the node would exceed its limit
-    /// with `added_bytes`. A long string that is about to be `changed` counts as removed, and its copy as added.
-    pub(super) fn exceeds_spare_memory(
-        &self,
-        changed: Option<Head>,
-        added_bytes: usize,
-        items: &Items,
-    ) -> bool {
-        let is_kept = |head: &Head| {
-            items.type_of(head) == ValueType::String
-                && (self.pinned.contains_key(&head.item.0) || self.would_pin(head, items))
-        };
-        let copied = changed.filter(is_kept).map_or(0, |head| head.value_bytes(items.memory()));
-        let slab = items.slab();
-        let share = slab.share_pages() as usize * slab.page_bytes();
-        // Short records need no announcement, so free memory has to stand in for a missing overdraft.
-        let reserve = (slab.node_pages() / SPARE_DIVISOR as i64 - slab.overdraft_pages()).max(0);
-        let spare = (slab.pages_free_on_node() - reserve) * slab.page_bytes() as i64;
-        self.removed_bytes + copied > share / SPARE_DIVISOR
-            && added_bytes.max(copied) as i64 > spare
+    /// Whether a change of this string would leave its value to the snapshot.
+    pub(super) fn keeps(&self, head: &Head, items: &Items) -> bool {
+        self.pinned.contains_key(&head.item.0) || self.would_pin(head, items)
     }
 
     /// Whether background work may add to the backlog without making it long.

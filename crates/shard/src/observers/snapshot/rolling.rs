@@ -34,7 +34,9 @@ pub(super) struct Rolling {
     part: Option<Part>,
     /// Deletions of scanned keys whose item was removed or replaced.
     removed: Vec<u8>,
-    pub(super) has_overflowed: bool,
+    /// The size of the pinned string, once it has been deleted or replaced.
+    pub(super) removed_bytes: usize,
+    pub(super) is_lost: bool,
     /// Tombstones that arrived before this are left out.
     pub(super) horizon: Instant,
     pub(super) summary: CoreSummary,
@@ -68,6 +70,17 @@ impl Rolling {
         }
     }
 
+    /// Gives up what has not been written. Returns the string that the caller must unpin.
+    pub(super) fn abandon(&mut self) -> Option<ItemRef> {
+        let pinned = self.pinned();
+        self.is_lost = true;
+        self.position = END;
+        self.apart.clear();
+        self.part = None;
+        self.removed_bytes = 0;
+        pinned
+    }
+
     pub(super) fn record_flush(&mut self, databases: Databases) {
         for database in databases.iter() {
             self.summary.flushed[database.index()] = self.summary.records;
@@ -86,10 +99,13 @@ impl Rolling {
         if let Some(frozen) = self.frozen().filter(|it| it.chain == head.chain(memory)) {
             frozen.chain = None;
         }
+        if self.pinned() == Some(head.item) {
+            self.removed_bytes = head.value_bytes(memory);
+        }
         let place = head.hash(memory, items.hash_secret()).bucket_bits().reverse_bits();
         if reason != RemovalReason::Flushed && u64::from(place) < self.position {
-            self.has_overflowed |= self.removed.len() > REMOVED_BYTES_MAX;
-            if !self.has_overflowed {
+            self.is_lost |= self.removed.len() > REMOVED_BYTES_MAX;
+            if !self.is_lost {
                 SavedRecord::deletion(head.full_key(memory)).put(&mut self.removed);
             }
         }
@@ -147,6 +163,7 @@ impl Rolling {
                     break;
                 }
                 if pinned.is_some() {
+                    self.removed_bytes = 0;
                     return pinned;
                 }
             } else if self.position < END && buckets < SLICE_BUCKETS {

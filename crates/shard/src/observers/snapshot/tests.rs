@@ -538,6 +538,33 @@ fn a_follower_loses_its_snapshot_and_not_its_keys_if_the_memory_holds_only_one()
 }
 
 #[test]
+fn a_follower_frees_the_string_that_a_rolling_snapshot_writes_if_it_needs_the_memory() {
+    for is_deleted in [false, true] {
+        let [mut leader, mut follower] = saving_follower(2_000_000);
+        follower.end_save();
+        follower.observers.begin_rolling_save(&mut follower.items, &follower.versions);
+        let mut out = Vec::new();
+        while out.is_empty() {
+            assert!(follower.save_slice(&mut out, NOW));
+        }
+        for key in ["0", "1", "2"] {
+            if is_deleted {
+                ask(&mut leader, key, Operation::Delete(Delete::default()));
+                replicate(&mut leader, &mut follower);
+            } else {
+                call(&mut leader, key, KeyCommand::SetRange, &["0", "x"]);
+            }
+        }
+        replicate(&mut leader, &mut follower);
+        follower.limit_save(if is_deleted { 7_000_000 } else { 0 });
+        assert_eq!(follower.save_removals(&mut Vec::new(), NOW), Err(SnapshotLost));
+        assert!(contents(&follower) == contents(&leader));
+        follower.end_save();
+        follower.check_invariants();
+    }
+}
+
+#[test]
 fn a_follower_keeps_its_snapshot_while_the_old_and_the_new_values_fit() {
     for (count, bytes) in [(50, 100_000), (62, 100_000), (3, 1_900_000)] {
         let [mut leader, mut follower] = [1, 2].map(|seed| shard(16, Eviction::None, seed));
