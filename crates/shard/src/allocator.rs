@@ -34,6 +34,7 @@ mod lending;
 pub(crate) mod pages;
 mod reconfiguration;
 mod relocation;
+mod rows;
 mod shaping;
 pub(crate) mod staging;
 mod tidying;

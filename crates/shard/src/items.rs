@@ -26,6 +26,7 @@ use ringlane_types::key::KeyBuf;
 use ringlane_types::key::{Key, MEMCACHED_KEY_BYTES_MAX};
 use ringlane_types::request::{Chained, Hit, ItemRef, Marks, Value};
 use ringlane_types::time::{Deadline, Instant};
+use row_pages::RowPages;
 use saved_marks::SavedMarks;
 
 pub(crate) mod accounting;
@@ -41,6 +42,7 @@ mod persistence;
 mod pinning;
 mod recovery;
 mod relocation;
+pub(crate) mod row_pages;
 pub(crate) mod saved_marks;
 mod scan;
 pub(crate) mod sizes;
@@ -74,6 +76,7 @@ pub(crate) struct Items {
     backlogs: Backlogs,
     pins: Pins,
     pub(crate) keys_in_use: KeysInUse,
+    pub(crate) row_pages: RowPages,
     /// The items that a snapshot of one moment no longer needs, while one is being taken.
     saved_marks: Option<Box<SavedMarks>>,
     /// The latest time of the core. A transaction executes at an earlier one.
@@ -114,6 +117,7 @@ impl Items {
             backlogs: Backlogs::default(),
             pins: Pins::new(hash_secret.table_hasher()),
             keys_in_use: KeysInUse::new(hash_secret.table_hasher()),
+            row_pages: RowPages::default(),
             present: Instant::default(),
             saved_marks: None,
             guard: ItemRef(0),

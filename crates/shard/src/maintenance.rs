@@ -104,8 +104,10 @@ impl Shard {
         self.items.free_removed(&mut budget);
         let reclaiming =
             !self.observers.postpones_sweep() && keyspace!(self).reclaim_flushed(&mut budget);
+        let sweeping = self.items.row_pages.is_sweeping() && self.sweep_rows(now, &mut budget);
         adapting
             || reclaiming
+            || sweeping
             || budget.is_spent()
             || self.allocator.is_draining()
             || self.items.has_removed()

@@ -119,7 +119,7 @@ impl Allocator {
         keys.items.slab_mut().borrow_for_write(None);
         let (may_overdraw, headroom_pages) =
             (self.may_overdraw(keys.items), self.compaction.headroom_pages);
-        let evicts = !may_overdraw && self.has_volatile_victims(keys.items);
+        let evicts = !may_overdraw && self.has_victims(keys.items);
         if !keys.items.slab().has_free_pages()
             && evicts
             && attempt < EVICTIONS_PER_WRITE
@@ -292,10 +292,7 @@ impl Allocator {
             || keys.items.free_chunk_bytes()
                 > keys.items.slab().pages_in_use() as u64 * keys.items.slab().page_bytes() as u64
                     / 2;
-        if self.may_overdraw(keys.items)
-            || frees_soon
-            || is_futile
-            || !self.has_volatile_victims(keys.items)
+        if self.may_overdraw(keys.items) || frees_soon || is_futile || !self.has_victims(keys.items)
         {
             return false;
         }

@@ -172,7 +172,7 @@ impl Allocator {
 
     /// The mean time since a byte that may be evicted was used. `None` if there is no such byte.
     fn mean_idle_millis(&self, now: Instant, items: &Items) -> Option<u64> {
-        if !self.evicts_any_key && !self.has_volatile_victims(items) {
+        if !self.evicts_any_key && !self.has_victims(items) {
             return None;
         }
         let (slab, view) = (items.slab(), items.view(now));

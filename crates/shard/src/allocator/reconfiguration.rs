@@ -145,7 +145,7 @@ impl Allocator {
 
     fn evict_any(&mut self, random: u32, now: Instant, keys: &mut Keyspace<'_>) -> bool {
         if !self.evicts_any_key {
-            return self.evict_sampled(now, keys);
+            return self.evict_sampled(now, keys) || self.evict_one_row(now, keys);
         }
         // All items of one class may be in use.
         let mut classes = keys
@@ -172,7 +172,7 @@ impl Allocator {
             more |= keys.changing(|keys| shrink_index(steps, keys))
                 || self.vacate(&mut left.vacating, now, keys.items, keys.observers);
         }
-        let evicts = self.evicts_any_key || self.has_volatile_victims(keys.items);
+        let evicts = self.evicts_any_key || self.has_victims(keys.items);
         let has_excess = evicts && keys.items.index().len() > self.items_max;
         more |= has_excess && keys.changing(|keys| self.evict_excess(now, budget, keys));
         if more || has_excess || left.vacating.is_some() {

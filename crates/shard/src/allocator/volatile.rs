@@ -3,7 +3,7 @@
 //! As in Redis, the victim is the lowest-ranked key of a small sample. The victim may have any
 //! size, since the class that needs a chunk may hold no key with a TTL; compaction turns the freed
 //! chunks into pages. Samples come from random index buckets, and from the TTL wheel if keys with a
-//! TTL are rare.
+//! TTL are rare. If there is none, and under the policy `none`, the victims are followed `rows`.
 
 use super::Allocator;
 use crate::config::Eviction;
@@ -27,14 +27,21 @@ const SAMPLE_BUCKETS: u64 = 32;
 type Sample = ArrayVec<(u64, Head), SAMPLE_KEYS>;
 
 impl Allocator {
+    /// Whether a policy that must keep some keys may have others to evict.
+    pub(super) fn has_victims(&self, items: &Items) -> bool {
+        self.has_volatile_victims(items) || !self.evicts_any_key && items.row_pages.count() > 0
+    }
+
     /// Whether the policy evicts only keys with a TTL, and there are some.
-    pub(super) fn has_volatile_victims(&self, items: &Items) -> bool {
+    fn has_volatile_victims(&self, items: &Items) -> bool {
         self.eviction.is_volatile() && items.wheel().len() > 0
     }
 
     /// Whether the policy allows evicting this live item.
     pub(crate) fn may_evict(&self, head: &Head, items: &Items) -> bool {
-        self.evicts_any_key || self.may_evict_with(items.deadline_of(head))
+        self.evicts_any_key
+            || self.may_evict_with(items.deadline_of(head))
+            || head.is_followed_row(items.memory())
     }
 
     /// Whether the policy allows evicting an item with this deadline.
@@ -42,16 +49,16 @@ impl Allocator {
         self.evicts_any_key || self.eviction.is_volatile() && !deadline.is_never()
     }
 
-    /// Evicts one key with a TTL. Returns false if none can be evicted.
+    /// Evicts one key with a TTL, or else a row. Returns false if none can be evicted.
     pub(super) fn evict_volatile(&mut self, now: Instant, keys: &mut Keyspace<'_>) -> bool {
         // Nothing is evicted while the blocks of an earlier victim are still to be freed.
         if keys.items.free_removed(&mut Budget::new(32)) {
             return true;
         }
-        self.evict_sampled(now, keys)
+        self.evict_sampled(now, keys) || self.evict_rows(1, now, keys)
     }
 
-    /// Like [`Allocator::evict_volatile`], for callers that need fewer items rather than memory.
+    /// Evicts one key with a TTL, even while the blocks of an earlier one are still to be freed.
     pub(super) fn evict_sampled(&mut self, now: Instant, keys: &mut Keyspace<'_>) -> bool {
         let victim =
             self.sample_volatile(now, keys.items).into_iter().min_by_key(|(rank, _)| *rank);
@@ -81,7 +88,7 @@ impl Allocator {
     ) -> bool {
         let mut sample = self.sample_volatile(now, keys.items);
         sample.sort_unstable_by_key(|(rank, _)| *rank);
-        let Some(&(_, first)) = sample.first() else { return false };
+        let Some(&(_, first)) = sample.first() else { return self.evict_rows(count, now, keys) };
         let (quartile, _) = sample[(sample.len() - 1) / 4];
         // The heads of chained values share a page, but their pieces are elsewhere.
         let is_whole = |items: &Items, head: &Head| head.chain(items.memory()).is_none();

@@ -4,18 +4,21 @@ use std::borrow::Cow;
 
 use super::RESPONSE_BYTES_KEPT;
 use crate::Shard;
+use crate::eviction::ChunkState;
 use crate::item::Head;
+use crate::items::linking::RemovalReason;
+use crate::items::row_pages::RowStep;
 use crate::keyspace::keyspace;
 use crate::observers::prefixes::FollowingStats;
 use crate::versions::VERSIONS_PER_MILLISECOND;
 use ringlane_functions::read_row_fields;
-use ringlane_types::ValueType;
 use ringlane_types::backing::{BackingMode, FollowedPrefix, is_dirty};
 use ringlane_types::call::Call;
 use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::key::Key;
 use ringlane_types::request::{Request, Response, Value};
 use ringlane_types::time::Instant;
+use ringlane_types::{Budget, ValueType};
 
 /// The bytes of JSON whose reading costs as much as moving an item.
 const BYTES_PER_WORK: usize = 256;
@@ -44,8 +47,12 @@ impl Shard {
         }
         let queue = self.queue();
         // Clients may have cached the keys that a new prefix hides.
-        queue.has_copies |= declared.iter().any(|it| queue.mode_of(it.prefix.as_bytes()).is_none());
+        let is_new = declared.iter().any(|it| queue.mode_of(it.prefix.as_bytes()).is_none());
+        queue.has_copies |= is_new;
         queue.prefixes = prefixes;
+        if is_new {
+            self.items.sweep_all_pages();
+        }
         self.review_followed(now);
         true
     }
@@ -56,7 +63,9 @@ impl Shard {
         if self.queue().prefixes.is_due(now) {
             let floor = self.next_floor(now);
             let drops = self.queue().prefixes.review(floor, now);
-            self.queue().has_dropped |= drops.count > 0;
+            if drops.count > 0 {
+                self.record_drop();
+            }
             self.counters.followed_drops += drops.count;
             self.counters.followed_lapses += drops.lapses;
         }
@@ -67,8 +76,34 @@ impl Shard {
         if self.observers.dirty.is_some() {
             let floor = self.next_floor(now);
             self.queue().prefixes.drop_all(floor);
-            self.queue().has_dropped = true;
+            self.record_drop();
         }
+    }
+
+    fn record_drop(&mut self) {
+        self.queue().has_dropped = true;
+        self.items.row_pages.begin_sweep();
+    }
+
+    /// Frees the rows of dropped prefixes. Each chunk costs one of `budget`. Returns whether some
+    /// may be left.
+    #[cold]
+    pub(crate) fn sweep_rows(&mut self, now: Instant, budget: &mut Budget) -> bool {
+        while self.items.row_pages.is_sweeping() && budget.take_one() {
+            self.items.row_pages.enter();
+            let RowStep::Row(head) = self.items.row_step() else { continue };
+            let is_used = matches!(self.items.view(now).classify(head), ChunkState::Unevictable);
+            if is_used || !self.is_outdated(head.key(self.items.memory()), &head) {
+                self.items.list_row(head.item);
+                continue;
+            }
+            let reason = match self.items.is_flushed(&head) {
+                true => RemovalReason::Flushed,
+                false => RemovalReason::Evicted,
+            };
+            self.changing(|shard| shard.items.remove(&head, reason, &mut shard.observers));
+        }
+        self.items.row_pages.is_sweeping()
     }
 
     /// Whether a drop since the last call requires that clients invalidate their own copies. In a

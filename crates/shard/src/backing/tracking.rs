@@ -46,6 +46,9 @@ impl Keyspace<'_> {
         let (former, due) = (queue.get(hash), first_due(is_own, now));
         let head = self.items.find_any(key, hash).map(|(_, head)| head);
         head.iter().for_each(|head| queue.observe(head.version));
+        if let Some(row) = head.filter(|head| head.is_followed_row(self.items.memory())) {
+            self.items.list_row(row.item);
+        }
         queue.has_copies |= head.is_some_and(|head| !is_lease(&head, self.items));
         let Some((head, mode)) = head.filter(|head| is_dirty(head.marks)).zip(mode.for_writes())
         else {

@@ -298,6 +298,9 @@ impl Shard {
                 keyspace!(self).track_backed(&key.bytes, hash, is_own, now);
             }
         }
+        if self.observers.dirty.is_some() {
+            self.items.sweep_all_pages();
+        }
         self.drop_backed(now);
     }
 

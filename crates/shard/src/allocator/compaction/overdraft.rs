@@ -43,7 +43,7 @@ impl Allocator {
     pub(crate) fn memory_pressure(&self, items: &Items) -> MemoryPressure {
         let exceeds = |overdraft| items.slab().pages_in_use() > self.pages_with(overdraft, items);
         let is_full = || exceeds(Overdraft::None) || items.slab().pages_owed() > 0;
-        if self.evicts_any_key || !is_full() || self.has_volatile_victims(items) {
+        if self.evicts_any_key || !is_full() || self.has_victims(items) {
             MemoryPressure::Normal
         } else if exceeds(Overdraft::Transaction) {
             MemoryPressure::Critical
@@ -58,7 +58,7 @@ impl Allocator {
             Some(loan) => loan.pool.is_overdrawn(),
             None => items.slab().pages_in_use() > self.pages_with(Overdraft::Replica, items),
         };
-        exceeds && !self.evicts_any_key && !self.has_volatile_victims(items)
+        exceeds && !self.evicts_any_key && !self.has_victims(items)
     }
 
     /// The pages that a replica can still fill, or `None` if it can evict. The last 1/32 of the memory is left out,
@@ -109,7 +109,7 @@ impl Allocator {
             Overdraft::None => false,
             _ if self.evicts_any_key => false,
             Overdraft::Restore => true,
-            _ => !self.has_volatile_victims(items) && self.has_overdraft_left(items),
+            _ => !self.has_victims(items) && self.has_overdraft_left(items),
         }
     }
 

@@ -84,7 +84,7 @@ impl Allocator {
 
     /// Whether enough memory is in free chunks to justify using chunks that are too large.
     pub(super) fn is_fragmented(&self, items: &Items) -> bool {
-        let is_cache = self.has_volatile_victims(items) && !self.may_overdraw(items);
+        let is_cache = self.has_victims(items) && !self.may_overdraw(items);
         let divisor = if is_cache { FULL_DIVISOR_EVICTING } else { FULL_DIVISOR };
         self.is_last_resort(items)
             || items.free_chunk_bytes() > items.slab().limit_bytes() as u64 / divisor

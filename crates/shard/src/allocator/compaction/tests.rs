@@ -14,6 +14,7 @@ use ringlane_types::time::{Deadline, Instant};
 
 mod capacity;
 mod reloading;
+mod rows;
 mod safety;
 mod volatile;
 
