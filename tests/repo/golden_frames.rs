@@ -568,6 +568,7 @@ fn work() -> Vec<Case<'static>> {
         received: vec![received(opcode, Status::Ok, 41)],
     };
     let query = WorkQuery { entries_max: 100, is_urgent: true, wants_conditions: false };
+    let sample = b"\x01\x10\0user:";
     let row = b"\x09\0\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0row";
     vec![
         Case {
@@ -599,6 +600,15 @@ fn work() -> Vec<Case<'static>> {
                 value: b"\xe8\x03\0\0\0\0\0\0",
                 ..received(Opcode::WorkFollow, Status::Ok, 42)
             }],
+        },
+        Case {
+            name: "WORK_AUDIT, for a sample that is empty",
+            sent: bytes(&[Frame { value: sample, ..Frame::new(Opcode::WorkAudit, 43) }]),
+            expect: vec![Expect::Node(AdminCommand::Audit(sample), |reply_context, out| {
+                let ReplyForm::Compact(form) = reply_context.form else { unreachable!() };
+                encode_work(form, b"", out);
+            })],
+            received: vec![received(Opcode::WorkAudit, Status::Ok, 43)],
         },
         Case {
             sent: bytes(&[keyed(Opcode::WorkInvalidate, 41)]),

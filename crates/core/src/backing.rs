@@ -86,6 +86,14 @@ pub(crate) fn follow(cx: &mut CoreContext<'_>, to: ReplyTo, prefixes: &[u8]) {
     }
 }
 
+/// Replies to WORK_AUDIT.
+pub(crate) fn audit(cx: &mut CoreContext<'_>, to: ReplyTo, query: &[u8]) {
+    match cx.engine.audit(query, cx.now) {
+        Ok(copies) => reply(cx, to, &copies),
+        Err(error) => cx.reply_admin(to, AdminReply::Backing(error)),
+    }
+}
+
 fn reply(cx: &mut CoreContext<'_>, to: ReplyTo, value: &[u8]) {
     cx.finish(to, &|reply_context, mut out| {
         if let ReplyForm::Compact(form) = reply_context.form {

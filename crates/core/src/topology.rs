@@ -58,6 +58,7 @@ pub(super) fn report(
         item_bytes_max: config.item_bytes_max,
         features: backing
             | features::FOLLOWING
+            | features::AUDIT
             | if has_leases { features::ALL } else { features::ALL & !features::LEASES },
         backed: config.backed.iter().map(|it| (it.mode, &*it.prefix)).collect(),
         ..Topology::default()

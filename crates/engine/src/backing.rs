@@ -32,6 +32,7 @@ use ringlane_types::request::{Consistency, Operation, Request, Response};
 use ringlane_types::time::Instant;
 pub(crate) use waiters::Waiters;
 
+mod audit;
 mod waiters;
 
 /// The most requests that are executed or ended in one call.

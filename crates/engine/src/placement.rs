@@ -40,7 +40,10 @@ pub(crate) fn place_of(step: &Step<'_>, session: &Session) -> Place {
         // The leader refuses it, as any node does whose client has enabled tracking.
         Step::Admin { command: AdminCommand::MoveToCore(_), .. } => session.listens_at_leader(),
         // A sidecar asks each core of each node, and a follower has no work for it.
-        Step::Admin { command: AdminCommand::TakeWork(_) | AdminCommand::Follow(_), .. } => false,
+        Step::Admin {
+            command: AdminCommand::TakeWork(_) | AdminCommand::Follow(_) | AdminCommand::Audit(_),
+            ..
+        } => false,
         // Only the leader has events, and it passes the setting on.
         Step::Admin { command: AdminCommand::Resp(query), .. } if names_only_events(query) => true,
         Step::Admin { command, .. } => uses_leader(command),

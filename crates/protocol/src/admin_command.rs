@@ -94,6 +94,8 @@ pub enum AdminCommand<'b> {
     TakeWork(crate::compact::work::WorkQuery),
     /// The compact protocol's WORK_FOLLOW, with its [prefixes](crate::compact::work::read_followed).
     Follow(&'b [u8]),
+    /// The compact protocol's WORK_AUDIT, with its [query](crate::compact::audit::AuditQuery).
+    Audit(&'b [u8]),
     /// Authenticate the client: [`Decoder::admit`](crate::Decoder::admit) if a user has these
     /// credentials, [`AdminReply::LoginRefused`] otherwise. HELLO gets its usual reply.
     LogIn {
@@ -123,6 +125,7 @@ impl AdminCommand<'_> {
             Self::Dump { .. }
                 | Self::CacheDump { .. }
                 | Self::TakeWork(_)
+                | Self::Audit(_)
                 | Self::Resp(ItemCount(_) | Keys(..) | RandomKey(_) | Scan(..) | Backup { .. })
         )
     }

@@ -33,6 +33,7 @@ use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::{codec, placeholder};
 use tracking::{is_lease, shifted};
 
+mod audit;
 mod conditions;
 mod following;
 mod tracking;

@@ -79,5 +79,9 @@ counters! {
         followed_drops,
         /// Times that it has done so because no sidecar confirmed that it is up to date.
         followed_lapses,
+        /// Cached rows that a sidecar has taken to compare them with the database.
+        followed_audits,
+        /// Those that it has found to be stale for longer than its limit on the lag.
+        followed_stale_rows,
     }
 }

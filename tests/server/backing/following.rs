@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use ringlane_harness::cluster::Cluster;
 use ringlane_harness::{Server, wait_for};
+use ringlane_protocol::compact::audit::{AuditQuery, RowCopy};
 use ringlane_protocol::compact::{Opcode, Status};
 use ringlane_types::backing::WorkKind::{Load, Store};
-use ringlane_types::backing::{BackingMode, FollowedPrefix};
+use ringlane_types::backing::{BackingMode, FollowedPrefix, row_digest};
 
 use super::sidecar::Sidecar;
 use super::{assert_lines, assert_refused, assert_waits, begin, start};
@@ -77,6 +78,26 @@ fn check_following(addresses: &[SocketAddr]) {
     assert_lines(&mut begin(last, "DEL f:2;DEL f:2"), ":1 :0");
     assert_eq!(sidecar.take(), []);
     load(first, sidecar, "f:2", "{}");
+    check_audit(first, sidecar);
+}
+
+/// An audit finds the copy of `f:2`, but only for as long as reads do.
+fn check_audit(address: SocketAddr, sidecar: &mut Sidecar) {
+    let sample = AuditQuery::Sample { prefix: b"f:", count: 100 };
+    let mut found = None;
+    wait_for("the row's turn", || {
+        found = sidecar.audit(sample).into_iter().find(|copy| copy.0 == b"f:2");
+        found.is_some()
+    });
+    let (key, version, digest) = found.unwrap();
+    assert_eq!(digest, row_digest(Some(b"{}")));
+    let convict = AuditQuery::Convict(RowCopy { key: &key, version, digest });
+    assert_ne!(sidecar.audit(convict), []);
+    assert_eq!(sidecar.invalidate("f:2"), Status::Ok);
+    load(address, sidecar, "f:2", "{}");
+    assert_eq!(sidecar.audit(convict), [], "an equal row is another copy");
+    sidecar.follow(FollowedPrefix { generation: 3, ..ROWS }).unwrap();
+    assert_eq!(sidecar.audit(sample), []);
 }
 
 #[test]

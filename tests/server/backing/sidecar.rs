@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use ringlane_harness::wait_for;
+use ringlane_protocol::compact::audit::{AuditQuery, RowCopy};
 use ringlane_protocol::compact::client::Frame;
 use ringlane_protocol::compact::work::{WorkQuery, read_core_time, read_entries, write_followed};
 use ringlane_protocol::compact::{Opcode, Status, Topology};
@@ -118,6 +119,20 @@ impl Sidecar {
             let reply = wire.reply();
             read_core_time(&reply.value).filter(|_| reply.status == Status::Ok).ok_or(reply.status)
         })
+    }
+
+    /// Sends a query to all cores. Returns the key, the version and the digest of each copy in the
+    /// replies.
+    pub fn audit(&mut self, query: AuditQuery<'_>) -> Vec<(Vec<u8>, u64, u64)> {
+        let value = &query.to_bytes();
+        let mut found = Vec::new();
+        for wire in &mut self.0 {
+            let reply =
+                wire.demand(Status::Ok, Frame { value, ..Frame::new(Opcode::WorkAudit, 1) });
+            let copies = RowCopy::read_all(&reply.value).expect("copies");
+            found.extend(copies.iter().map(|it| (it.key.to_vec(), it.version, it.digest)));
+        }
+        found
     }
 
     pub fn commit(&mut self, work: &Work) -> Status {

@@ -179,7 +179,7 @@ fn refused_work(opcode: Opcode) -> Frame<'static> {
     match opcode {
         Opcode::WorkTake => Frame { value: &[0; 5], ..Frame::new(opcode, 0) },
         Opcode::WorkFill => Frame { value: &[0], ..report },
-        Opcode::WorkFollow => Frame { value: &[0], ..Frame::new(opcode, 0) },
+        Opcode::WorkFollow | Opcode::WorkAudit => Frame { value: &[0], ..Frame::new(opcode, 0) },
         Opcode::WorkInvalidate => Frame { version: None, ..report },
         Opcode::WorkConflict => Frame { value: &[0; 8], ..report },
         _ => report,
@@ -257,6 +257,7 @@ fn frames(opcode: Opcode) -> (Vec<u8>, Option<usize>) {
         | Opcode::WorkReject
         | Opcode::WorkFill
         | Opcode::WorkFollow
+        | Opcode::WorkAudit
         | Opcode::WorkInvalidate
         | Opcode::WorkConflict => (flood(encoded(refused_work(opcode))), None),
         Opcode::Stats => (encoded(Frame::new(opcode, 0)).repeat(100), None),

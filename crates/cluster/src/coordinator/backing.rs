@@ -46,6 +46,16 @@ impl Coordinator {
         }
     }
 
+    /// Whether a read can return this node's record of `key`. A quorum of coordinators hides a
+    /// replica that has missed a write, so none of its records counts.
+    pub fn serves_own_record(&self, key: Key<'_>) -> bool {
+        let needs_quorum = !self.settings.has_groups() && self.settings.quorums().is_strict();
+        let is_me = |member: &(NodeKey, _)| member.0 == self.topology.me;
+        !needs_quorum
+            && self.view().is_some()
+            && self.topology.members(self.point_of(key)).iter().any(is_me)
+    }
+
     /// Whether the cluster is not known to allow a rollback to a release without backed keys.
     pub fn admits_backed_keys(&self) -> bool {
         self.view().is_none() || self.topology.has_link_version(LINK_VERSION)

@@ -48,6 +48,8 @@ pub(crate) enum CommandPlan {
     TakeWork(ringlane_protocol::compact::work::WorkQuery),
     /// A sidecar's declaration of followed prefixes.
     Follow(Vec<u8>),
+    /// A sidecar's audit of the cached rows.
+    Audit(Vec<u8>),
     /// No reply: the connection closes and the node stops.
     Stop,
 }

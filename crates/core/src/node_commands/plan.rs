@@ -65,6 +65,7 @@ pub(crate) fn plan_command(
         AdminCommand::BeginTracking => plan_tracking(cx, index),
         AdminCommand::TakeWork(query) => CommandPlan::TakeWork(query),
         AdminCommand::Follow(prefixes) => CommandPlan::Follow(prefixes.to_vec()),
+        AdminCommand::Audit(query) => CommandPlan::Audit(query.to_vec()),
         AdminCommand::Resp(query) if !form.has_reply() && query.only_reads() => {
             CommandPlan::Data(Vec::new())
         }

@@ -140,9 +140,10 @@ pub(crate) fn check_admin(
         AdminCommand::FlushAll { databases, .. } => all_keys(databases, KeyUse::Write),
         AdminCommand::Follow(_) => all_keys(Databases::FIRST, KeyUse::Write),
         AdminCommand::Watch { .. } => all_keys(Databases::ALL, KeyUse::Read),
-        AdminCommand::Dump { .. } | AdminCommand::CacheDump { .. } | AdminCommand::TakeWork(_) => {
-            all_keys(Databases::FIRST, KeyUse::Read)
-        }
+        AdminCommand::Dump { .. }
+        | AdminCommand::CacheDump { .. }
+        | AdminCommand::TakeWork(_)
+        | AdminCommand::Audit(_) => all_keys(Databases::FIRST, KeyUse::Read),
         // In a small cache, these statistics reveal every key.
         AdminCommand::Stats { argument } if names_keys(argument) => {
             all_keys(Databases::ALL, KeyUse::Read)

@@ -21,6 +21,7 @@ mod encode;
 mod hello_request;
 mod login;
 
+pub mod audit;
 pub mod client;
 pub mod opcode;
 pub mod push;

@@ -92,6 +92,8 @@ pub mod features {
     pub const BACKING: u32 = 64;
     /// WORK_FOLLOW, WORK_INVALIDATE and the conditions of writes, for sidecars.
     pub const FOLLOWING: u32 = 128;
+    /// WORK_AUDIT, for sidecars.
+    pub const AUDIT: u32 = 256;
 }
 
 /// In the consistency field of a request: the reply must report how many replicas agreed.
@@ -340,6 +342,9 @@ opcodes! {
     /// Reports that a write was computed from an outdated row.
     WorkConflict "WORK_CONFLICT" = 0xae, Report, access Write, in ADMIN,
         key KEY, value (8, 8), allowed ANY_ORDER | QUIET, needed VERSION;
+    /// Lets a sidecar compare this core's copies of rows with the database.
+    WorkAudit "WORK_AUDIT" = 0xaf, Node, access None, in ADMIN,
+        key NO_KEY, value (1, 16384), allowed 0, needed 0;
 }
 
 const BY_CODE: [u8; 128] = {

@@ -2,7 +2,8 @@
 //!
 //! A clean item is a copy of a row. To *drop* a prefix, the shard raises its *floor* above all
 //! versions so far. Older items and leases are then *outdated*: no request sees them, and the next
-//! load replaces them. So a drop costs nothing, however many items there are.
+//! load replaces them. So a drop is immediate, however many items there are. The rows of the mode
+//! `follow` are then freed in the background.
 //!
 //! A sidecar that follows the database keeps confirming that it has invalidated all changes. A prefix
 //! is dropped whenever both its last confirmation and its last drop are too old. That bounds the
@@ -26,6 +27,8 @@ pub(crate) struct Prefix {
     pub(crate) mode: BackingMode,
     /// Clean items and leases up to this version are outdated.
     pub(crate) floor: u64,
+    /// Where the scan for the next sample of an audit begins.
+    pub(crate) audit_cursor: u64,
     following: Option<Following>,
 }
 
@@ -108,7 +111,8 @@ impl Prefixes {
         let outer = self.of(text.as_bytes());
         if outer.is_none_or(|it| it.text != text) {
             let floor = outer.map_or(0, |it| it.floor);
-            self.list.push(Prefix { text: text.into(), mode, floor, following: None });
+            let text = text.into();
+            self.list.push(Prefix { text, mode, floor, audit_cursor: 0, following: None });
             self.list.sort_by_key(|it| Reverse(it.text.len()));
         }
     }
@@ -116,6 +120,11 @@ impl Prefixes {
     /// The longest prefix of `key`.
     pub(crate) fn of(&self, key: &[u8]) -> Option<&Prefix> {
         self.list.iter().find(|it| key.starts_with(it.text.as_bytes()))
+    }
+
+    /// The followed prefix with exactly this text.
+    pub(crate) fn followed_mut(&mut self, text: &[u8]) -> Option<&mut Prefix> {
+        self.list.iter_mut().find(|it| it.is_followed() && it.text.as_bytes() == text)
     }
 
     /// Adds a prefix of the mode `follow` that no sidecar has declared yet.

@@ -508,6 +508,7 @@ fn admin_step<'b>(
         }
         Opcode::Stats => AdminCommand::Stats { argument: key },
         Opcode::WorkFollow => AdminCommand::Follow(value),
+        Opcode::WorkAudit => AdminCommand::Audit(value),
         Opcode::WorkTake => {
             AdminCommand::TakeWork(WorkQuery::from_bytes(*value.first_chunk().expect("validated")))
         }
