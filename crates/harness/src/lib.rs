@@ -12,6 +12,7 @@
 //! | `RINGLANE_BINARY` | The server to test, instead of the one that Cargo built. |
 //! | `RINGLANE_PREVIOUS` | The server of the previous release, for the upgrade tests. |
 //! | `RINGLANE_REQUIRE=all` | A missing requirement fails the test. |
+//! | `RINGLANE_TEST_POSTGRESQL` | The version of PostgreSQL, instead of the newest. |
 //! | `RINGLANE_TEST_THREADS=consolidated` | Servers may run several cores on one thread, as by default. |
 //! | `RINGLANE_FIGURES=shown` | Limits on time and memory are not checked (sanitizer builds). |
 //!

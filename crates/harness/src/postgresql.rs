@@ -1,4 +1,7 @@
 //! A private PostgreSQL instance, which a test can crash and restart.
+//!
+//! `RINGLANE_TEST_POSTGRESQL` selects its version. Otherwise that is the newest one that the
+//! manual claims, or any that is installed.
 
 use std::fs::{self, Permissions};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -13,6 +16,7 @@ use crate::{Process, free_port, repository};
 const PROGRAMS: [&str; 3] = ["initdb", "postgres", "psql"];
 const INITDB_FLAGS: [&str; 4] =
     ["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8"];
+const NEWEST: &str = "18";
 const NOT_FOUND: &str = "its programs were not found";
 
 /// A server on a free port of 127.0.0.1, which trusts the user `postgres`. Dropping it ends the
@@ -42,8 +46,7 @@ impl Postgresql {
 
     /// The same, with the PostgreSQL 18 that `.ci/run tools` installs.
     pub fn start_logical_18() -> Result<Self, String> {
-        let programs = repository().join("target/ci/postgresql-18/bin");
-        Self::logical(Some(programs).filter(|it| has_programs(it)).ok_or(NOT_FOUND)?)
+        Self::logical(programs_of("18").ok_or(NOT_FOUND)?)
     }
 
     fn logical(programs: PathBuf) -> Result<Self, String> {
@@ -114,6 +117,11 @@ impl Postgresql {
         output(self.command("psql").args(["-XAtq", "-d", &self.url(), "-c", sql]))
     }
 
+    /// What the server has logged since its last start.
+    pub fn log(&self) -> String {
+        self.process.as_ref().map(Process::log).unwrap_or_default()
+    }
+
     /// Replaces a file of the data directory, such as `pg_hba.conf`, for the next restart.
     pub fn write_file(&self, name: &str, contents: &str) {
         let path = self.data.join(name);
@@ -164,10 +172,20 @@ impl Drop for Postgresql {
 
 /// The directory of the server's programs. Debian keeps them out of `PATH`.
 fn programs() -> Option<PathBuf> {
+    if let Ok(version) = std::env::var("RINGLANE_TEST_POSTGRESQL") {
+        return programs_of(&version);
+    }
     let path = std::env::var_os("PATH").unwrap_or_default();
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut all = std::env::split_paths(&path).chain(versions.map(|it| it.path().join("bin")));
-    all.find(|directory| has_programs(directory))
+    programs_of(NEWEST).or_else(|| all.find(|directory| has_programs(directory)))
+}
+
+/// The same for a version that `.ci/run` or Debian has installed.
+fn programs_of(version: &str) -> Option<PathBuf> {
+    let own = repository().join(format!("target/ci/postgresql-{version}/bin"));
+    let debian = PathBuf::from(format!("/usr/lib/postgresql/{version}/bin"));
+    [own, debian].into_iter().find(|directory| has_programs(directory))
 }
 
 fn has_programs(directory: &Path) -> bool {

@@ -146,7 +146,8 @@ fn sslmode_and_the_variables_of_libpq_select_the_connection() {
         let file = File::new("libpq", "127.0.0.1", &pinned_url(url, &port), TABLES);
         let mut sidecar = file.spawn_with(&["--create-tables"], &[&base, variables].concat());
         sidecar.wait();
-        let log = sidecar.log();
+        // PostgreSQL 13 has other words for it.
+        let log = sidecar.log().replace("SSL off", "no encryption");
         assert!(log.contains(expected), "{url} {variables:?}: {log}");
         assert!(!log.contains("hunter") && !log.contains("pooler"), "{log}");
     }

@@ -156,7 +156,8 @@ fn the_replication_connection_has_the_tls_and_the_login_of_the_others() {
     let (mut database, authority) =
         (require!(Postgresql::start_logical(), "PostgreSQL"), Authority::new());
     database.query(&format!(
-        "{ITEMS} CREATE USER app REPLICATION PASSWORD 'hunter2'; ALTER TABLE items OWNER TO app;
+        "{ITEMS} SET password_encryption = 'scram-sha-256';
+         CREATE USER app REPLICATION PASSWORD 'hunter2'; ALTER TABLE items OWNER TO app;
          GRANT CREATE ON DATABASE postgres TO app"
     ));
     database.write_file("server.pem", &fs::read_to_string(authority.issue("db")).unwrap());

@@ -188,7 +188,8 @@ fn a_sidecar_that_waits_for_a_migration_does_not_make_it_a_deadlock_victim() {
     let file = without_node("deadlock", &database.url(), &sections(&["items", "later"]));
     let mut sidecar = file.spawn(&["--create-tables"]);
     // The sidecar has locked `items`, and its only search for a deadlock is over.
-    let waiting = "SELECT count(*) FROM pg_locks WHERE now() > waitstart + interval '1.2s'";
+    let waiting = "SELECT count(*) FROM pg_stat_activity \
+                   WHERE wait_event_type = 'Lock' AND now() > query_start + interval '1.2s'";
     wait_for("the sidecar to wait", || {
         sidecar.exit_status().is_some() || database.query(waiting) == "1"
     });

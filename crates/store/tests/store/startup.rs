@@ -45,7 +45,9 @@ fn a_file_that_does_not_fit_the_database_or_the_nodes_is_refused() {
 fn both_connections_use_tls_and_logins_whose_passwords_are_never_logged() {
     let (mut database, authority) = (require!(Postgresql::start(), "PostgreSQL"), Authority::new());
     let pem = authority.issue("localhost");
-    database.query("CREATE USER app SUPERUSER PASSWORD 'hunter2'");
+    database.query(
+        "SET password_encryption = 'scram-sha-256'; CREATE USER app SUPERUSER PASSWORD 'hunter2'",
+    );
     database.write_file("server.pem", &fs::read_to_string(&pem).unwrap());
     let tls = "ssl = on\nssl_cert_file = 'server.pem'\nssl_key_file = 'server.pem'\n";
     database.write_file("postgresql.auto.conf", tls);
