@@ -9,15 +9,15 @@
 
 use std::time::Duration;
 
-use tokio::task::AbortHandle;
+use futures_util::future::join;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row, SimpleQueryMessage, Statement};
 
-use crate::connector::{Connector, Route};
+use crate::connector::{Connector, Route, SocketTask};
 use crate::failure::{Failure, Kind};
+use crate::retry::within;
+use crate::role::Role;
 
-/// The limit for connecting and logging in.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long after a statement's time limit the server must have reported it.
 const GRACE: Duration = Duration::from_secs(5);
 
@@ -75,30 +75,36 @@ impl Query {
 /// Dropping it closes the connection, even during a statement. It must be dropped after an outage.
 pub struct Connection {
     client: Client,
-    socket: AbortHandle,
+    _socket: SocketTask,
+    role: Role,
     pub limits: Limits,
     pub is_pooled: bool,
     pub route: Route,
 }
 
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.socket.abort();
-    }
-}
-
 impl Connection {
     pub async fn open(connector: &Connector, limits: Limits) -> Result<Self, Failure> {
-        within(CONNECT_TIMEOUT, async {
-            let options = format!("-c {}", limits.settings().join(" -c "));
-            let (client, socket, route) = connector.connect(&options).await?;
-            let mut connection = Self { client, socket, limits, is_pooled: true, route };
-            let replies = connection.client.simple_query(IS_DIRECT).await?;
-            connection.is_pooled =
-                !replies.iter().any(|it| matches!(it, SimpleQueryMessage::Row(_)));
-            Ok(connection)
-        })
-        .await
+        let options = format!("-c {}", limits.settings().join(" -c "));
+        let (client, socket, route) = connector.connect(&options).await?;
+        let asked = async { Ok(client.simple_query(IS_DIRECT).await?) };
+        let replies = within(connector.timeout(), asked).await?;
+        let is_pooled = !replies.iter().any(|it| matches!(it, SimpleQueryMessage::Row(_)));
+        Ok(Self { client, _socket: socket, role: connector.role, limits, is_pooled, route })
+    }
+
+    /// Executes `work`, but fails as in an outage if the server no longer fits
+    /// `target_session_attrs`. On a direct connection, that check costs no round trip.
+    pub async fn in_role<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let check = within(self.limits.reply(), self.role.check(&self.client));
+        if self.is_pooled {
+            check.await?;
+            return work.await;
+        }
+        let (checked, result) = join(check, work).await;
+        checked.and(result)
     }
 
     pub fn is_closed(&self) -> bool {
@@ -193,13 +199,4 @@ impl Connection {
             None => self.client.execute_typed(&query.text, &query.typed(values)).await?,
         })
     }
-}
-
-/// Fails as in an outage if `work` takes too long.
-pub async fn within<T>(
-    limit: Duration,
-    work: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
-    let late = |_| Failure::new(Kind::Outage, format_args!("no reply within {limit:?}"));
-    tokio::time::timeout(limit, work).await.map_err(late)?
 }

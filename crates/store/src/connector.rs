@@ -1,20 +1,32 @@
 //! Connects to the first database host that accepts, with or without TLS as `sslmode` says.
+//!
+//! As in libpq, each address of each host has its own time limit. Unlike there, an address that has
+//! just exceeded it is tried last, because the sidecar opens many connections after a failover.
 
 use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
+use tokio::net::lookup_host;
 use tokio::task::AbortHandle;
-use tokio_postgres::config::{LoadBalanceHosts, SslMode};
+use tokio_postgres::config::{self, LoadBalanceHosts, SslMode};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, Error, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::conninfo::{Environment, Parameters, find_password, read_password_file};
-use crate::failure::Failure;
-use crate::retry::warn_rarely;
+use crate::failure::{Failure, Kind};
+use crate::retry::{warn_rarely, within};
+use crate::role::Role;
 use crate::tls::{self, Verification};
 
+/// The limit for connecting to one address and logging in, unless `connect_timeout` sets another.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an address that has not replied in time is tried last.
+const SILENCE_KEPT: Duration = Duration::from_secs(60);
 const SOCKET_DIRECTORY: &str = "/var/run/postgresql";
 const INVALID: &str = "database is not a valid URL, or a PG variable is invalid: use \
     postgresql://USER:PASSWORD@HOST:PORT/NAME with percent-encoding and supported parameters";
@@ -23,19 +35,26 @@ const INVALID: &str = "database is not a valid URL, or a PG variable is invalid:
 pub struct Connector {
     hosts: Vec<Host>,
     tls: Option<MakeRustlsConnect>,
+    pub role: Role,
+    /// The routes that have not replied within the last [`SILENCE_KEPT`], and when.
+    silences: Mutex<Vec<(Route, Instant)>>,
 }
 
 struct Host {
+    /// With the port, for messages.
+    name: String,
     config: Config,
     /// The mode of a second attempt, if the handshake fails or `pg_hba.conf` refuses the first.
     fallback: Option<SslMode>,
     refuses_options: AtomicBool,
 }
 
-/// The host and the TLS mode with which a connection has succeeded.
-#[derive(Clone, Copy)]
+/// One way to connect.
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Route {
     host: usize,
+    /// An address of the host's name; `None` for a Unix socket, or if `hostaddr` has one.
+    address: Option<IpAddr>,
     mode: SslMode,
 }
 
@@ -43,6 +62,17 @@ pub struct Route {
 pub struct Endpoint {
     pub config: Config,
     pub tls: Option<MakeRustlsConnect>,
+    /// The limit for connecting and logging in.
+    pub timeout: Duration,
+}
+
+/// The task of a client's socket. Dropping it closes the connection, even during a statement.
+pub struct SocketTask(AbortHandle);
+
+impl Drop for SocketTask {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
 }
 
 impl Connector {
@@ -61,6 +91,7 @@ impl Connector {
         let fallback = (!parameters.contains("sslmode")).then_some(SslMode::Disable);
         parameters.inherit(environment);
         parameters.set_default("application_name", "ringlane-store");
+        let role = Role::parse(parameters.remove("target_session_attrs").as_deref())?;
         let [root, certificate, key] =
             ["sslrootcert", "sslcert", "sslkey"].map(|it| parameters.remove(it).map(PathBuf::from));
         let is_system = root.as_deref() == Some(Path::new("system"));
@@ -100,57 +131,135 @@ impl Connector {
             }
             Err(error) => return Err(format!("database: {error}")),
         };
-        Ok(Self { hosts: hosts(parameters, modes, environment).ok_or(INVALID)?, tls })
+        let hosts = hosts(parameters, modes, environment).ok_or(INVALID)?;
+        Ok(Self { hosts, tls, role, silences: Mutex::default() })
+    }
+
+    /// The limit for connecting to one address and logging in.
+    pub fn timeout(&self) -> Duration {
+        self.hosts[0].config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT)
     }
 
     pub fn endpoint(&self, route: Route) -> Endpoint {
         let mut config = self.hosts[route.host].config.clone();
         config.ssl_mode(route.mode);
-        Endpoint { config, tls: self.tls.clone() }
+        if let Some(address) = route.address {
+            config.hostaddr(address);
+        }
+        Endpoint { config, tls: self.tls.clone(), timeout: self.timeout() }
     }
 
     /// Returns a client, the task of its socket, and its route. `options` are added to the startup
     /// message, unless the host refuses them.
-    pub async fn connect(&self, options: &str) -> Result<(Client, AbortHandle, Route), Failure> {
-        let mut order: Vec<_> = (0..self.hosts.len()).collect();
-        if self.hosts[0].config.get_load_balance_hosts() == LoadBalanceHosts::Random {
-            let random = RandomState::new();
-            order.sort_by_key(|at| random.hash_one(at));
-        }
-        let mut last = None;
-        for at in order {
-            let (host, mode) = (&self.hosts[at], self.hosts[at].config.get_ssl_mode());
-            let first = match self.log_in(host, mode, options).await {
-                Ok((client, socket)) => return Ok((client, socket, Route { host: at, mode })),
-                Err(error) => error,
-            };
-            let fallback = host.fallback.filter(|_| may_depend_on_tls(&first));
-            let first = Failure::from(first);
-            let Some(mode) = fallback else {
-                last = Some(first);
-                continue;
-            };
-            match self.log_in(host, mode, options).await {
-                Ok((client, socket)) => {
-                    if mode == SslMode::Disable {
-                        warn_rarely!("a connection to the database is not encrypted: {first}");
-                    }
-                    return Ok((client, socket, Route { host: at, mode }));
+    pub async fn connect(&self, options: &str) -> Result<(Client, SocketTask, Route), Failure> {
+        let mut failures = Vec::new();
+        let mut postponed = Vec::new();
+        for host in self.balanced((0..self.hosts.len()).collect()) {
+            let routes = within(self.timeout(), self.routes(host)).await;
+            let routes = routes.map_err(|failure| failures.push((host, failure)));
+            for route in routes.unwrap_or_default() {
+                if self.was_silent(route) {
+                    postponed.push(route);
+                    continue;
                 }
-                Err(error) => last = Some(Failure::from(error).of(format_args!("{first}; then"))),
+                match self.connect_by(route, options).await {
+                    Ok(connected) => return Ok(connected),
+                    Err(failure) => failures.push((host, failure)),
+                }
             }
         }
-        Err(last.expect("there is a host"))
+        for route in postponed {
+            match self.connect_by(route, options).await {
+                Ok(connected) => return Ok(connected),
+                Err(failure) => failures.push((route.host, failure)),
+            }
+        }
+        let named = failures.into_iter().map(|(host, failure)| match self.hosts.len() {
+            1 => failure,
+            _ => failure.of(&self.hosts[host].name),
+        });
+        let all = named.reduce(|earlier, failure| failure.of(format_args!("{earlier}; then")));
+        Err(all.unwrap_or_else(|| Failure::new(Kind::Outage, "the host has no address")))
     }
 
-    async fn log_in(
+    /// Shuffles hosts or addresses, if `load_balance_hosts` asks for that.
+    fn balanced<T: std::hash::Hash>(&self, mut list: Vec<T>) -> Vec<T> {
+        if self.hosts[0].config.get_load_balance_hosts() == LoadBalanceHosts::Random {
+            let random = RandomState::new();
+            list.sort_by_key(|it| random.hash_one(it));
+        }
+        list
+    }
+
+    /// The first route to each address of a host.
+    async fn routes(&self, host: usize) -> Result<Vec<Route>, Failure> {
+        let config = &self.hosts[host].config;
+        let addresses = match &config.get_hosts()[0] {
+            config::Host::Tcp(name) if config.get_hostaddrs().is_empty() => {
+                let found = lookup_host((&name[..], config.get_ports()[0])).await?;
+                self.balanced(found.map(|it| Some(it.ip())).collect())
+            }
+            _ => vec![None],
+        };
+        let mode = config.get_ssl_mode();
+        Ok(addresses.into_iter().map(|address| Route { host, address, mode }).collect())
+    }
+
+    fn was_silent(&self, route: Route) -> bool {
+        let mut silences = self.silences.lock().expect("no thread panics with the lock");
+        silences.retain(|(_, at)| at.elapsed() < SILENCE_KEPT);
+        silences.iter().any(|(silent, _)| *silent == route)
+    }
+
+    /// Connects to one address within the time limit, and checks the role of its server.
+    async fn connect_by(
         &self,
-        host: &Host,
-        mode: SslMode,
+        route: Route,
         options: &str,
-    ) -> Result<(Client, AbortHandle), Error> {
-        let mut config = host.config.clone();
-        config.ssl_mode(mode);
+    ) -> Result<(Client, SocketTask, Route), Failure> {
+        let began = Instant::now();
+        let work = async {
+            let connected = self.negotiate(route, options).await?;
+            self.role.check(&connected.0).await?;
+            Ok(connected)
+        };
+        let result = within(self.timeout(), work).await;
+        let mut silences = self.silences.lock().expect("no thread panics with the lock");
+        silences.retain(|(silent, _)| *silent != route);
+        if result.is_err() && began.elapsed() >= self.timeout() {
+            silences.push((route, Instant::now()));
+            let name = &self.hosts[route.host].name;
+            warn_rarely!("the database host {name} has not replied within {:?}", self.timeout());
+        }
+        result
+    }
+
+    /// Logs in, if necessary with the other TLS mode.
+    async fn negotiate(
+        &self,
+        route: Route,
+        options: &str,
+    ) -> Result<(Client, SocketTask, Route), Failure> {
+        let first = match self.log_in(route, options).await {
+            Ok((client, socket)) => return Ok((client, socket, route)),
+            Err(error) => error,
+        };
+        let fallback = self.hosts[route.host].fallback.filter(|_| may_depend_on_tls(&first));
+        let first = Failure::from(first);
+        let Some(mode) = fallback else { return Err(first) };
+        let route = Route { mode, ..route };
+        let second = self.log_in(route, options).await;
+        let (client, socket) =
+            second.map_err(|error| Failure::from(error).of(format_args!("{first}; then")))?;
+        if mode == SslMode::Disable {
+            warn_rarely!("a connection to the database is not encrypted: {first}");
+        }
+        Ok((client, socket, route))
+    }
+
+    async fn log_in(&self, route: Route, options: &str) -> Result<(Client, SocketTask), Error> {
+        let host = &self.hosts[route.host];
+        let config = self.endpoint(route).config;
         if !host.refuses_options.load(Relaxed) {
             let all = format!("{} {options}", config.get_options().unwrap_or_default());
             match self.attempt(config.clone().options(all)).await {
@@ -161,13 +270,13 @@ impl Connector {
         self.attempt(&config).await.inspect(|_| host.refuses_options.store(true, Relaxed))
     }
 
-    async fn attempt(&self, config: &Config) -> Result<(Client, AbortHandle), Error> {
+    async fn attempt(&self, config: &Config) -> Result<(Client, SocketTask), Error> {
         if let Some(tls) = &self.tls {
             let (client, socket) = config.connect(tls.clone()).await?;
-            return Ok((client, tokio::spawn(socket).abort_handle()));
+            return Ok((client, SocketTask(tokio::spawn(socket).abort_handle())));
         }
         let (client, socket) = config.connect(NoTls).await?;
-        Ok((client, tokio::spawn(socket).abort_handle()))
+        Ok((client, SocketTask(tokio::spawn(socket).abort_handle())))
     }
 }
 
@@ -194,6 +303,10 @@ fn hosts(
     environment: &Environment,
 ) -> Option<Vec<Host>> {
     let passwords = shared.remove("passfile").and_then(|path| read_password_file(&path));
+    if let Some(count) = shared.remove("keepalives_count") {
+        // The driver has another name for it.
+        shared.set_default("keepalives_retries", &count);
+    }
     let lists = ["host", "hostaddr", "port"].map(|key| shared.remove(key).unwrap_or_default());
     let lists = lists.each_ref().map(|list| list.split(',').collect::<Vec<_>>());
     let count = lists[0].len().max(lists[1].len());
@@ -221,7 +334,8 @@ fn hosts(
         let is_unix = name.starts_with('/') && address.is_empty();
         let (mode, fallback) = if is_unix { (SslMode::Disable, None) } else { modes };
         config.ssl_mode(mode);
-        Some(Host { config, fallback, refuses_options: AtomicBool::new(false) })
+        let name = format!("{name}:{port}");
+        Some(Host { name, config, fallback, refuses_options: AtomicBool::new(false) })
     };
     (0..count).map(host).collect()
 }

@@ -100,19 +100,13 @@ impl Database {
 
     async fn execute_on(&self, pool: &Pool, job: Job, records: &mut [Record]) -> Report {
         let mut outcomes = vec![Outcome::Pending; records.len()];
-        let executed = async {
-            let mut session = self.session(pool).await?;
-            match job {
-                Job::Load => load(&mut session, records, &mut outcomes).await?,
-                Job::Batch | Job::WriteThrough => {
-                    let writer = Writer::new(job, records, &mut outcomes, &self.waits);
-                    writer.run(&mut session, self.config.constraint_wait).await?;
-                }
-            }
-            lock(&pool.idle).push(session);
-            Ok::<(), Failure>(())
-        };
-        let failure = executed.await.err();
+        let idle = std::iter::from_fn(|| lock(&pool.idle).pop()).find(|it| !it.is_closed());
+        // The server of an idle connection may have been replaced, and a load can be repeated.
+        let may_repeat = idle.is_some() && job == Job::Load;
+        let mut failure = self.attempt(pool, idle, job, records, &mut outcomes).await.err();
+        if failure.is_some() && may_repeat {
+            failure = self.attempt(pool, None, job, records, &mut outcomes).await.err();
+        }
         if let Some(failure) = &failure {
             warn_rarely!("the database is unavailable, and writes will be retried: {failure}");
             lock(&self.waits).conflicting.restart_from(0, Instant::now());
@@ -126,12 +120,42 @@ impl Database {
         Report { outcomes, is_outage: failure.is_some() }
     }
 
-    async fn session(&self, pool: &Pool) -> Result<Session, Failure> {
-        if let Some(session) =
-            std::iter::from_fn(|| lock(&pool.idle).pop()).find(|it| !it.is_closed())
-        {
-            return Ok(session);
+    /// Executes a job on an idle session or a new one. Returns an error only for an outage.
+    async fn attempt(
+        &self,
+        pool: &Pool,
+        idle: Option<Session>,
+        job: Job,
+        records: &mut [Record],
+        outcomes: &mut [Outcome],
+    ) -> Result<(), Failure> {
+        let mut session = match idle {
+            Some(session) => session,
+            None => self.open_session(pool).await?,
+        };
+        let executed = match job {
+            Job::Load => load(&mut session, records, outcomes).await,
+            Job::Batch | Job::WriteThrough => {
+                let writer = Writer::new(job, records, outcomes, &self.waits);
+                writer.run(&mut session, self.config.constraint_wait).await
+            }
+        };
+        match executed {
+            Ok(()) => lock(&pool.idle).push(session),
+            // Each of the others would wait for a silent server again.
+            Err(_) => self.close_idle(),
         }
+        executed
+    }
+
+    /// Closes the idle connections, whose server may no longer be the right one.
+    pub fn close_idle(&self) {
+        for pool in [&self.urgent, &self.batches, &self.locked] {
+            lock(&pool.idle).clear();
+        }
+    }
+
+    async fn open_session(&self, pool: &Pool) -> Result<Session, Failure> {
         if let Some((at, failure)) = &*lock(&self.failed)
             && at.elapsed() < CONNECT_PAUSE
         {

@@ -21,6 +21,7 @@ mod pgoutput;
 mod publication;
 mod replication;
 mod server;
+mod slot;
 mod sql;
 mod stream;
 mod tables;
@@ -29,17 +30,18 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tokio_postgres::types::Type;
 
 pub use self::backlog::Status;
 use self::catalog::{Description, LIMITS};
 pub use self::loader::Loader;
-use self::nodes::Targets;
+use self::nodes::Nodes;
 pub use self::nodes::{check_node, declare, inform};
 use self::publication::Publisher;
 use self::server::{Server, Source};
+use self::slot::Slot;
 use crate::config::Config;
 use crate::connection::{Connection, Query};
 use crate::failure::{Failure, Kind};
@@ -48,25 +50,54 @@ use crate::retry::{Backoff, warn_rarely};
 /// The longest pause between two attempts to start a stream, or to repair the publication.
 const RESTART_MAX: Duration = Duration::from_secs(1);
 
-/// Follows the changes whenever this sidecar can have the slot.
-pub async fn run(
-    config: &Arc<Config>,
-    targets: Targets<'_>,
-    status: &watch::Sender<Status>,
-) -> Infallible {
-    if !config.follows_changes() {
-        return std::future::pending().await;
-    }
-    let mut backoff = Backoff::up_to(RESTART_MAX);
-    loop {
-        let Err(failure) = stream::follow(config, targets, status).await;
-        if status.send_replace(Status::default()).confirmed.is_some() {
-            log::warn!("the stream of changes has ended: {failure}");
-            backoff.reset();
-        } else {
-            warn_rarely!("cannot follow changes, so rows are cached only for max-lag: {failure}");
+/// What the stream of changes shares with the rest of the sidecar.
+#[derive(Default)]
+pub struct Follower {
+    pub status: watch::Sender<Status>,
+    pub nodes: Nodes,
+    slot: Slot,
+    restarts: Notify,
+}
+
+impl Follower {
+    /// Follows the changes whenever this sidecar can have the slot.
+    pub async fn run(&self, config: &Arc<Config>) -> Infallible {
+        if !config.follows_changes() {
+            return std::future::pending().await;
         }
-        sleep(backoff.delay()).await;
+        let mut backoff = Backoff::up_to(RESTART_MAX);
+        loop {
+            tokio::select! {
+                Err(failure) = stream::follow(config, &self.slot, &self.nodes, &self.status) => {
+                    if self.status.send_replace(Status::default()).confirmed.is_some() {
+                        log::warn!("the stream of changes has ended: {failure}");
+                        backoff.reset();
+                    } else {
+                        warn_rarely!(
+                            "cannot follow changes, so rows are cached only for max-lag: {failure}"
+                        );
+                    }
+                }
+                () = self.restarts.notified() => {
+                    let prefixes = config.followed().map(|(prefix, _)| prefix);
+                    self.status.send_replace(Status::dropping(prefixes));
+                    backoff.reset();
+                }
+            }
+            sleep(backoff.delay()).await;
+        }
+    }
+
+    /// Makes the nodes drop all prefixes at once, and replaces the stream.
+    pub fn restart(&self) {
+        self.restarts.notify_waiters();
+    }
+
+    /// Leaves no slot behind. Call it after [`Self::run`] was dropped.
+    pub async fn stop(&self, config: &Config) {
+        if let Err(failure) = self.slot.cancel(config).await {
+            log::warn!("cannot cancel the creation of the slot: {failure}");
+        }
     }
 }
 

@@ -8,7 +8,6 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringlane_client::machine::Target;
 use ringlane_protocol::compact::Opcode;
 use ringlane_protocol::compact::client::Frame;
 use ringlane_protocol::compact::work::{RESPONSE_BYTES, WorkQuery, read_entries};
@@ -21,7 +20,7 @@ use crate::config::Config;
 use crate::database::{Database, Report};
 use crate::failure::Failure;
 use crate::leader::Leadership;
-use crate::link::{Link, Message, malformed, silent, unbacked};
+use crate::link::{Link, Message, Partition, malformed, silent, unbacked};
 use crate::retry::{Backoff, warn_rarely};
 use crate::schedule::Schedule;
 use crate::work::{Action, Job, Outcome, Record, SOLE_DELIVERY, printable, sort_writes};
@@ -42,15 +41,6 @@ pub struct Shared {
     pub leadership: Leadership,
     /// Becomes true when the sidecar must stop.
     pub stop: watch::Receiver<bool>,
-}
-
-/// A node whose cores are served.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Partition {
-    /// The node's id, or the address of a standalone node.
-    pub id: String,
-    pub target: Target,
-    pub cores: u16,
 }
 
 pub struct Lane {

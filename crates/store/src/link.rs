@@ -13,7 +13,9 @@ use ringlane_client::transport::Transport;
 use ringlane_client::{Config, driver};
 use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::opcode::request_flags::{ANY_ORDER, QUIET};
-use ringlane_protocol::compact::{Opcode, Push, Status, Topology, features, hello_value};
+use ringlane_protocol::compact::{
+    NodeState, Opcode, Push, Status, Topology, features, hello_value,
+};
 use ringlane_types::backing::{RowState, WriteMode, row_digest};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -29,6 +31,15 @@ const KEPT_BYTES_MAX: usize = 256 << 10;
 /// The requests whose replies nobody awaits.
 const REPORTS: [Opcode; 4] =
     [Opcode::WorkDone, Opcode::WorkReject, Opcode::WorkConflict, Opcode::WorkFill];
+
+/// A node whose cores are served.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Partition {
+    /// The node's id, or the address of a standalone node.
+    pub id: String,
+    pub target: Target,
+    pub cores: u16,
+}
 
 /// What a core sends.
 pub enum Message {
@@ -53,6 +64,8 @@ pub struct Link {
     pub backed: Vec<(WriteMode, String)>,
     /// The node's [`features`].
     pub features: u32,
+    core: u16,
+    is_clustered: bool,
 }
 
 impl Link {
@@ -68,16 +81,37 @@ impl Link {
             last_fill: 0,
             backed: Vec::new(),
             features: 0,
+            core: 0,
+            is_clustered: false,
         };
         let hello = hello_value(config.login.as_ref().map(Login::credentials).as_ref(), Some(0));
         let reply = link.call(Opcode::Hello, &hello, config.timeout).await?;
         let topology = Topology::from_bytes(&reply).map_err(malformed)?;
         link.backed = topology.backed.iter().map(|&(mode, prefix)| (mode, prefix.into())).collect();
         link.features = topology.features;
-        if topology.core != core {
-            link.call(Opcode::Core, &core.to_le_bytes(), config.timeout).await?;
-        }
+        link.core = topology.core;
+        link.is_clustered = topology.ring.is_some();
+        link.move_to(core, config.timeout).await?;
         Ok(link)
+    }
+
+    pub async fn move_to(&mut self, core: u16, limit: Duration) -> Result<(), Failure> {
+        if self.core != core {
+            self.call(Opcode::Core, &core.to_le_bytes(), limit).await?;
+            self.core = core;
+        }
+        Ok(())
+    }
+
+    /// The ids of the nodes that this one does not take for dead; `None` if it is standalone.
+    pub async fn members(&mut self, limit: Duration) -> Result<Option<Vec<String>>, Failure> {
+        if !self.is_clustered {
+            return Ok(None);
+        }
+        let reply = self.call(Opcode::Hello, &[], limit).await?;
+        let nodes = Topology::from_bytes(&reply).map_err(malformed)?.nodes;
+        let living = nodes.iter().filter(|node| node.state != NodeState::Dead);
+        Ok(Some(living.map(|node| node.id.into()).collect()))
     }
 
     /// The mode of `key`, or of all keys with this prefix; `None` outside of `--backed`.

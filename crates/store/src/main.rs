@@ -18,6 +18,7 @@ mod leader;
 mod link;
 mod parameter;
 mod retry;
+mod role;
 mod schedule;
 mod session;
 mod sidecar;

@@ -1,10 +1,21 @@
-//! The pace of retries, and of the log lines about them.
+//! The time limit of an attempt, the pace of retries, and that of the log lines about them.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use crate::failure::{Failure, Kind};
+
 const FIRST_DELAY: Duration = Duration::from_millis(100);
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Fails as in an outage if `work` takes too long.
+pub async fn within<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let late = |_| Failure::new(Kind::Outage, format_args!("no reply within {limit:?}"));
+    tokio::time::timeout(limit, work).await.map_err(late)?
+}
 
 /// Delays that double up to a limit.
 pub struct Backoff {

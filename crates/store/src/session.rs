@@ -146,13 +146,14 @@ impl Session {
     pub async fn load(&mut self, run: &[Record]) -> Result<Vec<Result<Found, Failure>>, Failure> {
         let at = run[0].mapping;
         if self.config.mappings[at].is_followed() {
-            return self.followed.load(&self.connection, &self.config.mappings[at], run).await;
+            let loads = self.followed.load(&self.connection, &self.config.mappings[at], run);
+            return self.connection.in_role(loads).await;
         }
         self.prepare(at).await?;
         let (connection, statements) = (&self.connection, &self.prepared[&at]);
         let keys: Vec<_> = run.iter().map(|it| self.config.mappings[at].row_key(&it.key)).collect();
         let loads = join_all(keys.iter().map(|key| statements.load(connection, key)));
-        let mut results = connection.limited(async { Ok(loads.await) }).await?;
+        let mut results = connection.in_role(connection.limited(async { Ok(loads.await) })).await?;
         if connection.is_pooled
             && let Some(first) = results.iter().position(Result::is_err)
         {

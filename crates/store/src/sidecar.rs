@@ -5,21 +5,20 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use ringlane_client::Client;
 use ringlane_client::machine::Target;
 use ringlane_protocol::compact::Opcode;
 use ringlane_protocol::compact::work::WorkQuery;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::config::Config;
 use crate::connection::Limits;
 use crate::failure::{Failure, Kind};
-use crate::follow::{self, Status};
-use crate::lane::{Lane, Partition, Shared};
-use crate::link::{Link, unbacked};
+use crate::follow::{self, Follower};
+use crate::lane::{Lane, Shared};
+use crate::link::{Link, Partition, unbacked};
 use crate::retry::{Backoff, warn_rarely};
 use crate::session::Session;
 
@@ -149,20 +148,25 @@ async fn check_node(config: &Config, target: &Target) -> Result<Vec<String>, Fai
 /// the file does not fit them.
 pub async fn serve(shared: Arc<Shared>) -> Result<(), Failure> {
     let (mut stop, mut nodes) = (shared.stop.clone(), Vec::new());
+    let follower = Follower::default();
     tokio::select! {
-        failure = track(&shared, &mut nodes) => return Err(failure),
+        failure = track(&shared, &follower, &mut nodes) => return Err(failure),
         never = follow::repair(&shared.config) => match never {},
         _ = stop.wait_for(|is_stopping| *is_stopping) => {}
     }
     let ends = join_all(nodes.into_iter().map(|(_, lanes)| lanes.join_all()));
-    if timeout(STOP_TIMEOUT, ends).await.is_err() {
+    if timeout(STOP_TIMEOUT, join(ends, follower.stop(&shared.config))).await.is_err() {
         log::warn!("some work is unfinished; the nodes keep it for the next sidecar");
     }
     Ok(())
 }
 
 /// Returns only if the check at start fails.
-async fn track(shared: &Arc<Shared>, nodes: &mut Vec<(Partition, JoinSet<()>)>) -> Failure {
+async fn track(
+    shared: &Arc<Shared>,
+    follower: &Follower,
+    nodes: &mut Vec<(Partition, JoinSet<()>)>,
+) -> Failure {
     let mut backoff = Backoff::up_to(START_BACKOFF_MAX);
     let client = loop {
         match check(&shared.config, Purpose::Serve).await {
@@ -172,11 +176,9 @@ async fn track(shared: &Arc<Shared>, nodes: &mut Vec<(Partition, JoinSet<()>)>) 
         }
         sleep(backoff.delay()).await;
     };
-    let status = watch::Sender::new(Status::default());
-    let targets = || partitions(&client).into_iter().map(|it| it.target).collect::<Vec<_>>();
     tokio::select! {
-        never = follow::run(&shared.config, &targets, &status) => match never {},
-        never = track_nodes(shared, &client, &status, nodes) => match never {},
+        never = follower.run(&shared.config) => match never {},
+        never = track_nodes(shared, &client, follower, nodes) => match never {},
     }
 }
 
@@ -184,7 +186,7 @@ async fn track(shared: &Arc<Shared>, nodes: &mut Vec<(Partition, JoinSet<()>)>) 
 async fn track_nodes(
     shared: &Arc<Shared>,
     client: &Client,
-    status: &watch::Sender<Status>,
+    follower: &Follower,
     nodes: &mut Vec<(Partition, JoinSet<()>)>,
 ) -> Infallible {
     loop {
@@ -198,10 +200,11 @@ async fn track_nodes(
         });
         for partition in &current {
             if nodes.iter().all(|(served, _)| served != partition) {
-                nodes.push((partition.clone(), start_lanes(shared, partition, status)));
+                nodes.push((partition.clone(), start_lanes(shared, partition, follower)));
             }
         }
         shared.leadership.campaign(&current.iter().map(|it| &it.id[..]).collect::<Vec<_>>());
+        follower.nodes.replace(current);
         sleep(TOPOLOGY_INTERVAL).await;
         // The client refreshes its topology only while it has requests.
         if let Err(error) = client.ping().await {
@@ -210,11 +213,7 @@ async fn track_nodes(
     }
 }
 
-fn start_lanes(
-    shared: &Arc<Shared>,
-    partition: &Partition,
-    status: &watch::Sender<Status>,
-) -> JoinSet<()> {
+fn start_lanes(shared: &Arc<Shared>, partition: &Partition, follower: &Follower) -> JoinSet<()> {
     let Partition { id, target, cores } = partition;
     log::info!("serving node {id} (address {}, cores {cores})", target.address);
     let lane =
@@ -222,11 +221,13 @@ fn start_lanes(
     let mut tasks: JoinSet<()> =
         (0..*cores).flat_map(|core| [lane(core, true), lane(core, false)]).collect();
     for core in (0..*cores).filter(|_| shared.config.follows_changes()) {
-        let (shared, target, status) = (shared.clone(), target.clone(), status.subscribe());
+        let shared = shared.clone();
+        let node = partition.clone();
+        let status = follower.status.subscribe();
         tasks.spawn(async move {
             let mut stop = shared.stop.clone();
             tokio::select! {
-                never = follow::inform(&shared.config, &target, core, status) => match never {},
+                never = follow::inform(&shared.config, &node, core, status) => match never {},
                 _ = stop.wait_for(|is_stopping| *is_stopping) => {}
             }
         });

@@ -6,6 +6,7 @@
 //! the time can be confirmed to the nodes.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,8 @@ const KEY_OVERHEAD_BYTES: usize = 64;
 const SENT_KEYS_MAX: usize = 1024;
 /// Beyond this, every second mark is forgotten, which only delays a confirmation.
 const MARKS_MAX: usize = 64;
+/// Beyond this many nodes that have missed invalidations, all prefixes are dropped instead.
+const MISSES_MAX: usize = 1024;
 /// The least time between two invalidations of a key, so that a load can finish between them.
 pub const SPACING: Duration = Duration::from_millis(10);
 /// A load takes about this many round trips to the nodes and to the database.
@@ -26,11 +29,23 @@ const ROUND_TRIPS_PER_LOAD: u32 = 6;
 /// What is reported to the nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// By the position of the mapping. Empty while this sidecar does not stream.
+    /// By the position of the mapping. Empty while this sidecar neither streams nor is about to.
     pub prefixes: BTreeMap<usize, PrefixStatus>,
     /// Every change that was committed before this time is covered.
     pub confirmed: Option<Instant>,
     pub retained_wal_bytes: u64,
+    /// By the id of a node, how often invalidations may not have reached it. It drops all prefixes
+    /// when that changes.
+    pub misses: BTreeMap<String, u64>,
+}
+
+impl Status {
+    /// Makes the nodes drop these prefixes, and confirms nothing.
+    pub fn dropping(prefixes: impl Iterator<Item = usize>) -> Self {
+        let generation = RandomState::new().hash_one(0) | 1;
+        let state = PrefixStatus { generation, is_complete: false };
+        Self { prefixes: prefixes.map(|prefix| (prefix, state)).collect(), ..Self::default() }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -82,6 +97,17 @@ impl Backlog {
         let state = self.status.prefixes.entry(prefix).or_default();
         state.generation = self.last_generation;
         state
+    }
+
+    /// Covers all changes so far on one node, by making it drop all prefixes.
+    pub fn record_miss(&mut self, node: String) {
+        if self.status.misses.len() == MISSES_MAX {
+            self.status.misses.clear();
+            for prefix in Vec::from_iter(self.status.prefixes.keys().copied()) {
+                self.drop_prefix(prefix);
+            }
+        }
+        *self.status.misses.entry(node).or_default() += 1;
     }
 
     /// Takes changes that loads can see. Returns a prefix that had too many of them.

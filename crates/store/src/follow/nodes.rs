@@ -1,9 +1,10 @@
 //! Reports to the nodes which prefixes are followed, which rows have changed, and how recent that is.
 
+use std::cell::RefCell;
 use std::convert::Infallible;
+use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
-use ringlane_client::machine::Target;
 use ringlane_protocol::compact::client::Frame;
 use ringlane_protocol::compact::opcode::request_flags::{ANY_ORDER, QUIET};
 use ringlane_protocol::compact::work::{read_core_time, write_followed};
@@ -15,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::config::{Config, Mapping};
 use crate::failure::{Failure, Kind};
 use crate::follow::backlog::{Request, Status};
-use crate::link::{Link, malformed, silent};
+use crate::link::{Link, Partition, malformed, silent};
 use crate::retry::{Backoff, warn_rarely};
 
 /// The longest pause between attempts to reach a core.
@@ -24,8 +25,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The least time that a node gets to confirm invalidations.
 const ATTEMPT_MIN: Duration = Duration::from_millis(500);
 
-/// Lists the nodes that are not dead.
-pub type Targets<'t> = &'t dyn Fn() -> Vec<Target>;
+/// The nodes that are [informed](inform).
+pub type Nodes = RefCell<Vec<Partition>>;
 
 /// A core's clock, which showed `millis` no later than at `read`.
 #[derive(Clone, Copy)]
@@ -70,15 +71,16 @@ pub async fn declare(link: &mut Link, config: &Config) -> Result<bool, Failure> 
 /// Sends each new status to one core.
 pub async fn inform(
     config: &Config,
-    target: &Target,
+    node: &Partition,
     core: u16,
     mut status: watch::Receiver<Status>,
 ) -> Infallible {
     let mut backoff = Backoff::up_to(RECONNECT_MAX);
+    let recipient = Recipient { node, core, salt: RandomState::new() };
     loop {
         let began = Instant::now();
-        let Err(failure) = connect_and_inform(config, target, core, &mut status).await;
-        warn_rarely!("cannot confirm changes to {}: {failure}", target.address);
+        let Err(failure) = recipient.connect_and_inform(config, &mut status).await;
+        warn_rarely!("cannot confirm changes to {}: {failure}", node.target.address);
         if began.elapsed() > RECONNECT_MAX {
             backoff.reset();
         }
@@ -86,22 +88,41 @@ pub async fn inform(
     }
 }
 
-async fn connect_and_inform(
-    config: &Config,
-    target: &Target,
+/// A core, for as long as its node is among the [`Nodes`].
+struct Recipient<'r> {
+    node: &'r Partition,
     core: u16,
-    status: &mut watch::Receiver<Status>,
-) -> Result<Infallible, Failure> {
-    let mut link = Link::open(&config.cache, target, core).await?;
-    check_node(&link, config)?;
-    let mut clock = report(&mut link, config, &Status::default(), None).await?;
-    loop {
-        let current = status.borrow_and_update().clone();
-        clock = report(&mut link, config, &current, Some(clock)).await?;
-        if status.changed().await.is_err() {
-            // The sidecar is stopping.
-            return std::future::pending().await;
+    /// Gives it new generations. Nobody has checked that earlier invalidations have reached it.
+    salt: RandomState,
+}
+
+impl Recipient<'_> {
+    async fn connect_and_inform(
+        &self,
+        config: &Config,
+        status: &mut watch::Receiver<Status>,
+    ) -> Result<Infallible, Failure> {
+        let mut link = Link::open(&config.cache, &self.node.target, self.core).await?;
+        check_node(&link, config)?;
+        let mut clock = report(&mut link, config, &Status::default(), None).await?;
+        loop {
+            let current = self.own_status(&status.borrow_and_update());
+            clock = report(&mut link, config, &current, Some(clock)).await?;
+            if status.changed().await.is_err() {
+                // The sidecar is stopping.
+                return std::future::pending().await;
+            }
         }
+    }
+
+    /// The status with generations that also change when this node has missed an invalidation.
+    fn own_status(&self, status: &Status) -> Status {
+        let mut own = status.clone();
+        let misses = status.misses.get(&self.node.id);
+        for prefix in own.prefixes.values_mut() {
+            prefix.generation = self.salt.hash_one((prefix.generation, misses)) | 1;
+        }
+        own
     }
 }
 
@@ -138,21 +159,25 @@ async fn report(
 }
 
 /// Sends invalidations to one node, which routes them. After a failure it tries the next node.
+///
+/// In a cache, that node stands in for those that it takes for dead, and confirms in their place.
+/// They may only be cut off from it, and go on serving their rows. So its confirmation counts only
+/// for the nodes that it still lists afterwards.
 pub struct Invalidator<'c> {
     config: &'c Config,
-    targets: Targets<'c>,
+    nodes: &'c Nodes,
     link: Option<Link>,
     failures: usize,
 }
 
 impl<'c> Invalidator<'c> {
-    pub fn new(config: &'c Config, targets: Targets<'c>) -> Self {
-        Self { config, targets, link: None, failures: 0 }
+    pub fn new(config: &'c Config, nodes: &'c Nodes) -> Self {
+        Self { config, nodes, link: None, failures: 0 }
     }
 
-    /// Returns whether the nodes have confirmed all keys. It tries for `max-lag`, after which the
-    /// nodes drop the prefixes anyway.
-    pub async fn deliver(&mut self, request: &Request) -> bool {
+    /// Returns the ids of the nodes that may have missed the keys; `None` if no node has confirmed
+    /// them. It tries for `max-lag`, after which the nodes drop the prefixes anyway.
+    pub async fn deliver(&mut self, request: &Request) -> Option<Vec<String>> {
         let (lag_max, began) = (self.config.following.lag_max, Instant::now());
         let (limit, mut backoff) =
             ((lag_max / 2).clamp(ATTEMPT_MIN, REPLY_TIMEOUT), Backoff::up_to(RECONNECT_MAX));
@@ -162,23 +187,27 @@ impl<'c> Invalidator<'c> {
                 .await
                 .unwrap_or_else(|_| Err(silent()))
             {
-                Ok(()) => return true,
+                Ok(missed) => return Some(missed),
                 Err(failure) => warn_rarely!("cannot invalidate, and will try again: {failure}"),
             }
             self.failures += 1;
             sleep(std::mem::replace(&mut pause, backoff.delay())).await;
         }
         warn_rarely!("dropping prefixes, since the nodes have not confirmed their invalidations");
-        false
+        None
     }
 
-    async fn attempt(&mut self, request: &Request, limit: Duration) -> Result<(), Failure> {
+    async fn attempt(
+        &mut self,
+        request: &Request,
+        limit: Duration,
+    ) -> Result<Vec<String>, Failure> {
         let mut link = match self.link.take() {
             Some(link) => link,
             None => {
-                let nodes = (self.targets)();
+                let nodes = self.nodes.borrow().clone();
                 let node = nodes.get(self.failures % nodes.len().max(1)).ok_or_else(silent)?;
-                let mut link = Link::open(&self.config.cache, node, 0).await?;
+                let mut link = Link::open(&self.config.cache, &node.target, 0).await?;
                 declare(&mut link, self.config).await?;
                 link
             }
@@ -191,7 +220,20 @@ impl<'c> Invalidator<'c> {
             });
         }
         link.call(Opcode::Noop, &[], limit).await?;
-        self.link = Some(link);
-        Ok(())
+        let mut missed = Vec::new();
+        if let Some(reached) = link.members(limit).await? {
+            let ids = Vec::from_iter(self.nodes.borrow().iter().map(|node| node.id.clone()));
+            missed.extend(ids.into_iter().filter(|id| !reached.contains(id)));
+        }
+        if missed.is_empty() {
+            self.link = Some(link);
+        } else {
+            let ids = missed.join(", ");
+            warn_rarely!(
+                "dropping the prefixes on {ids}, which invalidations may not have reached"
+            );
+            self.failures += 1;
+        }
+        Ok(missed)
     }
 }

@@ -7,10 +7,11 @@ use tokio::time::sleep;
 use tokio_postgres::types::Type;
 
 use crate::config::Config;
-use crate::connection::{Connection, Query, within};
+use crate::connection::{Connection, Query};
 use crate::failure::{Failure, Kind};
 use crate::follow::catalog::{LIMITS, texts};
 use crate::follow::sql;
+use crate::retry::within;
 use crate::sql::Name;
 
 /// The interval at which a sidecar looks for tables whose writes fail.
@@ -64,7 +65,7 @@ impl<'p> Publisher<'p> {
             let message = format!("the user lacks {missing}: let an administrator run {script}");
             Err(Failure::new(Kind::Setup, message))
         };
-        connection.transaction(work).await
+        connection.in_role(connection.transaction(work)).await
     }
 
     async fn adding_statement(&self, tables: &[String]) -> Result<String, Failure> {

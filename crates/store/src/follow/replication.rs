@@ -1,25 +1,31 @@
 //! A replication connection to PostgreSQL, in the protocol of `pgwire_replication`.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
 use pgwire_replication::Lsn;
 use pgwire_replication::protocol::framing::{self, BackendMessage, MessageReader};
 use pgwire_replication::protocol::messages::ErrorFields;
 use pgwire_replication::protocol::replication::{
     ReplicationCopyData, encode_standby_status_update, parse_copy_data, unix_to_pg_timestamp,
 };
-use tokio::io::BufReader;
+use tokio::io::{AsyncWriteExt, BufReader};
 
-use crate::connection::{CONNECT_TIMEOUT, within};
 use crate::connector::Endpoint;
 use crate::failure::{Failure, Kind};
 use crate::follow::key::SETTINGS;
 use crate::follow::login::{Socket, log_in};
+use crate::retry::within;
 
 const READ_BYTES: usize = 64 << 10;
-/// A frozen sidecar loses its slot. The creation of a slot waits for other transactions.
-const LIMITS: [(&str, &str); 3] =
-    [("wal_sender_timeout", "10s"), ("statement_timeout", "0"), ("lock_timeout", "0")];
+/// The longest wait for the server to take a confirmation.
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// A frozen sidecar loses its slot, both before its stream has started and afterwards.
+const LIMITS: [(&str, &str); 3] = [
+    ("idle_in_transaction_session_timeout", "10s"),
+    ("wal_sender_timeout", "10s"),
+    ("statement_timeout", "0"),
+];
 
 /// Dropping it closes the connection, and so removes its temporary slot.
 pub struct Replication {
@@ -30,7 +36,7 @@ pub struct Replication {
 impl Replication {
     /// Connects and logs in as `user`.
     pub async fn open(endpoint: &Endpoint, user: &str) -> Result<Self, Failure> {
-        within(CONNECT_TIMEOUT, async {
+        within(endpoint.timeout, async {
             let socket = BufReader::with_capacity(READ_BYTES, log_in(endpoint, user).await?);
             let mut replication = Self { socket, reader: MessageReader::new() };
             // A pooler may have ignored the parameter `replication`.
@@ -43,18 +49,50 @@ impl Replication {
         .await
     }
 
-    /// Executes a command whose result is not needed.
-    pub async fn execute(&mut self, command: &str) -> Result<(), Failure> {
-        framing::write_query(&mut self.socket, command).await?;
-        while !self.read().await?.is_ready_for_query() {}
+    /// The id of the server's process.
+    pub async fn process(&mut self) -> Result<i32, Failure> {
+        let row = self.execute("SELECT pg_backend_pid()").await?;
+        // The number of columns and the length of the first precede its text.
+        let id = row.get(6..).and_then(|text| str::from_utf8(text).ok()?.parse().ok());
+        id.ok_or_else(|| Failure::new(Kind::Outage, "the id of the process is malformed"))
+    }
+
+    /// Creates a temporary slot, and starts its stream. Fails with [`Kind::Locked`] if it waits for
+    /// one transaction for longer than `wait_max`.
+    ///
+    /// The server does not notice a lost client during that wait. Afterwards, version 13 limits the
+    /// idle time only within a transaction, so the commit and the start are sent together.
+    pub async fn start(
+        &mut self,
+        slot: &str,
+        publication: &str,
+        wait_max: Duration,
+    ) -> Result<(), Failure> {
+        self.execute(&format!("BEGIN; SET LOCAL lock_timeout = {}", wait_max.as_millis())).await?;
+        let kind = "TEMPORARY LOGICAL pgoutput NOEXPORT_SNAPSHOT";
+        self.execute(&format!("CREATE_REPLICATION_SLOT \"{slot}\" {kind}")).await?;
+        let options = format!("proto_version '1', publication_names '\"{publication}\"'");
+        let start = format!("START_REPLICATION SLOT \"{slot}\" LOGICAL 0/0 ({options})");
+        let mut both = Vec::new();
+        framing::write_query(&mut both, "COMMIT").await?;
+        framing::write_query(&mut both, &start).await?;
+        self.socket.write_all(&both).await?;
+        self.socket.flush().await?;
+        while !self.read().await?.is_copy_both_response() {}
         Ok(())
     }
 
-    /// Executes `START_REPLICATION`.
-    pub async fn start(&mut self, command: &str) -> Result<(), Failure> {
+    /// Executes a command, and returns its last row as the server has encoded it.
+    async fn execute(&mut self, command: &str) -> Result<Bytes, Failure> {
         framing::write_query(&mut self.socket, command).await?;
-        while !self.read().await?.is_copy_both_response() {}
-        Ok(())
+        let mut row = Bytes::new();
+        loop {
+            match self.read().await? {
+                message if message.is_ready_for_query() => return Ok(row),
+                message if message.tag == b'D' => row = message.payload,
+                _ => {}
+            }
+        }
     }
 
     /// Waits for the next message of the stream. Cancelling it loses nothing.
@@ -71,7 +109,7 @@ impl Replication {
         let micros = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64;
         let status =
             encode_standby_status_update(Lsn(position), unix_to_pg_timestamp(micros), true);
-        within(CONNECT_TIMEOUT, async {
+        within(SEND_TIMEOUT, async {
             Ok(framing::write_copy_data(&mut self.socket, &status).await?)
         })
         .await

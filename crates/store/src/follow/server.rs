@@ -4,11 +4,12 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use crate::config::Config;
-use crate::connection::{Connection, Query, Value, within};
+use crate::connection::{Connection, Query, Value};
 use crate::failure::{Failure, Kind};
 use crate::follow::catalog::{LIMITS, texts};
 use crate::follow::replication::Replication;
 use crate::follow::sql;
+use crate::retry::within;
 use crate::sql::Name;
 
 /// A connection through `database`, which is the way of the loads.
@@ -44,6 +45,7 @@ pub struct Snapshot {
 pub struct Fingerprint {
     pub definition: i64,
     pub membership: i64,
+    pub partitions: i64,
 }
 
 /// A replication connection, and what it has found on its server.
@@ -73,8 +75,14 @@ impl Server {
         })
     }
 
+    /// The value of `server_version_num`.
+    pub async fn version(&self) -> Result<i32, Failure> {
+        Ok(self.row(&Query::unnamed(sql::VERSION, &[]), &[]).await?.try_get(0)?)
+    }
+
+    /// Fails if the server no longer fits `target_session_attrs`.
     pub async fn position(&self) -> Result<Position, Failure> {
-        let row = self.row(&self.position, &[&self.slot]).await?;
+        let row = self.connection.in_role(self.row(&self.position, &[&self.slot])).await?;
         Ok(Position {
             flushed: row.try_get::<_, i64>(0)?.cast_unsigned(),
             retained_bytes: row.try_get::<_, Option<i64>>(1)?.map(i64::cast_unsigned),
@@ -110,7 +118,11 @@ impl Server {
 
     pub async fn fingerprint(&self, table: &Name) -> Result<Fingerprint, Failure> {
         let row = self.row(&self.fingerprint, &[&table.to_string(), &self.publication]).await?;
-        Ok(Fingerprint { definition: row.try_get(0)?, membership: row.try_get(1)? })
+        Ok(Fingerprint {
+            definition: row.try_get(0)?,
+            membership: row.try_get(1)?,
+            partitions: row.try_get(2)?,
+        })
     }
 
     /// These queries lock nothing, so they need no transaction for their limits.

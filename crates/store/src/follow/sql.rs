@@ -27,8 +27,9 @@ pub const KEY: &str = "
 pub const KEY_STAMP: &str = "SELECT concat(indexrelid, pg_get_indexdef(indexrelid)) FROM pg_index
     WHERE indrelid = to_regclass($1::text) AND indisprimary";
 
-/// Two hashes: of the definition of the table `$1` with all types in its rows, and of its place in
-/// the publication `$2`. `xmin` changes with each version of a catalog row, but not by `VACUUM`.
+/// Three hashes: of the definition of the table `$1` with all types in its rows, of its place in the
+/// publication `$2`, and of the ties to its partitions, which may be half detached. `xmin` changes
+/// with each version of a catalog row, but not by `VACUUM`.
 pub const FINGERPRINT: &str = concat!(
     tree!(),
     ", types (id) AS (SELECT reltype FROM pg_class WHERE oid = to_regclass($1::text)
@@ -48,7 +49,10 @@ pub const FINGERPRINT: &str = concat!(
       hashtextextended(concat((SELECT (oid, xmin, ARRAY(
           SELECT (oid, xmin) FROM pg_publication_rel
           WHERE prpubid = pub.oid AND prrelid = ANY (ARRAY(SELECT id FROM tree)) ORDER BY oid))
-        FROM pg_publication AS pub WHERE pubname = $2::text)), 0)"
+        FROM pg_publication AS pub WHERE pubname = $2::text)), 0),
+      hashtextextended(concat(to_regclass($1::text)::oid, ARRAY(SELECT (inhrelid, xmin)
+        FROM pg_inherits WHERE inhrelid = ANY (ARRAY(SELECT id FROM tree))
+        ORDER BY inhrelid, inhseqno)), 0)"
 );
 
 /// The OIDs under which changes of the table `$1` arrive. Each comes with its name if it must still
@@ -212,6 +216,12 @@ pub const POSITION: &str = "
         FROM pg_replication_slots WHERE slot_name = $1::text),
       current_setting('synchronous_standby_names')
     FROM pg_current_wal_flush_lsn() AS flushed";
+
+/// Cancels the creation of the slot `$1` by the process `$2`.
+pub const CANCEL: &str = "SELECT pg_cancel_backend(active_pid) FROM pg_replication_slots
+    WHERE slot_name = $1::text AND active_pid = $2::int";
+
+pub const VERSION: &str = "SELECT current_setting('server_version_num')::int";
 
 pub const SNAPSHOT: &str = "SELECT pg_current_snapshot()::text";
 

@@ -1,4 +1,4 @@
-//! One stream of changes, from the creation of its slot to its first error.
+//! One stream of changes, from its start to its first error.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -15,17 +15,15 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use crate::config::Config;
 use crate::failure::{Failure, Kind};
 use crate::follow::backlog::{Backlog, SPACING, Status};
-use crate::follow::catalog::publishable;
 use crate::follow::changes::Changes;
-use crate::follow::nodes::{Invalidator, Targets};
+use crate::follow::nodes::{Invalidator, Nodes};
 use crate::follow::pgoutput;
-use crate::follow::publication::{has_publication, publish};
+use crate::follow::publication::publish;
 use crate::follow::server::{Server, Source};
+use crate::follow::slot::Slot;
 use crate::follow::tables::Table;
 use crate::retry::warn_rarely;
 
-/// The interval at which a sidecar looks whether the slot is free, and its server alive.
-const SLOT_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest time between two confirmations, and between two looks at the catalog.
 const HEARTBEAT_MAX: Duration = Duration::from_millis(250);
 /// The server is asked for a reply at each heartbeat, but may be busy with a large transaction.
@@ -60,11 +58,12 @@ impl Progress<'_> {
 /// Waits for the slot, and then follows the changes until an error.
 pub async fn follow(
     config: &Arc<Config>,
-    targets: Targets<'_>,
+    slot: &Slot,
+    nodes: &Nodes,
     status: &watch::Sender<Status>,
 ) -> Result<Infallible, Failure> {
     let server = Server::open(config).await?;
-    let source = start(config, &server).await?;
+    let (source, tables) = slot.acquire(config, &server, status).await?;
     let spacing_max = SPACING_MAX.min(config.following.lag_max / 4);
     let backlog = RefCell::new(Backlog::new(RandomState::new().hash_one(0), spacing_max));
     let progress = Progress { backlog, status, admitted: Notify::new() };
@@ -73,54 +72,15 @@ pub async fn follow(
         progress: &progress,
         server,
         source,
-        tables: config.followed().map(|(at, _)| Table::new(at)).collect(),
+        tables,
         changes: Changes::new(config),
         publishing: JoinSet::new(),
         last_flushed: 0,
     };
     tokio::select! {
         result = reader.run() => result,
-        never = send(Invalidator::new(config, targets), &progress) => match never {},
+        never = send(Invalidator::new(config, nodes), &progress) => match never {},
     }
-}
-
-/// The slot is temporary, so it cannot outlive its sidecar and fill the disk. Its name is the lock
-/// that lets one sidecar stream.
-async fn start(config: &Config, server: &Server) -> Result<Source, Failure> {
-    let (slot, publication) = (&config.following.slot, &config.following.publication);
-    let mut source = Source::open(config).await?;
-    if server.position_for(&source).await?.retained_bytes.is_some() {
-        log::info!("standing by while another sidecar has the slot {slot}");
-        drop(source);
-        while server.position().await?.retained_bytes.is_some() {
-            sleep(SLOT_INTERVAL).await;
-        }
-        source = Source::open(config).await?;
-        server.position_for(&source).await?;
-    }
-    let published = publish(config, publishable(&server.connection, config).await?).await;
-    // A table that cannot be published must not stop the others. The reader tries it again.
-    if !server.connection.limited(has_publication(&server.connection, publication)).await? {
-        published?;
-        return Err(Failure::new(Kind::Setup, "no table can be published"));
-    }
-    let create =
-        format!("CREATE_REPLICATION_SLOT \"{slot}\" TEMPORARY LOGICAL pgoutput NOEXPORT_SNAPSHOT");
-    let watched = async {
-        loop {
-            sleep(8 * SLOT_INTERVAL).await;
-            server.position().await?;
-            warn_rarely!("the new slot {slot} waits until older transactions have ended");
-        }
-    };
-    tokio::select! {
-        created = source.replication.execute(&create) => created?,
-        failed = watched => return failed,
-    }
-    let options = format!("proto_version '1', publication_names '\"{publication}\"'");
-    let command = format!("START_REPLICATION SLOT \"{slot}\" LOGICAL 0/0 ({options})");
-    source.replication.start(&command).await?;
-    Ok(source)
 }
 
 async fn send(mut invalidator: Invalidator<'_>, progress: &Progress<'_>) -> Infallible {
@@ -129,8 +89,12 @@ async fn send(mut invalidator: Invalidator<'_>, progress: &Progress<'_>) -> Infa
         let (request, is_idle) = progress.update(|it| (it.take(began), it.is_idle()));
         match request {
             Some(request) => {
-                let confirmed = invalidator.deliver(&request).await.then(|| began..Instant::now());
-                progress.update(|backlog| backlog.finish(request, confirmed));
+                let missed = invalidator.deliver(&request).await;
+                let confirmed = missed.is_some().then(|| began..Instant::now());
+                progress.update(|backlog| {
+                    missed.into_iter().flatten().for_each(|node| backlog.record_miss(node));
+                    backlog.finish(request, confirmed);
+                });
             }
             None => tokio::select! {
                 () = progress.admitted.notified() => {}

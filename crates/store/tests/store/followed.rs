@@ -7,11 +7,13 @@ use ringlane_harness::postgresql::Postgresql;
 use ringlane_harness::{Client, Process, Server, free_port, http, wait_for};
 use tokio::runtime::Runtime;
 
-use crate::setup::{File, redis};
+use crate::setup::{File, redis, wait_for_rows};
 
 /// With this, a node never drops a prefix for lack of confirmations, which would hide a lost
 /// invalidation.
 pub const PATIENT: &str = "max-lag = '1h'\n";
+/// Part of what the sidecar logs when its audit has found a lost invalidation.
+pub const STALE: &str = "has served a stale row";
 pub const MISS: &str = "$-1";
 pub const ITEMS: &str = "CREATE TABLE items (id int PRIMARY KEY, n int);
                          INSERT INTO items SELECT generate_series(1, 9), 0;";
@@ -94,6 +96,22 @@ impl Followed {
         wait_for(&format!("{expected} at {key}"), || self.get(key) == expected);
     }
 
+    /// Keeps changing a row of a table with the columns `id` and `n`, until a change is invalidated
+    /// by its key.
+    #[track_caller]
+    pub fn wait_for_invalidation(&self, table: &str, id: u32) {
+        let key = format!("{table}:{id}");
+        let mut n = 1000;
+        wait_for("a change without a drop", || {
+            let drops = self.metric("drops_total");
+            n += 1;
+            self.get(&key);
+            self.query(&format!("UPDATE {table} SET n = {n} WHERE id = {id}"));
+            self.wait_for_value(&key, &item(id, n));
+            self.metric("drops_total") == drops
+        });
+    }
+
     /// Caches a row, executes `sql`, and waits for the new value.
     #[track_caller]
     pub fn change(&self, key: &str, sql: &str, expected: &str) {
@@ -110,6 +128,22 @@ impl Deref for Followed {
     fn deref(&self) -> &Postgresql {
         &self.database
     }
+}
+
+/// The URL of the first of these ports whose server accepts writes.
+pub fn failover_url(ports: &[String]) -> String {
+    let hosts = Vec::from_iter(ports.iter().map(|port| format!("127.0.0.1:{port}"))).join(",");
+    format!("postgresql://postgres@{hosts}/postgres?target_session_attrs=read-write")
+}
+
+/// Makes the primary read-only, and promotes the standby once that has all commits.
+pub fn switch_over(primary: &Postgresql, standby: &Postgresql) {
+    primary.query("ALTER SYSTEM SET default_transaction_read_only = on");
+    primary.query("SELECT pg_reload_conf()");
+    wait_for_rows(primary, "SHOW transaction_read_only", "on");
+    let end = primary.query("SELECT pg_current_wal_flush_lsn()");
+    wait_for_rows(standby, &format!("SELECT pg_last_wal_receive_lsn() >= '{end}'"), "t");
+    assert_eq!(standby.query("SELECT pg_promote()"), "t");
 }
 
 /// The connection of another program.
@@ -129,5 +163,11 @@ impl Program {
 
     pub fn execute(&self, sql: &str) -> Result<(), tokio_postgres::Error> {
         self.runtime.block_on(self.client.batch_execute(sql))
+    }
+
+    /// The rows of a query with two columns of text.
+    pub fn pairs(&self, sql: &str) -> Vec<(String, String)> {
+        let rows = self.runtime.block_on(self.client.query_typed(sql, &[])).expect(sql);
+        rows.iter().map(|row| (row.get(0), row.get(1))).collect()
     }
 }

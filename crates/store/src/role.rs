@@ -1,0 +1,52 @@
+//! What `target_session_attrs` demands of a server.
+//!
+//! libpq checks that only when it connects. A former primary can keep running with old rows, so the
+//! sidecar checks it again whenever it relies on what it reads.
+
+use tokio_postgres::{Client, SimpleQueryMessage};
+
+use crate::failure::{Failure, Kind};
+
+const IS_READ_ONLY: &str = "SHOW transaction_read_only";
+const IS_STANDBY: &str = "SELECT pg_catalog.pg_is_in_recovery()";
+
+#[derive(Clone, Copy)]
+pub enum Role {
+    Any,
+    ReadWrite,
+    ReadOnly,
+    Primary,
+}
+
+impl Role {
+    pub fn parse(text: Option<&str>) -> Result<Self, String> {
+        match text {
+            None | Some("any") => Ok(Self::Any),
+            Some("read-write") => Ok(Self::ReadWrite),
+            Some("read-only") => Ok(Self::ReadOnly),
+            Some("primary") => Ok(Self::Primary),
+            Some(_) => {
+                Err("database: target_session_attrs must be any, read-write, read-only or primary"
+                    .into())
+            }
+        }
+    }
+
+    /// Fails as in an outage unless the server has this role.
+    pub async fn check(self, client: &Client) -> Result<(), Failure> {
+        let (query, expected, misfit) = match self {
+            Self::Any => return Ok(()),
+            Self::ReadWrite => (IS_READ_ONLY, "off", "is read-only"),
+            Self::ReadOnly => (IS_READ_ONLY, "on", "is not read-only"),
+            Self::Primary => (IS_STANDBY, "f", "is a standby"),
+        };
+        let replies = client.simple_query(query).await;
+        let replies = replies.map_err(|error| Failure::new(Kind::Outage, Failure::from(error)))?;
+        let fits = |reply: &SimpleQueryMessage| matches!(reply, SimpleQueryMessage::Row(row) if row.get(0) == Some(expected));
+        if replies.iter().any(fits) {
+            return Ok(());
+        }
+        let message = format!("the server {misfit}, which target_session_attrs does not allow");
+        Err(Failure::new(Kind::Outage, message))
+    }
+}
