@@ -479,3 +479,14 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations: {summary: "The sidecar of bad makes PostgreSQL retain 2GiB of WAL."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringlane_followed_stale_rows_total{instance="bad"}', values: 0x5 1x14}
+      - {series: 'ringlane_followed_stale_rows_total{instance="good"}', values: 0 1x19}
+    alert_rule_test:
+      - alertname: RinglaneFollowStaleRows
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations: {summary: "bad has served a row for longer than max-lag after PostgreSQL changed it."}

@@ -241,6 +241,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not hear of changes in PostgreSQL in time, and keeps dropping its rows."
 
+      - alert: RinglaneFollowStaleRows
+        expr: increase(ringlane_followed_stale_rows_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has served a row for longer than max-lag after PostgreSQL changed it."
+
       - alert: RinglaneFollowRetainsWal
         expr: ringlane_followed_retained_wal_bytes > 2 ^ 30
         for: 10m

@@ -18,6 +18,8 @@ use crate::tls::read_pem;
 
 /// A node hands out no more records at once.
 const BATCH_SIZE_MAX: u32 = 8192;
+/// A core examines about this many items for one sample.
+const AUDIT_ROWS_MAX: u32 = 1000;
 
 /// The validated settings.
 pub struct Config {
@@ -47,6 +49,8 @@ pub struct Following {
     pub publication: String,
     /// How long the nodes serve rows without hearing that the stream is up to date.
     pub lag_max: Duration,
+    /// How many cached rows are compared with the database in a second; 0 for none.
+    pub audit_rows: u16,
 }
 
 /// The rows behind the keys of one prefix.
@@ -108,6 +112,7 @@ struct File {
     slot: Option<String>,
     publication: Option<String>,
     max_lag: Option<String>,
+    audit_rows: Option<u32>,
     #[serde(default)]
     prefixes: BTreeMap<String, Section>,
 }
@@ -180,6 +185,10 @@ impl Config {
             database: replication.map_err(|error| format!("replication-{error}"))?,
             publication: identifier("publication", file.publication.as_deref().unwrap_or(&slot))?,
             lag_max: duration("max-lag", file.max_lag.as_deref(), "5s", 500 * milli..=hour)?,
+            audit_rows: match file.audit_rows.unwrap_or(20) {
+                rows @ ..=AUDIT_ROWS_MAX => rows as u16,
+                _ => return Err(format!("audit-rows must be from 0 to {AUDIT_ROWS_MAX}")),
+            },
             slot,
         };
         let rejects = Name::qualified(file.rejects.as_deref().unwrap_or("ringlane_rejects"));
@@ -397,6 +406,8 @@ mod tests {
             (format!("{DATABASE}cache = 'ringlane://u:hunter2@a:x'\n{PREFIX}"), "cache: "),
             (format!("{DATABASE}batch = 1\n{PREFIX}"), "line 2: unknown field `batch`"),
             (format!("{DATABASE}batch-size = 0\n{PREFIX}"), "batch-size must be from 1"),
+            (format!("{DATABASE}audit-rows = 1001\n{PREFIX}"), "audit-rows must be from 0"),
+            (format!("database = 'target_session_attrs=standby'\n{PREFIX}"), "must be any, read-"),
             (format!("{DATABASE}interval = '0s'\n{PREFIX}"), "interval must be a time"),
             (format!("{DATABASE}database-ca = '/absent'\n{PREFIX}"), "cannot read /absent"),
             (format!("{DATABASE}{PREFIX}load = 'SELECT'"), "prefix \"a\": give either"),

@@ -3,8 +3,10 @@
 //! The nodes keep the queue, so the sidecar stores nothing and can be killed at any time. It takes
 //! work from each core ([`lane`]), executes it ([`database`]) and reports each outcome. Work that
 //! is not reported is handed out again. All of this runs on one thread, so a write-through passes
-//! between no threads. It also [follows](follow) the changes that other programs make.
+//! between no threads. It also [follows](follow) the changes that other programs make, and
+//! [audits](audit) the result.
 
+mod audit;
 mod config;
 mod connection;
 mod connector;

@@ -13,6 +13,7 @@ use ringlane_protocol::compact::work::WorkQuery;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::audit;
 use crate::config::Config;
 use crate::connection::Limits;
 use crate::failure::{Failure, Kind};
@@ -178,6 +179,7 @@ async fn track(
     };
     tokio::select! {
         never = follower.run(&shared.config) => match never {},
+        never = audit::run(shared, follower) => match never {},
         never = track_nodes(shared, &client, follower, nodes) => match never {},
     }
 }

@@ -14,7 +14,7 @@ use ringlane_harness::postgresql::Postgresql;
 use ringlane_harness::{Noise, PATIENCE, Process, Server, free_port, require, wait_for};
 use ringlane_seeded::{seed, setting};
 
-use crate::followed::{Program, sections};
+use crate::followed::{Program, STALE, sections};
 use crate::setup::File;
 
 const ROWS: u64 = 40;
@@ -188,6 +188,7 @@ impl World {
             load.progress(&load.writes, self.noise.below(ROWS));
         });
         self.compare(load, fault);
+        assert!(!self.sidecar.log().contains(STALE), "after {fault:?}, the audit had to step in");
     }
 
     /// Rows are cached for an hour, so one whose invalidation was lost stays wrong.

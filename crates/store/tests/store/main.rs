@@ -6,6 +6,7 @@ mod connections;
 mod election;
 mod failures;
 mod followed;
+mod following_audit;
 mod following_failover;
 mod following_faults;
 mod following_rows;
