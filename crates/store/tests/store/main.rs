@@ -9,6 +9,7 @@ mod followed;
 mod following_audit;
 mod following_failover;
 mod following_faults;
+mod following_mix;
 mod following_rows;
 mod following_slot;
 mod following_stream;
