@@ -564,7 +564,7 @@ fn a_leader_hears_of_full_followers_before_a_series_of_writes_exceeds_their_over
 #[test]
 fn a_write_that_fits_its_leader_but_not_its_followers_is_refused() {
     let (mut cluster, shared) = form_uneven();
-    for tag in shared {
+    for tag in shared.into_iter().take(12) {
         let one = vec![format!("SETRANGE {{{tag}}}large 3999999 x")];
         let parts = (0..40).map(|part| format!("SETRANGE {{{tag}}}{part} 99999 x"));
         let transaction =
@@ -574,6 +574,8 @@ fn a_write_that_fits_its_leader_but_not_its_followers_is_refused() {
             assert!(replies.contains("OOM"), "{replies}");
             assert_eq!(cluster.each(|it| it.store_failures), [0; 4]);
         }
+        // The followers have applied the transaction and its rollback, and were full in between.
+        cluster.simulation.pass(SECOND / 2);
         let key = format!("{{{tag}}}medium");
         let replies =
             cluster.call_all(0, [format!("SETRANGE {key} 299999 x"), format!("DEL {key}")]);

@@ -67,8 +67,7 @@ impl Allocator {
         let slab = items.slab();
         let pages = slab.pages_free_on_node() + slab.overdraft_pages() - slab.node_pages() / 32;
         let step = (slab.node_pages() / 64).max(1);
-        (!self.evicts_any_key && !self.has_volatile_victims(items))
-            .then_some(pages.max(0) / step * step)
+        (!self.evicts_any_key && !self.has_victims(items)).then_some(pages.max(0) / step * step)
     }
 
     pub(crate) fn set_growth_base(&mut self, free_bytes: i64) {
