@@ -186,16 +186,17 @@ fn refused_work(opcode: Opcode) -> Frame<'static> {
     }
 }
 
+fn encoded(frame: Frame<'_>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    frame.encode(&mut bytes);
+    bytes
+}
+
 /// Returns the worst-case input for a compact-protocol command, and the length of its replies in
 /// bytes if that is constant.
 fn frames(opcode: Opcode) -> (Vec<u8>, Option<usize>) {
     let value = vec![b'v'; LONG];
     let keyed = |opcode| Frame { key: &KEY, flags: QUIET, ..Frame::new(opcode, 0) };
-    let encoded = |frame: Frame<'_>| {
-        let mut bytes = Vec::new();
-        frame.encode(&mut bytes);
-        bytes
-    };
     let one = |value| encoded(Frame { value, ..keyed(opcode) });
     let in_a_minute = || encoded(Frame { ttl_millis: Some(60_000), ..keyed(opcode) });
     let entries = |flags, count: usize, add: &dyn Fn(&mut EntryWriter<'_>)| {
