@@ -192,6 +192,12 @@ impl Fixture {
     fn compare(&self, release: &Release, age: u64, nodes: &[Node], how: &str) {
         let mut recorded = release.facts(&format!("replies/{}.txt", self.name));
         recorded.retain(|fact| age < 86_400 || !fact.contains(" soon:"));
+        // A hash whose fields have all expired is reclaimed in the background.
+        for node in nodes.iter().filter(|_| age >= 86_400) {
+            node.server.wait_for("the expired hash to go", |server| {
+                !inventory::keys(server, 0).contains(&b"soon:hash"[..])
+            });
+        }
         let mut current = self.contents(nodes);
         if self.is_memory() {
             // A warm restart rounds distant expiry times down to a second, and caps them at 68 years.
