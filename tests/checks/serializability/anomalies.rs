@@ -247,6 +247,31 @@ mod tests {
     }
 
     #[test]
+    fn a_message_orders_the_rest_of_its_pipeline_unless_its_outcome_was_unknown() {
+        let call = |text: &str, reply: Option<&str>, position| Call {
+            text: text.into(),
+            reply: reply.map(Into::into),
+            position,
+        };
+        for may_be_late in [false, true] {
+            let calls = vec![call("SET @a 1", None, None), call("PUBLISH @news 1", None, Some(0))];
+            let write = Action::plain(0, (0, 0), calls);
+            let publish = Action::plain(1, (1, 0), vec![call("PUBLISH @news 2", None, Some(1))]);
+            let read = Action::plain(1, (1, 1), vec![call("GET @a", Some("nil"), None)]);
+            let history = [
+                Event { action: write, began: 1, ended: Some(EVENTUALLY) },
+                Event {
+                    action: Action { may_be_late, ..publish },
+                    began: 2,
+                    ended: Some(EVENTUALLY),
+                },
+                Event { action: read, began: 2, ended: Some(3) },
+            ];
+            assert_eq!(has_serial_order(&history, STATES_MAX), Some(may_be_late));
+        }
+    }
+
+    #[test]
     fn only_a_pop_that_could_have_taken_a_job_explains_its_loss() {
         let (push, empty) = ("1 2; RPUSH @c 1 -> 1", "5 6; LRANGE @c 0 -1 -> []");
         assert_eq!(kinds_of(&[push, "3 0; LPOP @c -> ?", empty]), [""; 0]);

@@ -73,6 +73,8 @@ pub struct Action {
     /// Whether it may overtake earlier actions of its pipeline that use other keys.
     pub may_overtake: bool,
     pub is_optional: bool,
+    /// Its outcome was unknown, so it may take effect after later actions of its pipeline.
+    pub may_be_late: bool,
 }
 
 impl Call {
@@ -93,9 +95,16 @@ impl Call {
 impl Action {
     /// A command outside a transaction.
     pub fn plain(client: usize, pipeline: (u64, usize), calls: Vec<Call>) -> Self {
-        let (is_transaction, may_overtake, is_optional) = (false, false, false);
-        let condition = Condition::None;
-        Self { client, pipeline, condition, calls, is_transaction, may_overtake, is_optional }
+        Self {
+            client,
+            pipeline,
+            condition: Condition::None,
+            calls,
+            is_transaction: false,
+            may_overtake: false,
+            is_optional: false,
+            may_be_late: false,
+        }
     }
 
     pub fn shares_key_with(&self, other: &Self) -> bool {
@@ -148,6 +157,7 @@ impl Operation for Action {
     fn follows(&self, other: &Self) -> bool {
         self.pipeline.0 == other.pipeline.0
             && self.pipeline.1 > other.pipeline.1
+            && !other.may_be_late
             && (!self.may_overtake || self.shares_key_with(other))
     }
 

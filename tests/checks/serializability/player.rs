@@ -267,6 +267,7 @@ impl<'r, T: Target> Player<'r, T> {
         }
         let mut explained = 0;
         for Event { action, ended, .. } in history.iter_mut() {
+            action.may_be_late = ended.is_none();
             for call in action.calls.iter_mut().filter(|call| call.name() == "PUBLISH") {
                 call.position = received.iter().position(|it| *it == call.text);
                 if call.position.is_some() {
