@@ -27,6 +27,8 @@ pub use regrouping::{Grouping, inherit};
 
 /// How long the first candidate waits for a lost leader, and each further one for those before it.
 const FAILOVER_DELAY: Duration = Duration::from_millis(100);
+/// How much longer a node waits that is no member while a member is present, because it would have to copy the keys.
+const OUTSIDER_DELAY: Duration = Duration::from_secs(1);
 /// How long a leader that has left the roster may go on, to pass its log to the other members.
 const DEPARTURE_DELAY: Duration = Duration::from_secs(2);
 /// The heartbeats for which a former leader's rank does not win it the lead again. It may be stopping,
@@ -616,9 +618,13 @@ impl Succession {
             self.current.takeover_at = None;
             return None;
         }
-        present.sort_by_key(|node| !term.members.nodes().contains(node));
+        let is_member = |node: &NodeId| term.members.nodes().contains(node);
+        present.sort_by_key(|node| !is_member(node));
         let place = present.iter().position(|node| *node == self.me)?;
-        let first = if is_lost { FAILOVER_DELAY } else { DEPARTURE_DELAY };
+        let mut first = if is_lost { FAILOVER_DELAY } else { DEPARTURE_DELAY };
+        if !is_member(&self.me) && is_member(&present[0]) {
+            first += OUTSIDER_DELAY;
+        }
         let is_due = self.has_waited(first + FAILOVER_DELAY * place as u32, now);
         (is_due || self.current.requested_leader == Some(self.me))
             .then(|| self.led_by(self.me, term))
@@ -746,6 +752,34 @@ mod tests {
         };
         assert!(awaits_dead_beside(surplus.unwrap()));
         assert!(!awaits_dead_beside(NodeKey::of("leaving").into()));
+    }
+
+    #[test]
+    fn a_node_without_the_keys_leaves_a_takeover_to_the_members_that_are_present() {
+        let added = ["b", "c", "d", "e"].map(|id| RosterChange::Add(member(id, 1)));
+        let roster = Roster::initial(member("a", 1), 0).with(&added).unwrap();
+        let node = |id| NodeId::from(NodeKey::of(id));
+        let term = Term {
+            number: 1,
+            leader: node("b"),
+            members: Members::new(vec![node("b"), node("c")], 2, 1).unwrap(),
+            former: None,
+            forgotten: Vec::new(),
+            learner: None,
+        };
+        let ends = Default::default();
+        let current = GroupTerm { leader_boot: Boot(1), term, arcs: Arcs::whole(), ends };
+        let takes_over = |linked: [&'static str; 2], after_millis| {
+            let replication = Replication::new(2, 2, 1).unwrap();
+            let mut succession =
+                Succession::new(NodeKey::of("a"), Boot(1), replication, Grouping::ByRing);
+            linked.iter().for_each(|id| succession.on_link(node(id), Some(Boot(1))));
+            assert!(succession.as_follower(&roster, &current, Instant::from_millis(0)).is_none());
+            succession.as_follower(&roster, &current, Instant::from_millis(after_millis)).is_some()
+        };
+        assert!(!takes_over(["c", "d"], 900));
+        assert!(takes_over(["c", "d"], 1500));
+        assert!(takes_over(["d", "e"], 400));
     }
 
     #[test]
