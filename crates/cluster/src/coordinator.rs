@@ -113,6 +113,7 @@ mod congested;
 mod flushing;
 mod former_holders;
 mod forwarding;
+mod growth;
 mod handoff;
 mod intents;
 mod leaderless;
@@ -295,6 +296,7 @@ pub struct Coordinator {
     count_requests: Vec<CountRequest>,
     read_requests: Vec<ReadRequest>,
     publishing: publishing::Publishing,
+    growth: growth::Growth,
     stepping_down: stepping_down::SteppingDown,
     partings: backing::Partings,
 
@@ -341,6 +343,7 @@ impl Coordinator {
             count_requests: Vec::new(),
             read_requests: Vec::new(),
             publishing: Default::default(),
+            growth: growth::Growth::default(),
             stepping_down: stepping_down::SteppingDown::default(),
             partings: backing::Partings::default(),
             replica: LocalReplica::new(settings.hash_secret.clone()),

@@ -7,12 +7,12 @@
 
 use super::record::{Record, RecordBuf};
 use super::version::Version;
-use ringlane_types::MemoryPressure;
 use ringlane_types::call::Call;
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::program::EventOverride;
 use ringlane_types::request::Request;
 use ringlane_types::time::Instant;
+use ringlane_types::{GrowthLimit, MemoryPressure};
 
 /// The outcome of offering a record to a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,8 +111,13 @@ pub trait ReplicaStore {
         false
     }
 
-    /// Makes the following requests run out of memory once the store has grown by `bytes`, which other replicas lack.
-    fn limit_growth(&mut self, _bytes: Option<u64>) {}
+    /// Makes the following requests run out of memory at this `limit` on what other replicas lack.
+    fn limit_growth(&mut self, _limit: GrowthLimit) {}
+
+    /// Whether a request has met that limit, and it is a [share](GrowthLimit::Share).
+    fn has_exceeded_share(&self) -> bool {
+        false
+    }
 
     /// Which writes coordinators should refuse for this store's keys.
     fn memory_pressure(&self) -> MemoryPressure {

@@ -190,8 +190,10 @@ pub(crate) enum Order {
     Require(Quorums),
     /// Refuse the writes that add data, or no longer: see [`SharedReplication::are_followers_full`].
     ReviewMemory,
-    /// With several groups, the bytes that nodes can still store, if that is less than here.
-    Spaces(BTreeMap<NodeKey, u64>),
+    /// With several groups, the bytes by which a core's uncommitted writes may grow without the permit.
+    GrowthShare(Option<u64>),
+    /// Execute the writes that have waited for the permit. Each node can store these bytes of them.
+    Permit(BTreeMap<NodeKey, u64>),
     /// Forward commands to this leader. Without one they wait.
     ForwardTo(Option<Leader>),
     /// Execute the reads that accept a replica's value.
@@ -317,6 +319,8 @@ pub(crate) enum Report {
     Led(GroupKey, LeaderReport),
     /// With several groups, a committed reply waits for more replicas.
     Count(CountRequest),
+    /// With several groups, concerns the writes that exceed the core's share of the free memory.
+    Permit(PermitReport),
     /// With several groups, a strict read has no leader.
     Read(ReadRequest),
     /// A snapshot waits for this sender to be dropped, when the write-ahead log has all changes so far.
@@ -333,6 +337,14 @@ pub(crate) enum Report {
     },
     /// The reply to an [`Order::ReadPart`].
     Part(GroupKey, Box<PartReply>),
+}
+
+/// What a core does about the permit, with which it may use most of its followers' free memory.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PermitReport {
+    Wanted,
+    /// Its writes are committed.
+    Returned,
 }
 
 /// The state of the replicated log that all cores of a node share.

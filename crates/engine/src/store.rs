@@ -10,13 +10,12 @@ use ringlane_shard::{
     TombstonePolicy,
 };
 use ringlane_types::call::Call;
-use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::program::EventOverride;
 use ringlane_types::request::{Request, Response, Value};
 use ringlane_types::time::Instant;
-use ringlane_types::{MemoryPressure, ValueType};
+use ringlane_types::{GrowthLimit, MemoryPressure, ValueType, codec};
 
 /// A scratch shard holds one record at a time.
 const SCRATCH_TOMBSTONE_BYTES: u64 = 1 << 20;
@@ -149,8 +148,14 @@ impl ReplicaStore for ShardStore<'_> {
         });
     }
 
-    fn limit_growth(&mut self, bytes: Option<u64>) {
-        self.shard.limit_growth(bytes);
+    #[inline]
+    fn limit_growth(&mut self, limit: GrowthLimit) {
+        self.shard.limit_growth(limit);
+    }
+
+    #[inline]
+    fn has_exceeded_share(&self) -> bool {
+        self.shard.has_exceeded_share()
     }
 
     #[inline]

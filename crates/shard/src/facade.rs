@@ -25,14 +25,13 @@ use crate::versions::records::StoredRecord;
 use crate::{PagePool, Shard, ShardConfig};
 use ringlane_collections::Thresholds;
 use ringlane_snapshot::CoreSummary;
-use ringlane_types::Memory;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key, KeyBuf};
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::EventOverride;
 use ringlane_types::request::{Get, ItemRef, Operation, Request, Span, Staged};
 use ringlane_types::time::{Deadline, Instant};
-use ringlane_types::{Budget, MemoryPressure, ValueType};
+use ringlane_types::{Budget, GrowthLimit, Memory, MemoryPressure, ValueType};
 
 impl Shard {
     /// Reports to the consumer of the changes that those so far are wrong or incomplete.
@@ -433,9 +432,16 @@ impl Shard {
         self.allocator.set_growth_base(free_bytes);
     }
 
-    /// Makes requests run out of memory once the node has grown by `bytes`. Policies that evict any key ignore it.
-    pub fn limit_growth(&mut self, bytes: Option<u64>) {
-        self.allocator.limit_growth(bytes);
+    /// Makes requests run out of memory once the node has grown to this `limit`.
+    #[inline]
+    pub fn limit_growth(&mut self, limit: GrowthLimit) {
+        self.allocator.limit_growth(limit);
+    }
+
+    /// Whether a request has met that limit, and it is a [share](GrowthLimit::Share).
+    #[inline]
+    pub fn has_exceeded_share(&self) -> bool {
+        self.allocator.has_exceeded_share()
     }
 
     /// Reserves address space, so that this new shard's memory limit can rise to `bytes`. It costs

@@ -222,6 +222,10 @@ impl Shard {
         fits: bool,
         now: Instant,
     ) -> Response<'static> {
+        if fits && self.allocator.has_exceeded_share() {
+            // The request is going to be repeated.
+            return Response::OutOfMemory;
+        }
         if store.refusal_removes
             && let Ok(found) = self.find_settled(request, now)
         {

@@ -45,6 +45,6 @@ pub use budget::Budget;
 pub use database_map::DatabaseMap;
 pub use item_size::item_fits;
 pub use memory::Memory;
-pub use memory_pressure::MemoryPressure;
+pub use memory_pressure::{GrowthLimit, MemoryPressure};
 pub use packed_form::PackedForm;
 pub use value_type::ValueType;

@@ -17,3 +17,15 @@ impl MemoryPressure {
     /// All levels, in the order of their codes.
     pub const ALL: [Self; 3] = [Self::Normal, Self::Full, Self::Critical];
 }
+
+/// How many bytes a leader may store that its followers lack.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum GrowthLimit {
+    /// Any number.
+    #[default]
+    None,
+    /// A part of the followers' space. A request that needs more is repeated later.
+    Share(u64),
+    /// All that the followers can store. A request that needs more is refused.
+    Space(u64),
+}

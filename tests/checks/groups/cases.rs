@@ -584,6 +584,37 @@ fn a_write_that_fits_its_leader_but_not_its_followers_is_refused() {
 }
 
 #[test]
+fn large_writes_at_several_leaders_at_once_are_stored_as_far_as_they_fit() {
+    let script = "EVAL return(redis.call('setrange',KEYS[1],$,'x')) 1 {#}";
+    for (cores, command) in [(1, "SETRANGE {#} $ x"), (2, "SETRANGE {#} $ x"), (2, script)] {
+        let mut cluster = form(Cluster::shape(3, cores).with_memory(8 << 20));
+        let bytes = 3_500_000 / cores;
+        let command = command.replace('$', &(bytes - 1).to_string());
+        let commands = Vec::from_iter(for_all(&command).take(9));
+        let clients = commands.iter().enumerate().map(|(at, it)| cluster.send(at % 3, &[it]));
+        let mut clients = Vec::from_iter(clients);
+        cluster.simulation.pass(2 * SECOND);
+        let replies = clients.iter_mut().flat_map(|it| it.receive(&cluster.simulation).unwrap());
+        let (stored, refused): (Vec<_>, Vec<_>) =
+            replies.partition(|it| *it == Number(bytes as i64));
+        assert_eq!(cluster.each(|it| it.store_failures), [0; 3]);
+        assert_eq!((stored.len(), refused.len()), (2 * cores, 9 - 2 * cores), "{refused:?}");
+        assert!(refused.iter().all(|it| error_of(it).unwrap().contains("OOM")), "{refused:?}");
+        assert_eq!(cluster.items(), [2 * cores as u64; 3]);
+    }
+}
+
+#[test]
+fn a_write_that_waits_for_memory_is_not_overtaken_by_its_pipeline() {
+    let mut cluster = form(Cluster::shape(3, 2).with_memory(8 << 20));
+    for (node, key) in (0..3).cycle().zip(for_all("{#}").take(9)) {
+        let commands = ["APPEND # x", "SETRANGE # 1999999 x", "APPEND # x", "STRLEN #", "DEL #"];
+        let replies = cluster.call_all(node, commands.map(|it| it.replace('#', &key)));
+        assert_eq!(replies, [1, 2_000_000, 2_000_001, 2_000_001, 1].map(Number));
+    }
+}
+
+#[test]
 fn a_full_node_does_not_limit_a_large_write_to_a_group_without_it() {
     let mut cluster = form(Cluster::shape(6, 1).with_memory(8 << 20));
     let holders = Vec::from_iter((0..60).map(|tag| {

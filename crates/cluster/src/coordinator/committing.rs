@@ -58,13 +58,32 @@ impl Coordinator {
         self.topology.leading.readable = ArcIndex::new(groups);
     }
 
-    /// Takes the bytes that other nodes can still store, for those that have less space than this one.
-    pub fn set_spaces<S: ReplicaStore, O: Effects>(
+    /// Sets the bytes by which the uncommitted writes may grow without the permit.
+    pub fn set_growth_share(&mut self, bytes: Option<u64>) {
+        self.growth.share = bytes;
+    }
+
+    /// Whether a write has exceeded that share since the core last got the permit.
+    #[inline]
+    pub fn wants_permit(&self) -> bool {
+        self.growth.wants_permit
+    }
+
+    /// Executes the waiting writes. Until [`Self::end_permit`], they may take these bytes of each node.
+    pub fn on_permit<S: ReplicaStore, O: Effects>(
         &mut self,
         spaces: BTreeMap<NodeKey, u64>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        self.replica.set_spaces(spaces, turn.store);
+        self.growth.permit = Some(spaces);
+        self.growth.wants_permit = false;
+        self.wake_waiting();
+        self.begin_queued(turn);
+    }
+
+    /// Keeps further writes within the share.
+    pub fn end_permit(&mut self) {
+        self.growth.permit = None;
     }
 
     /// Notifies the other leaders if their records have filled the shard, or have freed memory.

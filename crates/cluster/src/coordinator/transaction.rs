@@ -12,6 +12,7 @@
 //! (`intents::commit`).
 
 use super::catch_up::CatchUpTarget;
+use super::growth::Growth;
 use super::intents::{Clearance, Intents};
 use super::local_replica::LocalReplica;
 use super::operation::{Ending, Operation, Step};
@@ -55,6 +56,7 @@ struct StepRunner<'c> {
     replica: &'c mut LocalReplica,
     intents: &'c mut Intents,
     read_cache: &'c mut ReadCache,
+    growth: &'c mut Growth,
 }
 
 /// The state of a replica that has promised `promise`, and sent all or some of its newer records.
@@ -202,6 +204,7 @@ impl Coordinator {
             replica: &mut self.replica,
             intents: &mut self.intents,
             read_cache: &mut self.read_cache,
+            growth: &mut self.growth,
         };
         let task = &mut operation.task;
         match runner.run_slice(task, &mut run, pace, turn) {
@@ -211,6 +214,10 @@ impl Coordinator {
                 Step::Wait
             }
             SliceEnd::Postponed => self.tag_lock.park_for_a_turn(operation, &mut self.timers),
+            SliceEnd::BeyondShare => {
+                operation.phase = Phase::Waiting;
+                Step::Wait
+            }
             SliceEnd::Unchanged(Step::End(Ending::Executed)) => self.end_unchanged(operation, turn),
             SliceEnd::Unchanged(step) => step,
             SliceEnd::Written => {

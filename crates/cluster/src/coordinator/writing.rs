@@ -129,8 +129,17 @@ impl Coordinator {
             if !self.chain_write(task, members, turn) {
                 return Step::Route;
             }
-        } else if !self.replica.apply(task, base, version, &self.settings, &self.topology, turn) {
-            return self.end_unchanged(operation, turn);
+        } else {
+            self.growth.begin_write(task.key.get(), &self.topology, turn.store);
+            let has_changed =
+                self.replica.apply(task, base, version, &self.settings, &self.topology, turn);
+            if self.growth.end_write(turn.store) && !has_changed {
+                task.response.clear();
+                operation.phase = Phase::Waiting;
+                return Step::Wait;
+            } else if !has_changed {
+                return self.end_unchanged(operation, turn);
+            }
         }
         task.version = version;
         if is_blind {

@@ -38,7 +38,7 @@ pub(super) enum Topic {
     Testimony,
     /// In this epoch, the group has its quorums without the receiver, which has left the roster.
     Released,
-    /// How many bytes the sender can still store. Releases before 0.4.0 ignore it.
+    /// How many bytes the sender can still store, and who may use them. Releases before 0.4.0 ignore it.
     Space,
 }
 

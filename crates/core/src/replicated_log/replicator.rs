@@ -16,7 +16,7 @@ use super::lease::GrantedLease;
 use super::ledger::Ledger;
 use super::origin::Origin;
 use super::post::{Post, Topic};
-use super::replica_space::{SpaceReports, UNLIMITED};
+use super::replica_space::{Space, SpaceReports};
 use super::review::Review;
 use super::single_group::SingleGroup;
 use super::store::{Condition, Shards, Store};
@@ -110,7 +110,7 @@ impl Replicator {
             streams: Streams::default(),
             single: has_leader.then(|| SingleGroup::new(node)),
             full_members: FullMembers::default(),
-            space_reports: SpaceReports::default(),
+            space_reports: SpaceReports::new(me.into(), node.config.core_count()),
             counts: Counts::default(),
             verdicts: Verdicts::default(),
             readable: Vec::new(),
@@ -333,10 +333,15 @@ impl Replicator {
         let Work { groups, is_stopping, space_reports, .. } = &mut self.work;
         // A router never joins.
         if self.grouping == Grouping::ByRing && groups.has_joined() {
-            let space = cx.engine.shard().replica_space().unwrap_or(UNLIMITED);
-            space_reports.report(space, &mut self.post);
-            if let Some(spaces) = space_reports.take_scarce() {
-                cores.order_all(&Order::Spaces(spaces));
+            space_reports.review(groups, cx.now);
+            let bytes = cx.engine.shard().replica_space();
+            let space = bytes.map(|bytes| Space::new(bytes, cx.node.config.memory_bytes));
+            let offer = |node, body: &[u8]| self.post.offer(node, Topic::Space, body);
+            for (core, order) in space_reports.exchange(space, offer) {
+                match core {
+                    Some(core) => cores.order(core, order),
+                    None => cores.order_all(&order),
+                }
             }
         }
         let has_changed = groups.awake_mut().fold(false, |any, it| {
@@ -382,7 +387,7 @@ impl Replicator {
     }
 
     fn take_reports(&mut self, cores: &mut Cores<'_>) {
-        let Work { groups, single, counts, verdicts, .. } = &mut self.work;
+        let Work { groups, single, counts, verdicts, space_reports, .. } = &mut self.work;
         let mut bytes = 0;
         for (core, report) in self.reports.try_iter() {
             if let Report::Led(_, LeaderReport::Changes { records, .. }) = &report {
@@ -413,6 +418,7 @@ impl Replicator {
                     (self.checkpoints.snapshot, self.ledger.is_paused) = (Some(sender), true)
                 }
                 Report::Count(request) => counts.add(core, request),
+                Report::Permit(report) => space_reports.on_report(core, report, groups),
                 Report::Read(request) => verdicts.add(core, request),
                 Report::Resume => self.ledger.is_paused = false,
                 Report::ReadsEnded => {
@@ -554,10 +560,6 @@ impl Work {
             }
             Delivery::Taken
         });
-        // Before the commits that follow from these messages.
-        if let Some(spaces) = self.space_reports.take_scarce() {
-            cx.cores.order_all(&Order::Spaces(spaces));
-        }
     }
 
     fn store_changes(&mut self, cx: &mut GroupContext<'_, '_>) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::cores::Cores;
 use super::divider::Divider;
-use super::replica_space::UncommittedGrowth;
+use super::growth::UncommittedGrowth;
 use crate::context::CoreContext;
 use crate::links::LinkTable;
 use crate::shared_replication::{
@@ -66,9 +66,12 @@ impl SpreadCore {
         match order {
             Order::Lead(group, order) => self.lead(group, order, cx, links, cores),
             Order::Readable(groups) => coordinator(cx.engine).set_readable(&groups),
-            Order::Spaces(spaces) => {
+            Order::GrowthShare(bytes) => coordinator(cx.engine).set_growth_share(bytes),
+            Order::Permit(spaces) => {
+                self.growth.on_permit(cx.engine.shard().free_bytes_on_node());
+                self.begin_turn(cx);
                 cx.engine.coordinate(cx.now, links, |coordinator, turn| {
-                    coordinator.set_spaces(spaces, turn)
+                    coordinator.on_permit(spaces, turn)
                 });
             }
             Order::Counted { operation, replicas } => {
@@ -203,6 +206,9 @@ impl SpreadCore {
                 self.time = cx.now;
                 cores.shared.report_led(self.core, group, LeaderReport::Time(cx.now));
             }
+        }
+        while let Some(report) = self.growth.end_turn(coordinator) {
+            cores.report(self.core, Report::Permit(report));
         }
         coordinator
             .take_count_requests()

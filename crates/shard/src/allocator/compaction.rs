@@ -19,9 +19,9 @@ use crate::keyspace::Keyspace;
 use crate::pool::Credit;
 use arrayvec::ArrayVec;
 use plan::Urgency;
-use ringlane_types::Budget;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
+use ringlane_types::{Budget, GrowthLimit};
 
 mod overdraft;
 mod plan;
@@ -59,7 +59,8 @@ pub(crate) struct Compaction {
     blocked_until: Instant,
     /// The free bytes of the node from which growth counts, and [its limit](crate::Shard::limit_growth).
     growth_base: i64,
-    growth_max: Option<u64>,
+    growth_limit: GrowthLimit,
+    has_exceeded_share: bool,
     /// The index is shrinking to its target load.
     shrinks_index: bool,
     /// By class, the bytes that its recent moves into larger chunks have wasted.
@@ -72,7 +73,8 @@ impl Default for Compaction {
         Self {
             headroom_pages: 0,
             growth_base: 0,
-            growth_max: None,
+            growth_limit: GrowthLimit::None,
+            has_exceeded_share: false,
             overdraft: Overdraft::None,
             idle_until: Instant::default(),
             blocked: ArrayVec::new(),
@@ -114,6 +116,8 @@ impl Allocator {
         keys: &mut Keyspace<'_>,
     ) -> bool {
         if !self.may_grow_by(1, keys.items) {
+            self.compaction.has_exceeded_share =
+                matches!(self.compaction.growth_limit, GrowthLimit::Share(_));
             return false;
         }
         keys.items.slab_mut().borrow_for_write(None);

@@ -1,15 +1,12 @@
 //! The local step of a quorum read or write: executes the request on the coordinating core's own
 //! store.
 
-use std::collections::BTreeMap;
-
 use super::LocalReplica;
 use crate::coordinator::operation::{Ending, Origin, Task, Versioning};
 use crate::coordinator::phase::Write;
 use crate::coordinator::topology::Topology;
 use crate::coordinator::{CoordinatorSettings, Effects, Turn};
 use crate::delta::Draft;
-use crate::identity::NodeKey;
 use crate::record::Record;
 use crate::store::ReplicaStore;
 use crate::version::{Version, VersionClock};
@@ -34,7 +31,6 @@ impl LocalReplica {
         if !self.full_replicas.is_empty() && self.refuse_for_memory(task, topology, turn.now) {
             return false;
         }
-        self.limit_growth(task.key.get(), topology, turn.store);
         self.execute(task, version, turn);
         let Some(written) = turn.held(task.key.get()).filter(|it| it.version == version) else {
             return false;
@@ -49,28 +45,6 @@ impl LocalReplica {
             }
         }
         true
-    }
-
-    pub(crate) fn set_spaces(
-        &mut self,
-        spaces: BTreeMap<NodeKey, u64>,
-        store: &mut impl ReplicaStore,
-    ) {
-        self.full_replicas.spaces = spaces;
-        store.limit_growth(None);
-    }
-
-    /// Keeps the next write of `key` within what its other replicas can store.
-    #[inline]
-    pub(crate) fn limit_growth(
-        &self,
-        key: Key<'_>,
-        topology: &Topology,
-        store: &mut impl ReplicaStore,
-    ) {
-        if !self.full_replicas.spaces.is_empty() {
-            store.limit_growth(self.full_replicas.space_for(key, topology));
-        }
     }
 
     /// Makes `OOM` the reply to a write that could grow a key of a full replica.
@@ -164,7 +138,10 @@ impl LocalReplica {
         request.hash = self.hash(request.full_key());
         let start = responses.len();
         turn.store.execute(request, version, turn.now, responses);
-        if version != Version::NONE && is_refused_set(&request.operation, &responses[start..]) {
+        if version != Version::NONE
+            && is_refused_set(&request.operation, &responses[start..])
+            && !turn.store.has_exceeded_share()
+        {
             // The old value is gone here, so the other replicas must not keep it.
             let gone = Record::deleted(version);
             let merged = turn.store.merge(request.full_key(), &gone, turn.now);

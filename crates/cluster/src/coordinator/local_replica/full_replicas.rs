@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use crate::coordinator::topology::Topology;
 use crate::coordinator::{Effects, Timer, Timers};
-use crate::identity::NodeKey;
 use crate::link::Peer;
 use crate::message::NodeMessage;
 use ringlane_types::MemoryPressure;
@@ -29,8 +28,6 @@ pub(super) struct FullReplicas {
     announced: MemoryPressure,
     /// The pressure of each full core, and when its notice expires.
     peers: BTreeMap<Peer, (MemoryPressure, Instant)>,
-    /// With several groups, the bytes that nodes can still store, if that is less than here.
-    pub(super) spaces: BTreeMap<NodeKey, u64>,
 }
 
 impl FullReplicas {
@@ -63,13 +60,6 @@ impl FullReplicas {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.peers.is_empty()
-    }
-
-    /// The least space among the other members of the group of `key`.
-    #[cold]
-    pub(super) fn space_for(&self, key: Key<'_>, topology: &Topology) -> Option<u64> {
-        let members = topology.present_in_group(topology.point_of(key));
-        members.into_iter().filter_map(|(node, _)| self.spaces.get(&node).copied()).min()
     }
 
     /// The highest pressure among the other replicas of `key`.

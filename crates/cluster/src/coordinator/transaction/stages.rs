@@ -131,6 +131,8 @@ pub(super) enum SliceEnd {
     Paused,
     /// The run was undone, and the next one begins in a later turn.
     Postponed,
+    /// It has been undone, and needs more memory than the core may take now.
+    BeyondShare,
     /// The run has changed nothing.
     Unchanged(Step),
     /// The run has changed keys, which the other replicas need.
@@ -195,6 +197,7 @@ impl StepRunner<'_> {
                 return SliceEnd::Postponed;
             }
             Err(Refusal::Overtaken) => return SliceEnd::Unchanged(Step::Route),
+            Err(Refusal::BeyondShare) => return SliceEnd::BeyondShare,
             Err(Refusal::Busy) => return SliceEnd::Unchanged(Step::End(Ending::Busy)),
             Err(Refusal::Changed) => Some(TransactionOutcome::Changed.to_data()),
             Err(Refusal::NeedsCapacity(it)) => {

@@ -30,6 +30,8 @@ pub(super) enum Refusal {
     Limit,
     TooSlow,
     NoMemory,
+    /// The transaction must wait, because it has exceeded the core's [share](crate::coordinator::growth).
+    BeyondShare,
     Busy,
     OtherTag,
     /// An older node has sent a step that this release no longer executes.

@@ -5,13 +5,15 @@
 
 use crate::allocator::Allocator;
 use crate::items::Items;
-use ringlane_types::MemoryPressure;
 use ringlane_types::time::Instant;
+use ringlane_types::{GrowthLimit, MemoryPressure};
 
 /// The overdraft is at least the limit divided by this, if necessary as headroom.
 const HEADROOM_DIVISOR: u32 = 32;
 /// Minimum headroom, if the shard can afford it: partly used pages vary by more than that share.
 const HEADROOM_PAGES_MIN: u32 = 8;
+/// Every share allows this much growth, so that a short write can begin a page.
+const SHARE_PAGES_MIN: i64 = 2;
 
 /// How far a write may exceed the memory limit. Policies that evict any key have no overdraft.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,19 +76,30 @@ impl Allocator {
         self.compaction.growth_base = free_bytes;
     }
 
-    pub(crate) fn limit_growth(&mut self, bytes: Option<u64>) {
-        self.compaction.growth_max = bytes;
+    #[inline]
+    pub(crate) fn limit_growth(&mut self, limit: GrowthLimit) {
+        self.compaction.growth_limit = limit;
+        self.compaction.has_exceeded_share = false;
+    }
+
+    #[inline]
+    pub(crate) fn has_exceeded_share(&self) -> bool {
+        self.compaction.has_exceeded_share
     }
 
     /// Whether the limit on growth allows these further `pages`.
     #[inline]
     pub(crate) fn may_grow_by(&self, pages: u32, items: &Items) -> bool {
-        let Some(bytes_max) = self.compaction.growth_max else { return true };
         let slab = items.slab();
-        let left = (slab.pages_free_on_node() - i64::from(pages)) * slab.page_bytes() as i64;
-        // A transaction that drains a full queue needs a few pages.
-        let least = slab.node_pages() / 64 * slab.page_bytes() as i64;
-        let allowed = least.max(bytes_max.try_into().unwrap_or(i64::MAX));
+        let (bytes_max, pages_min) = match self.compaction.growth_limit {
+            GrowthLimit::None => return true,
+            GrowthLimit::Share(bytes) => (bytes, SHARE_PAGES_MIN),
+            // A transaction that drains a full queue needs a few pages.
+            GrowthLimit::Space(bytes) => (bytes, (slab.node_pages() / 64).max(SHARE_PAGES_MIN)),
+        };
+        let page_bytes = slab.page_bytes() as i64;
+        let left = (slab.pages_free_on_node() - i64::from(pages)) * page_bytes;
+        let allowed = (pages_min * page_bytes).max(bytes_max.try_into().unwrap_or(i64::MAX));
         self.compaction.growth_base - left <= allowed || self.is_restoring()
     }
 
