@@ -1,7 +1,7 @@
 //! A benchmark stand-in for the mesh, the queues between cores: a buffer that stores encoded
 //! messages back to back, for two cores that run on one thread.
 
-use ringlane_cluster::link::Peer;
+use ringlane_cluster_types::link::Peer;
 use ringlane_engine::cluster::PeerOutbox;
 use ringlane_engine::{Outbox, Transaction};
 use ringlane_types::codec;

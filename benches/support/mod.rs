@@ -4,7 +4,7 @@
 #![allow(dead_code, reason = "each benchmark uses its part")]
 
 use bumpalo::Bump;
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_coordinator::ClientRef;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_engine::{
     BoundedOutput, CoreRequest, Engine, EngineConfig, ScriptHost, Session, Stop,

@@ -7,16 +7,15 @@ use std::sync::Arc;
 use ringlane_cluster::frame::{LinkFrameError, Opened};
 use ringlane_cluster::handshake::{
     HEAD_BYTES, Handshake, HandshakeError, HandshakeStep, LinkSession, MESSAGE_BYTES_MAX, Party,
-    VERSION,
 };
-use ringlane_cluster::identity::{Boot, Identity, NodeKey};
-use ringlane_cluster::keys::{AuthKey, Keyring};
-use ringlane_cluster::link::{ClientEndpoint, NODE_CORE, Peer};
-use ringlane_cluster::membership::{
-    ClusterFingerprint, Membership, MembershipEffect, MembershipEvent, MembershipSettings,
-};
+use ringlane_cluster::membership::{Membership, MembershipEffect, MembershipEvent};
 use ringlane_cluster::message::{Forward, Message, Messages, NodeMessage};
-use ringlane_cluster::quorum::Replication;
+use ringlane_cluster_types::fingerprint::ClusterFingerprint;
+use ringlane_cluster_types::identity::{Boot, Identity, NodeKey};
+use ringlane_cluster_types::keys::{AuthKey, Keyring};
+use ringlane_cluster_types::link::{ClientEndpoint, NODE_CORE, Peer, VERSION};
+use ringlane_cluster_types::quorum::Replication;
+use ringlane_cluster_types::settings::MembershipSettings;
 use ringlane_ring::RingParameters;
 use ringlane_types::codec::decode_request;
 use ringlane_types::wire::{Reader, Writer};

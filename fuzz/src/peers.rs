@@ -5,23 +5,23 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringlane_cluster::coordinator::{ClientRef, Coordinator, CoordinatorSettings};
-use ringlane_cluster::flushed::Flushed;
-use ringlane_cluster::identity::{Boot, NodeKey};
-use ringlane_cluster::link::{LinkEvent, Peer, PeerBuffer, PeerFacts};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{
     CollectionMessage, Forward, ForwardOutcome, IntentMessage, LeaseMessage, Message, Messages,
     NodeMessage, OperationId, ReadOutcome, TransactionMessage, WriteOutcome,
 };
-use ringlane_cluster::quorum::Replication;
-use ringlane_cluster::record::{Content, Form, Live, Record, RetentionTimes};
 use ringlane_cluster::roster::{Roster, RosterChange, RosterMember};
-use ringlane_cluster::version::Version;
 use ringlane_cluster::view::View;
-use ringlane_engine::Outcome;
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::link::{LinkEvent, Peer, PeerBuffer, PeerFacts};
+use ringlane_cluster_types::quorum::Replication;
+use ringlane_cluster_types::record::{Content, Form, Live, Record, RetentionTimes};
+use ringlane_cluster_types::settings::CoordinatorSettings;
+use ringlane_cluster_types::version::Version;
+use ringlane_coordinator::{ClientRef, Coordinator};
 use ringlane_engine::cluster::PeerOutbox;
-use ringlane_engine::{Engine, EngineConfig};
+use ringlane_engine::{Engine, EngineConfig, Outcome};
 use ringlane_ring::{Point, RingHash, RingParameters};
 use ringlane_shard::ShardConfig;
 use ringlane_types::codec::{
@@ -29,9 +29,9 @@ use ringlane_types::codec::{
 };
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Databases, Key};
-use ringlane_types::request::Consistency;
 use ringlane_types::request::{
-    Arithmetic, Delete, Get, Operation, Request, Response, Store, StoreMode, Value, Vivify,
+    Arithmetic, Consistency, Delete, Get, Operation, Request, Response, Store, StoreMode, Value,
+    Vivify,
 };
 use ringlane_types::time::Instant;
 use ringlane_types::wire::Writer;

@@ -20,9 +20,10 @@ use super::core_message::{
 use super::mesh::MessageLane;
 use super::node::Node;
 use crate::server::tasks;
-use ringlane_engine::{BigKeysReport, PrefixCounters};
 use ringlane_metrics::stats::{ConnectionStats, CoreStats};
+use ringlane_protocol::prefixes::PrefixCounters;
 use ringlane_protocol::resp::ClientAction;
+use ringlane_shard::stats::big_keys::BigKeysReport;
 use ringlane_types::time::Instant;
 
 /// Longest wait for the statistics of all cores.
@@ -259,8 +260,8 @@ mod tests {
     use std::fs::File;
 
     use super::*;
-    use ringlane_cluster::flushed::Flushed;
-    use ringlane_cluster::version::Version;
+    use ringlane_cluster_types::flushed::Flushed;
+    use ringlane_cluster_types::version::Version;
     use ringlane_config::Config;
     use ringlane_sys::doorbell::Doorbell;
     use ringlane_types::key::Databases;

@@ -8,8 +8,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use ringlane_cluster::link;
-use ringlane_cluster::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster_types::link;
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_engine::Engine;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::Reader;

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
 use super::linux;
-use ringlane_cluster::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_config::{Config, MemoryPlace, WarmConfig};
 use ringlane_core::Checkpoint;
 use ringlane_shard::{

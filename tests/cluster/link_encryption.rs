@@ -56,7 +56,7 @@ fn the_key_changes_under_load_and_the_old_one_opens_nothing() {
     let flags = [&THREE_COPIES[..], &stale, &["-m", "64", "-t", "1"]].concat();
     let mut outsider = Node::new("outsider", Some(&cluster.nodes[0]), &flags);
     outsider.start();
-    let reason = ringlane_cluster::membership::GossipRefusal::Key.sentence();
+    let reason = ringlane_cluster_types::fingerprint::GossipRefusal::Key.sentence();
     wait_for("the old key to be refused", || cluster.nodes[0].log().contains(reason));
     cluster.grow();
     cluster.wait_ready();

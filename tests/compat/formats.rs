@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use ringlane_cluster::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_snapshot::SnapshotManifest;
 use ringlane_types::wire::Reader;
 

@@ -8,52 +8,55 @@
 /// The types of internal crates that occur in recorded signatures. Their paths are not promised:
 /// when one of them moves or is renamed, update its line here.
 mod internal {
-    pub use ringlane_cluster::breaker::{BreakerSettings, BreakerState};
-    pub use ringlane_cluster::coordinator::{
-        AckCount, AckCount as Census, ClientRef, CoordinatorCounters, CoordinatorSettings, Listers,
-    };
     pub use ringlane_cluster::dialler::LinkId;
-    pub use ringlane_cluster::flushed::Flushed;
-    pub use ringlane_cluster::hints::HintCounters;
-    pub use ringlane_cluster::hot_keys::HotKey;
-    pub use ringlane_cluster::identity::{Boot, NodeKey};
-    pub use ringlane_cluster::keys::{AuthKey, RotationRound};
-    pub use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
-    pub use ringlane_cluster::manager::{Departure, KeyRates, ManagerEvent, MemberStatus};
+    pub use ringlane_cluster::manager::ManagerEvent;
     pub use ringlane_cluster::manager_notice::{
         ManagerNotice, ManagerNotice as GovernorNotice, Replicated,
     };
-    pub use ringlane_cluster::membership::{
-        ClusterFingerprint, ClusterFingerprint as Terms, Health, HealthCheckSettings,
-        MembershipSettings,
-    };
     pub use ringlane_cluster::message::{WaitNote, Waiter};
-    pub use ringlane_cluster::node_usage::NodeUsage;
-    pub use ringlane_cluster::peers::BreakerCounters;
-    pub use ringlane_cluster::quorum::Replication;
-    pub use ringlane_cluster::record::RetentionTimes;
-    pub use ringlane_cluster::version::Version;
+    pub use ringlane_cluster_types::breaker::{BreakerSettings, BreakerState};
+    pub use ringlane_cluster_types::counters::BreakerCounters;
+    pub use ringlane_cluster_types::counters::CoordinatorCounters;
+    pub use ringlane_cluster_types::counters::HintCounters;
+    pub use ringlane_cluster_types::fingerprint::{
+        ClusterFingerprint, ClusterFingerprint as Terms,
+    };
+    pub use ringlane_cluster_types::flushed::Flushed;
+    pub use ringlane_cluster_types::identity::{Boot, NodeKey};
+    pub use ringlane_cluster_types::keys::{AuthKey, RotationRound};
+    pub use ringlane_cluster_types::link::{ClientEndpoint, PeerFacts};
+    pub use ringlane_cluster_types::node_usage::NodeUsage;
+    pub use ringlane_cluster_types::quorum::Replication;
+    pub use ringlane_cluster_types::record::RetentionTimes;
+    pub use ringlane_cluster_types::settings::CoordinatorSettings;
+    pub use ringlane_cluster_types::settings::{HealthCheckSettings, MembershipSettings};
+    pub use ringlane_cluster_types::status::Health;
+    pub use ringlane_cluster_types::status::HotKey;
+    pub use ringlane_cluster_types::status::{Departure, KeyRates, MemberStatus};
+    pub use ringlane_cluster_types::version::Version;
     pub use ringlane_config::settings::Setting;
+    pub use ringlane_coordinator::{AckCount, AckCount as Census, ClientRef, Listers};
     pub use ringlane_core::NewLink;
     pub use ringlane_engine::cluster::{
         AckCountRequester, AckCountRequester as CensusAsker, PeerOutbox,
     };
-    pub use ringlane_engine::{
-        BigKeysReport, BigKeysReport as Survey, Engine, PrefixCounters, TimedCalls, Transaction,
-    };
+    pub use ringlane_engine::{Engine, Transaction};
     pub use ringlane_io::PinnedValues;
     pub use ringlane_io::layer::{LayerAcceptor, Reload};
     pub use ringlane_protocol::admin_command::{Classes, MemcachedKnobs};
     pub use ringlane_protocol::command_stats::{CommandId, CommandStats};
     pub use ringlane_protocol::compact::topology::HotRoute;
     pub use ringlane_protocol::hosts::AllowedHosts;
+    pub use ringlane_protocol::prefixes::PrefixCounters;
     pub use ringlane_protocol::resp::{ClientAction, ClientFilter, StallQuery};
     pub use ringlane_protocol::text::Dump;
+    pub use ringlane_protocol::timed_calls::TimedCalls;
     pub use ringlane_protocol::{Limits, Protocols};
     pub use ringlane_pubsub::{ChangedKey, ChangedKeys, MessageCounters, PubSubLimits};
     pub use ringlane_ring::{Arcs, Point, Ring, RingHash, RingParameters};
     pub use ringlane_scripts::ScriptCounts;
     pub use ringlane_shard::counters::Counters;
+    pub use ringlane_shard::stats::big_keys::{BigKeysReport, BigKeysReport as Survey};
     pub use ringlane_shard::{
         ClassStats, Eviction, Gauges, LfuConfig, ReassignOutcome, ScanCursor, Shard, ShardConfig,
         Thresholds, UsageByType,

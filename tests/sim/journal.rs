@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use ringlane_cluster::record::{Content, RecordBuf};
-use ringlane_cluster::recovery_metadata::RecoveryMetadata;
-use ringlane_cluster::store::ReplicaStore;
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::record::{Content, RecordBuf};
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster_types::version::Version;
+use ringlane_coordinator::store::ReplicaStore;
 use ringlane_types::key::{Databases, KeyBuf};
 use ringlane_types::time::Instant;
 

@@ -5,18 +5,19 @@ use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ringlane_cluster::coordinator::{ClientRef, Coordinator, CoordinatorSettings, Effects, Turn};
 use ringlane_cluster::frame::{Opener, Sealer};
-use ringlane_cluster::identity::{Boot, Identity, NodeKey};
-use ringlane_cluster::link::{LinkEvent, NODE_CORE, Peer, PeerBuffer, PeerFacts};
 use ringlane_cluster::manager::{self, ClusterManager, ManagerSettings};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{
     Entry, LeaseMessage, Message, Messages, NodeMessage, OperationId, ReadOutcome,
     TransactionMessage,
 };
-use ringlane_cluster::store::ReplicaStore;
 use ringlane_cluster::view::View;
+use ringlane_cluster_types::identity::{Boot, Identity, NodeKey};
+use ringlane_cluster_types::link::{LinkEvent, NODE_CORE, Peer, PeerBuffer, PeerFacts};
+use ringlane_cluster_types::settings::CoordinatorSettings;
+use ringlane_coordinator::store::ReplicaStore;
+use ringlane_coordinator::{ClientRef, Coordinator, Effects, Turn};
 use ringlane_shard::ShardConfig;
 use ringlane_types::call::Arguments;
 use ringlane_types::hash::HashSecret;

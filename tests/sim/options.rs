@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
-use ringlane_cluster::quorum::Replication;
+use ringlane_cluster_types::quorum::Replication;
 use ringlane_ring::RingHash;
 use ringlane_types::key::Databases;
 

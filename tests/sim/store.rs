@@ -1,12 +1,12 @@
 //! The storage of a simulated replica: a naive map or a real shard. Either can be given a
 //! deliberate bug, to prove that the simulation's checks detect that bug.
 
-use ringlane_cluster::delta::SentDelta;
-use ringlane_cluster::map_store::MapStore;
-use ringlane_cluster::record::{Content, Live, Record, RecordBuf, RetentionTimes};
-use ringlane_cluster::recovery_metadata::RecoveryMetadata;
-use ringlane_cluster::store::{Merged, Refusal, ReplicaStore, Scanned, SliceMark};
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::record::{Content, Live, Record, RecordBuf, RetentionTimes};
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster_types::version::Version;
+use ringlane_coordinator::delta::SentDelta;
+use ringlane_coordinator::map_store::MapStore;
+use ringlane_coordinator::store::{Merged, Refusal, ReplicaStore, Scanned, SliceMark};
 use ringlane_engine::store::{ShardStore, enable_tombstones, record_of};
 use ringlane_shard::{Shard, ShardConfig};
 use ringlane_types::call::Call;

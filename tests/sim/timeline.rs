@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use ringlane_cluster::identity::{Boot, NodeKey};
-use ringlane_cluster::link::Peer;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::link::Peer;
 use ringlane_types::time::Instant;
 
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub enum Happening {
     },
     /// A client requests the next part of a reply.
     ContinueReply {
-        requester: ringlane_cluster::coordinator::ClientRef,
+        requester: ringlane_coordinator::ClientRef,
         next: ringlane_types::data::NextPart,
     },
     Wake,

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
-use ringlane_cluster::coordinator::ClientRef;
-use ringlane_cluster::identity::{Boot, NodeKey};
-use ringlane_cluster::link::{LinkEvent, NODE_CORE, Peer};
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::message::Messages;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::link::{LinkEvent, NODE_CORE, Peer};
+use ringlane_coordinator::ClientRef;
 use ringlane_types::call::KeyCommand;
 use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;

@@ -9,7 +9,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use ringlane_cluster::keys::{AuthKey, RotationRound};
+use ringlane_cluster_types::keys::{AuthKey, RotationRound};
 use ringlane_types::time::Instant;
 
 /// The error of a `finalize` that goes on. Repeating the command waits for its outcome.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::str::FromStr;
 
-use ringlane_cluster::keys::AuthKey;
+use ringlane_cluster_types::keys::AuthKey;
 use ringlane_sys::secret_file;
 
 /// The longest key file that a node accepts.

@@ -15,8 +15,8 @@ use std::time::Duration;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::identity::NodeKey;
-use super::link::{NODE_CORE, Peer};
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::link::{NODE_CORE, Peer};
 use ringlane_types::time::Instant;
 
 /// Shortest pause after a failed dial, before it is shortened at random.

@@ -29,13 +29,12 @@ use std::mem;
 
 use super::frame::{HEAD_BYTES, Sealer};
 use super::message::Message;
+use ringlane_cluster_types::link::LONG_BYTES;
 
 mod arriving;
 
 pub use arriving::{Arrivals, Gathering};
 
-/// A longer message, including its length field, is sent in pieces.
-pub const LONG_BYTES: usize = 16 << 10;
 /// Maximum length of a piece.
 pub const PIECE_BYTES: usize = 32 << 10;
 /// Bytes of pieces of an admitted message that may be in flight without having been consumed.
@@ -59,7 +58,7 @@ const MARK: u32 = 0xffff_ff00;
 const PIECE_HEAD_BYTES: usize = 8;
 
 const _: () = {
-    assert!(super::frame::BODY_BYTES_MAX < MARK as usize);
+    assert!(ringlane_cluster_types::link::BODY_BYTES_MAX < MARK as usize);
     assert!(PIECE_BYTES + PIECE_HEAD_BYTES <= FRAME_BYTES_MAX);
     assert!(SHORT_FRAME_BYTES + LONG_BYTES <= FRAME_BYTES_MAX);
     assert!(CREDIT_STEP + PIECE_BYTES as u64 <= WINDOW_BYTES);

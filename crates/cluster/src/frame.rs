@@ -15,16 +15,14 @@
 
 use aes_gcm::{AeadInOut, Aes256Gcm, KeyInit};
 
-use super::keys::{AuthKey, TAG_BYTES};
+use ringlane_cluster_types::keys::{AuthKey, TAG_BYTES};
+use ringlane_cluster_types::link::BODY_BYTES_MAX;
 
 /// Bytes of a frame before its body.
 pub const HEAD_BYTES: usize = 12;
 
 /// Frames under one key. At 128 KiB each that is less than TLS allows the same cipher (RFC 8446, 5.5).
 const EPOCH_FRAMES: u64 = 1 << 20;
-
-/// Maximum length of a frame's body. A longer one is refused before it arrives.
-pub const BODY_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 
 /// Sequence numbers this far below the greatest one seen are still remembered; older ones are
 /// refused as if seen before.

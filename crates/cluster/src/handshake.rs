@@ -41,12 +41,14 @@ use std::sync::Arc;
 use zeroize::Zeroizing;
 
 use super::affiliation::Affiliation;
-use super::frame::{BODY_BYTES_MAX, Opener, Sealer};
-use super::identity::{Boot, NodeKey};
-use super::keys::{AuthKey, Keyring};
-use super::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
-pub use super::link::{VERSION, VERSION_MIN};
-use super::membership::{self, ClusterFingerprint};
+use super::frame::{Opener, Sealer};
+use ringlane_cluster_types::fingerprint::ClusterFingerprint;
+use ringlane_cluster_types::fingerprint::GossipRefusal;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::keys::{AuthKey, Keyring};
+use ringlane_cluster_types::link::{
+    BODY_BYTES_MAX, ClientEndpoint, NODE_CORE, Peer, PeerFacts, VERSION_MIN,
+};
 use ringlane_types::wire::{Reader, Writer};
 
 mod facts;
@@ -140,13 +142,13 @@ impl HandshakeRefusal {
     /// The reason for the log, about the refused node.
     pub const fn sentence(self) -> &'static str {
         match self {
-            HandshakeRefusal::Cluster => membership::GossipRefusal::Cluster.sentence(),
-            HandshakeRefusal::Parameters => membership::GossipRefusal::Parameters.sentence(),
-            HandshakeRefusal::Key => membership::GossipRefusal::Key.sentence(),
+            HandshakeRefusal::Cluster => GossipRefusal::Cluster.sentence(),
+            HandshakeRefusal::Parameters => GossipRefusal::Parameters.sentence(),
+            HandshakeRefusal::Key => GossipRefusal::Key.sentence(),
             HandshakeRefusal::Replay => "its handshake was replayed",
-            HandshakeRefusal::NotListed => membership::GossipRefusal::NotListed.sentence(),
-            HandshakeRefusal::Version => membership::GossipRefusal::Version.sentence(),
-            HandshakeRefusal::ClusterId => membership::GossipRefusal::ClusterId.sentence(),
+            HandshakeRefusal::NotListed => GossipRefusal::NotListed.sentence(),
+            HandshakeRefusal::Version => GossipRefusal::Version.sentence(),
+            HandshakeRefusal::ClusterId => GossipRefusal::ClusterId.sentence(),
             HandshakeRefusal::Node => "it is not the node that was dialled",
             HandshakeRefusal::Core => "it requested a core that does not exist",
             HandshakeRefusal::Order => {
@@ -433,7 +435,7 @@ impl Handshake {
     fn check_eligible(&self, other: &PeerHello) -> Result<(), HandshakeError> {
         let listed = &self.party.listed;
         let reason = match self.party.terms.refuse(&other.terms) {
-            Some(membership::GossipRefusal::Cluster) => HandshakeRefusal::Cluster,
+            Some(GossipRefusal::Cluster) => HandshakeRefusal::Cluster,
             Some(_) => HandshakeRefusal::Parameters,
             None if other.keyed != self.party.key.is_some() => HandshakeRefusal::Key,
             None if !listed.as_ref().is_none_or(|ids| ids.iter().any(|id| **id == *other.id)) => {

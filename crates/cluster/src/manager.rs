@@ -16,18 +16,19 @@ use std::time::Duration;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::flushed::Flushed;
-use super::identity::{Boot, Identity, NodeKey};
 use super::manager_notice::{ManagerNotice, Replicated};
-use super::membership::{Membership, MembershipEvent, MembershipSettings};
+use super::membership::{Membership, MembershipEvent};
 use super::message::{Messages, NodeMessage};
-use super::node_usage::NodeUsage;
-use super::quorum::Replication;
 use super::roster::{Roster, RosterChange, RosterMember};
 use super::roster_consensus::{
     ConsensusEffect, ConsensusEvent, ConsensusMessage, RosterConsensus, Situation,
 };
 use super::view::View;
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::identity::{Boot, Identity, NodeKey};
+use ringlane_cluster_types::node_usage::NodeUsage;
+use ringlane_cluster_types::quorum::Replication;
+use ringlane_cluster_types::settings::MembershipSettings;
 use ringlane_ring::RingParameters;
 use ringlane_types::time::Instant;
 
@@ -64,9 +65,9 @@ mod upgrading;
 pub use admin::SteeringRefusal;
 use bootstrap::Bootstrap;
 pub use clock_sync::SKEW_WARNING_MILLIS;
-pub use event::{LogLine, ManagerEffect, ManagerEvent, MemberStatus};
+pub use event::{LogLine, ManagerEffect, ManagerEvent};
 use freshness::Freshness;
-pub use hot_list::{HOT_KEYS_REPORTED, KeyRates};
+pub use hot_list::HOT_KEYS_REPORTED;
 use hot_list::{HotList, Reporter};
 pub use hot_points::HOT_POINTS_MAX;
 use hot_points::HotPoints;
@@ -77,7 +78,6 @@ use outdated::Standing;
 use rebalancing::{Rebalancing, Status};
 use rejoin::Returning;
 use replicated::Reports;
-pub use report::Departure;
 
 /// Interval at which the manager re-evaluates its goals and reports its status to the other nodes.
 const ROUND_PERIOD: Duration = Duration::from_secs(1);

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use super::flushed::Flushed;
-use super::identity::{Boot, NodeKey};
 use super::message::ForgottenNode;
-use super::recovery_metadata::RecoveryMetadata;
 use super::view::View;
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_types::time::Instant;
 
 /// A period in which no write has missed a replica, except writes still in progress at its end.

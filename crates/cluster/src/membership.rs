@@ -40,8 +40,10 @@ use foca::{Foca, NoCustomBroadcast, OwnedNotification};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::identity::{Boot, IDENTITY_BYTES_MAX, Identity, IdentityCodec, NodeKey, Role};
-use super::keys::{Keyring, TAG_BYTES};
+use ringlane_cluster_types::identity::{
+    Boot, IDENTITY_BYTES_MAX, Identity, IdentityCodec, NodeKey, Role,
+};
+use ringlane_cluster_types::keys::{Keyring, TAG_BYTES};
 use ringlane_types::time::Instant;
 
 mod admission;
@@ -49,7 +51,6 @@ mod contacts;
 mod datagrams;
 mod envelope;
 mod event;
-mod fingerprint;
 mod incoming;
 mod suspicion;
 mod swim_timers;
@@ -62,12 +63,10 @@ use admission::Admission;
 use contacts::{Contacts, Secret};
 use datagrams::Datagrams;
 use envelope::Envelope;
-pub(crate) use event::FORGET_AFTER;
 use event::swim;
-pub use event::{
-    Health, HealthCheckSettings, MembershipEffect, MembershipEvent, MembershipSettings,
-};
-pub use fingerprint::{ClusterFingerprint, GossipRefusal};
+pub use event::{MembershipEffect, MembershipEvent};
+use ringlane_cluster_types::settings::MembershipSettings;
+use ringlane_cluster_types::status::Health;
 use suspicion::Suspicions;
 use swim_timers::SwimTimers;
 use trailer::TRAILER_BYTES;

@@ -13,16 +13,14 @@
 //! record   version u64 | bits u8 | deadline u64? | flags u32? | marks u8? | token u64? | form u8? | value: the rest
 //! ```
 
-use super::record::{Content, Form, Live, Record};
-use super::version::Version;
+use ringlane_cluster_types::record::{Content, Form, Live, Record};
+use ringlane_cluster_types::version::Version;
 use ringlane_ring::Point;
-use ringlane_types::ValueType;
-use ringlane_types::codec;
 use ringlane_types::key::Key;
-use ringlane_types::request::Consistency;
-use ringlane_types::request::Value;
+use ringlane_types::request::{Consistency, Value};
 use ringlane_types::time::Deadline;
 use ringlane_types::wire::{CodecError, Reader, Writer};
+use ringlane_types::{ValueType, codec};
 
 mod collection;
 mod intent;
@@ -38,7 +36,7 @@ mod wait;
 
 pub use collection::CollectionMessage;
 pub use intent::{IntentMessage, KeyReport, ReplicaReport, Sighting};
-pub(crate) use intent::{put_rows, read_rows};
+pub use intent::{put_rows, read_rows};
 pub use lease::LeaseMessage;
 pub use leave::{ForgottenNode, LeaveMessage};
 pub use migration::{MigrationMessage, MigrationStage};
@@ -54,7 +52,7 @@ pub struct OperationId(pub u64);
 
 impl OperationId {
     /// The number of low bits that index the table. The rest of the lower half counts rounds.
-    pub(crate) const SLOT_BITS: u32 = 20;
+    pub const SLOT_BITS: u32 = 20;
 }
 
 /// The role in which a node gets a [`Forward`]. Only a cluster with several groups uses the last three.
@@ -240,7 +238,7 @@ const AMENDED: u8 = 0x81;
 impl<'b> Message<'b> {
     /// Whether `message` is a forwarded request, or the reply to one.
     #[inline]
-    pub(crate) fn is_forwarding(message: &[u8]) -> bool {
+    pub fn is_forwarding(message: &[u8]) -> bool {
         matches!(message.first(), Some(&(tag::FORWARD | tag::FORWARD_REPLY)))
     }
 
@@ -374,7 +372,7 @@ impl<'b> Message<'b> {
     /// Returns the operation whose record the receiver will access, if `bytes` is a reply to
     /// [`Message::Read`] or [`Message::Fetch`].
     #[inline]
-    pub(crate) fn replied_read(bytes: &[u8]) -> Option<OperationId> {
+    pub fn replied_read(bytes: &[u8]) -> Option<OperationId> {
         let mut reader = Reader::new(bytes);
         let tag = reader.u8().ok()?;
         (tag == tag::READ_REPLY).then_some(OperationId(reader.u64().ok()?))
@@ -460,7 +458,10 @@ pub fn behind_length(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     out.put_u32(0);
     write(out);
     let bytes = out.len() - start - 4;
-    assert!(bytes <= super::frame::BODY_BYTES_MAX, "a message of {bytes} bytes fits no frame");
+    assert!(
+        bytes <= ringlane_cluster_types::link::BODY_BYTES_MAX,
+        "a message of {bytes} bytes fits no frame"
+    );
     let bytes = bytes as u32;
     out[start..start + 4].copy_from_slice(&bytes.to_le_bytes());
 }
@@ -502,7 +503,7 @@ pub(crate) fn write_record(record: &Record<'_>, out: &mut Vec<u8>) {
 }
 
 /// Decodes the whole rest as a record.
-pub(crate) fn read_record<'b>(reader: &mut Reader<'b>) -> Result<Record<'b>, CodecError> {
+pub fn read_record<'b>(reader: &mut Reader<'b>) -> Result<Record<'b>, CodecError> {
     let (version, bits) = (Version(reader.u64()?), reader.u8()?);
     let has = |bit| bits & bit != 0;
     if bits & !bit::KNOWN != 0 || (bits != 0 && !has(bit::LIVE)) {

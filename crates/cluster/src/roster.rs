@@ -14,10 +14,10 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::identity::{Boot, NodeKey};
-use super::link::{GROUPS_VERSION, VERSION, VERSION_MIN};
-use super::quorum::AgreedQuorums;
-use super::version::TieBreaker;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::link::{GROUPS_VERSION, VERSION, VERSION_MIN};
+use ringlane_cluster_types::quorum::AgreedQuorums;
+use ringlane_cluster_types::version::TieBreaker;
 use ringlane_ring::{
     Arcs, NODE_ID_BYTES_MAX, NODES_MAX, Ring, RingError, RingNode, RingParameters, ZONE_BYTES_MAX,
 };
@@ -195,7 +195,7 @@ impl Roster {
     }
 
     /// Its position among the groups.
-    pub(crate) fn place_of_group(&self, arcs: &Arcs) -> Option<usize> {
+    pub fn place_of_group(&self, arcs: &Arcs) -> Option<usize> {
         self.groups.binary_search_by(|group| group.arcs.cmp(arcs)).ok()
     }
 

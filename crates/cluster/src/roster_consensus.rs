@@ -29,8 +29,8 @@ use std::time::Duration;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::identity::{Boot, NodeKey};
 use super::roster::{Roster, RosterChange, RosterMember};
+use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_types::time::Instant;
 
 mod event;

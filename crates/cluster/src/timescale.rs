@@ -10,7 +10,7 @@ use ringlane_types::time::Instant;
 /// A smaller offset is not corrected.
 pub(crate) const DEAD_BAND_MILLIS: i64 = 50;
 /// A node may join with this lead or lag, which bounds how much that shortens a TTL.
-pub(crate) const LEAD_MILLIS_MAX: i64 = 100;
+pub const LEAD_MILLIS_MAX: i64 = 100;
 /// A standalone node steps its time if the offset is larger.
 const SLEWED_MILLIS_MAX: i64 = 1000;
 /// A faster clock shortens TTLs, so this stays within the drift that Redlock clients allow for.
@@ -71,7 +71,7 @@ impl ClockAdjustment {
 }
 
 /// The longest time that passes on one slewing clock while `span` passes on another.
-pub(crate) fn stretched(span: Duration) -> Duration {
+pub fn stretched(span: Duration) -> Duration {
     span * u32::from(100 + SPEEDUP_PERCENT) / u32::from(100 - SLOWDOWN_PERCENT)
 }
 

@@ -13,16 +13,19 @@
 //! restart, and in a cluster without strict quorums, they may hold the only copies. The transfer is
 //! then an *exchange*: every member copies all its ranges from those nodes.
 
+use std::cmp::Reverse;
 use std::sync::{Arc, OnceLock};
 
 use arrayvec::ArrayVec;
 
-use super::identity::{Boot, NodeKey};
-use super::quorum::Replication;
 use super::roster::{GroupTerm, Roster, RosterChange, RosterMember};
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::quorum::Replication;
+use ringlane_cluster_types::term::NodeId;
 use ringlane_ring::{
     ArcIndex, Arcs, NodeIndex, Point, REPLICAS_MAX, Ring, RingError, RingParameters,
 };
+use ringlane_types::key::{Database, Databases, Key};
 
 mod departures;
 
@@ -141,7 +144,7 @@ pub struct RangeTransfer {
     /// Sources that have synced their records to the others, or that an operator has forgotten.
     optional: Vec<NodeIndex>,
     /// How often a sync has restarted the copying.
-    pub(crate) pass: u16,
+    pub pass: u16,
 }
 
 /// The previous holders of a key's point.
@@ -163,7 +166,7 @@ impl RangeTransfer {
     }
 
     /// What this boot of `me` has to copy when `after` follows `before`, if anything.
-    pub(crate) fn between(
+    pub fn between(
         before: Option<Arc<View>>,
         after: &Arc<View>,
         (me, boot): (NodeKey, Boot),
@@ -203,7 +206,7 @@ impl RangeTransfer {
     }
 
     /// The previous holders of `point`.
-    pub(crate) fn holders(&self, point: Point, replication: Replication) -> Holders {
+    pub fn holders(&self, point: Point, replication: Replication) -> Holders {
         assert!(self.sources.len() == self.before.roster().members().len(), "one for each member");
         let ring = self.before.ring();
         let nodes: ArrayVec<_, REPLICAS_MAX> = match self.is_exchange {
@@ -236,7 +239,7 @@ impl RangeTransfer {
     }
 
     /// One point of every range in which neither list of replicas changes.
-    pub(crate) fn points(&self) -> impl Iterator<Item = Point> {
+    pub fn points(&self) -> impl Iterator<Item = Point> {
         [&self.before, &self.after]
             .into_iter()
             .flat_map(|view| (0..view.ring().point_count()).map(|point| view.ring().point(point).0))
@@ -273,7 +276,7 @@ impl Placement {
     /// The oldest transfer after `epoch` that `point` waits for; `None` if this node is a full
     /// replica of it, or not a replica.
     #[inline]
-    pub(crate) fn pending_transfer(
+    pub fn pending_transfer(
         &self,
         me: NodeKey,
         boot: Boot,
@@ -294,6 +297,35 @@ impl Placement {
 }
 
 const _: () = assert!(REPLICAS_MAX <= 8, "per-replica states are arrays of eight");
+
+/// The replicas of a cluster with a leader in `view`, the preferred leader first. The `incumbents` stay
+/// if they can, the first ones rather than the last.
+pub fn choose_replicas(view: &View, incumbents: &[NodeId]) -> Vec<NodeId> {
+    let ring = view.ring();
+    let key = Key { database: Database::FIRST, bytes: b"" };
+    let point = ring.point_of(key.placed_as(Databases::ALL));
+    let count = ring.replicas(point).len();
+    let mut candidates = Vec::from_iter(ring.walk(point).map(|it| view.member(it)).enumerate());
+    candidates.sort_by_key(|(_, member)| {
+        let seniority = incumbents.iter().position(|it| *it == NodeId::from(member.key));
+        seniority.unwrap_or(usize::MAX)
+    });
+    // As on the ring, a zone gets a further replica only when the others have as many.
+    let mut chosen: Vec<(usize, &RosterMember)> = Vec::new();
+    for round in 0..count {
+        for &(place, member) in &candidates {
+            let is_near =
+                |other: &RosterMember| !other.zone.is_empty() && other.zone == member.zone;
+            let has_space = chosen.iter().filter(|it| is_near(it.1)).count() <= round;
+            if chosen.len() < count && has_space && chosen.iter().all(|it| it.0 != place) {
+                chosen.push((place, member));
+            }
+        }
+    }
+    assert!(chosen.len() == count, "the ring has as many nodes");
+    chosen.sort_by_key(|(place, member)| (Reverse(member.rank), *place));
+    chosen.into_iter().map(|(_, member)| NodeId::from(member.key)).collect()
+}
 
 #[cfg(test)]
 mod tests {

@@ -14,16 +14,17 @@ use std::time::Duration;
 use super::etcd::EtcdConfig;
 use super::node_address::NodeAddress;
 use super::{Config, ConfigError, MIB, require};
-use ringlane_cluster::breaker::BreakerSettings;
-use ringlane_cluster::coordinator::{CoordinatorSettings, LEASE_MAX, LeaseSettings};
-use ringlane_cluster::hints::HintSettings;
-use ringlane_cluster::hot_keys::HotKeySettings;
-pub use ringlane_cluster::identity::Role;
-use ringlane_cluster::keys::AuthKey;
-use ringlane_cluster::link::ClientEndpoint;
-use ringlane_cluster::membership::{ClusterFingerprint, HealthCheckSettings, MembershipSettings};
-use ringlane_cluster::quorum::Replication;
-use ringlane_cluster::record::RetentionTimes;
+use ringlane_cluster_types::breaker::BreakerSettings;
+use ringlane_cluster_types::fingerprint::ClusterFingerprint;
+pub use ringlane_cluster_types::identity::Role;
+use ringlane_cluster_types::keys::AuthKey;
+use ringlane_cluster_types::link::ClientEndpoint;
+use ringlane_cluster_types::quorum::Replication;
+use ringlane_cluster_types::record::RetentionTimes;
+use ringlane_cluster_types::settings::{
+    CoordinatorSettings, HintSettings, HotKeySettings, LEASE_MAX, LeaseSettings,
+};
+use ringlane_cluster_types::settings::{HealthCheckSettings, MembershipSettings};
 use ringlane_ring::{
     NODE_ID_BYTES_MAX, NODES_MAX, POINTS_PER_WEIGHT, REPLICAS_MAX, RingHash, RingParameters,
     WEIGHT_MAX, ZONE_BYTES_MAX,
@@ -332,7 +333,7 @@ impl ClusterConfig {
     /// queue, which leaves space for other messages.
     pub fn effect_bytes_max(&self, item_bytes_max: u32) -> usize {
         let bytes = u64::from(item_bytes_max) + self.link_queue_bytes_max / 2;
-        bytes.min(ringlane_cluster::frame::BODY_BYTES_MAX as u64 - MIB / 2) as usize
+        bytes.min(ringlane_cluster_types::link::BODY_BYTES_MAX as u64 - MIB / 2) as usize
     }
 
     /// Over how many nodes clients may spread the reads of a hot key; `None` where they could see a stale value.

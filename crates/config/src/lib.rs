@@ -62,6 +62,8 @@ pub use pinning::Pinning;
 pub use redis_limits::RedisLimits;
 use ringlane_protocol::Limits;
 use ringlane_shard::{Eviction, LfuConfig, ShardConfig, Thresholds};
+#[doc(inline)]
+pub use ringlane_types::CORES_MAX;
 use ringlane_types::backing::{BackedPrefix, PREFIXES_MAX};
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::Consistency;
@@ -102,8 +104,6 @@ pub const CORE_CONNECTION_MEMORY_BYTES_MIN: u64 = MIB;
 /// Minimum default connection memory per core: space for several values of the default maximum
 /// size.
 pub const CORE_CONNECTION_MEMORY_BYTES: u64 = 4 * MIB;
-/// Maximum number of cores of one node.
-pub const CORES_MAX: usize = 256;
 /// Maximum connections of a node: half of the slots that the net ring's 24 bits can number; the
 /// other half is for links to other nodes.
 pub const CONNECTION_SLOTS: u32 = 1 << 23;

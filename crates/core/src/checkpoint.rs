@@ -3,12 +3,14 @@
 
 use std::sync::Arc;
 
-use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::message::behind_length;
-use ringlane_cluster::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
+use ringlane_cluster_types::term::NodeId;
 use ringlane_config::Config;
 use ringlane_journal::{JournalLayout, JournalRecord, JournalRecords, JournalReplay};
-use ringlane_replication::{NodeId, Position, Progress};
+use ringlane_replication::Progress;
 use ringlane_ring::{ArcIndex, Arcs, KeyPoints, KeySet};
 use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;

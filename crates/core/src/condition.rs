@@ -6,7 +6,7 @@ use crate::node::SharedNode;
 use crate::shared_replication::SharedReplication;
 use copy_meter::{CopyMeter, Reading};
 use ringlane_cluster::manager::ClusterManager;
-use ringlane_cluster::node_condition::{CopyProgress, NodeCondition, Problem, RolePorts};
+use ringlane_cluster_types::node_condition::{CopyProgress, NodeCondition, Problem, RolePorts};
 use ringlane_metrics::stats::{distribution, status};
 use ringlane_ring::{Point, RING_LENGTH};
 

@@ -11,24 +11,26 @@ use std::sync::Arc;
 use super::connection::moving::Detached;
 use super::links::NewLink;
 use super::quota::Meter;
-use ringlane_cluster::coordinator::{AckCount, ClientRef};
 use ringlane_cluster::dialler::LinkId;
-use ringlane_cluster::flushed::Flushed;
-use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{WaitNote, Waiter};
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::version::Version;
 use ringlane_config::ListenerKind;
-use ringlane_engine::{AckCountRequester, BigKeysReport, PrefixCounters, Transaction};
+use ringlane_coordinator::{AckCount, ClientRef};
+use ringlane_engine::{AckCountRequester, Transaction};
 use ringlane_io::Token;
 use ringlane_metrics::stats::slot_map::SlotMap;
 use ringlane_metrics::stats::{ConnectionStats, CoreStats};
 use ringlane_protocol::admin_command::Classes;
+use ringlane_protocol::prefixes::PrefixCounters;
 use ringlane_protocol::resp::{ClientAction, ClientFilter};
 use ringlane_protocol::text::Dump;
 use ringlane_pubsub::ChangedKeys;
 use ringlane_ring::slot_of;
+use ringlane_shard::stats::big_keys::BigKeysReport;
 use ringlane_shard::{ReassignOutcome, ScanCursor};
 use ringlane_types::ValueType;
 use ringlane_types::call::KeyCommand;
@@ -304,7 +306,7 @@ pub enum KeySlots {
     /// The slots for which clients are routed to this node.
     Own(Arc<SlotMap>),
     /// All slots, but only the keys that this node lists for its cluster.
-    Listed(Arc<ringlane_cluster::coordinator::Listers>),
+    Listed(Arc<ringlane_coordinator::Listers>),
 }
 
 impl KeySlots {
@@ -422,7 +424,7 @@ pub enum CoreEvent {
     /// The key at this ring point is hot on the core.
     Hot(ringlane_ring::Point),
     /// The most requested keys of this core, with their request rates.
-    Asked(u16, ringlane_cluster::manager::KeyRates),
+    Asked(u16, ringlane_cluster_types::status::KeyRates),
     /// The core may have lost tombstones that arrived before this time.
     TombstonesLost(Instant),
     /// The writes that this core has coordinated in this time have reached all their replicas.

@@ -20,10 +20,11 @@ use crate::held_sends::HeldSends;
 use ringlane_cluster::flow::{Arrivals, Class, Gathering, Sending};
 use ringlane_cluster::frame::Opener;
 use ringlane_cluster::handshake::LinkSession;
-use ringlane_cluster::identity::{Boot, NodeKey};
-use ringlane_cluster::link::{LinkEvent, Peer, PeerBuffer};
-use ringlane_io::loans;
-use ringlane_io::{Host, IoEvent, IoQueue, IoRequest, ReceiveEnd, SendBuffer, SendOutcome, Token};
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::link::{LinkEvent, Peer, PeerBuffer};
+use ringlane_io::{
+    Host, IoEvent, IoQueue, IoRequest, ReceiveEnd, SendBuffer, SendOutcome, Token, loans,
+};
 use ringlane_metrics::latency::LatencyHistogram;
 use ringlane_metrics::stats::LinkCounters;
 

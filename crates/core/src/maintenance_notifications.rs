@@ -18,7 +18,7 @@ use crate::connection::{Life, List};
 use crate::context::CoreContext;
 use crate::node::SharedNode;
 use crate::topology;
-use ringlane_cluster::link::ClientEndpoint;
+use ringlane_cluster_types::link::ClientEndpoint;
 use ringlane_metrics::stats::ClusterView;
 use ringlane_metrics::stats::announcements::{moving, successors};
 use ringlane_protocol::Decoder;

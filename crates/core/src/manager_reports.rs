@@ -4,10 +4,10 @@
 use std::sync::Mutex;
 
 use crate::shared_journal::POISON;
-use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::message::MigrationStage;
 use ringlane_cluster::roster::RosterChange;
+use ringlane_cluster_types::identity::NodeKey;
 
 /// A report to the cluster manager.
 #[derive(Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Executes commands about the whole node, such as INFO and `stats`: queries every core, combines
 //! the results and replies to the client.
 
-use ringlane_cluster::link::Peer;
+use ringlane_cluster_types::link::Peer;
 use ringlane_metrics::stats::ProcessStats;
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -21,9 +21,11 @@ use crate::transactions::send_off_flush;
 use big_keys::reply_big_keys;
 use command_plan::Job;
 use listings::{Listed, Listing};
-use ringlane_cluster::version::Version;
-use ringlane_engine::{BigKeysReport, Engine, PrefixCounters};
+use ringlane_cluster_types::version::Version;
+use ringlane_engine::Engine;
 use ringlane_io::layer::Reload;
+use ringlane_protocol::prefixes::PrefixCounters;
+use ringlane_shard::stats::big_keys::BigKeysReport;
 
 use crate::topology;
 use ringlane_metrics::stats::keyspace::KeysTopic;

@@ -4,7 +4,7 @@
 //! messages, and disconnects subscribers that read too slowly.
 
 use crate::links::LinkTable;
-use ringlane_cluster::coordinator::PeerTicket;
+use ringlane_coordinator::PeerTicket;
 use ringlane_io::Token;
 use slab::Slab;
 use std::collections::{BTreeMap, VecDeque};

@@ -12,8 +12,8 @@ use crate::context::CoreContext;
 use crate::links::LinkTable;
 use crate::node::SharedNode;
 use crate::node_commands::peer_queries::{OF_SCRIPTS, SCRIPTS};
-use ringlane_cluster::identity::NodeKey;
-use ringlane_cluster::link::Peer;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::link::Peer;
 use ringlane_scripts::Scripts;
 use ringlane_types::time::Instant;
 

@@ -4,20 +4,22 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringlane_cluster::coordinator::{Coordinator, CoordinatorSettings};
-use ringlane_cluster::frame::BODY_BYTES_MAX;
 use ringlane_cluster::handshake::Party;
-use ringlane_cluster::identity::{Identity, NodeKey};
 use ringlane_cluster::manager::{ClusterManager, ManagerSettings};
+use ringlane_cluster_types::identity::{Identity, NodeKey};
+use ringlane_cluster_types::link::BODY_BYTES_MAX;
+use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_config::{ClusterConfig, Config};
-use ringlane_engine::{Engine, EngineConfig, HotKeySampler, PrefixCounters};
+use ringlane_coordinator::Coordinator;
+use ringlane_engine::{Engine, EngineConfig, HotKeySampler};
+use ringlane_protocol::prefixes::PrefixCounters;
 use ringlane_pubsub::PubSub;
 use ringlane_types::hash::HashSecret;
 
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
 use crate::node_commands::script_facts::ScriptFacts;
-use ringlane_cluster::membership::MembershipSettings;
+use ringlane_cluster_types::settings::MembershipSettings;
 use ringlane_engine::ScriptHost;
 use std::sync::Arc;
 

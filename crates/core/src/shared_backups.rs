@@ -16,8 +16,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use crate::shared_journal::POISON;
-use ringlane_cluster::coordinator::Listers;
-use ringlane_cluster::identity::NodeKey;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_coordinator::Listers;
 use ringlane_ring::NodeIndex;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};

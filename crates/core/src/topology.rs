@@ -4,8 +4,8 @@
 use std::hash::{DefaultHasher, Hasher};
 
 use super::node::SharedNode;
-use ringlane_cluster::link::ClientEndpoint;
-use ringlane_cluster::membership::Health;
+use ringlane_cluster_types::link::ClientEndpoint;
+use ringlane_cluster_types::status::Health;
 use ringlane_config::node_address::NodeAddress;
 use ringlane_config::{ClusterConfig, Config};
 use ringlane_metrics::stats::{ClusterView, RingNodeView};

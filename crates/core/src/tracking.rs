@@ -20,7 +20,7 @@ use crate::links::LinkTable;
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
 use keyspace_events::{Announcer, in_json};
-use ringlane_cluster::coordinator::Coordinator;
+use ringlane_coordinator::Coordinator;
 use ringlane_engine::Engine;
 use ringlane_pubsub::{BEHIND_SLOT, ChangedKey, ChangedKeys};
 use ringlane_shard::ShardChange;

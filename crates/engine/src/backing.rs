@@ -17,8 +17,8 @@ use crate::cluster::{PeerOutbox, ReplicaRequest};
 use crate::response_hooks::count_prefix;
 use crate::storage::{CLUSTERED, STANDALONE};
 use crate::{Engine, Outbox, ParsedRequest, Session};
-use ringlane_cluster::coordinator::{ClientRef, Coordinator};
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::version::Version;
+use ringlane_coordinator::{ClientRef, Coordinator};
 use ringlane_protocol::compact::work::{RESPONSE_BYTES, WorkQuery, read_followed, write_entry};
 use ringlane_types::backing::{
     BackedPrefix, BackingError, BackingMode, LeaseRequest, LoadedRow, WorkEntry, WorkOutcome,

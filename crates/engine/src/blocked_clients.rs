@@ -248,7 +248,7 @@ impl BlockedClients {
 mod tests {
     use super::*;
     use ValueType::{List, SortedSet, Stream};
-    use ringlane_cluster::identity::NodeKey;
+    use ringlane_cluster_types::identity::NodeKey;
 
     fn key() -> KeyBuf {
         ringlane_types::key::Key::from(b"jobs").into()

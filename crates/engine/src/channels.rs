@@ -12,7 +12,7 @@ use std::mem;
 use super::{BoundedOutput, Engine, Outbox, Session, Stop};
 use crate::admission::BUSY;
 use crate::message_order::Place;
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_coordinator::ClientRef;
 use ringlane_protocol::compact::push::encode_invalidation;
 use ringlane_protocol::pipeline::{Allowed, Order};
 use ringlane_protocol::resp::{

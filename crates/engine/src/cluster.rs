@@ -10,19 +10,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use arrayvec::ArrayVec;
-use ringlane_cluster::coordinator::PeerTicket;
+use ringlane_coordinator::PeerTicket;
 use ringlane_types::data::{DataWriter, EncodedResp};
 
 use super::store::{ShardStore, enable_tombstones};
 use super::{BATCH, Engine, Session};
 use crate::tracking::Invalidated;
-use ringlane_cluster::coordinator::{AckCount, ClientRef, Coordinator, Effects, NotStored, Turn};
-use ringlane_cluster::flushed::Flushed;
-use ringlane_cluster::link::{Peer, PeerBuffer};
-use ringlane_cluster::message::Messages;
-use ringlane_cluster::message::WaitNote;
-use ringlane_cluster::record::RetentionTimes;
-use ringlane_cluster::version::Version;
+use ringlane_cluster::message::{Messages, WaitNote};
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::link::{Peer, PeerBuffer};
+use ringlane_cluster_types::record::RetentionTimes;
+use ringlane_cluster_types::version::Version;
+use ringlane_coordinator::{AckCount, ClientRef, Coordinator, Effects, NotStored, Turn};
 use ringlane_ring::Point;
 use ringlane_shard::{Shard, ShardChange};
 use ringlane_types::call::Arguments;

@@ -8,7 +8,9 @@
 use std::time::Duration;
 
 use crate::{Batch, ParsedRequest};
-use ringlane_cluster::hot_keys::{HotKey, HotKeySettings, HotKeys, listed};
+use ringlane_cluster_types::settings::HotKeySettings;
+use ringlane_cluster_types::status::{HotKey, listed};
+use ringlane_coordinator::hot_keys::HotKeys;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;

@@ -21,8 +21,8 @@ use arrayvec::ArrayVec;
 
 use cluster::PeerOutbox;
 
-use ringlane_cluster::coordinator::ClientRef;
-use ringlane_cluster::hot_keys::HotKeySettings;
+use ringlane_cluster_types::settings::HotKeySettings;
+use ringlane_coordinator::ClientRef;
 use ringlane_programs::Executor;
 use ringlane_protocol::command_stats::CommandStats;
 use ringlane_protocol::pipeline::{Claim, Pipeline};
@@ -31,14 +31,13 @@ use ringlane_protocol::watch::{Stream, WatchFilter};
 use ringlane_protocol::{Decoder, Output, ReplyContext};
 use ringlane_pubsub::{PubSub, SubscriberId};
 use ringlane_shard::Shard;
-use ringlane_types::Budget;
-use ringlane_types::DatabaseMap;
 use ringlane_types::channel::Publication;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::request::{Consistency, Request};
 use ringlane_types::time::Instant;
 use ringlane_types::users::User;
+use ringlane_types::{Budget, DatabaseMap};
 
 /// Requests parsed and prefetched together. Enough to hide memory latency, few enough that the
 /// prefetched lines are still in the first-level cache when they are used.
@@ -64,7 +63,6 @@ mod neighbours;
 mod output;
 mod pipelined_writes;
 mod placement;
-mod prefixes;
 mod progress;
 mod quantum;
 mod recovery_metadata;
@@ -83,7 +81,7 @@ mod written_keys;
 
 use admission::Admission;
 pub use admission::{Denials, Denied, Leadership, LoadingState, Quorums, ReplicaDemand};
-pub use big_keys::{BIG_KEYS_PER_TYPE, BigKey, BigKeysReport, BigKeysScan};
+pub use big_keys::BigKeysScan;
 pub use blocked_clients::{BlockedClients, PLACE_BYTES, RENEW_EVERY, Stock};
 pub use channels::MESSAGES_PER_REQUEST;
 pub use cluster::{AckCountRequester, QueryEvent};
@@ -93,19 +91,16 @@ use forwarding::TunnelUse;
 pub use hot_key_sampler::HotKeySampler;
 pub use micro_clock::MicroClock;
 pub use output::BoundedOutput;
-pub use prefixes::{
-    PREFIX_DELIMITER, PREFIX_WINDOWS, PREFIXES_MAX, PrefixCounters, PrefixCounts, PrefixReads,
-};
 pub use progress::{Progress, Stop};
 pub use quantum::WORK_WEIGHT;
 pub use response_hooks::{Monitor, ResponseHooks, Tap, WATCHERS_MAX, WatchedClient};
+use ringlane_protocol::timed_calls::TimedCalls;
 use router::Router;
 pub use sequencer::Sequencer;
 pub use serve::{CoreRequest, Served};
 pub use storage::Outcome;
 use storage::Storage;
 use streaming::StreamingBody;
-pub use timing::TimedCalls;
 pub use tracking::Invalidated;
 pub use traffic::Traffic;
 use transaction::execution::Execution;

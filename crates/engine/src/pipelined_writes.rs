@@ -8,7 +8,7 @@
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_coordinator::ClientRef;
 use ringlane_types::hash::HashSecret;
 
 /// The writes that a core's connections have sent through the mesh. A write stays here until its

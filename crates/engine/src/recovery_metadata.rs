@@ -1,4 +1,4 @@
-//! Encodes a core's [recovery metadata](ringlane_cluster::recovery_metadata), which says which
+//! Encodes a core's [recovery metadata](ringlane_cluster_types::recovery_metadata), which says which
 //! cluster the data belongs to and how current it is, for snapshots, the write-ahead log and warm
 //! restarts.
 

@@ -1,7 +1,7 @@
 //! Post-processes every response: hides CAS tokens if they are disabled, counts key prefixes for
 //! `stats detail`, and feeds MONITOR and memcached's `watch`.
 
-use crate::PrefixCounters;
+use ringlane_protocol::prefixes::PrefixCounters;
 use ringlane_types::call::KeyCommand;
 use ringlane_types::codec;
 use ringlane_types::request::{Operation, Request, Response};

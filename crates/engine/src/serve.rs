@@ -10,7 +10,7 @@ use crate::cluster::{PeerOutbox, ReplicaRequest};
 use crate::transaction::claims::is_claim;
 use crate::transaction::locks::QueuedRequest;
 use crate::{BATCH, Engine, LoadingState, Outcome};
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_coordinator::ClientRef;
 use ringlane_ring::Point;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;

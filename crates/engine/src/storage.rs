@@ -12,7 +12,7 @@ use crate::ResponseHooks;
 use crate::cluster::{ClusterPart, PeerOutbox, ReplicaRequest, TurnEffects};
 use crate::response_hooks::count_prefix;
 use crate::store::ShardStore;
-use ringlane_cluster::coordinator::{ClientRef, Coordinator, Turn};
+use ringlane_coordinator::{ClientRef, Coordinator, Turn};
 use ringlane_ring::Point;
 use ringlane_shard::Shard;
 use ringlane_types::key::Key;

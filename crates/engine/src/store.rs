@@ -1,10 +1,10 @@
 //! Adapts the shard to the `ReplicaStore` interface, through which the cluster reads and writes
 //! records.
 
-use ringlane_cluster::delta::SentDelta;
-use ringlane_cluster::record::{Content, Form, Live, Record, RecordBuf, RetentionTimes};
-use ringlane_cluster::store::{Merged, Refusal, ReplicaStore, Scanned, SliceMark};
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::record::{Content, Form, Live, Record, RecordBuf, RetentionTimes};
+use ringlane_cluster_types::version::Version;
+use ringlane_coordinator::delta::SentDelta;
+use ringlane_coordinator::store::{Merged, Refusal, ReplicaStore, Scanned, SliceMark};
 use ringlane_shard::{
     AmendError, CollectionEffect, LiveRecord, Overdraft, PutRecordError, Shard, StoredRecord,
     TombstonePolicy,

@@ -1,7 +1,7 @@
 //! Records the keys that a connection writes, so that WAIT can count the replicas that hold them.
 
 use crate::Session;
-use ringlane_cluster::coordinator::Coordinator;
+use ringlane_coordinator::Coordinator;
 use ringlane_protocol::Decoder;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::program::ProgramCall;

@@ -3,7 +3,7 @@
 use std::ops::{BitAnd, BitOrAssign};
 
 use crate::sync::{AtomicU64, Ordering};
-use ringlane_config::CORES_MAX;
+use ringlane_types::CORES_MAX;
 
 const WORDS: usize = CORES_MAX.div_ceil(64);
 

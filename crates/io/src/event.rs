@@ -2,7 +2,7 @@
 
 use std::os::fd::OwnedFd;
 
-use ringlane_config::{ListenerKind, ListenerReach};
+use ringlane_protocol::listener::{ListenerKind, ListenerReach};
 
 use crate::{SendBuffer, Token};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::Placement;
-use ringlane_metrics::stats::{ConnectionAddress, ProcessStats};
+use ringlane_types::process::{ConnectionAddress, ProcessStats};
 
 /// The operating system, as the cores of one node see it. No method blocks.
 pub trait Platform: Debug + Send + Sync {

@@ -26,7 +26,7 @@ pub struct Token {
 
 /// The bits of a generation that count.
 const COUNT_BITS: u32 = 24;
-const _: () = assert!(ringlane_config::CORES_MAX <= 1 << (32 - COUNT_BITS));
+const _: () = assert!(ringlane_types::CORES_MAX <= 1 << (32 - COUNT_BITS));
 
 impl Token {
     /// The generation that follows `generation` in a slot of `core`.

@@ -37,6 +37,7 @@ pub mod http;
 mod key_peek;
 mod limits;
 mod line_buffer;
+pub mod listener;
 mod login;
 mod login_step;
 pub mod memcached_binary;
@@ -44,8 +45,10 @@ mod memcached_command;
 mod node_query;
 mod numbers;
 pub mod pipeline;
+pub mod prefixes;
 pub mod resp;
 pub mod text;
+pub mod timed_calls;
 pub mod watch;
 
 #[cfg(test)]

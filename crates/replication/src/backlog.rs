@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::Position;
+use ringlane_cluster_types::position::Position;
 
 /// What an entry is counted as, besides its records.
 const ENTRY_BYTES: u64 = 48;

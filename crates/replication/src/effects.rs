@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::{Message, NodeId, Position, Progress};
+use crate::{Message, Progress};
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::term::NodeId;
 
 /// A change of the replica's store. Every record enters a follower as [`Change::Apply`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Members, NodeId, Position, Progress, Term};
+use crate::Progress;
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::term::{Members, NodeId, Term};
 
 /// The promises that the leader of a term has collected.
 #[derive(Debug)]

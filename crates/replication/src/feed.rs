@@ -10,7 +10,9 @@
 use bytes::Bytes;
 
 use crate::backlog::{Backlog, Demand};
-use crate::{Body, CopyScope, Effects, Message, NodeId, PartOutcome, PartQuery, Position};
+use crate::{Body, CopyScope, Effects, Message, PartOutcome, PartQuery};
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::term::NodeId;
 
 /// A request for a replica's log.
 #[derive(Clone, Copy, Debug)]

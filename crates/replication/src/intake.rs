@@ -8,7 +8,9 @@
 //! after which the link's failure begins a new session.
 
 use crate::local_log::LocalLog;
-use crate::{Body, CopyScope, Effects, Message, NodeId, NotStored, Position};
+use crate::{Body, CopyScope, Effects, Message, NotStored};
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::term::NodeId;
 
 /// A session at its subscriber.
 #[derive(Debug)]

@@ -1,6 +1,7 @@
 //! What a leader knows of its members: which entries are committed, and which reads are confirmed.
 
-use crate::{NodeId, Position, Term};
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::term::{NodeId, Term};
 
 /// The replies of one member, in this term.
 #[derive(Clone, Copy, Debug, Default)]

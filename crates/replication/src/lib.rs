@@ -25,15 +25,14 @@ mod intake;
 mod leader;
 mod local_log;
 mod message;
-mod position;
+mod progress;
 mod replica;
-mod term;
+pub mod succession;
 mod testimony;
 
 pub use effects::{Change, Effects, Event, NotStored, PartOutcome, PartQuery};
 pub use leader::Acknowledged;
 pub use message::{Body, CopyScope, Message, put_length, read_with_length};
-pub use position::{Position, Progress};
+pub use progress::Progress;
 pub use replica::{Barrier, Limits, Outcome, Replica, Start};
-pub use term::{Members, NodeId, Term};
 pub use testimony::Testimony;

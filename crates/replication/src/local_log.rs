@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use crate::backlog::{Backlog, Demand};
-use crate::{Change, Effects, NotStored, Position, Progress};
+use crate::{Change, Effects, NotStored, Progress};
+use ringlane_cluster_types::position::Position;
 
 /// The log of one replica.
 #[derive(Debug)]

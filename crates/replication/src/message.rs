@@ -5,7 +5,8 @@
 
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
-use crate::{Position, Progress};
+use crate::Progress;
+use ringlane_cluster_types::position::Position;
 
 /// A message. Its receiver ignores it after promising a higher term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

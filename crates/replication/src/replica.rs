@@ -9,7 +9,9 @@ use crate::feed::Subscription;
 use crate::intake::Intake;
 use crate::leader::{Acknowledged, Leader};
 use crate::local_log::LocalLog;
-use crate::{Body, Effects, Event, Message, NodeId, Position, Progress, Term, Testimony};
+use crate::{Body, Effects, Event, Message, Progress, Testimony};
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::term::{NodeId, Term};
 use source::Source;
 
 /// The bounds of a replica's memory.

@@ -3,7 +3,8 @@
 //! Every committed entry is on one of them. So if one member's log includes those of the others, it has all. Its keys are then
 //! current, except those that it has changed after the last position which is known to be committed.
 
-use crate::{Position, Term};
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::term::Term;
 
 /// Where the log of a complete member stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

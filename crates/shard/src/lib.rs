@@ -66,7 +66,7 @@ mod replaying;
 mod replica_reads;
 mod restart_metadata;
 mod slab;
-mod stats;
+pub mod stats;
 mod store;
 mod ttl_wheel;
 mod undo;

@@ -1,5 +1,7 @@
 //! Statistics of a shard: gauges, statistics per slab class, and a scan over all items.
 
+pub mod big_keys;
+
 use crate::Shard;
 use crate::eviction::ChunkState;
 use crate::index::BUCKET_BYTES;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use ringlane_cluster::dialler::Dialler;
 use ringlane_cluster::handshake::Party;
-use ringlane_cluster::identity::NodeKey;
-use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
 use ringlane_cluster::manager::ClusterManager;
-use ringlane_cluster::membership::Health;
-use ringlane_cluster::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::link::{ClientEndpoint, PeerFacts};
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster_types::status::Health;
 use ringlane_core::{SharedNode, setup};
 use ringlane_types::time::Instant;
 

@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
-use ringlane_cluster::recovery_metadata::RecoveryMetadata;
-use ringlane_core::Checkpoint;
-use ringlane_core::SharedNode;
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_core::shared_journal::{POISON, SharedJournal};
+use ringlane_core::{Checkpoint, SharedNode};
 use ringlane_engine::Engine;
 use ringlane_journal::{
     FORMAT_VERSION, JournalIntake, JournalLane, JournalRecord, JournalRecovery, JournalReplay,

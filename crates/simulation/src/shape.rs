@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ringlane_cluster::identity::Role;
+use ringlane_cluster_types::identity::Role;
 use ringlane_config::{ClusterConfig, Config, Fsync, JournalConfig, RedisLimits, SnapshotConfig};
 use ringlane_core::shared_replication::LogLimits;
 use ringlane_types::key::Databases;

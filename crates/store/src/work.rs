@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::version::Version;
 use ringlane_types::backing::RowCondition;
 
 /// The nodes' clocks differ by at most 30 s, and a client waits for at most 5 s.

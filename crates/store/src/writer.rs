@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::version::Version;
 use ringlane_types::backing::RowCondition;
 
 use crate::failure::{Failure, Kind};

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bumpalo::Bump;
 
-use ringlane_cluster::coordinator::ClientRef;
-use ringlane_cluster::link::Peer;
+use ringlane_cluster_types::link::Peer;
+use ringlane_coordinator::ClientRef;
 use ringlane_engine::cluster::{NoPeers, PeerOutbox};
 use ringlane_engine::{
     BoundedOutput, CoreRequest, Engine, EngineConfig, Outbox, Session, Stop, Transaction,
@@ -18,11 +18,10 @@ use ringlane_engine::{
 use ringlane_protocol::pipeline::{Claim, Completion};
 use ringlane_protocol::{AdminReply, Context, Limits, Output, encode_admin};
 use ringlane_shard::ShardConfig;
-use ringlane_types::Budget;
-use ringlane_types::codec;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{Consistency, ItemRef, Request, Value};
 use ringlane_types::time::Instant;
+use ringlane_types::{Budget, codec};
 
 /// The moment at which everything happens.
 pub const NOW: Instant = Instant::from_millis(1_800_000_000_000);

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::node::NOW;
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_coordinator::ClientRef;
 use ringlane_engine::Transaction;
 use ringlane_journal::{
     FORMAT_VERSION, JournalBase, JournalDisk, JournalIntake, JournalLane, JournalQueue,

@@ -5,18 +5,17 @@
 //! records that the map still has, but every record that it returns must match the map. Both
 //! proptest and the fuzzer use this module.
 
-use ringlane_cluster::map_store::MapStore;
+use ringlane_coordinator::map_store::MapStore;
 use ringlane_types::hash::HashSecret;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringlane_cluster::record::{Content, Form, Live, Record, RecordBuf, RetentionTimes};
-use ringlane_cluster::store::ReplicaStore;
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::record::{Content, Form, Live, Record, RecordBuf, RetentionTimes};
+use ringlane_cluster_types::version::Version;
+use ringlane_coordinator::store::ReplicaStore;
 use ringlane_engine::store::{ShardStore, enable_tombstones};
-use ringlane_shard::Shard;
-use ringlane_shard::{Eviction, ShardConfig};
+use ringlane_shard::{Eviction, Shard, ShardConfig};
 use ringlane_types::codec;
 use ringlane_types::key::{Database, Databases, Key, KeyBuf};
 use ringlane_types::request::{

@@ -30,6 +30,7 @@ mod memory;
 mod memory_pressure;
 mod packed_form;
 pub mod placeholder;
+pub mod process;
 pub mod program;
 mod reply_limit;
 pub mod request;
@@ -48,3 +49,6 @@ pub use memory::Memory;
 pub use memory_pressure::{GrowthLimit, MemoryPressure};
 pub use packed_form::PackedForm;
 pub use value_type::ValueType;
+
+/// Maximum number of cores of one node.
+pub const CORES_MAX: usize = 256;

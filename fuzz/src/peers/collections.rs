@@ -1,9 +1,9 @@
 //! Generates fuzzed replication messages for collections: records that hold a whole value, only a
 //! version or a delta, and the messages with which a stale replica fetches a large collection.
 
-use ringlane_cluster::delta::SentDelta;
 use ringlane_cluster::message::CollectionMessage;
-use ringlane_cluster::record::{Content, Form, Live, Record};
+use ringlane_cluster_types::record::{Content, Form, Live, Record};
+use ringlane_coordinator::delta::SentDelta;
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::request::Value;

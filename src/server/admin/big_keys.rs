@@ -8,9 +8,10 @@ use super::Admin;
 use super::reports::json_response;
 use crate::server::control_mesh::StatsRequest;
 use ringlane_admin::http::{self, HttpResponse, HttpStatus};
-use ringlane_engine::{BigKeysReport, PrefixCounters};
 use ringlane_metrics::stats::keyspace::KeysTopic;
 use ringlane_metrics::stats::tree;
+use ringlane_protocol::prefixes::PrefixCounters;
+use ringlane_shard::stats::big_keys::BigKeysReport;
 use ringlane_types::key::Databases;
 use ringlane_types::users::{KeyUse, User};
 

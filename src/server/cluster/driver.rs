@@ -10,13 +10,11 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::fmt;
-use std::io;
-use std::mem;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io, mem};
 
 use crate::server::tasks;
 use crate::server::tasks::{TcpListener, TcpStream};
@@ -34,10 +32,10 @@ use crate::server::node::Node;
 use crate::server::tasks::take_turns;
 use ringlane_cluster::dialler::{Dial, Dialler, LinkId};
 use ringlane_cluster::handshake::{Caller, HandshakeError, HandshakeRefusal, Party};
-use ringlane_cluster::identity::NodeKey;
-use ringlane_cluster::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
 use ringlane_cluster::manager::{ClusterManager, LogLine, ManagerEffect, ManagerEvent};
 use ringlane_cluster::manager_notice::ManagerNotice;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
 use ringlane_config::ClusterConfig;
 use ringlane_core::condition::ConditionWatch;
 use ringlane_core::{NewLink, members, setup};

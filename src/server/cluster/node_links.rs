@@ -10,16 +10,14 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
-use crate::server::tasks;
-use crate::server::tasks::Task;
-use crate::server::tasks::TcpStream;
+use crate::server::tasks::{self, Task, TcpStream};
 use async_channel::{Receiver, Sender};
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 
 use crate::server::tasks::take_turns;
 use ringlane_cluster::frame::{Opened, Opener, Sealer};
 use ringlane_cluster::handshake::LinkSession;
-use ringlane_cluster::identity::{Boot, NodeKey};
+use ringlane_cluster_types::identity::{Boot, NodeKey};
 
 /// Maximum frames queued for one node.
 const FRAMES_MAX: usize = 1024;

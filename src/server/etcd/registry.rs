@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use ringlane_cluster::identity::Role;
 use ringlane_cluster::view::View;
+use ringlane_cluster_types::identity::Role;
 use ringlane_config::cluster::is_node_id;
 use ringlane_etcd::Entries;
 

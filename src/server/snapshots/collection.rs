@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::core::{Handover, Order, emptied};
 use super::unsaved::Unsaved;
 use crate::server::node::Node;
-use ringlane_cluster::coordinator::ListedKeys;
+use ringlane_coordinator::ListedKeys;
 use ringlane_engine::SaveStart;
 use ringlane_snapshot::CoreSummary;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::server::node::Node;
 use loading::Load;
-use ringlane_cluster::coordinator::{ListedKeys, Listers};
+use ringlane_coordinator::{ListedKeys, Listers};
 use ringlane_engine::{Engine, LoadingState, SaveStart};
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_shard::SaveBacklog;

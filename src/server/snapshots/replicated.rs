@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::unsaved::Unsaved;
 use super::{LOOK_EVERY, SnapshotWriter};
 use crate::server::node::Node;
-use ringlane_cluster::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_config::Fsync;
 use ringlane_core::Checkpoint;
 use ringlane_core::shared_replication::{Pause, SharedReplication};

@@ -7,11 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringlane::config::ClusterConfig;
-use ringlane_cluster::handshake::{
-    HEAD_BYTES, Handshake, HandshakeError, HandshakeRefusal, Party, VERSION,
-};
-use ringlane_cluster::identity::{Boot, Identity, NodeKey};
-use ringlane_cluster::link::{ClientEndpoint, Peer};
+use ringlane_cluster::handshake::{HEAD_BYTES, Handshake, HandshakeError, HandshakeRefusal, Party};
+use ringlane_cluster_types::identity::{Boot, Identity, NodeKey};
+use ringlane_cluster_types::link::{ClientEndpoint, Peer, VERSION};
 use ringlane_harness::Client;
 use ringlane_harness::cluster::Node;
 use ringlane_types::wire::{Reader, Writer};

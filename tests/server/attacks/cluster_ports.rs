@@ -135,8 +135,10 @@ fn forged_welcome(scene: &Scene, _: &mut Noise) {
         terms = [word(5), word(13)];
     }
     let me = identity(b"evil", 1, socket.local_addr().expect("an address").port());
-    let (id, evil) =
-        (scene.cluster.to_string().into_bytes(), ringlane_cluster::identity::NodeKey::of("evil").0);
+    let (id, evil) = (
+        scene.cluster.to_string().into_bytes(),
+        ringlane_cluster_types::identity::NodeKey::of("evil").0,
+    );
     for boot in [1 << 63, u64::MAX - 1, 2] {
         let itself = identity(&id, boot, scene.cluster.port());
         // Its nonce is a guess: the node has never asked.

@@ -5,7 +5,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use ringlane_cluster::store::ReplicaStore;
+use ringlane_coordinator::store::ReplicaStore;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
 use ringlane_types::data::NextPart;
@@ -109,7 +109,7 @@ impl SimStore {
     pub(super) fn execute_in_time(
         &mut self,
         request: &Request<'_>,
-        version: ringlane_cluster::version::Version,
+        version: ringlane_cluster_types::version::Version,
         now: Instant,
         response: &mut Vec<u8>,
     ) {

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use rand::RngExt;
-use ringlane_cluster::coordinator::ClientRef;
-use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::manager::ManagerEvent;
-use ringlane_cluster::quorum::Replication;
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::quorum::Replication;
+use ringlane_coordinator::ClientRef;
 use ringlane_types::key::Databases;
 use ringlane_types::request::Operation;
 use ringlane_types::time::Deadline;

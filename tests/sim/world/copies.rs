@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use rand::RngExt;
-use ringlane_cluster::coordinator::ClientRef;
-use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::manager::ManagerEvent;
-use ringlane_cluster::membership::Health;
-use ringlane_cluster::quorum::Replication;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::quorum::Replication;
+use ringlane_cluster_types::status::Health;
+use ringlane_coordinator::ClientRef;
 
 use super::World;
 use crate::node::Reply;

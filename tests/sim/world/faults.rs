@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use rand::RngExt;
-use ringlane_cluster::flushed::Flushed;
-use ringlane_cluster::link::Peer;
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::message::{Message, Messages, NodeMessage, OperationId};
-use ringlane_cluster::record::Record;
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::link::Peer;
+use ringlane_cluster_types::record::Record;
+use ringlane_cluster_types::version::Version;
 use ringlane_types::key::{Database, Databases};
 
 use super::World;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use rand::RngExt;
 use ringlane_cluster::manager::ManagerEvent;
-use ringlane_cluster::quorum::Replication;
-use ringlane_cluster::record::RetentionTimes;
-use ringlane_cluster::store::ReplicaStore;
+use ringlane_cluster_types::quorum::Replication;
+use ringlane_cluster_types::record::RetentionTimes;
+use ringlane_coordinator::store::ReplicaStore;
 use ringlane_types::request::Consistency;
 use ringlane_types::time::Instant;
 

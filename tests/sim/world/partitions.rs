@@ -8,7 +8,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use ringlane_cluster::manager::ManagerEvent;
-use ringlane_cluster::quorum::Replication;
+use ringlane_cluster_types::quorum::Replication;
 
 use super::World;
 use crate::node::Reply;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rand::RngExt;
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_coordinator::ClientRef;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::{EncodedResp, NextPart};
 use ringlane_types::hash::KeyHash;

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::seq::SliceRandom;
-use ringlane_cluster::flushed::Flushed;
 use ringlane_cluster::manager::ManagerEvent;
-use ringlane_cluster::quorum::Replication;
-use ringlane_cluster::record::RetentionTimes;
-use ringlane_cluster::recovery_metadata::RecoveryMetadata;
-use ringlane_cluster::store::ReplicaStore;
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::quorum::Replication;
+use ringlane_cluster_types::record::RetentionTimes;
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster_types::version::Version;
+use ringlane_coordinator::store::ReplicaStore;
 use ringlane_types::key::Databases;
 
 use super::World;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rand::RngExt;
-use ringlane_cluster::quorum::Replication;
+use ringlane_cluster_types::quorum::Replication;
 
 use super::World;
 use crate::options::Options;

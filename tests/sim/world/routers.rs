@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringlane_cluster::quorum::Replication;
+use ringlane_cluster_types::quorum::Replication;
 
 use super::World;
 use crate::node::Reply;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringlane_cluster::quorum::Replication;
+use ringlane_cluster_types::quorum::Replication;
 use ringlane_types::time::Instant;
 
 use super::World;

@@ -6,11 +6,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use rand::RngExt;
-use ringlane_cluster::coordinator::{CoordinatorSettings, LEASE_MAX, LeaseSettings};
-use ringlane_cluster::identity::{Boot, Role};
 use ringlane_cluster::manager::{ManagerEvent, ManagerSettings};
-use ringlane_cluster::membership::{ClusterFingerprint, MembershipSettings};
-use ringlane_cluster::record::RetentionTimes;
+use ringlane_cluster_types::fingerprint::ClusterFingerprint;
+use ringlane_cluster_types::identity::{Boot, Role};
+use ringlane_cluster_types::record::RetentionTimes;
+use ringlane_cluster_types::settings::{
+    CoordinatorSettings, LEASE_MAX, LeaseSettings, MembershipSettings,
+};
 use ringlane_ring::RingParameters;
 use ringlane_types::hash::HashSecret;
 

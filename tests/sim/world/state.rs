@@ -1,15 +1,15 @@
 //! Inspects the simulated cluster: whether its members are healthy, where its replicas still
 //! differ, and its statistics.
 
-use ringlane_cluster::membership::Health;
-use ringlane_cluster::store::ReplicaStore;
+use ringlane_cluster_types::status::Health;
+use ringlane_coordinator::store::ReplicaStore;
 use ringlane_types::key::KeyBuf;
 
 use super::World;
 use crate::node::Node;
 
 use crate::workload::{Command, numbers_in};
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::version::Version;
 use ringlane_types::codec;
 use ringlane_types::request::Response;
 

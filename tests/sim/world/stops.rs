@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use rand::RngExt;
 use ringlane_cluster::manager::ManagerEvent;
-use ringlane_cluster::membership::Health;
-use ringlane_cluster::quorum::Replication;
+use ringlane_cluster_types::quorum::Replication;
+use ringlane_cluster_types::status::Health;
 
 use super::World;
 use crate::node::{Node, Reply};

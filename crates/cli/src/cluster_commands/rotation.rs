@@ -7,7 +7,7 @@
 
 use clap::Args;
 use ringlane_admin::steering::{SteeringCommand, SteeringRequest};
-use ringlane_cluster::keys::RotationRound;
+use ringlane_cluster_types::keys::RotationRound;
 
 use super::Cluster;
 use super::steering::{proof, render};

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use ringlane_admin::steering::{STILL_COMPARING, SteeringCommand, SteeringRequest};
-use ringlane_cluster::keys::AuthKey;
+use ringlane_cluster_types::keys::AuthKey;
 use ringlane_types::time::Instant;
 
 use super::Cluster;

@@ -8,9 +8,9 @@ use std::time;
 
 use super::verifying::{later_log, outdated_warning, require_all_groups, require_copy};
 use crate::transfer::{REPORT_EVERY, libraries};
-use ringlane_cluster::flushed::Flushed;
-use ringlane_cluster::link::VERSION_MIN;
-use ringlane_cluster::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::link::VERSION_MIN;
+use ringlane_cluster_types::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
 use ringlane_core::Checkpoint;
 use ringlane_snapshot::{
     LoadSelection, LoadVerdict, MergeChoice, SavedItem, SavedRecord, SnapshotManifest,

@@ -3,8 +3,8 @@ use ringlane_seeded::prelude::*;
 use super::*;
 use crate::frame::{Opened, Opener};
 use crate::message::OperationId;
-use crate::record::Record;
-use crate::version::Version;
+use ringlane_cluster_types::record::Record;
+use ringlane_cluster_types::version::Version;
 use ringlane_ring::Point;
 use ringlane_types::request::Consistency;
 

@@ -4,10 +4,10 @@ use core::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use super::super::affiliation::Affiliation;
-use super::super::identity::{Boot, NodeKey};
-use super::super::link::{ClientEndpoint, NODE_CORE, Peer, VERSION_MIN};
-use super::super::membership::ClusterFingerprint;
 use super::{HEAD_BYTES, MESSAGE_BYTES_MAX, Party, noise};
+use ringlane_cluster_types::fingerprint::ClusterFingerprint;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::link::{ClientEndpoint, NODE_CORE, Peer, VERSION_MIN};
 use ringlane_ring::NODE_ID_BYTES_MAX;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 

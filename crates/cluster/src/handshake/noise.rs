@@ -10,7 +10,7 @@ use snow::types::{Cipher, Dh, Hash, Random};
 use snow::{Builder, HandshakeState};
 use zeroize::Zeroizing;
 
-use crate::keys::{AuthKey, TAG_BYTES};
+use ringlane_cluster_types::keys::{AuthKey, TAG_BYTES};
 
 const PROTOCOL: &str = "Noise_NNpsk0_25519_AESGCM_SHA256";
 

@@ -1,8 +1,9 @@
 use ringlane_seeded::prelude::*;
 
 use super::super::frame::Opened;
-use super::super::quorum::Replication;
 use super::*;
+use ringlane_cluster_types::link::VERSION;
+use ringlane_cluster_types::quorum::Replication;
 use ringlane_ring::{NODE_ID_BYTES_MAX, RingParameters};
 
 const EPHEMERALS: [Ephemeral; 2] = [[1; 32], [2; 32]];

@@ -7,13 +7,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::{ClusterManager, Known, ManagerEffect};
-use crate::identity::{Identity, NodeKey};
-use crate::keys::Keyring;
-use crate::quorum::AgreedQuorums;
 use crate::roster::{Roster, RosterChange, RosterMember};
 use crate::roster_consensus::ConsensusEvent;
-use crate::succession::choose_replicas;
+use crate::view::choose_replicas;
 use crate::view::{RangeTransfer, View};
+use ringlane_cluster_types::identity::{Identity, NodeKey};
+use ringlane_cluster_types::keys::Keyring;
+use ringlane_cluster_types::quorum::AgreedQuorums;
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::time::Instant;
 

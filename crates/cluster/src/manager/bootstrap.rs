@@ -13,10 +13,10 @@ use rand::RngExt;
 
 use super::log_lines::log;
 use super::{ClusterManager, Known, ManagerEffect, full_restart};
-use crate::link::GROUPS_VERSION;
-use crate::membership::{ClusterFingerprint, GossipRefusal};
 use crate::roster::Roster;
 use crate::roster_consensus::ConsensusEvent;
+use ringlane_cluster_types::fingerprint::{ClusterFingerprint, GossipRefusal};
+use ringlane_cluster_types::link::GROUPS_VERSION;
 use ringlane_types::time::Instant;
 
 /// The operator's way out, for messages that name missing nodes.

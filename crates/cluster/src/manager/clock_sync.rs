@@ -23,10 +23,10 @@ use std::time::Duration;
 use super::bootstrap::Bootstrap;
 use super::outdated::Standing;
 use super::{ClusterManager, LogLine, ManagerEffect};
-use crate::identity::NodeKey;
 use crate::message::NodeMessage;
 use crate::timescale::{ClockAdjustment, ClockReading, DEAD_BAND_MILLIS, LEAD_MILLIS_MAX};
-use crate::version::Version;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::version::Version;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 

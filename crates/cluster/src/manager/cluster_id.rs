@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::{ClusterManager, ManagerEffect};
 use crate::affiliation::Affiliation;
-use crate::identity::{Identity, NodeKey};
-use crate::link::VERSION_MIN;
 use crate::roster::{MemberData, Roster};
+use ringlane_cluster_types::identity::{Identity, NodeKey};
+use ringlane_cluster_types::link::VERSION_MIN;
 use ringlane_types::time::Instant;
 
 impl ClusterManager {

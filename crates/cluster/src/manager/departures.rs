@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{ClusterManager, ManagerEffect};
-use crate::identity::{Boot, NodeKey};
 use crate::manager_notice::ManagerNotice;
 use crate::message::{ForgottenNode, LeaveMessage, NodeMessage};
 use crate::roster::{Roster, RosterMember};
+use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_types::time::Instant;
 
 /// The first link version with [`LeaveMessage`].

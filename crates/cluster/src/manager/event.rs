@@ -2,15 +2,13 @@
 
 use crate::roster::RosterChange;
 use core::net::SocketAddr;
-use std::sync::Arc;
 
-use super::super::flushed::Flushed;
-use super::super::identity::{Boot, NodeKey, Role};
 use super::super::manager_notice::{ManagerNotice, Replicated};
-use super::super::membership::Health;
 use super::super::timescale::ClockAdjustment;
-use crate::node_condition::NodeCondition;
-use crate::node_usage::NodeUsage;
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::node_condition::NodeCondition;
+use ringlane_cluster_types::node_usage::NodeUsage;
 use ringlane_ring::Point;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::log_limiter::LogKind;
@@ -126,7 +124,7 @@ pub enum ManagerEvent<'b> {
     Released {
         /// The core.
         core: usize,
-        /// See [`Coordinator::released_epoch`](crate::coordinator::Coordinator::released_epoch).
+        /// See `Coordinator::released_epoch`.
         epoch: Option<u64>,
     },
     /// Announce the shutdown by gossip. Nothing is sent or accepted afterwards.
@@ -199,37 +197,4 @@ pub struct LogLine {
     pub source: u64,
     /// The text.
     pub text: String,
-}
-
-/// The status of a member, for display.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberStatus {
-    /// The node id.
-    pub id: Arc<str>,
-    /// The id's 64-bit key.
-    pub key: NodeKey,
-    /// The node's incarnation.
-    pub boot: Boot,
-    /// The node's link address.
-    pub link: SocketAddr,
-    /// Its liveness as seen from here.
-    pub health: Health,
-    /// Whether it fails this node's health checks.
-    pub is_excluded: bool,
-    /// Its role.
-    pub role: Role,
-    /// How far its system clock is ahead of the cluster time; `None` until it has reported that.
-    pub clock_skew_millis: Option<i64>,
-    /// The highest link version that it speaks; `None` if it is dead.
-    pub link_version: Option<u16>,
-    /// Its weight, if it is in the roster.
-    pub weight: Option<u32>,
-    /// The epoch of its roster, as last reported; 0 if it never was.
-    pub epoch: u64,
-    /// The epoch up to which it has all its data.
-    pub settled: u64,
-    /// When the node's last status arrived (one per second); `None` if never, and for this node.
-    pub heard: Option<Instant>,
-    /// Its problems and the progress of its copy, as last reported.
-    pub condition: NodeCondition,
 }

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use super::outdated::UNNOTICED_MAX;
 use super::{ClusterManager, ManagerEffect};
-use crate::identity::NodeKey;
 use crate::manager_notice::ManagerNotice;
 use crate::message::NodeMessage;
-use crate::recovery_metadata::RecoveryMetadata;
 use crate::roster::{MemberData, Roster, RosterMember};
-use crate::version::Version;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster_types::version::Version;
 use ringlane_types::time::Instant;
 
 /// A node that has heard no majority for this long may have missed writes.

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{ClusterManager, Known, ROUND_PERIOD, SteeringRefusal};
-use crate::flushed::Flushed;
-use crate::identity::NodeKey;
 use crate::membership::JOIN_PERIOD;
-use crate::recovery_metadata::RecoveryMetadata;
 use crate::roster::{MemberData, RosterMember};
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_types::time::Instant;
 
 /// How long to wait for former members whose data is not essential.
@@ -147,10 +147,33 @@ impl ClusterManager {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
-    use crate::recovery_metadata::tests::recovery_metadata;
     use crate::roster::tests::member;
+    use ringlane_cluster_types::flushed::Flushed;
+    use ringlane_cluster_types::link::VERSION;
+    use ringlane_cluster_types::version::Version;
+    use ringlane_types::key::Databases;
+
+    /// That of `node` among `members`, at these seconds.
+    pub(in crate::manager) fn recovery_metadata(
+        node: &str,
+        members: &[&str],
+        horizon: u64,
+        until: u64,
+    ) -> RecoveryMetadata {
+        let [horizon, current_until] = [horizon, until].map(|s| Instant::from_millis(s * 1000));
+        RecoveryMetadata {
+            lineage: 7,
+            node: node.into(),
+            members: members.iter().map(|id| Arc::from(*id)).collect(),
+            current_until,
+            horizon,
+            flushed: Flushed::of(Databases::ALL, Version::at(horizon)),
+            newest: Version::at(current_until),
+            link_version: VERSION,
+        }
+    }
 
     /// The founders, and the former members whose data is lacking.
     fn outcome(brought: &[RecoveryMetadata]) -> (String, String) {

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 
 use super::log_lines::log;
 use super::{ClusterManager, ManagerEffect};
-use crate::identity::NodeKey;
-use crate::link::VERSION_MIN;
 use crate::manager_notice::ManagerNotice;
 use crate::message::NodeMessage;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::link::VERSION_MIN;
 use ringlane_types::time::Instant;
 
 /// The checks of the live data nodes.

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::hot_keys::listed;
-use crate::identity::NodeKey;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::status::{KeyRates, listed};
 use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{Reader, Writer};
@@ -18,9 +18,6 @@ pub const HOT_KEYS_REPORTED: usize = 8;
 const PERIOD: Duration = Duration::from_secs(10);
 /// A report counts for this long.
 const LIFETIME: Duration = Duration::from_secs(25);
-
-/// Keys with their requests per minute.
-pub type KeyRates = Vec<(KeyBuf, u32)>;
 
 /// The core or node that made a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

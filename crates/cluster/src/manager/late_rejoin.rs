@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 use super::log_lines::log;
 use super::{ClusterManager, ManagerEffect};
-use crate::flushed::Flushed;
-use crate::recovery_metadata::{RecoveryMetadata, TombstoneGap};
-use crate::version::Version;
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::recovery_metadata::{RecoveryMetadata, TombstoneGap};
+use ringlane_cluster_types::version::Version;
 use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
@@ -88,7 +88,7 @@ impl ClusterManager {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::recovery_metadata::tests::recovery_metadata;
+    use crate::manager::full_restart::tests::recovery_metadata;
 
     #[test]
     fn only_kept_data_from_before_a_gap_that_it_has_not_met_is_doubted() {

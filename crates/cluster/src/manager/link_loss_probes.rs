@@ -10,9 +10,9 @@ use core::net::SocketAddr;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::super::identity::NodeKey;
 use super::super::membership::MembershipEvent;
 use super::{ClusterManager, Known, ManagerEffect};
+use ringlane_cluster_types::identity::NodeKey;
 use ringlane_types::time::Instant;
 
 /// Pauses before the first and each further probe; after the last one, gossip decides.

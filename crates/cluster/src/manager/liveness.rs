@@ -2,9 +2,10 @@
 
 use super::log_lines::{log, log_datagram};
 use super::{ClusterManager, KNOWN_MAX, Known, ManagerEffect};
-use crate::identity::{Identity, NodeKey, Role};
 use crate::manager_notice::ManagerNotice;
-use crate::membership::{GossipRefusal, MembershipEffect, MembershipEvent};
+use crate::membership::{MembershipEffect, MembershipEvent};
+use ringlane_cluster_types::fingerprint::GossipRefusal;
+use ringlane_cluster_types::identity::{Identity, NodeKey, Role};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 

@@ -4,9 +4,9 @@
 use core::net::{IpAddr, SocketAddr};
 
 use super::{LogLine, ManagerEffect};
-use crate::identity::NodeKey;
 use crate::message::NodeMessage;
 use crate::roster_consensus::ConsensusMessage;
+use ringlane_cluster_types::identity::NodeKey;
 use ringlane_types::log_limiter::LogKind;
 
 pub(super) fn send_consensus(

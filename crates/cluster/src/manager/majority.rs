@@ -12,11 +12,11 @@ use std::time::Duration;
 use super::bootstrap::{Bootstrap, REMEDY};
 use super::log_lines::log;
 use super::{ClusterManager, ManagerEffect};
-use crate::identity::{Identity, NodeKey};
 use crate::manager_notice::{Attendance, ManagerNotice};
-use crate::membership::FORGET_AFTER;
-use crate::recovery_metadata::RecoveryMetadata;
 use crate::roster::{Roster, RosterMember};
+use ringlane_cluster_types::identity::{Identity, NodeKey};
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster_types::settings::FORGET_AFTER;
 use ringlane_types::time::Instant;
 
 /// Awaited members have this long after their return to have their data accepted.

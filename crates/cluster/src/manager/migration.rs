@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use super::log_lines::log;
 use super::{ClusterManager, ManagerEffect};
-use crate::identity::NodeKey;
-use crate::link::GROUPS_VERSION;
 use crate::manager_notice::ManagerNotice;
 use crate::message::{MigrationMessage, MigrationStage, NodeMessage};
-use crate::quorum::AgreedQuorums;
 use crate::roster::Roster;
 use crate::roster_consensus::ConsensusEvent;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::link::GROUPS_VERSION;
+use ringlane_cluster_types::quorum::AgreedQuorums;
 use ringlane_types::time::Instant;
 
 /// The next round cancels a migration that has paused the requests for this long.

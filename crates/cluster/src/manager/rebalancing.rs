@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{ClusterManager, ManagerEffect};
-use crate::identity::{Identity, NodeKey};
 use crate::manager_notice::ManagerNotice;
 use crate::roster::{Roster, RosterMember};
+use ringlane_cluster_types::identity::{Identity, NodeKey};
 use ringlane_types::time::Instant;
 
 /// The time allowed for a core to scan its records and drop those of ranges it no longer owns.
@@ -219,10 +219,10 @@ impl Rebalancing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::Boot;
     use crate::roster::tests::member;
     use crate::roster::{GroupTerm, RosterChange};
-    use ringlane_replication::{Members, Term};
+    use ringlane_cluster_types::identity::Boot;
+    use ringlane_cluster_types::term::{Members, Term};
     use ringlane_ring::Arcs;
 
     #[test]

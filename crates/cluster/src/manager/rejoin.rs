@@ -16,13 +16,13 @@ use super::late_rejoin::Brought;
 use super::log_lines::{log, send_consensus};
 use super::outdated::UNNOTICED_MAX;
 use super::{ClusterManager, ManagerEffect};
-use crate::identity::NodeKey;
 use crate::manager_notice::ManagerNotice;
-use crate::membership::GossipRefusal;
 use crate::message::NodeMessage;
-use crate::recovery_metadata::RecoveryMetadata;
 use crate::roster::{MemberData, Roster, RosterMember};
 use crate::roster_consensus::ConsensusMessage;
+use ringlane_cluster_types::fingerprint::GossipRefusal;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_types::time::Instant;
 
 /// The manager's state about data from earlier processes.

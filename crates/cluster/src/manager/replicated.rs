@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{ClusterManager, ManagerEffect};
-use crate::identity::NodeKey;
 use crate::manager_notice::{ManagerNotice, Replicated};
 use crate::message::NodeMessage;
 use crate::roster::RosterMember;
+use ringlane_cluster_types::identity::NodeKey;
 use ringlane_types::time::Instant;
 
 /// How often a node reports to the other nodes and to its cores.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::rebalancing::Status;
-use super::{ClusterManager, KeyRates, ManagerEffect, MemberStatus};
-use crate::identity::{Boot, Identity, NodeKey, Role};
-use crate::membership::Health;
+use super::{ClusterManager, ManagerEffect};
 use crate::message::NodeMessage;
-use crate::node_condition::NodeCondition;
-use crate::node_usage::NodeUsage;
+use ringlane_cluster_types::identity::{Boot, Identity, NodeKey, Role};
+use ringlane_cluster_types::node_condition::NodeCondition;
+use ringlane_cluster_types::node_usage::NodeUsage;
+use ringlane_cluster_types::status::{Departure, Health, KeyRates, MemberStatus};
 use ringlane_ring::Point;
 use ringlane_types::time::Instant;
 
@@ -23,18 +23,6 @@ pub(super) struct ReportedCondition {
     condition: NodeCondition,
     boot: Boot,
     heard: Instant,
-}
-
-/// Whether this node is leaving its cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Departure {
-    /// The node is not leaving.
-    #[default]
-    None,
-    /// Other nodes are copying this node's items.
-    Copying,
-    /// Other nodes have copied everything they need.
-    Complete,
 }
 
 impl ClusterManager {

@@ -10,11 +10,11 @@ use super::log_lines::log;
 use super::outdated::Standing;
 use super::rebalancing::Rebalancing;
 use super::{ClusterManager, ManagerEffect, liveness};
-use crate::identity::{Boot, Identity};
 use crate::manager_notice::ManagerNotice;
 use crate::membership::{Membership, MembershipEvent};
-use crate::recovery_metadata::RecoveryMetadata;
 use crate::roster_consensus::RosterConsensus;
+use ringlane_cluster_types::identity::{Boot, Identity};
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_types::time::Instant;
 
 impl ClusterManager {

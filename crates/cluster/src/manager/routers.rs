@@ -14,12 +14,12 @@ use std::sync::Arc;
 use super::outdated::Standing;
 use super::rebalancing::Status;
 use super::{ClusterManager, KNOWN_MAX, Known, ManagerEffect};
-use crate::flushed::Flushed;
-use crate::identity::{NodeKey, Role};
-use crate::link::VERSION_MIN;
 use crate::message::NodeMessage;
 use crate::roster::Roster;
 use crate::roster_consensus::ConsensusMessage;
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::identity::{NodeKey, Role};
+use ringlane_cluster_types::link::VERSION_MIN;
 use ringlane_types::time::Instant;
 
 /// Another node that is a router.

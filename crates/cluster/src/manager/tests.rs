@@ -1,11 +1,11 @@
 //! Tests of a few cluster managers on a perfect network, where every message arrives in the next
 //! step.
 
-use super::super::membership::ClusterFingerprint;
 use super::*;
-use crate::identity::Role;
-use crate::membership::Health;
-use crate::version::Version;
+use ringlane_cluster_types::fingerprint::ClusterFingerprint;
+use ringlane_cluster_types::identity::Role;
+use ringlane_cluster_types::status::Health;
+use ringlane_cluster_types::version::Version;
 use ringlane_types::key::{Database, Databases};
 
 mod admin;
@@ -50,7 +50,7 @@ impl World {
             unlinked: false,
             unsettled: false,
             replication: Replication::default(),
-            link_version: crate::link::VERSION,
+            link_version: ringlane_cluster_types::link::VERSION,
             role: Role::Data,
         }
     }

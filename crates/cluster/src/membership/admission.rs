@@ -7,11 +7,12 @@
 use core::net::SocketAddr;
 use std::time::Duration;
 
+use super::Membership;
 use super::envelope::Head;
-use super::{GossipRefusal, Membership};
 use crate::affiliation::Affiliation;
-use crate::identity::{Identity, Role};
-use crate::link::VERSION_MIN;
+use ringlane_cluster_types::fingerprint::GossipRefusal;
+use ringlane_cluster_types::identity::{Identity, Role};
+use ringlane_cluster_types::link::VERSION_MIN;
 use ringlane_types::time::Instant;
 
 /// A joining node may pick another cluster after this many probe periods of silence.

@@ -16,9 +16,9 @@ use core::net::SocketAddr;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::super::identity::{Boot, Identity, NodeKey};
-use super::super::keys::AuthKey;
 use super::trailer::Trailer;
+use ringlane_cluster_types::identity::{Boot, Identity, NodeKey};
+use ringlane_cluster_types::keys::AuthKey;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::Writer;
 

@@ -5,10 +5,11 @@
 
 use core::net::SocketAddr;
 
-use super::super::identity::Identity;
 use super::contacts::Contacts;
 use super::envelope::{Envelope, IdHolder, Kind};
-use super::{GossipRefusal, JOIN_ACK_BYTES_MAX, MembershipEffect};
+use super::{JOIN_ACK_BYTES_MAX, MembershipEffect};
+use ringlane_cluster_types::fingerprint::GossipRefusal;
+use ringlane_cluster_types::identity::Identity;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::Writer;
 

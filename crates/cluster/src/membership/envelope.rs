@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use aes_gcm_siv::{AeadInOut, Aes256GcmSiv, KeyInit, Nonce};
 
-use super::super::identity::{Boot, NodeKey};
-use super::super::keys::{AuthKey, Keyring, TAG_BYTES};
 use super::contacts::Secret;
 use super::trailer::{TRAILER_BYTES, Trailer};
-use super::{ClusterFingerprint, GossipRefusal, MembershipSettings};
+use ringlane_cluster_types::fingerprint::{ClusterFingerprint, GossipRefusal};
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::keys::{AuthKey, Keyring, TAG_BYTES};
+use ringlane_cluster_types::settings::MembershipSettings;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{Reader, Writer};
 

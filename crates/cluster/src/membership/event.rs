@@ -2,87 +2,15 @@
 
 use core::net::SocketAddr;
 use std::num::{NonZeroU8, NonZeroUsize};
-use std::sync::Arc;
-use std::time::Duration;
 
 use foca::PeriodicParams;
 
-use super::super::identity::{Boot, Identity, NodeKey, Role};
-use super::super::keys::Keyring;
-use super::super::link::VERSION;
-use super::super::version::CLOCKS_DIFFER_MAX;
-use super::{ClusterFingerprint, GossipRefusal};
+use ringlane_cluster_types::fingerprint::{ClusterFingerprint, GossipRefusal};
+use ringlane_cluster_types::identity::{Boot, Identity, NodeKey};
+use ringlane_cluster_types::settings::MembershipSettings;
 
 /// Longest datagram of foca.
 pub(super) const GOSSIP_BYTES_MAX: usize = 1130;
-
-/// The default of `--forget-after`.
-pub(crate) const FORGET_AFTER: Duration = Duration::from_secs(600);
-
-/// Settings of failure detection.
-#[derive(Clone, Debug)]
-pub struct MembershipSettings {
-    /// Settings that all members must have in common.
-    pub terms: ClusterFingerprint,
-    /// The cluster's key; `None` accepts every node.
-    pub key: Option<Keyring>,
-    /// How often a member is probed.
-    pub probe_period: Duration,
-    /// A member is dead after this many periods without a sign of life, at least 2: one to suspect
-    /// it, the others to refute.
-    pub missed_max: u32,
-    /// A dead member is forgotten after this.
-    pub forget_after: Duration,
-    /// With a static list: the ids that may join. `None` admits any.
-    pub listed: Option<Arc<[Box<str>]>>,
-    /// Gossip addresses of some members.
-    pub join: Vec<SocketAddr>,
-    /// Maximum clock skew: a boot or flush further in the future is refused. With a key, a datagram
-    /// whose clock is further off is refused as a replay.
-    pub clocks_differ_max: Duration,
-    /// The highest link version that this node speaks.
-    pub link_version: u16,
-    /// This node's role.
-    pub role: Role,
-    /// The health checks over the links; `None` leaves failure detection to gossip.
-    pub health_checks: Option<HealthCheckSettings>,
-}
-
-/// How often a node checks the others, and when it excludes one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HealthCheckSettings {
-    /// The interval between two checks of a node.
-    pub interval: Duration,
-    /// A check fails without a reply within this time.
-    pub timeout: Duration,
-    /// This many failures in a row exclude the node.
-    pub failures_max: u32,
-}
-
-impl Default for HealthCheckSettings {
-    fn default() -> Self {
-        Self { interval: Duration::from_secs(5), timeout: Duration::from_secs(2), failures_max: 3 }
-    }
-}
-
-impl MembershipSettings {
-    /// The defaults for a cluster with these settings.
-    pub fn new(terms: ClusterFingerprint) -> Self {
-        Self {
-            terms,
-            key: None,
-            probe_period: Duration::from_secs(1),
-            missed_max: 3,
-            forget_after: FORGET_AFTER,
-            listed: None,
-            join: Vec::new(),
-            clocks_differ_max: CLOCKS_DIFFER_MAX,
-            link_version: VERSION,
-            role: Role::Data,
-            health_checks: None,
-        }
-    }
-}
 
 /// An event for the membership.
 #[derive(Clone, Copy, Debug)]
@@ -152,17 +80,6 @@ pub enum MembershipEffect {
         /// The address of the superseding process.
         by: SocketAddr,
     },
-}
-
-/// A member's liveness as seen from here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Health {
-    /// Replies to probes.
-    Alive,
-    /// Missed a probe and may still refute.
-    Suspect,
-    /// Declared dead, or gone.
-    Dead,
 }
 
 /// Builds foca's SWIM configuration.

@@ -8,8 +8,9 @@ use super::contacts::JoinProbe;
 use super::envelope::{self, Head, IdHolder, Kind, Opened};
 use super::event::GOSSIP_BYTES_MAX;
 use super::update_filter::Gossip;
-use super::{GossipRefusal, ID_IN_USE_TIMEOUT, Membership, MembershipEffect};
-use crate::identity::Identity;
+use super::{ID_IN_USE_TIMEOUT, Membership, MembershipEffect};
+use ringlane_cluster_types::fingerprint::GossipRefusal;
+use ringlane_cluster_types::identity::Identity;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 

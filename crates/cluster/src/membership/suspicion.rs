@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use foca::{Incarnation, Member, State};
 
-use super::super::identity::{Identity, NodeKey};
+use ringlane_cluster_types::identity::{Identity, NodeKey};
 use ringlane_types::time::Instant;
 
 /// The deadline for each suspect to refute.
@@ -106,8 +106,8 @@ impl Suspicions {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::identity::Boot;
     use super::*;
+    use ringlane_cluster_types::identity::Boot;
 
     const START: Instant = Instant::from_millis(1000);
     const LIMIT: Duration = Duration::from_secs(3);

@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 
 use foca::Timer;
 
-use super::super::identity::Identity;
+use ringlane_cluster_types::identity::Identity;
 use ringlane_types::time::Instant;
 
 /// Timers by their time.

@@ -1,8 +1,9 @@
 use std::collections::BTreeMap;
 
-use super::super::keys::AuthKey;
-use super::super::quorum::Replication;
 use super::*;
+use ringlane_cluster_types::fingerprint::{ClusterFingerprint, GossipRefusal};
+use ringlane_cluster_types::keys::AuthKey;
+use ringlane_cluster_types::quorum::Replication;
 use ringlane_ring::RingParameters;
 
 mod outsiders;

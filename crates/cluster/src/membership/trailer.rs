@@ -11,8 +11,8 @@
 //! absent identity or padding. All nodes therefore receive the same datagrams.
 
 use crate::affiliation::Affiliation;
-use crate::identity::Role;
-use crate::link::VERSION_MIN;
+use ringlane_cluster_types::identity::Role;
+use ringlane_cluster_types::link::VERSION_MIN;
 use ringlane_types::wire::{Reader, Writer};
 
 pub(super) const TRAILER_BYTES: usize = 12 + Affiliation::BYTES;

@@ -12,8 +12,8 @@
 
 use foca::{Codec, Header, Member, State};
 
-use super::super::identity::{Identity, IdentityCodec};
 use super::Membership;
+use ringlane_cluster_types::identity::{Identity, IdentityCodec};
 use ringlane_types::time::Instant;
 
 /// Maximum members tracked, including dead ones; updates about further ones are ignored.

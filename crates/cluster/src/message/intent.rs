@@ -3,8 +3,8 @@
 //! The messages require version 18 of the inter-node protocol.
 
 use super::{Entry, behind_length};
-use crate::identity::{Boot, NodeKey};
-use crate::version::Version;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::version::Version;
 use ringlane_types::key::Key;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
@@ -171,16 +171,13 @@ impl<'b> IntentMessage<'b> {
 }
 
 /// Appends a count, followed by rows of `N` numbers.
-pub(crate) fn put_rows<const N: usize>(
-    rows: impl ExactSizeIterator<Item = [u64; N]>,
-    out: &mut Vec<u8>,
-) {
+pub fn put_rows<const N: usize>(rows: impl ExactSizeIterator<Item = [u64; N]>, out: &mut Vec<u8>) {
     out.put_u32(rows.len() as u32);
     rows.flatten().for_each(|number| out.put_u64(number));
 }
 
 /// Reads what [`put_rows`] has appended.
-pub(crate) fn read_rows<const N: usize, T>(
+pub fn read_rows<const N: usize, T>(
     reader: &mut Reader<'_>,
     convert: impl Fn([u64; N]) -> T,
 ) -> Result<Vec<T>, CodecError> {

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use super::{behind_length, read_record, write_record};
-use crate::record::Record;
-use crate::version::Version;
+use ringlane_cluster_types::record::Record;
+use ringlane_cluster_types::version::Version;
 use ringlane_types::key::Key;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 

@@ -1,7 +1,7 @@
 //! Messages about nodes that stop gracefully or are removed by `cluster forget`. The messages
 //! require version 18 of the inter-node protocol.
 
-use crate::identity::{Boot, NodeKey};
+use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 /// A step of a graceful stop, or the result of `cluster forget`.

@@ -1,14 +1,14 @@
 //! Wire format of the messages that concern a whole node instead of one key, such as those for
 //! membership consensus, status reports, rebalancing and anti-entropy.
 
-use super::super::flushed::Flushed;
-use super::super::recovery_metadata::{RecoveryMetadata, TombstoneGap};
 use super::super::roster::RosterMember;
 use super::super::roster_consensus;
-use super::super::version::Version;
 use super::{LeaveMessage, MigrationMessage, WaitNote};
-use crate::node_condition::NodeCondition;
-use crate::node_usage::NodeUsage;
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::node_condition::NodeCondition;
+use ringlane_cluster_types::node_usage::NodeUsage;
+use ringlane_cluster_types::recovery_metadata::{RecoveryMetadata, TombstoneGap};
+use ringlane_cluster_types::version::Version;
 use ringlane_ring::Point;
 use ringlane_types::MemoryPressure;
 use ringlane_types::key::Key;

@@ -1,8 +1,8 @@
 //! Outcomes of a replica write, a replica read and a forwarded request, and their encoding.
 
 use super::{read_record, write_record};
-use crate::record::Record;
-use crate::version::Version;
+use ringlane_cluster_types::record::Record;
+use ringlane_cluster_types::version::Version;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 /// The outcome of a write at one replica.

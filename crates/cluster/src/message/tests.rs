@@ -2,8 +2,8 @@ use ringlane_seeded::prelude::*;
 
 use super::super::roster_consensus;
 use super::*;
-use crate::flushed::Flushed;
-use crate::node_condition::{CopyProgress, NodeCondition, Problem};
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::node_condition::{CopyProgress, NodeCondition, Problem};
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::request::{Delete, Get, Operation, Request};
@@ -13,7 +13,7 @@ const WAITER: Waiter = Waiter { since: 5, node: None, core: 0, id: 7 };
 fn all() -> Vec<Message<'static>> {
     let operation = OperationId(77);
     let live = Live {
-        form: crate::record::Form::STRING,
+        form: ringlane_cluster_types::record::Form::STRING,
         deadline: Deadline::from_millis(5),
         flags: 6,
         marks: 7,
@@ -89,12 +89,15 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
             flushed: Flushed::of(Databases::ALL, Version(4)),
             hot: &[],
         },
-        NodeMessage::FlushRequest { ticket: 1, flushed: crate::flushed::Flushed::NOTHING },
+        NodeMessage::FlushRequest {
+            ticket: 1,
+            flushed: ringlane_cluster_types::flushed::Flushed::NOTHING,
+        },
         NodeMessage::Memory(ringlane_types::MemoryPressure::Critical),
         NodeMessage::PromiseFloor(Version(7)),
         NodeMessage::SystemClock(ringlane_types::time::Instant::from_millis(7)),
         NodeMessage::FlushReply { ticket: 1, newest: Version(2) },
-        NodeMessage::Usage(crate::node_usage::NodeUsage {
+        NodeMessage::Usage(ringlane_cluster_types::node_usage::NodeUsage {
             items: 1,
             bytes: 2,
             ..Default::default()

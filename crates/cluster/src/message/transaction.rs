@@ -3,8 +3,8 @@
 //! Replies without records reuse the single-key messages.
 
 use super::{OperationId, behind_length, read_record, write_record};
-use crate::record::Record;
-use crate::version::Version;
+use ringlane_cluster_types::record::Record;
+use ringlane_cluster_types::version::Version;
 use ringlane_types::key::Key;
 use ringlane_types::transaction::KEYS_MAX;
 use ringlane_types::wire::{CodecError, Reader, Writer};

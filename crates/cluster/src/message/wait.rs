@@ -4,7 +4,7 @@
 //! All messages are advisory. Ordinary requests take the elements, so a lost or duplicated message
 //! costs only time.
 
-use crate::identity::NodeKey;
+use ringlane_cluster_types::identity::NodeKey;
 use ringlane_types::ValueType;
 use ringlane_types::key::KeyBuf;
 use ringlane_types::wire::{CodecError, Reader, Writer};

@@ -1,7 +1,8 @@
 //! The groups of the replicated log and their terms, as the roster records them.
 
-use crate::identity::{Boot, NodeKey};
-use ringlane_replication::{Members, NodeId, Position, Term};
+use ringlane_cluster_types::identity::Boot;
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::term::{Members, NodeId, Term};
 use ringlane_ring::{Arcs, Point};
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
@@ -28,18 +29,6 @@ pub struct SourceEnd {
     pub first: Point,
     /// The position, which all its members have acknowledged.
     pub position: Position,
-}
-
-impl From<NodeKey> for NodeId {
-    fn from(key: NodeKey) -> Self {
-        Self(key.0)
-    }
-}
-
-impl From<NodeId> for NodeKey {
-    fn from(node: NodeId) -> Self {
-        Self(node.0)
-    }
 }
 
 impl GroupTerm {
@@ -75,7 +64,8 @@ impl GroupTerm {
             .collect()
     }
 
-    pub(crate) fn place_in(&self, groups: &[Self]) -> Option<usize> {
+    /// The index of this very term among `groups`, which are sorted by their arcs.
+    pub fn place_in(&self, groups: &[Self]) -> Option<usize> {
         groups.binary_search_by(|it| it.arcs.cmp(&self.arcs)).ok().filter(|at| groups[*at] == *self)
     }
 

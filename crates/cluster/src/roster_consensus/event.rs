@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use super::super::identity::{Boot, NodeKey};
 use super::super::roster::{Roster, RosterChange};
 use super::ConsensusMessage;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
 
 /// An input of the consensus.
 #[derive(Clone, Debug)]

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::super::identity::{Boot, NodeKey};
 use super::super::roster::{Roster, RosterChange};
+use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 /// Maximum rosters of one [`ConsensusMessage::Chain`].

@@ -1,31 +1,31 @@
 //! Decides when a range transfer (rebalancing) can complete without one of its source nodes.
 
 use super::{Holders, RangeTransfer, Source, View};
-use crate::identity::{Boot, NodeKey};
-use crate::quorum::Replication;
 use crate::roster::RosterMember;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::quorum::Replication;
 use ringlane_ring::NodeIndex;
 
 impl View {
     /// Whether `member`, which may come from another view, has points on this ring.
-    pub(crate) fn is_on_ring(&self, member: &RosterMember) -> bool {
+    pub fn is_on_ring(&self, member: &RosterMember) -> bool {
         self.index_of(member.key, member.boot).is_some_and(|it| !self.member(it).is_replaced())
     }
 }
 
 impl RangeTransfer {
     /// The progress of copying from `node`.
-    pub(crate) fn source(&self, node: NodeIndex) -> Source {
+    pub fn source(&self, node: NodeIndex) -> Source {
         self.sources[usize::from(node.0)]
     }
 
     /// Whether `node` counts as [`Source::Gone`] as soon as it is dead.
-    pub(crate) fn is_optional(&self, node: NodeIndex) -> bool {
+    pub fn is_optional(&self, node: NodeIndex) -> bool {
         self.optional.contains(&node)
     }
 
     /// Makes `node` [optional](Self::is_optional).
-    pub(crate) fn make_optional(&mut self, node: NodeIndex) {
+    pub fn make_optional(&mut self, node: NodeIndex) {
         if !self.is_optional(node) {
             self.optional.push(node);
         }
@@ -33,7 +33,7 @@ impl RangeTransfer {
 
     /// The sources on the ring of `current` now have the records of `node`. Earlier copies from
     /// them may lack those records, so a new pass begins.
-    pub(crate) fn accept_sync(&mut self, node: NodeIndex, current: &View) {
+    pub fn accept_sync(&mut self, node: NodeIndex, current: &View) {
         assert!(!self.is_optional(node), "each source causes at most one pass");
         self.make_optional(node);
         self.pass += 1;
@@ -45,7 +45,7 @@ impl RangeTransfer {
     }
 
     /// The sources of each range that this boot of `me` has not finished copying.
-    pub(crate) fn incomplete_ranges(
+    pub fn incomplete_ranges(
         &self,
         me: NodeKey,
         boot: Boot,
@@ -56,7 +56,7 @@ impl RangeTransfer {
     }
 
     /// Whether a range can be completed from the sources that `remains` selects.
-    pub(crate) fn can_finish(&self, range: &Holders, remains: impl Fn(&NodeIndex) -> bool) -> bool {
+    pub fn can_finish(&self, range: &Holders, remains: impl Fn(&NodeIndex) -> bool) -> bool {
         let missing = range.nodes.iter().filter(|node| self.source(**node) == Source::Missing);
         let available = range.copied + missing.clone().filter(|node| remains(node)).count();
         available >= range.needed
@@ -65,12 +65,7 @@ impl RangeTransfer {
 
     /// Whether every acknowledged write that this boot of `me` has yet to copy is also on a replica
     /// that keeps its range.
-    pub(crate) fn can_be_abandoned(
-        &self,
-        me: NodeKey,
-        boot: Boot,
-        replication: Replication,
-    ) -> bool {
+    pub fn can_be_abandoned(&self, me: NodeKey, boot: Boot, replication: Replication) -> bool {
         let mut gained = self.points().filter(|point| self.concerns(me, boot, *point));
         !self.is_exchange
             && gained.all(|point| {

@@ -1,4 +1,4 @@
-use ringlane_cluster::quorum::Replication;
+use ringlane_cluster_types::quorum::Replication;
 
 use super::*;
 use crate::ClusterConfig;

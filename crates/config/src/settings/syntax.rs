@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringlane_cluster::keys::AuthKey;
+use ringlane_cluster_types::keys::AuthKey;
 use ringlane_ring::RingHash;
 use ringlane_shard::Eviction;
 use ringlane_snapshot::SnapshotCompression;

@@ -7,7 +7,7 @@ use std::panic::RefUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 
-use ringlane_cluster::keys::AuthKey;
+use ringlane_cluster_types::keys::AuthKey;
 use ringlane_types::users::Users;
 
 /// The value of a limit that is not set.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringlane_cluster::node_condition::CopyProgress;
+use ringlane_cluster_types::node_condition::CopyProgress;
 
 /// What a node has received in all its copies up to some moment.
 #[derive(Clone, Copy, Debug, Default)]

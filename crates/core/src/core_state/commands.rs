@@ -20,7 +20,7 @@ use crate::node_commands::{Gather, channel_queries};
 use crate::stats::StatsSources;
 use crate::tracking::redirects::has_recipient;
 use crate::transactions;
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::version::Version;
 use ringlane_engine::Transaction;
 use ringlane_protocol::admin_command::AdminCommand;
 use ringlane_protocol::{AdminReply, ReplyContext};

@@ -5,8 +5,8 @@ use std::mem;
 use super::{BYTES_KEPT, LinkTable};
 use ringlane_cluster::flow::{FRAME_BYTES_MAX, FrameBody};
 use ringlane_cluster::frame::{HEAD_BYTES, Opened};
-use ringlane_cluster::keys::TAG_BYTES;
-use ringlane_cluster::link::Peer;
+use ringlane_cluster_types::keys::TAG_BYTES;
+use ringlane_cluster_types::link::Peer;
 
 /// The peer violated the framing.
 pub(super) struct BadFrame;

@@ -3,7 +3,7 @@
 
 use super::LinkTable;
 use ringlane_cluster::flow::Class;
-use ringlane_cluster::link::{Peer, PeerBuffer};
+use ringlane_cluster_types::link::{Peer, PeerBuffer};
 use ringlane_engine::cluster::PeerOutbox;
 use ringlane_types::time::Instant;
 

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use super::*;
 use ringlane_cluster::frame::HEAD_BYTES;
-use ringlane_cluster::handshake::{Handshake, HandshakeStep, Party, VERSION};
-use ringlane_cluster::keys::AuthKey;
-use ringlane_cluster::link::ClientEndpoint;
-use ringlane_cluster::membership::ClusterFingerprint;
+use ringlane_cluster::handshake::{Handshake, HandshakeStep, Party};
 use ringlane_cluster::message::Message;
-use ringlane_cluster::quorum::Replication;
+use ringlane_cluster_types::fingerprint::ClusterFingerprint;
+use ringlane_cluster_types::keys::AuthKey;
+use ringlane_cluster_types::link::{ClientEndpoint, VERSION};
+use ringlane_cluster_types::quorum::Replication;
 use ringlane_ring::RingParameters;
 use ringlane_testing::back_end::MemoryBackEnd;
 use ringlane_testing::network::MemoryNet;

@@ -11,7 +11,7 @@ use log::Level;
 
 use super::{SharedNode, level_filter};
 use crate::shared_replication::SharedReplication;
-use ringlane_cluster::quorum::AgreedQuorums;
+use ringlane_cluster_types::quorum::AgreedQuorums;
 use ringlane_config::Config;
 use ringlane_config::live::{self, Assignment, SettingChange};
 use ringlane_engine::forwarding::is_event_setting;

@@ -13,8 +13,8 @@ use crate::mesh::Mesh;
 use crate::shared_backups::{
     BUSY, BackupQuery, BackupRequest, BackupSource, ClientBackup, Ending, Question,
 };
-use ringlane_cluster::link::Peer;
-use ringlane_cluster::membership::Health;
+use ringlane_cluster_types::link::Peer;
+use ringlane_cluster_types::status::Health;
 use ringlane_protocol::{AdminReply, Output};
 use ringlane_types::key::Database;
 use ringlane_types::scan_cursor::KeyCursor;

@@ -6,10 +6,11 @@ use crate::clients::Clients;
 use crate::context::CoreContext;
 use crate::core_message::{CoreMessage, CoreQuery, ReplyTo};
 use crate::mesh::Mesh;
-use ringlane_engine::{BigKeysReport, PrefixCounters};
 use ringlane_metrics::stats::keyspace::KeysTopic;
 use ringlane_metrics::stats::tree;
 use ringlane_protocol::encode_stats_end;
+use ringlane_protocol::prefixes::PrefixCounters;
+use ringlane_shard::stats::big_keys::BigKeysReport;
 
 impl NodeCommands {
     /// Repeats the query to a core whose scan is unfinished. False if the client has left.

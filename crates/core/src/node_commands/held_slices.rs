@@ -10,7 +10,7 @@ use crate::context::CoreContext;
 use crate::core_message::{CoreMessage, CoreReply, Slice};
 use crate::links::LinkTable;
 use crate::mesh::Mesh;
-use ringlane_cluster::coordinator::{ListingOutcome, PeerTicket};
+use ringlane_coordinator::{ListingOutcome, PeerTicket};
 
 /// A slice for another node is given up after this long, before that node takes this one for silent.
 const PEER_HOLD_MAX: Duration = Duration::from_millis(400);

@@ -10,7 +10,7 @@ use super::route::Route;
 use super::walks::{Collected, Frame, Walk};
 use crate::context::encoded;
 use crate::core_message::{CoreQuery, KeySlots, KeysQuery, Slice};
-use ringlane_cluster::coordinator::Coordinator;
+use ringlane_coordinator::Coordinator;
 use ringlane_engine::Engine;
 use ringlane_io::Host;
 use ringlane_protocol::resp::Scan;

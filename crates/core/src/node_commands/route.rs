@@ -4,13 +4,13 @@
 //! The `node` field of a SCAN cursor holds the position on the route and a tag of the listers. A
 //! scan whose listers have changed starts again, so it repeats keys but misses none.
 
-use ringlane_cluster::membership::Health;
+use ringlane_cluster_types::status::Health;
 use std::sync::Arc;
 
 use crate::context::CoreContext;
-use ringlane_cluster::coordinator::{Listers, ReachableMember};
-use ringlane_cluster::identity::NodeKey;
 use ringlane_cluster::view::View;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_coordinator::{Listers, ReachableMember};
 use ringlane_ring::Arcs;
 use ringlane_types::scan_cursor::KeyCursor;
 

@@ -13,7 +13,7 @@
 
 use super::route::{Route, Scope};
 use crate::core_message::KeySlots;
-use ringlane_cluster::link::Peer;
+use ringlane_cluster_types::link::Peer;
 use ringlane_types::scan_cursor::KeyCursor;
 use ringlane_types::time::Instant;
 use std::collections::VecDeque;

@@ -15,8 +15,9 @@ use bytes::Bytes;
 use super::batch::append;
 use super::cores::Cores;
 use crate::shared_replication::{Order, PartReply, PartRequest, Selection, Subscriber};
+use ringlane_cluster_types::term::NodeId;
 use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
-use ringlane_replication::{NodeId, PartOutcome, PartQuery};
+use ringlane_replication::{PartOutcome, PartQuery};
 use ringlane_ring::KeySet;
 use ringlane_types::key::{Key, KeyBuf};
 

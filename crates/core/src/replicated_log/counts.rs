@@ -3,8 +3,8 @@
 use super::cores::Cores;
 use super::groups::Groups;
 use crate::shared_replication::Order;
-use ringlane_cluster::coordinator::CountRequest;
-use ringlane_replication::Position;
+use ringlane_cluster_types::position::Position;
+use ringlane_coordinator::CountRequest;
 use ringlane_types::time::Instant;
 
 /// The replicator's counts in progress. Each belongs to an operation, which bounds them.

@@ -3,8 +3,8 @@
 use std::mem;
 
 use crate::shared_replication::GroupKey;
-use ringlane_cluster::flushed::Flushed;
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::version::Version;
 use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
 use ringlane_ring::{ArcIndex, Arcs, Point};
 use ringlane_types::key::{Databases, Key};

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use super::post::{Post, Topic};
 use crate::node::{EventSetting, SharedNode};
 use crate::shared_replication::SharedReplication;
-use ringlane_replication::NodeId;
+use ringlane_cluster_types::term::NodeId;
 
 /// The version of the setting that each linked node has been sent.
 #[derive(Debug, Default)]

@@ -11,7 +11,8 @@ use std::time::Duration;
 use super::group::{Group, GroupContext};
 use super::post::{Post, Topic};
 use crate::shared_replication::Order;
-use ringlane_replication::{NodeId, Replica};
+use ringlane_cluster_types::term::NodeId;
+use ringlane_replication::Replica;
 
 /// How long a node counts as full after it has refused a learner. It spans several attempts.
 const REFUSAL_LIFETIME: Duration = Duration::from_secs(60);

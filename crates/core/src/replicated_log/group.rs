@@ -17,14 +17,14 @@ use super::surroundings::Surroundings;
 use crate::checkpoint::ADOPTED;
 use crate::node_view::NodeView;
 use crate::shared_replication::GroupKey;
-use ringlane_cluster::identity::Boot;
 use ringlane_cluster::manager_notice::ManagerNotice;
-use ringlane_cluster::succession::{Grouping, Succession};
+use ringlane_cluster_types::identity::Boot;
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::term::{NodeId, Term};
 use ringlane_config::ClusterConfig;
 use ringlane_metrics::faults::Fault;
-use ringlane_replication::{
-    Event, Limits, Message, NodeId, Position, Progress, Replica, Start, Term,
-};
+use ringlane_replication::succession::{Grouping, Succession};
+use ringlane_replication::{Event, Limits, Message, Progress, Replica, Start};
 use ringlane_ring::Arcs;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::checkpoint::{Checkpoint, Definitions};
-use ringlane_cluster::flushed::Flushed;
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::version::Version;
 use ringlane_journal::{JournalLayout, JournalRecord, JournalReplay};
 use ringlane_scripts::Scripts;
 use ringlane_types::time::Instant;

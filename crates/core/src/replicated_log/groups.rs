@@ -12,8 +12,9 @@ use crate::checkpoint::{Checkpoint, GroupCheckpoint};
 use crate::shared_replication::GroupKey;
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::roster::{GroupTerm, Roster};
-use ringlane_cluster::succession::{Grouping, Succession, inherit};
-use ringlane_replication::{Change, NodeId, Progress};
+use ringlane_cluster_types::term::NodeId;
+use ringlane_replication::succession::{Grouping, Succession, inherit, renumbered, split_group};
+use ringlane_replication::{Change, Progress};
 use ringlane_ring::{ArcIndex, Arcs, Point};
 
 /// All groups, as one node knows them.
@@ -276,7 +277,7 @@ impl Groups {
             let sources = index.overlapping(&successor.arcs).map(|at| &self.all[at]);
             let known = sources.map(|it| it.known_term(cx.ledger)).fold(0, u64::max);
             if known > successor.term.number {
-                self.needed_terms.push(successor.renumbered(known, cx.view.now()));
+                self.needed_terms.push(renumbered(successor, known, cx.view.now()));
             }
         }
         if !self.needed_terms.is_empty() {
@@ -324,7 +325,7 @@ impl Groups {
                 .zip(sources)
                 .for_each(|((arcs, progress), it)| add(arcs, *progress, &[it]));
             let parts = pieces.into_iter().map(|(arcs, _)| arcs);
-            self.needed_terms.extend(successor.renumbered(0, cx.view.now()).split(parts));
+            self.needed_terms.extend(split_group(&renumbered(successor, 0, cx.view.now()), parts));
         }
     }
 }

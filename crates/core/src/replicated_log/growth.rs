@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::shared_replication::{GroupKey, PermitReport};
-use ringlane_cluster::coordinator::Coordinator;
+use ringlane_coordinator::Coordinator;
 use ringlane_types::time::Instant;
 
 /// A turn that logs less than the node's memory divided by this counts as committed at once.

@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use ringlane_replication::{Body, NodeId};
+use ringlane_cluster_types::term::NodeId;
+use ringlane_replication::Body;
 
 /// The lease that this node may have granted.
 #[derive(Clone, Copy, Debug)]

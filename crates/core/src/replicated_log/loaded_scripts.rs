@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::post::{Post, Topic};
-use ringlane_replication::NodeId;
+use ringlane_cluster_types::term::NodeId;
 use ringlane_scripts::Scripts;
 use ringlane_types::time::Instant;
 

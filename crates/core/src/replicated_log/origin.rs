@@ -1,13 +1,15 @@
 //! Decides what the keys of the coordinators are worth to the log, when a node first hears that its cluster runs groups.
 
 use crate::checkpoint::{Checkpoint, GroupCheckpoint};
-use ringlane_cluster::identity::{Boot, NodeKey};
 use ringlane_cluster::manager_notice::ManagerNotice;
-use ringlane_cluster::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster::roster::MemberData;
-use ringlane_cluster::succession::migrated_position;
 use ringlane_cluster::view::View;
-use ringlane_replication::{NodeId, Position, Progress};
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster_types::term::NodeId;
+use ringlane_replication::Progress;
+use ringlane_replication::succession::migrated_position;
 use ringlane_ring::Arcs;
 
 /// Stands for keys from before the end of the migration.

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringlane_replication::{Acknowledged, NodeId};
+use ringlane_cluster_types::term::NodeId;
+use ringlane_replication::Acknowledged;
 use ringlane_types::time::Instant;
 
 /// The least time between two sends to a spare follower, and so the most that pacing delays a commit.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::stream::Outbox;
 use super::streams::Outboxes;
-use ringlane_replication::NodeId;
+use ringlane_cluster_types::term::NodeId;
 use ringlane_types::wire::Writer;
 
 /// What a message on a stream is about.

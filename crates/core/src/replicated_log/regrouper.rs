@@ -12,6 +12,7 @@ use super::groups::Groups;
 use crate::shared_replication::GroupKey;
 use ringlane_cluster::roster::{GroupTerm, RosterMember};
 use ringlane_replication::Replica;
+use ringlane_replication::succession::merge_groups;
 
 /// A leader's regroupings in progress.
 #[derive(Default)]
@@ -98,7 +99,7 @@ impl Regrouper {
             self.draining_since = Some(since);
             return None;
         }
-        successors.extend(merges.values().map(|sources| GroupTerm::merge(sources)));
+        successors.extend(merges.values().map(|sources| merge_groups(sources)));
         (!successors.is_empty()).then_some(successors)
     }
 }

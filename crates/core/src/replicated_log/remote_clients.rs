@@ -11,7 +11,7 @@ use crate::context::CoreContext;
 use crate::links::LinkTable;
 use crate::sending::Sending;
 use ringlane_cluster::flow::Class;
-use ringlane_cluster::link::{Peer, PeerBuffer};
+use ringlane_cluster_types::link::{Peer, PeerBuffer};
 use ringlane_engine::forwarding::{
     PIECE_BYTES, ReturnedCommand, ToLeader, ToOrigin, TunnelId, WINDOW_BYTES,
 };

@@ -15,7 +15,8 @@ use std::time::Duration;
 
 use super::groups::Groups;
 use crate::shared_replication::{GroupKey, Order, PermitReport};
-use ringlane_replication::{NodeId, Position};
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::term::NodeId;
 use ringlane_types::time::Instant;
 
 /// The shared part is at most the memory divided by this. That is less than the overdraft, so the permit allows

@@ -22,20 +22,20 @@ use super::single_group::SingleGroup;
 use super::store::{Condition, Shards, Store};
 use super::streams::{Delivery, Streams, replicator_of};
 use super::verdicts::Verdicts;
-use crate::checkpoint::Checkpoint;
-use crate::checkpoint::key_points;
+use crate::checkpoint::{Checkpoint, key_points};
 use crate::context::CoreContext;
 use crate::links::LinkTable;
 use crate::manager_reports::ManagerReport;
 use crate::node::SharedNode;
 use crate::node_view::NodeView;
 use crate::shared_replication::{LeaderReport, Order, Report, Restored, SharedReplication};
-use ringlane_cluster::identity::NodeKey;
-use ringlane_cluster::link::{LinkEvent, Peer};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{Messages, is_of_log};
-use ringlane_cluster::succession::{Grouping, Succession};
-use ringlane_replication::{NodeId, Replica};
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::link::{LinkEvent, Peer};
+use ringlane_cluster_types::term::NodeId;
+use ringlane_replication::Replica;
+use ringlane_replication::succession::{Grouping, Succession};
 use ringlane_types::time::Instant;
 
 /// The heartbeats that a failover may take, beyond its detection, before it is reported as an outage.

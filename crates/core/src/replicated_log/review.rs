@@ -7,7 +7,7 @@ use crate::core_message::{CoreEvent, CoreMessage};
 use crate::manager_reports::ManagerReport;
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::roster::RosterChange;
-use ringlane_cluster::succession::Grouping;
+use ringlane_replication::succession::Grouping;
 use ringlane_types::time::Instant;
 
 /// When the next review is due, and what the last has reported.

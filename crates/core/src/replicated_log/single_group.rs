@@ -8,9 +8,9 @@ use super::post::Topic;
 use super::replica_reads::ReplicaReads;
 use crate::node::SharedNode;
 use crate::shared_replication::{Leader, Order};
-use ringlane_cluster::identity::NodeKey;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::term::NodeId;
 use ringlane_engine::Quorums;
-use ringlane_replication::NodeId;
 
 /// The state of a node whose keys all form one group.
 pub(super) struct SingleGroup {

@@ -14,9 +14,9 @@ use crate::shared_replication::{
     GroupKey, LeaderOrder, LeaderReport, LogStart, Order, REPLICATOR_CORE, Report,
     SharedReplication, TIME_EVERY,
 };
-use ringlane_cluster::coordinator::{Coordinator, ServiceStart};
-use ringlane_cluster::flushed::Flushed;
-use ringlane_cluster::version::Version;
+use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::version::Version;
+use ringlane_coordinator::{Coordinator, ServiceStart};
 use ringlane_engine::Engine;
 use ringlane_journal::{JournalRecord, JournalRecords};
 use ringlane_ring::KeySet;

@@ -7,8 +7,9 @@ use super::stream::{Inbox, Outbox, put_keep_alive};
 use crate::links::LinkTable;
 use crate::shared_replication::REPLICATOR_CORE;
 use ringlane_cluster::flow::Class;
-use ringlane_cluster::link::{Peer, PeerBuffer};
-use ringlane_replication::{Acknowledged, NodeId};
+use ringlane_cluster_types::link::{Peer, PeerBuffer};
+use ringlane_cluster_types::term::NodeId;
+use ringlane_replication::Acknowledged;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::CodecError;
 

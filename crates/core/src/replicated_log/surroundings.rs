@@ -7,9 +7,10 @@ use super::cores::Cores;
 use super::group_state::put_header;
 use super::post::{Post, Topic};
 use super::store::Store;
+use ringlane_cluster_types::term::NodeId;
 use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
 use ringlane_replication::{
-    Change, Effects, Event, Message, NodeId, NotStored, PartOutcome, PartQuery, Progress,
+    Change, Effects, Event, Message, NotStored, PartOutcome, PartQuery, Progress,
 };
 use ringlane_types::wire::Writer;
 

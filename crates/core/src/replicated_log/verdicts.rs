@@ -3,7 +3,7 @@
 use super::group::GroupContext;
 use super::groups::Groups;
 use crate::shared_replication::Order;
-use ringlane_cluster::coordinator::ReadRequest;
+use ringlane_coordinator::ReadRequest;
 use ringlane_types::time::Instant;
 
 /// The reads without a verdict. Each belongs to an operation, which bounds them.

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use base64ct::{Base64, Encoding};
 
 use crate::node::SharedNode;
-use ringlane_cluster::coordinator::Coordinator;
 use ringlane_config::notifications::Notifications;
+use ringlane_coordinator::Coordinator;
 use ringlane_pubsub::PubSub;
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::{Database, Key};

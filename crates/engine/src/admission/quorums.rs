@@ -4,7 +4,7 @@
 //! more than the write quorum leaves a [`ReplicaDemand`], for which the core holds its reply back.
 
 use crate::{Batch, Session};
-use ringlane_cluster::quorum::Replication;
+use ringlane_cluster_types::quorum::Replication;
 use ringlane_protocol::resp::{RespDecoder, TransactionCommand};
 use ringlane_protocol::{ReplyForm, Step};
 use ringlane_types::request::Request;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::is_invalidation;
 use crate::placement::is_report;
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_coordinator::ClientRef;
 use ringlane_types::backing::{BackingError, BackingResponse, WorkOutcome, WorkReport};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;

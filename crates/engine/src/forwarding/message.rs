@@ -4,8 +4,8 @@
 //! message   TUNNEL u8 | connection u32 | serial u32 | kind u8 | fields of the kind
 //! ```
 
-use ringlane_cluster::flow::LONG_BYTES;
 use ringlane_cluster::message::behind_length;
+use ringlane_cluster_types::link::LONG_BYTES;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 /// The first byte of all messages of tunnels.

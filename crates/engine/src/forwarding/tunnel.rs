@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::message::{PIECE_BYTES, ToLeader, ToOrigin, TunnelId, WINDOW_BYTES};
 use crate::Session;
-use ringlane_cluster::link::Peer;
+use ringlane_cluster_types::link::Peer;
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::{RespCommand, RespForm};
 use ringlane_protocol::{Context, Output, ReplyContext, ReplyForm};

@@ -5,11 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::{ShardStore, enable_tombstones};
-use ringlane_cluster::record::{Content, Form, Live, Record, RecordBuf, RetentionTimes};
-use ringlane_cluster::store::{Merged, ReplicaStore};
-use ringlane_cluster::version::Version;
-use ringlane_shard::Shard;
-use ringlane_shard::{Eviction, ShardConfig};
+use ringlane_cluster_types::record::{Content, Form, Live, Record, RecordBuf, RetentionTimes};
+use ringlane_cluster_types::version::Version;
+use ringlane_coordinator::store::{Merged, ReplicaStore};
+use ringlane_shard::{Eviction, Shard, ShardConfig};
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::{
     Arithmetic, Body, Delete, Get, Marks, Operation, Purpose, Request, Response, Store as Write,

@@ -4,9 +4,8 @@
 //! An attempt is therefore atomic, spans several event-loop iterations if it is long, and in a
 //! cluster runs on a quorum of replicas.
 
-use super::Planner;
-use super::{OWN, Transaction, Verdict};
-use ringlane_cluster::coordinator::ClientRef;
+use super::{OWN, Planner, Transaction, Verdict};
+use ringlane_coordinator::ClientRef;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
 use ringlane_types::key::{Database, Key};

@@ -13,7 +13,7 @@ use std::collections::{HashMap, VecDeque};
 use super::locks::Locks;
 use super::{OWN, Participant, Pause, Transaction};
 use crate::Engine;
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_coordinator::ClientRef;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::time::Instant;
 use ringlane_types::{Budget, codec};

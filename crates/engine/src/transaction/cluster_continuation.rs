@@ -5,18 +5,16 @@
 //! to execute incrementally. An empty partial reply means that the command is still running. This
 //! module then polls again, so the connection receives nothing until there is a reply.
 
-use super::Participant;
 use super::fan_out::Halt;
 use super::messages::Messages;
-use super::{OWN, Phase, Transaction};
+use super::{OWN, Participant, Phase, Transaction};
 use crate::cluster::{FOR_TRANSACTION, PeerOutbox, ReplicaRequest};
-use ringlane_cluster::coordinator::ClientRef;
-use ringlane_types::Budget;
+use ringlane_coordinator::ClientRef;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
-use ringlane_types::codec;
 use ringlane_types::data::{EncodedResp, NextPart};
 use ringlane_types::request::{Consistency, Operation, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
+use ringlane_types::{Budget, codec};
 
 /// The cost, in requests, of one continuation request: the work of producing one reply part.
 const ASKED_REQUESTS: u32 = 256;

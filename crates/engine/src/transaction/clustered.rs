@@ -10,17 +10,13 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
-use super::Participant;
-use super::Planner;
 use super::fan_out::Halt;
 use super::messages::{Messages, encoded};
-use super::{OWN, Part, Phase, Transaction, Verdict};
+use super::{OWN, Part, Participant, Phase, Planner, Transaction, Verdict};
 use crate::cluster::{FOR_TRANSACTION, PeerOutbox, ReplicaRequest};
 use crate::quantum;
-use ringlane_cluster::coordinator::ClientRef;
-use ringlane_types::Budget;
+use ringlane_coordinator::ClientRef;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
-use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{Consistency, Operation, ReplyLimit, Request, Response};
@@ -28,6 +24,7 @@ use ringlane_types::time::Instant;
 use ringlane_types::transaction::{
     Role, STEPS_MAX, TOO_LARGE, TOO_LONG, TransactionOutcome, TransactionStep, replies_in,
 };
+use ringlane_types::{Budget, codec};
 
 /// Maximum requests of a split transaction, because they are grouped by tag without yielding.
 const SPLIT_REQUESTS_MAX: usize = 4 * STEPS_MAX;

@@ -5,16 +5,12 @@
 //! the core that owns the key. Nothing is locked: like MGET, the command may see one key before a
 //! change and another key after it.
 
-use super::Participant;
-use super::Planner;
-use super::{Phase, Transaction};
+use super::{Participant, Phase, Planner, Transaction};
 use crate::cluster::{FOR_TRANSACTION, PeerOutbox, ReplicaRequest};
 use crate::router::Router;
 use crate::storage::Storage;
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_coordinator::ClientRef;
 use ringlane_programs::{Keyspace, ProgramRequest};
-use ringlane_types::Budget;
-use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
@@ -22,6 +18,7 @@ use ringlane_types::program::{ProgramCall, ProgramContext};
 use ringlane_types::request::{Consistency, ReplyLimit, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{TOO_LARGE, TOO_LONG};
+use ringlane_types::{Budget, codec};
 
 /// The cost, in requests, of sending one request to the coordinator.
 const ASKED_REQUESTS: u32 = 8;

@@ -13,7 +13,7 @@
 //! already decided.
 
 use super::{Participant, Phase, Transaction, Transactions};
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_coordinator::ClientRef;
 use ringlane_types::DatabaseMap;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::Instant;

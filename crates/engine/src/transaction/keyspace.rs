@@ -6,11 +6,10 @@
 //! until its work budget is spent. An inline program that has not finished by then takes the lock
 //! and continues where it stopped.
 
-use super::Participant;
 use super::step::{Step, StepContext};
-use super::{Part, place_of};
+use super::{Part, Participant, place_of};
 use crate::quantum;
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_coordinator::ClientRef;
 use ringlane_programs::{Keyspace, ProgramRequest};
 use ringlane_shard::{Continuation, UndoLog};
 use ringlane_types::channel::ChannelKind;
@@ -18,8 +17,7 @@ use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::limit_errors::UNDECLARED_KEY;
-use ringlane_types::program::StandaloneCore;
-use ringlane_types::program::{CoreView, EventOverride, ProgramContext, Visit};
+use ringlane_types::program::{CoreView, EventOverride, ProgramContext, StandaloneCore, Visit};
 use ringlane_types::request::{Operation, Request, Response};
 use ringlane_types::transaction::absence;
 use ringlane_types::{Budget, DatabaseMap, ValueType, codec};

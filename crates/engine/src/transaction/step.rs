@@ -2,7 +2,7 @@
 //! records the keyspace notification, and pauses the request if it runs long.
 
 use crate::storage::Storage;
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_coordinator::ClientRef;
 use ringlane_programs::ProgramRequest;
 use ringlane_shard::{Continuation, Overdraft, UndoLog};
 use ringlane_types::codec;

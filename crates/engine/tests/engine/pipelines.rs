@@ -1,6 +1,6 @@
 //! Tests that a Redis client's requests keep their order across cores, step by step.
 
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_coordinator::ClientRef;
 use ringlane_engine::{Sequencer, WaitAttempt};
 use ringlane_shard::{Eviction, PersistentMemory, Shard, ShardConfig};
 use ringlane_testing::node::{NOW, NodeSettings, TestNode};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bumpalo::Bump;
 
-use ringlane_cluster::coordinator::ClientRef;
-use ringlane_cluster::link::Peer;
+use ringlane_cluster_types::link::Peer;
+use ringlane_coordinator::ClientRef;
 use ringlane_engine::cluster::{NoPeers, PeerOutbox};
 use ringlane_engine::{CoreRequest, Engine, EngineConfig, Outbox, Session, Stop, Transaction};
 use ringlane_protocol::pipeline::Completion;
@@ -16,10 +16,9 @@ use ringlane_protocol::resp::RespQuery;
 use ringlane_protocol::{AdminCommand, Context, Limits};
 use ringlane_shard::ShardConfig;
 use ringlane_testing::node::{NOW, Replies};
-use ringlane_types::Budget;
-use ringlane_types::codec;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::request::{Consistency, Request, Response};
+use ringlane_types::{Budget, codec};
 
 mod flushes;
 mod programs;

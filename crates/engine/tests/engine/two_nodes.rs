@@ -6,14 +6,15 @@ use std::sync::Arc;
 use bumpalo::Bump;
 use ringlane_seeded::prelude::*;
 
-use ringlane_cluster::coordinator::{Coordinator, CoordinatorSettings};
-use ringlane_cluster::identity::{Boot, Identity};
-use ringlane_cluster::link::{LinkEvent, Peer, PeerFacts};
 use ringlane_cluster::manager_notice::ManagerNotice;
-use ringlane_cluster::quorum::Replication;
-use ringlane_cluster::record::RetentionTimes;
 use ringlane_cluster::roster::{Roster, RosterChange, RosterMember};
 use ringlane_cluster::view::View;
+use ringlane_cluster_types::identity::{Boot, Identity};
+use ringlane_cluster_types::link::{LinkEvent, Peer, PeerFacts};
+use ringlane_cluster_types::quorum::Replication;
+use ringlane_cluster_types::record::RetentionTimes;
+use ringlane_cluster_types::settings::CoordinatorSettings;
+use ringlane_coordinator::Coordinator;
 use ringlane_engine::cluster::PeerOutbox;
 use ringlane_engine::{Engine, EngineConfig, Outbox, Session, Stop, Transaction};
 use ringlane_protocol::pipeline::Completion;
@@ -106,7 +107,7 @@ impl Pair {
     }
 
     fn with_pipeline(replication: Replication, pipeline_bytes: usize) -> Self {
-        Self::at_link_version(ringlane_cluster::link::VERSION, replication, pipeline_bytes)
+        Self::at_link_version(ringlane_cluster_types::link::VERSION, replication, pipeline_bytes)
     }
 
     fn at_link_version(version: u16, replication: Replication, pipeline_bytes: usize) -> Self {

@@ -10,8 +10,8 @@ use slab::Slab;
 use super::histogram::LatencyHistogram;
 use super::slow_log::{KEY_BYTES_MAX, SlowCalls};
 use super::windows::{WINDOWS, Windows};
-use ringlane_engine::TimedCalls;
 use ringlane_protocol::command_stats::CommandId;
+use ringlane_protocol::timed_calls::TimedCalls;
 use ringlane_types::time::Instant;
 
 /// Maximum open-call entries per connection and per core. Further calls are counted as untimed.

@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::ClusterView;
-use ringlane_cluster::identity::Boot;
-use ringlane_cluster::link::ClientEndpoint;
-use ringlane_cluster::membership::Health;
+use ringlane_cluster_types::identity::Boot;
+use ringlane_cluster_types::link::ClientEndpoint;
+use ringlane_cluster_types::status::Health;
 use ringlane_types::data::DataWriter;
 
 /// The client endpoints of the live members other than `me`.

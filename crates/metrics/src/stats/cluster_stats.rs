@@ -1,12 +1,10 @@
 //! Per-core cluster statistics, defined in one table for both `stats cluster` and Prometheus.
 
 use super::kind::Kind;
-use ringlane_cluster::breaker::BreakerState;
-use ringlane_cluster::coordinator::CoordinatorCounters;
-use ringlane_cluster::hints::HintCounters;
-use ringlane_cluster::hot_keys::HotKey;
-use ringlane_cluster::identity::NodeKey;
-use ringlane_cluster::peers::BreakerCounters;
+use ringlane_cluster_types::breaker::BreakerState;
+use ringlane_cluster_types::counters::{BreakerCounters, CoordinatorCounters, HintCounters};
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::status::HotKey;
 use ringlane_types::time::Instant;
 
 /// Cluster statistics of one core.

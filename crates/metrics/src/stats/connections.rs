@@ -1,10 +1,7 @@
 //! `stats conns`: the state of each listener and connection.
 
-use std::fmt;
-use std::net::SocketAddr;
-use std::path::PathBuf;
-
 use super::Emit;
+use ringlane_types::process::ConnectionAddress;
 
 /// One listener or connection.
 #[derive(Clone, Debug)]
@@ -19,34 +16,6 @@ pub struct ConnectionStats {
     pub state: ConnectionState,
     /// Seconds since its last request, or since it was opened.
     pub idle_seconds: u64,
-}
-
-/// An address in memcached's format.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ConnectionAddress {
-    /// TCP over IPv4 or IPv6.
-    Tcp(SocketAddr),
-    /// A unix domain socket.
-    Unix(PathBuf),
-}
-
-impl ConnectionAddress {
-    /// The TCP address; `None` for a unix socket.
-    pub fn tcp(&self) -> Option<SocketAddr> {
-        if let Self::Tcp(address) = self { Some(*address) } else { None }
-    }
-}
-
-impl fmt::Display for ConnectionAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ConnectionAddress::Tcp(SocketAddr::V4(address)) => write!(f, "tcp:{address}"),
-            ConnectionAddress::Tcp(SocketAddr::V6(address)) => {
-                write!(f, "tcp6:[{}]:{}", address.ip(), address.port())
-            }
-            ConnectionAddress::Unix(path) => write!(f, "unix:{}", path.display()),
-        }
-    }
 }
 
 /// State of a connection, under memcached's names.

@@ -9,10 +9,9 @@
 use serde_json::{Value, json};
 
 use super::cluster::{ClusterView, health};
-use ringlane_cluster::identity::Role;
-use ringlane_cluster::manager::MemberStatus;
-use ringlane_cluster::membership::Health;
-use ringlane_cluster::quorum::Replication;
+use ringlane_cluster_types::identity::Role;
+use ringlane_cluster_types::quorum::Replication;
+use ringlane_cluster_types::status::{Health, MemberStatus};
 use ringlane_types::time::Instant;
 
 /// The state of a node. Load balancers should avoid a node in any state but `Ok`.
@@ -137,7 +136,7 @@ pub fn alive_and_needed(view: &ClusterView, replication: Replication) -> (usize,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlane_cluster::identity::{Boot, NodeKey};
+    use ringlane_cluster_types::identity::{Boot, NodeKey};
 
     fn member(id: &str, health: Health) -> MemberStatus {
         MemberStatus {

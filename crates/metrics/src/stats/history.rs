@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{Snapshot, Topic, json, latency};
-use ringlane_cluster::node_usage::NodeUsage;
+use ringlane_cluster_types::node_usage::NodeUsage;
 
 /// The time between two samples.
 pub const PERIOD: Duration = Duration::from_secs(5);

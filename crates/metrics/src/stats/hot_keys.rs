@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Emit, Snapshot};
-use ringlane_cluster::hot_keys::HotKey;
+use ringlane_cluster_types::status::HotKey;
 use ringlane_config::cluster::HotKeyConfig;
 use ringlane_types::key::KeyBuf;
 

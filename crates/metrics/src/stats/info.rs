@@ -4,7 +4,7 @@
 //! omitted. The version is the Redis release whose commands Ringlane follows; Ringlane's own
 //! version is a separate field.
 
-use ringlane_cluster::membership::Health;
+use ringlane_cluster_types::status::Health;
 use ringlane_config::IoBackEnd;
 use ringlane_types::channel::ChannelKind;
 use std::fmt::Write;

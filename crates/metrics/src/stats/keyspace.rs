@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 use super::tree::ratio;
 use super::url_encoded;
 use crate::latency::WINDOWS;
-use ringlane_engine::{BigKey, BigKeysReport, PREFIX_WINDOWS, PrefixCounters, PrefixReads};
+use ringlane_protocol::prefixes::{PREFIX_WINDOWS, PrefixCounters, PrefixReads};
 use ringlane_shard::Usage;
+use ringlane_shard::stats::big_keys::{BigKey, BigKeysReport};
 use ringlane_types::time::Instant;
 
 /// Maximum prefixes listed by memory; at most as many more are listed by reads.

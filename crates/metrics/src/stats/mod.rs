@@ -11,7 +11,7 @@ use std::fmt::{Arguments, Write};
 use std::time::Duration;
 
 use crate::latency::{LatencyReport, LoopReport, SlowLog};
-use ringlane_cluster::hot_keys::HotKey;
+use ringlane_cluster_types::status::HotKey;
 use ringlane_config::Config;
 use ringlane_protocol::admin_command::MemcachedKnobs;
 use ringlane_protocol::command_stats::CommandStats;
@@ -54,10 +54,10 @@ pub mod tree;
 pub use cluster::status;
 pub use cluster::{ClusterView, GossipBytes, RingNodeView};
 pub use cluster_stats::{CoreClusterStats, LinkCounters};
-pub use connections::{
-    ConnectionAddress, ConnectionState, ConnectionStats, render as render_connections,
-};
+pub use connections::{ConnectionState, ConnectionStats, render as render_connections};
 pub use hot_keys::url_encoded;
+#[doc(inline)]
+pub use ringlane_types::process::{ConnectionAddress, ProcessStats, Resident};
 
 counters! {
     /// Connection events of one core since startup or since `stats reset`.
@@ -196,38 +196,6 @@ pub struct CoreStats {
     pub cluster: Option<Box<CoreClusterStats>>,
 }
 
-/// Facts about the process.
-#[derive(Clone, Debug, Default)]
-pub struct ProcessStats {
-    /// Process id.
-    pub pid: u32,
-    /// Time since startup.
-    pub uptime: Duration,
-    /// CPU time in user mode.
-    pub user: Duration,
-    /// CPU time in the kernel.
-    pub system: Duration,
-    /// The process's memory usage, if the kernel reports it.
-    pub resident: Option<Resident>,
-    /// Size of the stored data that is set aside. Only the admin port reports it.
-    pub set_aside_bytes: u64,
-    /// The physical memory of the host.
-    pub system_bytes: u64,
-    /// The path of the settings file.
-    pub settings_file: Option<String>,
-}
-
-/// The memory of the process as the kernel counts it.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Resident {
-    /// In RAM.
-    pub bytes: u64,
-    /// The peak in RAM.
-    pub peak_bytes: u64,
-    /// In swap.
-    pub swapped_bytes: u64,
-}
-
 /// All statistics at one moment.
 #[derive(Clone, Copy)]
 pub struct Snapshot<'a> {
@@ -246,7 +214,7 @@ pub struct Snapshot<'a> {
     /// Time of the last flush_all, or zero: items written before it are invalid.
     pub flushed_at: Instant,
     /// Distinguishes this start of the node from other starts.
-    pub boot: ringlane_cluster::identity::Boot,
+    pub boot: ringlane_cluster_types::identity::Boot,
     /// When the first of the TLS certificates expires, in Unix seconds.
     pub certificate_expiry: Option<u64>,
     /// The status of snapshots on disk, if the node takes any.
@@ -344,7 +312,7 @@ pub enum Topic {
     Reset,
     /// `detail on`, `detail off`: nothing to render; counting by prefix starts or stops.
     Detail(bool),
-    /// `detail dump`: see [`PrefixCounters::dump`](ringlane_engine::PrefixCounters::dump).
+    /// `detail dump`: see [`PrefixCounters::dump`](ringlane_protocol::prefixes::PrefixCounters::dump).
     DetailDump,
     /// `detail` with any other argument: an error.
     DetailUsage,

@@ -4,7 +4,7 @@ use std::fmt::{self, Write};
 
 use super::{Emit, Snapshot, emit};
 use ringlane_config::values::printable;
-use ringlane_engine::PREFIX_DELIMITER;
+use ringlane_protocol::prefixes::PREFIX_DELIMITER;
 use ringlane_shard::Eviction;
 
 /// Renders all settings. Those without meaning here have the value for "off".

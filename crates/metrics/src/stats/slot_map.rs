@@ -19,8 +19,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::{ClusterView, RingNodeView, announcements};
-use ringlane_cluster::identity::NodeKey;
-use ringlane_cluster::membership::Health;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::status::Health;
 use ringlane_protocol::resp::{RespCommand, RespForm, encode_data};
 use ringlane_ring::{Arcs, Ring, SLOTS, slot_point};
 use ringlane_types::data::{DataWriter, EncodedResp};
@@ -444,9 +444,9 @@ fn nodes(facts: &Facts, ranges: &[Vec<Range>], myself: Option<usize>) -> SharedA
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlane_cluster::identity::Boot;
-    use ringlane_cluster::link::{ClientEndpoint, PeerFacts};
-    use ringlane_cluster::manager::MemberStatus;
+    use ringlane_cluster_types::identity::Boot;
+    use ringlane_cluster_types::link::{ClientEndpoint, PeerFacts};
+    use ringlane_cluster_types::status::MemberStatus;
     use ringlane_ring::{RingHash, RingNode, RingParameters};
 
     /// A cluster whose nodes accept clients on ports 1, 2 and so on. A node with port 0 accepts no

@@ -1,10 +1,9 @@
 use std::net::SocketAddr;
 
 use super::*;
-use ringlane_cluster::breaker::BreakerState;
-use ringlane_cluster::identity::{Boot, NodeKey};
-use ringlane_cluster::manager::MemberStatus;
-use ringlane_cluster::membership::Health;
+use ringlane_cluster_types::breaker::BreakerState;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::status::{Health, MemberStatus};
 use ringlane_config::ClusterConfig;
 use ringlane_protocol::Decoder;
 use std::collections::HashSet;
@@ -75,7 +74,7 @@ pub(super) fn with_snapshot(
         },
     ];
     let snapshot = Snapshot {
-        boot: ringlane_cluster::identity::Boot(1),
+        boot: ringlane_cluster_types::identity::Boot(1),
         cluster: None,
         now: Instant::from_millis(1_700_000_000_000),
         process: &process,

@@ -11,7 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::backlog::{Backlog, Demand};
 use crate::feed::{Feed, Subscription};
 use crate::leader::Leader;
-use crate::{Body, CopyScope, Effects, Message, NodeId, Position};
+use crate::{Body, CopyScope, Effects, Message};
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::term::NodeId;
 
 /// The feeds of one replica, with at most one for each subscriber.
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use ringlane_replication::Position;
+use ringlane_cluster_types::position::Position;
 
 use crate::store::Store;
 

@@ -1,8 +1,9 @@
 //! A node's store and disk, and the effects of its replica on them.
 
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::term::NodeId;
 use ringlane_replication::{
-    Body, Change, CopyScope, Effects, Event, Message, NodeId, NotStored, PartOutcome, PartQuery,
-    Position, Progress,
+    Body, Change, CopyScope, Effects, Event, Message, NotStored, PartOutcome, PartQuery, Progress,
 };
 
 use crate::history::History;

@@ -1,9 +1,8 @@
 //! The nodes, the roster and the clients of one group, with the steps that a test can take.
 
-use ringlane_replication::{
-    Barrier, Event, Limits, Members, Message, NodeId, Outcome, Position, Progress, Replica, Start,
-    Term,
-};
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::term::{Members, NodeId, Term};
+use ringlane_replication::{Barrier, Event, Limits, Message, Outcome, Progress, Replica, Start};
 
 use crate::history::History;
 use crate::host::{Host, Surroundings};

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use ringlane_cluster::dialler::{Dial, LinkId};
 use ringlane_cluster::handshake::{Handshake, HandshakeStep, LinkSession, Party};
-use ringlane_cluster::identity::NodeKey;
-use ringlane_cluster::link::{NODE_CORE, Peer};
 use ringlane_cluster::manager::{ManagerEffect, ManagerEvent};
 use ringlane_cluster::manager_notice::ManagerNotice;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::link::{NODE_CORE, Peer};
 use ringlane_core::core_message::{CoreCommand, CoreEvent};
 use ringlane_core::{NewLink, members};
 

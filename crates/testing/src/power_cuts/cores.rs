@@ -8,8 +8,8 @@ use bumpalo::Bump;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::node::Replies;
-use ringlane_cluster::coordinator::ClientRef;
-use ringlane_cluster::link::Peer;
+use ringlane_cluster_types::link::Peer;
+use ringlane_coordinator::ClientRef;
 use ringlane_engine::cluster::PeerOutbox;
 use ringlane_engine::{Engine, EngineConfig, Outbox, Session, Transaction};
 use ringlane_journal::{JournalBase, JournalDisk, JournalLayout, JournalRecord, JournalRecovery};

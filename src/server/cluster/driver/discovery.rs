@@ -9,11 +9,11 @@ use std::time::Duration;
 use super::ClusterDriver;
 use crate::server::etcd::{Discovered, Etcd, LocalView, NodeRecord};
 use crate::server::tasks;
-use ringlane_cluster::identity::Role;
-use ringlane_cluster::link::ClientEndpoint;
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::manager_notice::ManagerNotice;
-use ringlane_cluster::membership::Health;
+use ringlane_cluster_types::identity::Role;
+use ringlane_cluster_types::link::ClientEndpoint;
+use ringlane_cluster_types::status::Health;
 
 /// Interval between two checks for changes.
 const PERIOD: Duration = Duration::from_millis(250);

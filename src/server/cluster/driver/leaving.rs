@@ -212,7 +212,7 @@ fn mebibytes(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlane_cluster::quorum::Replication;
+    use ringlane_cluster_types::quorum::Replication;
 
     #[test]
     fn only_what_has_no_other_copy_and_was_not_taken_counts_as_lost() {

@@ -6,12 +6,11 @@ use crate::server::tasks::TcpListener;
 use futures_lite::future::zip;
 
 use super::*;
-use ringlane_cluster::handshake::VERSION;
-use ringlane_cluster::identity::{Boot, NodeKey};
-use ringlane_cluster::keys::AuthKey;
-use ringlane_cluster::link::{ClientEndpoint, Peer};
-use ringlane_cluster::membership::ClusterFingerprint;
-use ringlane_cluster::quorum::Replication;
+use ringlane_cluster_types::fingerprint::ClusterFingerprint;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::keys::AuthKey;
+use ringlane_cluster_types::link::{ClientEndpoint, Peer, VERSION};
+use ringlane_cluster_types::quorum::Replication;
 use ringlane_ring::RingParameters;
 
 fn party(id: &str, cluster: &str, key: Option<&[u8]>) -> Arc<Party> {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::{Failure, LOOK_EVERY, Unsaved};
 use crate::server::node::Node;
-use ringlane_cluster::identity::NodeKey;
+use ringlane_cluster_types::identity::NodeKey;
 use ringlane_core::shared_backups::{BackupQuery, ClientBackup, Ending, Question};
 
 /// The file is passed to the core in pieces of this size, of which so many may wait.

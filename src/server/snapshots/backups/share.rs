@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::balance::{self, Balance};
 use super::spool::{Spool, SpoolWriter};
 use super::{Collection, Cores, Failure, LOOK_EVERY, Order, Unsaved};
-use ringlane_cluster::coordinator::{ListedKeys, Listers};
+use ringlane_coordinator::{ListedKeys, Listers};
 use ringlane_core::shared_backups::{Share, ShareReply, State, Step};
 use ringlane_types::key::is_intent;
 

@@ -4,7 +4,7 @@ use super::*;
 
 impl World {
     fn start_router(&mut self, id: &str, number: u8, join: &[u8]) -> usize {
-        (self.role, self.link_version) = (Role::Router, crate::link::VERSION);
+        (self.role, self.link_version) = (Role::Router, ringlane_cluster_types::link::VERSION);
         let at = self.start(id, number, join);
         self.role = Role::Data;
         at

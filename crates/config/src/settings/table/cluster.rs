@@ -1,6 +1,6 @@
 //! Settings of membership, replication, links between nodes and hot keys.
 
-use ringlane_cluster::quorum;
+use ringlane_cluster_types::quorum;
 
 use super::prelude::*;
 use crate::ClusterConfig;

@@ -6,8 +6,10 @@ use super::super::post::{Post, Topic};
 use super::super::store::Condition;
 use super::recent_changes::RecentChanges;
 use super::{Group, GroupContext};
+use ringlane_cluster_types::position::Position;
+use ringlane_cluster_types::term::NodeId;
 use ringlane_engine::Quorums;
-use ringlane_replication::{NodeId, Position, Replica, Testimony};
+use ringlane_replication::{Replica, Testimony};
 use ringlane_ring::Point;
 use ringlane_types::wire::{CodecError, Reader};
 

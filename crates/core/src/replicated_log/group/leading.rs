@@ -6,9 +6,10 @@ use super::super::post::Topic;
 use super::service::Service;
 use super::{Goal, Group, GroupContext};
 use ringlane_cluster::roster::GroupTerm;
-use ringlane_cluster::succession::{Grouping, OwnState};
+use ringlane_cluster_types::term::NodeId;
 use ringlane_engine::Quorums;
-use ringlane_replication::{Barrier, NodeId, Outcome, Progress};
+use ringlane_replication::succession::{Grouping, OwnState, renumbered};
+use ringlane_replication::{Barrier, Outcome, Progress};
 use ringlane_types::time::Instant;
 
 /// The heartbeats for which a leader that reaches too few members only pauses its clients.
@@ -232,7 +233,7 @@ impl Group {
         let is_too_low =
             |it: &&GroupTerm| it.term.leader == cx.me && it.term.number < self.least_term;
         if let Some(unmerged) = self.succession.group().filter(is_too_low) {
-            return Some(unmerged.renumbered(self.least_term, cx.view.now()));
+            return Some(renumbered(unmerged, self.least_term, cx.view.now()));
         }
         let (holders, is_executing) = (&cx.ledger.group(self.key()).holders, self.is_executing());
         let write_quorum = cx.ledger.checkpoint().write_quorum;

@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering::SeqCst;
 
 use super::{Group, GroupContext, RETRY_MIN};
-use ringlane_cluster::succession::Grouping;
+use ringlane_replication::succession::Grouping;
 
 /// Whether a node has memory for its learners, the worst case last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

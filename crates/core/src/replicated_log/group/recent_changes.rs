@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use ringlane_cluster_types::position::Position;
 use ringlane_journal::{JournalRecord, JournalRecords};
-use ringlane_replication::{Position, Replica};
+use ringlane_replication::Replica;
 use ringlane_ring::{KeyPoints, Point};
 
 /// If more settled entries than this have arrived since the last read, they count as a change of all keys.

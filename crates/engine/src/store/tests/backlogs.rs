@@ -2,7 +2,7 @@
 //! other requests must see a consistent list while such work (the *backlog*) is pending.
 
 use super::*;
-use ringlane_cluster::delta::SentDelta;
+use ringlane_coordinator::delta::SentDelta;
 use ringlane_shard::{MemoryLoss, PersistentMemory};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::EncodedResp;

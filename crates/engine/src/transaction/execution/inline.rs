@@ -12,7 +12,7 @@ use crate::transaction::keyspace::{Access, CoreKeys, Halt};
 use crate::transaction::rollback::reason_for_abort;
 use crate::transaction::{Phase, Transaction, place_of};
 use crate::{BoundedOutput, Engine, Outbox, Session};
-use ringlane_cluster::coordinator::ClientRef;
+use ringlane_coordinator::ClientRef;
 use ringlane_programs::{Executor, Finish, Keyspace, ProgramRequest};
 use ringlane_protocol::Context;
 use ringlane_protocol::resp::RespForm;

@@ -6,8 +6,7 @@ use crate::stats::cluster::{arriving_share, breaker, health, replication_lag, su
 use crate::stats::cluster_stats::STATS;
 use crate::stats::kind::Kind;
 use crate::stats::{ClusterView, Snapshot};
-use ringlane_cluster::manager::MemberStatus;
-use ringlane_cluster::membership::Health;
+use ringlane_cluster_types::status::{Health, MemberStatus};
 
 /// Renders the cluster families, if a cluster is configured.
 pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {

@@ -1,0 +1,110 @@
+//! The coordinator's part in [backed keys](ringlane_types::backing): decides which records may reach
+//! the database, and spreads a sidecar's reports.
+//!
+//! A dirty record is replicated like any other. A report needs no quorum and no new version: a
+//! replica that misses it hands the record out again, and the database ignores the repetition.
+
+use std::collections::BTreeSet;
+
+use crate::{Coordinator, Effects};
+use ringlane_cluster::message::NodeMessage;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::version::Version;
+use ringlane_types::backing::LINK_VERSION;
+use ringlane_types::key::Key;
+use ringlane_types::request::Consistency;
+
+/// Notices when a link returns to a member that has kept running, and so may have taken writes alone.
+#[derive(Debug, Default)]
+pub(crate) struct Partings {
+    /// The members to which a link has closed.
+    parted: BTreeSet<NodeKey>,
+    has_reunion: bool,
+}
+
+impl Partings {
+    pub(crate) fn link_down(&mut self, node: NodeKey) {
+        self.parted.insert(node);
+    }
+
+    pub(crate) fn link_up(&mut self, node: NodeKey, is_same_boot: bool) {
+        self.has_reunion |= self.parted.remove(&node) && is_same_boot;
+    }
+}
+
+impl Coordinator {
+    /// Whether this core may have missed writes since the last call. A replicated log misses none.
+    pub fn take_missed_writes(&mut self) -> bool {
+        std::mem::take(&mut self.partings.has_reunion) && !self.settings.has_groups()
+    }
+
+    /// The consistency of a write that every later read must see.
+    pub fn consistency_of_invalidations(&self) -> Consistency {
+        match self.settings.has_groups() || self.settings.quorums().is_strict() {
+            true => Consistency::Configured,
+            false => Consistency::All,
+        }
+    }
+
+    /// Whether a read can return this node's record of `key`. A quorum of coordinators hides a
+    /// replica that has missed a write, so none of its records counts.
+    pub fn serves_own_record(&self, key: Key<'_>) -> bool {
+        let needs_quorum = !self.settings.has_groups() && self.settings.quorums().is_strict();
+        let is_me = |member: &(NodeKey, _)| member.0 == self.topology.me;
+        !needs_quorum
+            && self.view().is_some()
+            && self.topology.members(self.point_of(key)).iter().any(is_me)
+    }
+
+    /// Whether the cluster is not known to allow a rollback to a release without backed keys.
+    pub fn admits_backed_keys(&self) -> bool {
+        self.view().is_none() || self.topology.has_link_version(LINK_VERSION)
+    }
+
+    /// Whether the record of `key` with `version` can no longer be undone, and is complete.
+    pub fn is_decided(&self, key: Key<'_>, version: Version) -> bool {
+        if self.settings.has_groups() {
+            let point = self.point_of(key);
+            let group = self.topology.leading.at(point);
+            return group.is_some_and(|it| !it.has_uncommitted(point))
+                && !self.tag_lock.holds(point);
+        }
+        let is_in_transaction = (self.tag_lock.is_active() || !self.intents.is_empty()) && {
+            let point = self.point_of(key);
+            self.tag_lock.holds(point) || self.intents.is_undecided(point, version)
+        };
+        !is_in_transaction && !self.replica.is_unconfirmed(key, version)
+    }
+
+    /// Sends a report to the other replicas of `key`, or to all nodes.
+    pub fn spread_report(
+        &self,
+        (key, report): (Key<'_>, &[u8]),
+        is_for_all: bool,
+        effects: &mut impl Effects,
+    ) {
+        if !self.topology.has_link_version(LINK_VERSION) {
+            return;
+        }
+        let mut send = |node| {
+            if let Some(to) = self.topology.peer(node, key)
+                && let Some(out) = effects.request_buffer(to, 0).open()
+            {
+                NodeMessage::WorkReport { key, report }.write(out);
+            }
+        };
+        match is_for_all {
+            true => self.topology.linked().for_each(|(node, _)| send(node)),
+            false if self.settings.has_groups() => {
+                self.topology.present_in_group(self.point_of(key)).iter().for_each(|it| send(it.0))
+            }
+            false => self.topology.members(self.point_of(key)).iter().for_each(|it| send(it.0)),
+        }
+    }
+
+    /// Whether another node had dirty records during the last barrier of `command`. Call this once
+    /// for each [ended barrier](Coordinator::next_ended_barrier).
+    pub fn take_dirty_barrier(&mut self, command: u32) -> bool {
+        self.barriers.take_dirty(command)
+    }
+}

@@ -1,0 +1,149 @@
+//! Backpressure on links between nodes: decides when a long reply waits for link capacity, and
+//! detects silent peers. `scheduler` holds the waiting operations.
+//!
+//! A link reports when its queue is full, and again when it has capacity. Until then an operation
+//! (a request in progress) keeps its message and its deadline. Operations waiting for the same peer
+//! resume in arrival order. Congestion is local and says nothing about the peer's health: the
+//! circuit breaker counts only lost links, and requests that were sent and got no reply.
+//!
+//! The bytes held by requests in progress are bounded (`CoordinatorSettings::operation_bytes_max`).
+//! A long request beyond that bound is refused as busy.
+
+use std::time::Duration;
+
+use crate::handoff::HintedHandoff;
+use crate::operation::Task;
+use crate::replicas::{Replica, Replicas, State};
+use crate::shared::Shared;
+use crate::store::ReplicaStore;
+use crate::{Effects, Turn};
+use ringlane_cluster_types::link::Peer;
+use ringlane_cluster_types::settings::CoordinatorSettings;
+use ringlane_types::key::Key;
+use ringlane_types::request::{Operation as Command, ReplyLimit, Request};
+use ringlane_types::time::Instant;
+
+/// A peer that owes a reply and is silent for this long, or for this fraction of the operation
+/// timeout if that is longer, counts as a failure for its circuit breaker.
+pub(crate) const SILENT_AFTER: Duration = Duration::from_secs(1);
+const SILENT_PART: u32 = 5;
+
+const _: () = assert!(SILENT_PART > 1, "a peer is silent before the operation is given up");
+
+/// The outcome of sending.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sent {
+    /// Sent.
+    Yes,
+    /// The operation waits, and retries when the link has capacity.
+    Later,
+    /// The message cannot be sent.
+    No,
+}
+
+/// Whether `request` may have a long reply and must wait until the link with `peer` has
+/// capacity for that reply.
+pub(crate) fn reply_must_wait<S: ReplicaStore, O: Effects>(
+    peer: Peer,
+    request: &Request<'_>,
+    settings: &CoordinatorSettings,
+    turn: &mut Turn<'_, S, O>,
+) -> bool {
+    let reply_limit = match &request.operation {
+        Command::Get(get) if get.omits_value => return false,
+        Command::Get(get) => get.reply_limit,
+        Command::Call(call) if call.reply_limit.has_time() => {
+            return !turn.effects.takes_long_reply(peer);
+        }
+        _ => ReplyLimit::FULL,
+    };
+    reply_limit.0 as usize > settings.long_bytes
+        && !turn.effects.takes_long_reply(peer)
+        && turn.held(request.full_key()).is_some_and(|held| {
+            let bytes = held.value_bytes;
+            bytes > settings.long_bytes && bytes <= reply_limit.0 as usize
+        })
+}
+
+pub(crate) fn is_long_here<S: ReplicaStore, O: Effects>(
+    key: Key<'_>,
+    settings: &CoordinatorSettings,
+    turn: &mut Turn<'_, S, O>,
+) -> bool {
+    let held = turn.held(key);
+    held.is_some_and(|held| held.value_bytes > settings.long_bytes)
+}
+
+/// How long a peer may be silent before that counts as a failure.
+pub(crate) fn silent_after(settings: &CoordinatorSettings) -> Duration {
+    SILENT_AFTER.max(settings.retention.operation / SILENT_PART)
+}
+
+/// Checks the replicas that an operation waits for, and stops waiting for unreachable ones. Slow
+/// replicas get until the operation timeout. Their message is resent in case it was lost, unless it
+/// is long, which would slow them down further. Returns whether any replica must be asked again.
+/// `writing` is set if the message carries a record.
+pub(crate) fn check_replicas<A: Copy, S: ReplicaStore, O: Effects>(
+    task: &Task,
+    replicas: &mut Replicas<A>,
+    writing: bool,
+    handoff: &mut HintedHandoff,
+    shared: &mut Shared<'_>,
+    turn: &mut Turn<'_, S, O>,
+) -> bool {
+    let mut again = false;
+    let mut long = None;
+    for replica in replicas.iter_mut() {
+        let away = !shared.topology.peers.is_present(replica.node);
+        let next = match replica.state {
+            State::Congested if away => State::Unasked,
+            State::Asked(_) if away => {
+                shared.topology.peers.failed(replica.node, turn.now);
+                again = true;
+                State::Unasked
+            }
+            State::Asked(since) if turn.now.since(since) >= silent_after(shared.settings) => {
+                let long = writing
+                    && *long.get_or_insert_with(|| match &task.transaction {
+                        None => is_long_here(task.key.get(), shared.settings, turn),
+                        Some(it) => it.message_bytes() > shared.settings.long_bytes,
+                    });
+                let Some(next) = check_silent(task, replica, since, long, handoff, shared, turn)
+                else {
+                    continue;
+                };
+                again |= matches!(next, State::Unasked);
+                next
+            }
+            _ => continue,
+        };
+        replica.state = next;
+    }
+    again
+}
+
+/// Returns the next state of a replica that has not replied to a request sent at `since`, or `None`
+/// if its node is unknown. `long` is set if the request was a long message.
+fn check_silent<A: Copy, S: ReplicaStore, O: Effects>(
+    task: &Task,
+    replica: &Replica<A>,
+    since: Instant,
+    long: bool,
+    handoff: &mut HintedHandoff,
+    shared: &mut Shared<'_>,
+    turn: &mut Turn<'_, S, O>,
+) -> Option<State<A>> {
+    let (node, now) = (replica.node, turn.now);
+    let to = shared.topology.peer(node, task.key.get())?;
+    if shared.topology.peers.is_silent(to, since) {
+        shared.topology.peers.failed(node, now);
+    }
+    let moving = shared.topology.peers.is_moving(to, now.before(silent_after(shared.settings)));
+    let shut = !shared.topology.peers.may_be_asked(node, now);
+    if shut && task.replied {
+        // The requester already has its reply, so a hint suffices.
+        handoff.hint_write(node, task, shared, turn);
+        return Some(State::Failed);
+    }
+    Some(if long || moving || shut { State::Asked(now) } else { State::Unasked })
+}

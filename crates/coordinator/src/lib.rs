@@ -1,0 +1,693 @@
+//! Per-core replication coordinator: serves requests for keys that are stored on other nodes or
+//! replicated to them.
+//!
+//! A request comes from a client of this node, through the core's engine, or is forwarded by
+//! another node. A node that is not a replica of the key forwards the request to a replica, and
+//! that is the only hop. The replica coordinates the request. If the request depends on the current
+//! record, the replica first updates its copy by a quorum read. It then executes the request on the
+//! local store and sends the result to the other replicas until a write quorum has it.
+//!
+//! ```text
+//!            no replica -> Forwarded ------------------------------------------> reply
+//! request -> replica, range still arriving -> Fetching --.
+//!            replica ------------------------------------+-> Reading -> Writing -> reply
+//! ```
+//!
+//! The safety argument, in order:
+//! - Replicas act only on messages stamped with their own *view* (the agreed membership and its
+//!   hash ring), so both sides agree on the replica set.
+//! - A node that became a replica in a new view serves a key only after it has copied the key from
+//!   enough former holders, all of which have permanently left the old view by then
+//!   (`RangeTransfer`).
+//! - A replica acknowledges a write only if it holds nothing newer, so an acknowledged write is
+//!   newer than every write acknowledged before it, regardless of clock skew.
+//! - A refused write is executed again only if no other request can have read it, so it takes
+//!   effect at most once. Otherwise its outcome is unknown. To keep that rare, all writes of a key
+//!   in a strict cluster are forwarded to its first replica.
+//! - A write computed from the current record (`incr`, `cas`, `append`, `delete`) is *guarded*: a
+//!   replica refuses the write if it holds a record that the coordinator had not seen.
+//! - A request that changes nothing replies only when every later read will find the records that
+//!   it has seen (`write_back`).
+//!
+//! Requests from one connection for one key execute in order (`clients`). Short writes that queue
+//! up for one key are replicated together (`batching`).
+//!
+//! If a link is congested, an operation keeps its request until the link has capacity
+//! (`congested`). Congestion does not count as a failure.
+//!
+//! The coordinator never blocks. Operations in progress are kept in a table, and replies are
+//! matched to them by id. A check every [`CHECK_EVERY`] resends lost messages, asks further
+//! replicas or gives up. Reads ask another replica sooner (`hedging`). See `operation` for an
+//! operation's state and phase, and `progress` for the events that advance it.
+//!
+//! Reads have three shortcuts: they prefer the nearest replica (`replica_selector`), contact no
+//! replica for a hot key (`read_cache`), and can bypass an unreachable quorum (`stale`). A
+//! `transaction` is a guarded write of several keys.
+//!
+//! A write to a large collection is replicated as a delta (the commands applied). A replica that
+//! lacks the preceding version fetches what it has missed (`catch_up`).
+//!
+//! [`Coordinator`] itself dispatches events and moves operations through their phases. Each
+//! submodule owns the state of one mechanism, and takes any other state that it needs as arguments.
+//!
+//! This crate is internal to Ringlane and has no stable API.
+
+#![deny(missing_docs, unreachable_pub)]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anti_entropy::AntiEntropy;
+use arrayvec::ArrayVec;
+use catch_up::CatchUps;
+use clients::Clients;
+use congested::Sent;
+use flushing::Barriers;
+use handoff::HintedHandoff;
+use intents::Intents;
+use local_replica::LocalReplica;
+use operation::{Kind, Operation, Origin, Progress, RequestInfo};
+use operations::Operations;
+use peers::{BreakerChange, Peers};
+use phase::Phase;
+use range_transfer::RangeTransfers;
+use read_cache::ReadCache;
+use replica_selector::ReplicaSelector;
+use ringlane_cluster::message::{
+    CollectionMessage, IntentMessage, LeaseMessage, Message, NodeMessage, OperationId,
+    TransactionMessage,
+};
+use ringlane_cluster::roster::RosterMember;
+use ringlane_cluster::view::View;
+use ringlane_cluster_types::breaker::BreakerState;
+use ringlane_cluster_types::counters::BreakerCounters;
+use ringlane_cluster_types::identity::{Boot, NodeKey};
+use ringlane_cluster_types::link::{Peer, PeerBuffer};
+use ringlane_cluster_types::version::{TieBreaker, Version, VersionClock};
+use ringlane_ring::{Point, REPLICAS_MAX};
+use ringlane_types::call::Arguments;
+use ringlane_types::channel::Publication;
+use ringlane_types::codec;
+use ringlane_types::data::EncodedResp;
+use ringlane_types::key::{Database, Key};
+use ringlane_types::program::Program;
+use ringlane_types::request::{Consistency, Request, Response};
+use ringlane_types::time::Instant;
+use scheduler::Scheduler;
+use shared::shared;
+use store::ReplicaStore;
+use tag_lock::TagLock;
+use timer::{Timer, Timers};
+use topology::Topology;
+use transaction_keys::Transaction;
+
+mod ack_count;
+mod anti_entropy;
+mod backing;
+mod batching;
+mod blind_writes;
+mod catch_up;
+mod chains;
+mod client_ref;
+mod clients;
+mod commands;
+mod committing;
+mod comparison;
+mod completion;
+mod congested;
+pub mod delta;
+mod delta_log;
+mod flushing;
+mod former_holders;
+mod forwarding;
+mod growth;
+mod handoff;
+mod hedge_delay;
+pub mod hints;
+pub mod hot_keys;
+mod intents;
+mod key_map;
+mod leaderless;
+mod leaders;
+mod leading;
+mod listers;
+mod local_replica;
+mod long_calls;
+#[cfg(any(test, feature = "map-store"))]
+pub mod map_store;
+mod migration;
+mod minority;
+mod nearby;
+mod not_stored;
+mod notices;
+mod on_demand_transfer;
+mod operation;
+mod operations;
+pub mod peers;
+mod phase;
+mod progress;
+pub mod promises;
+mod provisional;
+mod provisional_records;
+mod publishing;
+mod queries;
+mod range_transfer;
+mod read_cache;
+mod reading;
+mod recovery;
+mod repeating;
+mod replica;
+mod replica_selector;
+mod replicas;
+mod report;
+mod resuming;
+mod routing;
+mod scheduler;
+mod serving;
+mod shared;
+pub mod silences;
+mod stale;
+mod stepping_down;
+pub mod store;
+mod tag_lock;
+#[cfg(test)]
+mod tests;
+mod timer;
+mod timers;
+mod tombstones;
+mod topology;
+mod transaction;
+mod transaction_keys;
+mod unconfirmed_writes;
+mod undo;
+mod write_back;
+mod writing;
+
+pub use ack_count::AckCount;
+pub use client_ref::ClientRef;
+pub use committing::CountRequest;
+pub use leaderless::ReadRequest;
+pub use leading::{GroupQuorums, ListingOutcome};
+pub use listers::{ListedKeys, Listers};
+pub use not_stored::NotStored;
+pub use queries::{PeerTicket, ReachableMember};
+pub use repeating::ServiceStart;
+use ringlane_cluster_types::counters::CoordinatorCounters;
+use ringlane_cluster_types::settings::CoordinatorSettings;
+use ringlane_cluster_types::settings::LEASE_MAX;
+
+/// How often an operation in progress is checked.
+pub const CHECK_EVERY: Duration = Duration::from_millis(50);
+/// Views remembered, for nodes that are still copying ranges they gained with one of them.
+const HISTORY_MAX: usize = 16;
+
+const _: () = assert!(HISTORY_MAX >= 2, "what a view assigns is known from the one before");
+
+/// The coordinator's side effects, which its caller implements.
+pub trait Effects {
+    /// Returns the outgoing buffer for `to`, or `None` if there is no link. Its contents are sent
+    /// regardless of the queue's length: the buffer is for replies, which a peer is waiting for.
+    fn buffer_for(&mut self, to: Peer) -> Option<&mut Vec<u8>>;
+
+    /// Returns the outgoing buffer for a request of about `bytes` to `to`. If the request does not
+    /// fit, [`Coordinator::on_buffer_available`] is called as soon as the link has capacity.
+    fn request_buffer(&mut self, to: Peer, _bytes: usize) -> PeerBuffer<'_> {
+        self.buffer_for(to).map_or(PeerBuffer::Unlinked, PeerBuffer::Open)
+    }
+
+    /// Like `request_buffer`, for a request that `to` is to coordinate.
+    fn forward_buffer(&mut self, to: Peer, bytes: usize) -> PeerBuffer<'_> {
+        self.request_buffer(to, bytes)
+    }
+
+    /// Whether a long reply to `to` should be built now. If not,
+    /// [`Coordinator::on_buffer_available`] is called when the link can take the reply.
+    fn takes_long_reply(&mut self, _to: Peer) -> bool {
+        true
+    }
+
+    /// Returns the current time. The turn's `now` is too old for a lease check if the process has
+    /// been suspended since.
+    fn present_time(&self, now: Instant) -> Instant {
+        now
+    }
+
+    /// Returns the monotonic time by which a leader's lease ends. Without a clock, no lease lasts.
+    fn uptime(&self) -> Duration {
+        Duration::MAX
+    }
+
+    /// Returns the program for a script step's arguments, or `None` if this node does not run it.
+    fn script(&mut self, _step: Arguments<'_>, _database: Database) -> Option<Box<dyn Program>> {
+        None
+    }
+
+    /// The TTL of values that programs store without one.
+    fn default_ttl(&self) -> Option<std::time::Duration> {
+        None
+    }
+
+    /// Replies to a client's request.
+    fn reply(&mut self, requester: ClientRef, response: &Response<'_>);
+
+    /// Replies to a client's request with a response encoded by the codec. The encoding must be
+    /// complete.
+    fn pass_on(&mut self, requester: ClientRef, response: &[u8]) {
+        self.reply(requester, &codec::decode_response(response).expect("whole"));
+    }
+
+    /// Delivers a message that was published on another node to this node's subscribers. With a
+    /// ticket, that node waits for their number.
+    fn publish(&mut self, _publication: Publication, _ticket: Option<PeerTicket>) {}
+
+    /// Handles another node's query, which waits for a [`NodeMessage::QueryReply`].
+    fn serve_query(&mut self, _ticket: PeerTicket, _body: &[u8]) {}
+
+    /// Ends a query of this core, with the reply or without one.
+    fn end_query(&mut self, _requester: ClientRef, _reply: Option<&[u8]>) {}
+
+    /// Invalidates the client-side caches of `key`, or of all keys if it is `None`.
+    fn invalidate(&mut self, _key: Option<Key<'_>>) {}
+
+    /// Handles another node's note about a client that is blocked waiting for elements.
+    fn record_wait(&mut self, _note: ringlane_cluster::message::WaitNote) {}
+
+    /// Handles a sidecar's report that another node has passed on.
+    fn apply_report(&mut self, _key: Key<'_>, _report: &[u8]) {}
+
+    /// Reports a record that this core needs and could not store.
+    fn report_not_stored(&mut self, _what: NotStored) {}
+
+    /// Reports that this core has copied all ranges that it gained up to the roster of `epoch`.
+    fn ranges_complete(&mut self, epoch: u64);
+}
+
+/// The context of a call.
+pub struct Turn<'t, S, O> {
+    /// The time.
+    pub now: Instant,
+    /// The core's store.
+    pub store: &'t mut S,
+    /// The receiver of side effects, such as replies and messages.
+    pub effects: &'t mut O,
+}
+
+/// The replication logic of one core.
+#[derive(Debug)]
+pub struct Coordinator {
+    settings: CoordinatorSettings,
+    topology: Topology,
+    clock: VersionClock,
+    timers: Timers,
+    counters: CoordinatorCounters,
+
+    // Requests in progress.
+    operations: Operations,
+    scheduler: Scheduler,
+    clients: Clients,
+    tag_lock: TagLock,
+    replica_selector: ReplicaSelector,
+    read_cache: ReadCache,
+    barriers: Barriers,
+    queries: queries::Queries,
+    chains: chains::Chains,
+    count_requests: Vec<CountRequest>,
+    read_requests: Vec<ReadRequest>,
+    publishing: publishing::Publishing,
+    growth: growth::Growth,
+    stepping_down: stepping_down::SteppingDown,
+    partings: backing::Partings,
+
+    // The records of this core.
+    replica: LocalReplica,
+    intents: Intents,
+
+    // Repair.
+    handoff: HintedHandoff,
+    provisional: provisional_records::ProvisionalRecords,
+    catch_ups: CatchUps,
+    transfers: RangeTransfers,
+    anti_entropy: AntiEntropy,
+    migration: Option<Box<migration::Migration>>,
+}
+
+type Members = ArrayVec<(NodeKey, Boot), REPLICAS_MAX>;
+
+impl Coordinator {
+    /// The coordinator of core `settings.core` of the node `me` in `boot`.
+    pub fn new(me: NodeKey, boot: Boot, settings: CoordinatorSettings) -> Self {
+        assert!(settings.retention.tombstones_outlive_hints(), "a hint would undo a deletion");
+        assert!(settings.hints.age_max <= settings.retention.hint, "a hint outlives its tombstone");
+        assert!(settings.operations_max > 0 && settings.fill_bytes_per_second > 0);
+        assert!(settings.leases.duration <= LEASE_MAX, "no replica would grant it");
+        let hasher = || settings.hash_secret.table_hasher();
+        let peers = Peers::new(settings.breaker, hasher());
+        let mut timers = Timers::default();
+        if settings.replication.replicas() > 1 {
+            timers.set(Timer::AntiEntropy, Some(Instant::default()));
+        }
+        Self {
+            topology: Topology::new(me, boot, &settings, peers, hasher()),
+            clock: VersionClock::new(TieBreaker::of_slot(0), settings.retention.drift),
+            operations: Operations::new(settings.operations_max, boot),
+            scheduler: Scheduler::new(hasher()),
+            clients: Clients::new(settings.hash_secret.clone()),
+            tag_lock: TagLock::default(),
+            replica_selector: ReplicaSelector::new(me, hasher()),
+            read_cache: ReadCache::new(&settings),
+            barriers: Barriers::default(),
+            queries: queries::Queries::default(),
+            chains: chains::Chains::new(hasher()),
+            count_requests: Vec::new(),
+            read_requests: Vec::new(),
+            publishing: Default::default(),
+            growth: growth::Growth::default(),
+            stepping_down: stepping_down::SteppingDown::default(),
+            partings: backing::Partings::default(),
+            replica: LocalReplica::new(settings.hash_secret.clone()),
+            intents: Intents::new(me, &settings),
+            handoff: HintedHandoff::new(settings.hints),
+            provisional: provisional_records::ProvisionalRecords::new(
+                settings.hints.bytes_max,
+                hasher(),
+            ),
+            catch_ups: CatchUps::new(hasher()),
+            transfers: RangeTransfers::new(settings.hash_secret.clone()),
+            anti_entropy: AntiEntropy::default(),
+            migration: None,
+            timers,
+            counters: CoordinatorCounters::default(),
+            settings,
+        }
+    }
+
+    /// Operations in progress.
+    pub fn operations(&self) -> usize {
+        self.operations.len()
+    }
+
+    /// Bytes of keys, requests, responses and former values held by operations in progress.
+    pub fn operation_bytes(&self) -> usize {
+        self.operations.held_bytes() + self.tag_lock.bytes() + self.intents.bytes()
+    }
+
+    /// Bytes of requests that other nodes may forward now. They have a limit of their own, since
+    /// requests of this node's clients may be waiting for those that other nodes forward.
+    pub fn forward_capacity(&self) -> usize {
+        if self.operations.is_full() {
+            return 0;
+        }
+        self.settings.operation_bytes_max.saturating_sub(self.operations.forwarded_bytes())
+    }
+
+    /// How often circuit breakers have opened and closed.
+    pub fn breaker_counters(&self) -> BreakerCounters {
+        self.topology.peers.counters()
+    }
+
+    /// The next circuit breaker that opened or closed, oldest first.
+    pub fn next_breaker_change(&mut self) -> Option<BreakerChange> {
+        self.topology.peers.next_change()
+    }
+
+    /// Whether no request should be started now, because the table of operations is full.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.operations.is_full()
+    }
+
+    /// The states of the circuit breakers of the other members, as this core sees them.
+    pub fn breakers(&self, now: Instant) -> Vec<(NodeKey, BreakerState)> {
+        let members = self.view().map_or(&[][..], |view| view.roster().members());
+        let state = |member: &RosterMember| {
+            Some((member.key, self.topology.peers.breaker(member.key, now)?))
+        };
+        members.iter().filter_map(state).collect()
+    }
+
+    /// The view in effect.
+    pub fn view(&self) -> Option<&Arc<View>> {
+        self.topology.view()
+    }
+
+    /// Where `key` is on the ring. With MD5 this is a tenth of a request's cost here, so it is
+    /// computed once and passed on.
+    #[inline]
+    pub fn point_of(&self, key: Key<'_>) -> Point {
+        self.topology.point_of(key)
+    }
+
+    /// How keys are mapped to their points.
+    pub fn key_points(&self) -> ringlane_ring::KeyPoints {
+        self.topology.points
+    }
+
+    /// Like [`Coordinator::point_of`] for each of `keys`, as they are [placed](Key::placed_as), but cheaper.
+    #[inline]
+    pub fn points_of<const N: usize>(&self, keys: &[&[u8]]) -> ArrayVec<Point, N> {
+        self.settings.ring_hash.points_of(keys)
+    }
+
+    /// Whether this node alone holds the keys at `point`, all of them have been copied, and no
+    /// other replica needs to know of a change. If so, a request can be served directly from the
+    /// store.
+    #[inline]
+    pub fn is_sole_replica(&self, point: Point) -> bool {
+        self.topology.is_sole_replica(point) && !self.tag_lock.holds(point)
+    }
+
+    /// Whether each key is on a single node. Then the caller keeps a connection's requests for a key in order.
+    #[inline]
+    pub fn keeps_one_copy(&self) -> bool {
+        self.settings.quorums().replicas() == 1
+    }
+
+    /// Shares what this core knows of silent nodes with the other cores that have `silences`.
+    pub fn share_silences(&mut self, silences: crate::silences::Silences) {
+        self.topology.peers.share_silences(silences);
+    }
+
+    /// Whether all reads accept a stale value when they find no quorum.
+    pub fn allows_stale_reads(&self) -> bool {
+        self.settings.stale_reads
+    }
+
+    /// Returns a version newer than any this core has seen, for a write served directly from the
+    /// store.
+    #[inline]
+    pub fn next_version(&mut self, now: Instant) -> Version {
+        self.clock.next(now)
+    }
+
+    /// Handles a client's request, whose key is at `point`. The reply is delivered through
+    /// `turn.effects`, now or later.
+    pub fn request<S: ReplicaStore, O: Effects>(
+        &mut self,
+        requester: ClientRef,
+        consistency: Consistency,
+        point: Point,
+        request: &Request<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        debug_assert!(point == self.point_of(request.full_key()), "computed from the key");
+        let kind = Kind::of(&request.operation);
+        let is_stale = self.settings.stale_reads && consistency == Consistency::Configured;
+        let consistency = if is_stale { Consistency::Stale } else { consistency };
+        let (origin, until) = (Origin::Client(requester), self.until(turn.now));
+        let asked = RequestInfo { origin, kind, consistency, point, until };
+        let Some(mut operation) = self.open_operation(requester, asked, request, turn) else {
+            return;
+        };
+        let (id, bytes) = (operation.task.id, operation.task.request.len());
+        let is_chained = self.expects_groups();
+        operation.task.is_batchable = !is_chained && self.is_batchable(request, bytes, consistency);
+        // Half, so that the message around the request need not be measured.
+        let may_be_overtaken = self.settings.replication.replicas() > 1
+            || bytes > ringlane_cluster_types::link::LONG_BYTES / 2;
+        if is_chained {
+            self.chains.enter(&mut operation.task, &mut self.operations);
+        }
+        // Requests from before the migration may still have a queue.
+        let needs_queue = may_be_overtaken && !self.has_groups();
+        let mut may_start = self.clients.admit(requester, request.full_key(), id, needs_queue);
+        if may_start && operation.task.is_batchable {
+            let hash = self.settings.hash(request.full_key()).to_bits();
+            may_start = self.clients.batches().try_lead(hash, requester);
+            if !may_start {
+                self.clients.batches().enlist(hash, id);
+            }
+        }
+        if !may_start {
+            operation.phase = Phase::Queued;
+            return self.operations.give_back(operation, Progress::Waits);
+        }
+        self.start(operation, turn, Self::begin);
+        self.begin_queued(turn);
+    }
+
+    /// Creates and lends the operation for a client's request, or replies that there can be none.
+    #[inline]
+    fn open_operation<S: ReplicaStore, O: Effects>(
+        &mut self,
+        requester: ClientRef,
+        asked: RequestInfo,
+        request: &Request<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Option<Box<Operation>> {
+        let bytes = codec::encoded_request_bytes(request);
+        let refusal = if self.operations.holds_too_much(
+            asked.origin,
+            request.key.len() + bytes,
+            &self.settings,
+        ) {
+            self.counters.busy += 1;
+            Response::Busy
+        } else if let Some(version @ ..ringlane_cluster_types::link::VERSION) =
+            self.view().map(|it| it.roster().link_version())
+            && version < ringlane_types::transaction::link_version_of(request)
+        {
+            Response::Data(EncodedResp(ringlane_types::transaction::MIXED_VERSIONS_REPLY))
+        } else {
+            match Transaction::of(request, self.settings.pinned) {
+                Err(error) => Response::Data(EncodedResp(error)),
+                Ok(transaction) => match self.operations.begin(asked) {
+                    Some(mut operation) => {
+                        operation.task.set_request(request, bytes, transaction);
+                        return Some(operation);
+                    }
+                    None => {
+                        self.counters.quorum_failures += 1;
+                        let needed = self.needed(asked.kind, asked.consistency);
+                        Response::QuorumNotReached { needed, reached: 0, is_unapplied: true }
+                    }
+                },
+            }
+        };
+        self.clients.refuse(requester, request.full_key(), &refusal, turn);
+        None
+    }
+
+    /// The deadline of an operation that starts now.
+    fn until(&self, now: Instant) -> Instant {
+        now.after(self.settings.retention.operation)
+    }
+
+    /// How many replicas must take part in a request.
+    fn needed(&self, kind: Kind, consistency: Consistency) -> u8 {
+        let replication = self.settings.quorums();
+        match kind.may_change() {
+            true => replication.writes_for(consistency),
+            false => replication.reads_for(consistency),
+        }
+    }
+
+    /// The key whose record will be accessed when the message `bytes` is handled, if that can be
+    /// determined quickly.
+    #[inline]
+    pub fn key_of<'b>(&'b self, bytes: &'b [u8]) -> Option<Key<'b>> {
+        match Message::replied_read(bytes) {
+            Some(id) => Some(self.operations.get(id)?.task.key.get()),
+            None => Message::key_of(bytes),
+        }
+    }
+
+    /// Handles a message from another node's core. `bytes` may be malformed.
+    pub fn message<S: ReplicaStore, O: Effects>(
+        &mut self,
+        from: Peer,
+        bytes: &[u8],
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        if self.is_obsolete(bytes) {
+            return self.provisional_message(from, bytes, turn);
+        }
+        // By reference: moving a message right after writing it field by field would stall on store
+        // forwarding.
+        if self.tag_lock.is_active()
+            && self.tag_lock.concerns(bytes, &self.topology, &self.operations)
+        {
+            self.tag_lock.defer(from, bytes, &self.settings, &mut self.timers);
+        } else if NodeMessage::is_one(bytes) {
+            match &NodeMessage::read(bytes) {
+                Ok(message) => self.node_message(from, message, turn),
+                Err(_) => self.counters.malformed += 1,
+            }
+        } else if LeaseMessage::is_one(bytes) {
+            match &LeaseMessage::read(bytes) {
+                Ok(message) => self.lease_message(from, message, turn),
+                Err(_) => self.counters.malformed += 1,
+            }
+        } else if TransactionMessage::is_one(bytes) {
+            match &TransactionMessage::read(bytes) {
+                Ok(message) => self.transaction_message(from, message, bytes, turn),
+                Err(_) => self.counters.malformed += 1,
+            }
+        } else if CollectionMessage::is_one(bytes) {
+            self.collection_message(from, bytes, turn);
+        } else if IntentMessage::is_one(bytes) {
+            self.intent_message(from, bytes, turn);
+        } else {
+            match &Message::read(bytes) {
+                Ok(message) => self.data_message(from, bytes, message, turn),
+                Err(_) if ringlane_cluster::message::is_of_log(bytes) => {}
+                Err(_) => self.counters.malformed += 1,
+            }
+        }
+        self.begin_queued(turn);
+    }
+
+    /// Runs the timers that are due. Call it after the deadline; extra calls are harmless.
+    pub fn tick<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+        self.barriers.tick(&mut shared!(self), turn.now, turn.effects);
+        self.expire_queries(turn.now, turn.effects);
+        self.run_hedges(turn);
+        self.run_checks(turn);
+        self.look_at_backlogs(turn);
+        self.continue_hold(turn);
+        self.run_recoveries(turn);
+        self.begin_queued(turn);
+        self.handoff.tick(&self.topology, &mut self.timers, turn);
+        self.deliver_provisional(turn);
+        self.replica.announce_memory(&self.topology, &mut self.timers, turn);
+        if !self.tag_lock.is_active() {
+            let shared = &mut shared!(self);
+            self.transfers.tick(&mut self.catch_ups, shared, turn);
+            self.anti_entropy.tick(shared, turn);
+            let has_grants = self.read_cache.delay_transfer(None, turn.now);
+            self.transfers.continue_leaving(has_grants, shared, turn);
+            self.catch_ups.tick(shared, turn);
+            self.advance_migration(turn);
+            self.resume_held(turn);
+        }
+    }
+
+    /// When the next [`Coordinator::tick`] is due.
+    #[inline]
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.timers.next()
+    }
+
+    /// Sends a short message for the operation `id` to the core of `node` that owns `key`.
+    fn send<S: ReplicaStore, O: Effects>(
+        &mut self,
+        id: OperationId,
+        node: NodeKey,
+        key: Key<'_>,
+        write: impl FnOnce(&mut Vec<u8>),
+        turn: &mut Turn<'_, S, O>,
+    ) -> Sent {
+        assert!(node != self.topology.me, "a core asks itself without a message");
+        let Some(to) = self.topology.peer(node, key) else { return Sent::No };
+        match turn.effects.request_buffer(to, 0) {
+            PeerBuffer::Open(out) => {
+                write(out);
+                Sent::Yes
+            }
+            PeerBuffer::Full => {
+                self.wait_for_capacity(to, id);
+                Sent::Later
+            }
+            PeerBuffer::Unlinked => Sent::No,
+        }
+    }
+}

@@ -1,0 +1,601 @@
+//! Quorum writes: executes a request locally and sends the result to the other replicas.
+//!
+//! An unreachable replica gets a hint. If a replica holds a newer record than a blind write (a
+//! plain set), the write needs a newer version (`blind`). That record may have been acknowledged
+//! long ago by a node whose clock is ahead, and an acknowledged write must be newer than all writes
+//! acknowledged before it.
+//!
+//! A guarded write is computed from the current record, its *base*, and at most one of two writes
+//! with the same base may be acknowledged. The write uses the version that its read quorum
+//! promised. A replica counts towards the quorum if it applied the write, which requires that it
+//! held nothing newer than the base, or if it holds a newer record computed from the write. Any
+//! other record, whether older or newer than the write, is a conflict: if no other core holds the
+//! write, the write is undone and recomputed. A large collection cannot be restored to its state of
+//! a round trip ago, so in that case the outcome is unknown.
+
+use crate::congested::{Sent, check_replicas, reply_must_wait};
+use crate::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
+use crate::phase::{Ack, Phase, Verdict, Write};
+use crate::replicas::{Replica, Replicas, State};
+use crate::shared::shared;
+use crate::store::{ReplicaStore, SliceMark};
+use crate::transaction_keys::{Decision, Transaction};
+use crate::undo::UndoRecord;
+use crate::{Coordinator, Effects, Members, Turn};
+use arrayvec::ArrayVec;
+use ringlane_cluster::message::{Message, OperationId, WriteOutcome};
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::link::{Peer, PeerBuffer};
+use ringlane_cluster_types::record::{Record, RecordBuf};
+use ringlane_cluster_types::version::Version;
+use ringlane_ring::REPLICAS_MAX;
+use ringlane_types::codec;
+use ringlane_types::time::Instant;
+
+mod blind;
+
+/// What replicas are sent.
+enum Payload<'p> {
+    /// The local record. It may be newer than a guarded write, but only if computed from it.
+    Record(Record<'p>),
+    /// The records as a transaction has left them.
+    Transaction(&'p Transaction),
+}
+
+impl Coordinator {
+    /// Executes the request on the local store, and replicates any change to the other `members`.
+    pub(crate) fn execute_write<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        members: &Members,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        if turn.store.has_backlogs()
+            && self.scheduler.waits_for_backlog(operation, &mut self.timers, turn)
+        {
+            return Step::Wait;
+        }
+        let task = &mut operation.task;
+        let kind = task.asked.kind;
+        assert!(!task.replied, "what nobody waits for is not performed");
+        assert!(self.topology.is_among(members), "only a replica performs");
+        assert!(!matches!(task.asked.origin, Origin::Message(_)), "a message is resumed");
+        // A retried blind write has been sent already.
+        if self.tag_lock.is_reserved_against(task) && !matches!(operation.phase, Phase::Writing(_))
+        {
+            return self.tag_lock.park(operation);
+        }
+        if task.transaction.is_some() {
+            return self.execute_transaction(operation, members, turn);
+        }
+        if kind == Kind::LeaseRead
+            && turn.held(task.key.get()).is_some_and(|held| held.offers_lease)
+        {
+            task.asked.kind = Kind::Change;
+            return Step::Route;
+        }
+        if let Origin::Node(peer, _) = task.asked.origin
+            && !kind.may_change()
+            && let Ok(request) = &codec::decode_request(&task.request)
+            && reply_must_wait(peer, request, &self.settings, turn)
+        {
+            return self.congest(operation, peer);
+        }
+        self.execute_single(operation, members, turn)
+    }
+
+    /// Executes a request for one key that has nothing more to wait for.
+    #[inline]
+    fn execute_single<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        members: &Members,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let task = &mut operation.task;
+        let kind = task.asked.kind;
+        let guarded = kind.is_guarded(&self.settings);
+        if guarded {
+            if let Some(ending) = Self::beyond_bound(task, turn) {
+                return Step::End(ending);
+            }
+            let bytes = turn.held(task.key.get()).map_or(0, |held| held.value_bytes);
+            if self.operations.holds_too_much(task.asked.origin, bytes, &self.settings) {
+                return Step::End(Ending::Busy);
+            }
+        }
+        self.replica.attempts().expose(task.key.get());
+        if !kind.may_change() {
+            self.replica.execute(task, Version::NONE, turn);
+            return self.end_unchanged(operation, turn);
+        }
+        let base = guarded.then(|| self.replica.keep_prior(task, turn));
+        let version = match guarded {
+            true => Ok(task.version),
+            false => self.replica.blind_version(task, &mut self.clock, turn),
+        };
+        let version = match version {
+            Ok(version) => version,
+            Err(ending) => return Step::End(ending),
+        };
+        debug_assert!(
+            version >= turn.held_version(task.key.get()),
+            "a write is newer than all before"
+        );
+        assert!(version >= task.version, "a repeated write has a newer version");
+        let is_blind = !guarded && self.settings.replication.is_strict();
+        let is_undoable = !is_blind || self.keep_overwritten(task, turn);
+        if base.is_some_and(|base| self.intents.is_undecided(task.asked.point, base)) {
+            if !self.chain_write(task, members, turn) {
+                return Step::Route;
+            }
+        } else {
+            self.growth.begin_write(task.key.get(), &self.topology, turn.store);
+            let has_changed =
+                self.replica.apply(task, base, version, &self.settings, &self.topology, turn);
+            if self.growth.end_write(turn.store) && !has_changed {
+                task.response.clear();
+                operation.phase = Phase::Waiting;
+                return Step::Wait;
+            } else if !has_changed {
+                return self.end_unchanged(operation, turn);
+            }
+        }
+        task.version = version;
+        if is_blind {
+            self.replica.begin_blind_write(task, is_undoable);
+        }
+        let Self { read_cache, clock, counters, .. } = self;
+        read_cache.revoke_leases(task.id, task.key.get(), clock, counters, turn);
+        self.begin_write(operation, base, members, turn)
+    }
+
+    /// Starts sending the other `members` what was written here, computed from `base` if it is guarded.
+    pub(crate) fn begin_write<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        base: Option<Version>,
+        members: &Members,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let task = &mut operation.task;
+        let version = task.version;
+        task.begin_round();
+        task.attempts += 1;
+        if self.settings.has_groups() {
+            return self.await_commit(operation, turn);
+        }
+        let is_guarded = task.asked.kind.is_guarded(&self.settings);
+        assert!(version != Version::NONE && base.is_some() == is_guarded);
+        let here = State::Replied(Ack::Applied);
+        let state = |node| if node == self.topology.me { here } else { State::Unasked };
+        operation.phase = Phase::Writing(Write {
+            stamp: self.topology.stamp(),
+            version,
+            base,
+            needed: self.settings.replication.writes_for(task.asked.consistency),
+            replicas: Replicas::new(members.iter().copied(), state),
+            sent_again: false,
+        });
+        assert!(operation.reached() == 1, "it is applied here, and nowhere else yet");
+        self.write(operation, turn)
+    }
+
+    /// Sends the write to replicas that have not got it, and ends the operation if possible.
+    pub(crate) fn write<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        if let Some(step) = self.apply_decision(operation) {
+            return step;
+        }
+        let Operation { task, phase: Phase::Writing(write) } = operation else {
+            unreachable!("the caller has seen its phase");
+        };
+        let mut unreached = ArrayVec::<NodeKey, REPLICAS_MAX>::new();
+        let Turn { now, store, effects } = turn;
+        let record = self.replica.attempts().replicate(task.key.get(), *store, *now);
+        let held = record.map_or(Version::NONE, |record| record.version);
+        // Most checks send nothing, and a delta may be as long as the longest value.
+        let sends = write.replicas.iter().any(|replica| replica.state == State::Unasked);
+        let sends_delta = sends && record.is_some_and(|record| record.is_large());
+        let delta = sends_delta.then(|| self.replica.history().get(task.key.get(), write.version));
+        let delta = delta.flatten().map(|delta| RecordBuf::copied(&delta));
+        let payload = match (&task.transaction, &delta) {
+            (Some(transaction), _) => Some(Payload::Transaction(transaction)),
+            _ if !self.replica.follows([held; 2], task, write) => None,
+            (None, Some(delta)) => Some(Payload::Record(delta.get())),
+            // A later intent has replaced the record. The next check sends that, once it commits.
+            (None, None) if self.intents.is_undecided(task.asked.point, held) => {
+                return self.evaluate_acks(operation, turn);
+            }
+            (None, None) => record.map(Payload::Record),
+        };
+        for at in 0..write.replicas.len() {
+            let replica = write.replicas.at(at);
+            if replica.state != State::Unasked {
+                continue;
+            }
+            let state = match &payload {
+                Some(payload) => {
+                    match self.send_write(task, write, replica, payload, *now, *effects) {
+                        Sent::Yes => State::Asked(*now),
+                        Sent::Later => State::Congested,
+                        // A hint would expose a write that may yet be undone or repeated.
+                        Sent::No if write.base.is_some() || task.is_blind_write => {
+                            if !write.sent_again {
+                                self.intents.drop_witness(task, replica.node);
+                            }
+                            State::Replied(Ack::Unreached)
+                        }
+                        Sent::No => {
+                            unreached.push(replica.node);
+                            State::Failed
+                        }
+                    }
+                }
+                // The local record is a newer write that was not computed from this write, or this
+                // write is gone. Sending the local record would not deliver this write to the other
+                // replicas.
+                None => State::Replied(Ack::Superseded),
+            };
+            write.replicas.set(at, state);
+        }
+        for node in unreached {
+            self.handoff.hint_write(node, task, &mut shared!(self), turn);
+        }
+        self.evaluate_acks(operation, turn)
+    }
+
+    /// The next step of a write whose intent is in doubt or has aborted; `None` for other writes.
+    #[inline]
+    fn apply_decision(&mut self, operation: &mut Operation) -> Option<Step> {
+        let Operation { task, phase: Phase::Writing(write) } = operation else { return None };
+        match task.decision() {
+            Decision::Unneeded => None,
+            Decision::Committed => {
+                // A replica that refused the intent accepts the committed transaction.
+                for replica in write.replicas.iter_mut().filter(|_| !task.replied) {
+                    if replica.state == State::Replied(Ack::Conflict) {
+                        replica.state = State::Unasked;
+                    }
+                }
+                None
+            }
+            Decision::Pending => {
+                let is_in_doubt = self.intents.tag(task.asked.point)?.is_in_doubt;
+                is_in_doubt.then(|| self.intents.await_recovery(task, write, &mut self.timers))
+            }
+            Decision::Unknown => Some(Step::End(Ending::Uncertain)),
+            Decision::Aborted => {
+                self.counters.write_retries += 1;
+                self.replica.end_attempt(task, write);
+                task.forget_intent();
+                Some(Step::Route)
+            }
+        }
+    }
+
+    /// Sends a replica the write.
+    fn send_write(
+        &mut self,
+        task: &Task,
+        write: &Write,
+        Replica { node, boot, .. }: Replica<Ack>,
+        payload: &Payload<'_>,
+        now: Instant,
+        effects: &mut impl Effects,
+    ) -> Sent {
+        assert!(node != self.topology.me, "the own store has it");
+        if !self.topology.is_present(node, boot) || !self.topology.peers.admits(node, now) {
+            return Sent::No;
+        }
+        let key = task.key.get();
+        let Some(to) = self.topology.peer(node, key) else { return Sent::No };
+        let bytes = match payload {
+            Payload::Record(record) => record.value_bytes(),
+            Payload::Transaction(transaction) => transaction.message_bytes(),
+        };
+        let out = match effects.request_buffer(to, bytes) {
+            PeerBuffer::Open(out) => out,
+            PeerBuffer::Full => {
+                self.topology.peers.not_sent(node, now);
+                self.wait_for_capacity(to, task.id);
+                return Sent::Later;
+            }
+            PeerBuffer::Unlinked => {
+                self.topology.peers.failed(node, now);
+                return Sent::No;
+            }
+        };
+        let record = match *payload {
+            Payload::Record(record) => record,
+            Payload::Transaction(transaction) => {
+                let is_undecided = |it: &Version| self.intents.is_undecided(task.asked.point, *it);
+                transaction.write_message(task.round_id(), write, is_undecided).write(out);
+                return Sent::Yes;
+            }
+        };
+        assert!(record.version >= write.version, "what is sent includes the write");
+        let own = record.version == write.version;
+        let guard = write.base.filter(|_| own);
+        if !own {
+            self.replica.attempts().expose(key);
+        }
+        Message::Write { operation: task.round_id(), stamp: write.stamp, guard, key, record }
+            .write(out);
+        Sent::Yes
+    }
+
+    /// Replies once enough replicas hold the write. Retries or gives up if that is impossible.
+    pub(crate) fn evaluate_acks<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let Operation { task, phase: Phase::Writing(write) } = operation else {
+            unreachable!("the caller has seen its phase");
+        };
+        assert!(write.needed >= 1 && write.version == task.version);
+        match task.decision() {
+            Decision::Pending
+                if write.applied() >= self.settings.replication.commit_quorum().into() =>
+            {
+                self.intents.commit_own(task, &self.topology, &mut self.operations, turn);
+            }
+            Decision::Aborted | Decision::Unknown => return self.write(operation, turn),
+            _ => {}
+        }
+        self.share_acks(task, write);
+        if !task.replied && write.applied() >= write.needed as usize {
+            if self.read_cache.delays_reply(task, turn.now) {
+                return Step::Wait;
+            }
+            // The promise to clients: an acknowledged write is on a write quorum, this node included.
+            assert!(write.replicas.reply_of(self.topology.me) == Some(Ack::Applied));
+            let promised = self.settings.replication.writes_for(task.asked.consistency);
+            assert!(write.applied() >= promised as usize, "acknowledged by a write quorum");
+            self.replica.end_attempt(task, write);
+            if self.transfers.has_former_holders(&self.topology) {
+                self.update_former_holders(task, turn);
+            }
+            self.reply(task, turn);
+            task.release();
+        }
+        match write.verdict(task.replied) {
+            Verdict::Wait => Step::Wait,
+            Verdict::Done => {
+                self.handoff.hint_refusers(task, write, &mut shared!(self), turn);
+                Step::End(Ending::Replied)
+            }
+            Verdict::Retry => self.blind_write_refused(operation, turn),
+            Verdict::Short if task.decision() == Decision::Pending => {
+                self.intents.await_recovery(task, write, &mut self.timers)
+            }
+            // The next check resends the transaction, marked as committed.
+            Verdict::Undo | Verdict::Short
+                if task.decision() == Decision::Committed && write.has_conflicts() =>
+            {
+                Step::Wait
+            }
+            Verdict::Undo => {
+                // No other replica has the write. If it has not been observed either, it is undone,
+                // and the next check reads the other replicas' records. Otherwise the outcome is
+                // unknown.
+                self.counters.write_retries += 1;
+                assert!(!task.replied && write.applied() == 1, "only this node has it");
+                if !self.replica.end_attempt(task, write) {
+                    if task.decision() == Decision::Pending {
+                        return self.intents.await_recovery(task, write, &mut self.timers);
+                    }
+                    self.handoff.hint_refusers(task, write, &mut shared!(self), turn);
+                    return Step::End(Ending::Uncertain);
+                }
+                roll_back(task, write, turn);
+                self.intents.close(task.asked.point, write.version, turn);
+                task.forget_intent();
+                operation.phase = Phase::Waiting;
+                Step::Wait
+            }
+            Verdict::Short => {
+                self.handoff.hint_refusers(task, write, &mut shared!(self), turn);
+                let (needed, reached) = (write.needed, write.applied() as u8);
+                Step::End(Ending::Short { needed, reached })
+            }
+        }
+    }
+
+    /// Handles a replica's reply to a write.
+    pub(crate) fn write_replied<S: ReplicaStore, O: Effects>(
+        &mut self,
+        from: Peer,
+        id: OperationId,
+        outcome: WriteOutcome,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        self.topology.peers.succeeded(from.node, turn.now);
+        self.with(id, turn, |this, operation, turn| {
+            let Operation { task, phase: Phase::Writing(write) } = operation else {
+                return Step::Wait;
+            };
+            if id != task.round_id() || !write.replicas.has_asked(from.node) {
+                return Step::Wait;
+            }
+            if task.transaction.is_some() {
+                let Self { intents, topology, operations, .. } = this;
+                intents.on_write_reply(from.node, task, outcome, topology, operations, turn);
+            }
+            let state = match outcome {
+                WriteOutcome::Applied => State::Replied(Ack::Applied),
+                WriteOutcome::Superseded(version) | WriteOutcome::Conflict(version)
+                    if this.clock.observe(version, turn.now).is_ok() =>
+                {
+                    let held = turn.held_version(task.key.get());
+                    State::Replied(match outcome {
+                        WriteOutcome::Conflict(_) => Ack::Conflict,
+                        _ if this.replica.follows([version, held], task, write) => Ack::Applied,
+                        _ => Ack::Superseded,
+                    })
+                }
+                // No newer version could be issued, however often the write is retried.
+                WriteOutcome::Superseded(_) | WriteOutcome::Conflict(_) => State::Failed,
+                // The requester has its reply, so the write does not wait for the replica to catch
+                // up.
+                WriteOutcome::Behind if task.replied => State::Replied(Ack::Unreached),
+                // Sent again at the next check, when views may agree.
+                WriteOutcome::NotReady | WriteOutcome::OtherView(_) | WriteOutcome::Behind => {
+                    State::Unasked
+                }
+                WriteOutcome::TooLarge | WriteOutcome::NoMemory | WriteOutcome::ClockAhead => {
+                    State::Failed
+                }
+            };
+            write.replicas.on_reply(from.node, state);
+            if state == State::Unasked { Step::Wait } else { this.evaluate_acks(operation, turn) }
+        });
+    }
+
+    /// Checks a write whose replicas have not all replied.
+    pub(crate) fn check_write<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        if let Some(step) = self.apply_decision(operation) {
+            return step;
+        }
+        let Operation { task, phase: Phase::Writing(write) } = operation else {
+            unreachable!("the caller has seen its phase");
+        };
+        if write.stamp != self.topology.stamp() {
+            return self.write_under_new_view(operation, turn);
+        }
+        let shared = &mut shared!(self);
+        if check_replicas(task, &mut write.replicas, true, &mut self.handoff, shared, turn) {
+            write.sent_again = true;
+        }
+        self.write(operation, turn)
+    }
+
+    /// Continues a write after a view change. Only the replicas of the new view count.
+    fn write_under_new_view<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let Operation { task, phase: Phase::Writing(write) } = operation else {
+            unreachable!("the caller has seen its phase");
+        };
+        let members = self.topology.members(task.asked.point);
+        let here = self.topology.is_among(&members);
+        if !here || self.must_fetch(task, turn) {
+            self.handoff.hint_refusers(task, write, &mut shared!(self), turn);
+            // The new replicas now decide the write's outcome; only a blind write can restart.
+            // It may have been read, so it keeps its version.
+            if task.is_blind_write {
+                task.versioning = Versioning::Repeated(write.version);
+            }
+            return match (task.replied, write.base) {
+                (true, _) => Step::End(Ending::Replied),
+                (false, Some(_)) => Step::End(Ending::Uncertain),
+                (false, None) => Step::Route,
+            };
+        }
+        write.stamp = self.topology.stamp();
+        write.needed = self.settings.replication.writes_for(task.asked.consistency);
+        task.begin_round();
+        write.sent_again = true;
+        assert!(self.topology.is_among(&members), "this node still holds the key");
+        let here = State::Replied(Ack::Applied);
+        let state = |node| if node == self.topology.me { here } else { State::Unasked };
+        write.replicas = Replicas::new(members, state);
+        self.write(operation, turn)
+    }
+
+    /// Handles a write that has timed out. Replicas that did not apply it get a hint.
+    pub(crate) fn give_up_write<S: ReplicaStore, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
+        let Operation { task, phase: Phase::Writing(write) } = operation else {
+            unreachable!("the caller has seen its phase");
+        };
+        if task.decision() == Decision::Pending {
+            _ = self.intents.await_recovery(task, write, &mut self.timers);
+        }
+        for replica in write.replicas.iter_mut() {
+            if !matches!(replica.state, State::Replied(Ack::Applied | Ack::Superseded)) {
+                replica.state = State::Failed;
+                self.handoff.hint_write(replica.node, task, &mut shared!(self), turn);
+            }
+        }
+        let (needed, reached) = (write.needed, write.applied() as u8);
+        if !task.replied && reached >= needed {
+            // The write was made just before the deadline, and a lease holder may still serve the
+            // old value.
+            return Step::End(Ending::Uncertain);
+        }
+        Step::End(Ending::Short { needed, reached })
+    }
+
+    /// Executes a single-key command on an undecided record, as an intent. False if it has changed
+    /// nothing: then no commit would confirm its reply, so it has to run again.
+    #[cold]
+    fn chain_write<S: ReplicaStore, O: Effects>(
+        &mut self,
+        task: &mut Task,
+        members: &Members,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        // A warm restart must find the record and its intent, or neither. A hold ensures that too.
+        let is_slice = !self.tag_lock.is_active();
+        if is_slice {
+            turn.store.record_slice(SliceMark::Begins);
+        }
+        let mut undo = UndoRecord::keep(task.key.get(), turn.store, turn.now);
+        let (base, version) = (Some(task.prior.version()), task.version);
+        let is_written =
+            self.replica.apply(task, base, version, &self.settings, &self.topology, turn);
+        if is_written {
+            let (key, prior) = (task.key.get(), std::mem::take(&mut task.prior));
+            let written = self.replica.attempts().replicate(key, turn.store, turn.now);
+            let record =
+                self.replica.history().get(key, task.version).or(written).expect("it was written");
+            let mut transaction = Transaction::of_write(key, prior, record, self.topology.stamp());
+            transaction.keys[0].undo = Some(undo);
+            self.intents.open_own(
+                task,
+                &mut transaction,
+                members,
+                &self.topology,
+                &self.replica,
+                turn,
+            );
+            assert!(transaction.decision == Decision::Pending, "only an intent builds on another");
+            task.transaction = Some(Box::new(transaction));
+        } else {
+            undo.release(turn.store);
+        }
+        if is_slice {
+            turn.store.record_slice(SliceMark::Ends);
+        }
+        task.needs_decided_keys |= !is_written;
+        is_written
+    }
+}
+
+fn roll_back<S: ReplicaStore, O: Effects>(task: &Task, write: &Write, turn: &mut Turn<'_, S, O>) {
+    assert!(!write.sent_again && !task.replied, "nobody else may have it");
+    if let Some(transaction) = &task.transaction {
+        return transaction.roll_back(write.version, turn);
+    }
+    let prior = task.prior.get();
+    assert!(write.base.is_none_or(|base| base == prior.version), "what was there is restored");
+    let prior = (prior.version != Version::NONE).then_some(&prior);
+    if let Some(refusal) = turn.store.roll_back(task.key.get(), write.version, prior, turn.now) {
+        turn.effects.report_not_stored(crate::NotStored::Dropped(refusal));
+    }
+    debug_assert!(turn.held_version(task.key.get()) != write.version, "it is undone");
+}
