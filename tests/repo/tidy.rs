@@ -72,10 +72,10 @@ const UNSAFE_ALLOWED: [&str; 24] = [
     "crates/scripts/src/lua/native.rs",
     "crates/scripts/src/lua/stack.rs",
     "crates/types/src/memory.rs",
-    "crates/shard/src/region.rs",
+    "crates/memory/src/region.rs",
     "crates/sys/src/mapping.rs",
     "loadgen/src/net.rs",
-    "crates/shard/src/prefetch.rs",
+    "crates/memory/src/prefetch.rs",
     "crates/sys/src/net.rs",
     "crates/sys/src/net_poll.rs",
     "crates/sys/src/prefault.rs",
@@ -367,7 +367,7 @@ fn the_rules_find_what_they_forbid() {
     assert_eq!(found(fenced_unsafe, core, "unsafe { f() }").len(), 2);
     assert_eq!(found(fenced_unsafe, core, "#![allow(unsafe_code)]"), [""; 0]);
     let recorded = "// SAFETY: the pointer is from a Box.\nunsafe { f() }";
-    assert_eq!(found(fenced_unsafe, "crates/shard/src/prefetch.rs", recorded), [""; 0]);
+    assert_eq!(found(fenced_unsafe, "crates/memory/src/prefetch.rs", recorded), [""; 0]);
     assert_eq!(found(leftovers, core, "// TODO: more\nprintln!(\"x\");").len(), 2);
     assert_eq!(found(leftovers, "src/main.rs", "println!(\"x\");"), [""; 0]);
     assert_eq!(found(module_head, core, "fn main() {}").len(), 1);

@@ -8,9 +8,9 @@
 use crate::Shard;
 use crate::collection::checkpoint::Checkpoints;
 use crate::collection::is_out_of_memory;
-use crate::item::Head;
 use crate::keyspace::keyspace;
 use crate::undo::UndoLog;
+use ringlane_memory::item::Head;
 use ringlane_types::Budget;
 use ringlane_types::call::Call;
 use ringlane_types::data::EncodedResp;

@@ -7,19 +7,19 @@
 //! the background by `pages`) keeps it rare. Eviction policies that must keep some keys use
 //! `compaction` instead.
 
-use crate::config::Eviction;
-use crate::eviction::{ChunkState, Policy};
-use crate::item::{self, HAS_TTL, Head, LARGE, NO_CHAIN, Shape};
 use crate::items::Items;
 use crate::items::linking::RemovalReason;
 use crate::keyspace::Keyspace;
-use crate::pool::Credit;
-use crate::slab::CLASS_INDEX;
 use crate::{Chain, piece_at};
 use compaction::{Compaction, Overdraft};
 use lending::Lending;
 use pages::Drain;
 use reconfiguration::Reconfiguration;
+use ringlane_memory::config::Eviction;
+use ringlane_memory::eviction::{ChunkState, Policy};
+use ringlane_memory::item::{self, HAS_TTL, Head, LARGE, NO_CHAIN, Shape};
+use ringlane_memory::pool::Credit;
+use ringlane_memory::slab::CLASS_INDEX;
 use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KeyBuf;
@@ -32,6 +32,8 @@ pub(crate) mod compaction;
 mod concat_chained;
 mod lending;
 pub(crate) mod pages;
+#[cfg(test)]
+mod pool_tests;
 mod reconfiguration;
 mod relocation;
 mod rows;

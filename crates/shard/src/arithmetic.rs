@@ -1,9 +1,9 @@
 //! Increments and decrements decimal values: memcached's `incr`, `decr` and `ma`.
 
 use crate::Shard;
-use crate::item::{self, BINARY_KEY, FETCHED, Head, STALE, WON};
 use crate::items::linking::{Content, Put};
 use crate::keyspace::keyspace;
+use ringlane_memory::item::{self, BINARY_KEY, FETCHED, Head, STALE, WON};
 use ringlane_types::ValueType;
 use ringlane_types::request::{Arithmetic, Number, Request, Response, Value};
 use ringlane_types::time::{Deadline, Instant};

@@ -10,15 +10,14 @@
 use std::time::Duration;
 
 use crate::Shard;
-use crate::index::Entry;
-use crate::item::{self, Head, STALE, WON};
 use crate::items::linking::{Content, Put};
 use crate::keyspace::keyspace;
 use crate::observers::dirty::{Audience, DirtyEntry, DirtyQueue, LEASE};
 use crate::observers::prefixes::Prefixes;
 pub use conditions::ConditionNotice;
 use ringlane_functions::reads_row_fields;
-use ringlane_types::ValueType;
+use ringlane_memory::index::Entry;
+use ringlane_memory::item::{self, Head, STALE, WON};
 use ringlane_types::backing::{
     BackedPrefix, BackingError, BackingMode, BackingResponse, DIRTY, FOLLOWED_FLAGS, LeaseRequest,
     LoadedRow, RowState, is_dirty, real_deadline,
@@ -30,7 +29,7 @@ use ringlane_types::key::Database;
 use ringlane_types::program::EventOverride;
 use ringlane_types::request::{Body, Delete, Get, Marks, Operation, Purpose, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
-use ringlane_types::{codec, placeholder};
+use ringlane_types::{ValueType, codec, placeholder};
 use tracking::{is_lease, shifted};
 
 mod audit;

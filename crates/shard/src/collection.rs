@@ -10,8 +10,6 @@ use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 
 use crate::continuation::Continuation;
-use crate::index::Entry;
-use crate::item::{self, HAS_TTL, Head, NO_CHAIN, Shape};
 use crate::items::Items;
 use crate::keyspace::keyspace;
 use crate::observers::journal::repeatable;
@@ -23,6 +21,8 @@ use replicas::Replication;
 use ringlane_collections::{
     Collection, CollectionContext, Pace, Thresholds, fault_of_count, run, timed_call,
 };
+use ringlane_memory::index::Entry;
+use ringlane_memory::item::{self, HAS_TTL, Head, NO_CHAIN, Shape};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::command::Access;

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 use crate::Shard;
-use crate::item::{self, BINARY_KEY, EXTENDED, Head, SHORT_VALUE_MAX, Shape};
 use crate::items::linking::{Content, Put};
 use crate::items::value::gather;
 use crate::keyspace::keyspace;
+use ringlane_memory::item::{self, BINARY_KEY, EXTENDED, Head, SHORT_VALUE_MAX, Shape};
 use ringlane_types::request::{ItemRef, Request, Response, Staged, Store, StoreMode};
 use ringlane_types::time::Instant;
 

@@ -2,10 +2,10 @@
 //! an item.
 
 use crate::Shard;
-use crate::index::Entry;
-use crate::item::{self, BINARY_KEY, Head, STALE, WON};
 use crate::items::linking::{Content, Put};
 use crate::keyspace::keyspace;
+use ringlane_memory::index::Entry;
+use ringlane_memory::item::{self, BINARY_KEY, Head, STALE, WON};
 use ringlane_types::ValueType;
 use ringlane_types::request::{Delete, Request, Response};
 use ringlane_types::time::{Deadline, Instant};

@@ -5,12 +5,12 @@
 //! commands that cannot be computed from a copy of the value have their own match arm here.
 
 use crate::continuation::SCRATCH_BYTES_KEPT;
-use crate::index::Entry;
-use crate::item::{self, BINARY_KEY, FETCHED, HAS_TTL, Head, STALE, WON};
 use crate::items::linking::{Content, Put};
 use crate::keyspace::keyspace;
 use crate::{Absent, Shard};
 use ringlane_functions::{CallContext, Change, Item, Scratch, new_value, range_reply_bytes, run};
+use ringlane_memory::index::Entry;
+use ringlane_memory::item::{self, BINARY_KEY, FETCHED, HAS_TTL, Head, STALE, WON};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::command::Access;

@@ -1,10 +1,10 @@
 //! Read operations: `get`, `touch`, `gat`, and meta gets with leases.
 
-use crate::eviction::frequency;
-use crate::item::{self, FETCHED, Head, STALE, WON};
 use crate::items::linking::{Content, Put};
 use crate::keyspace::keyspace;
 use crate::{Absent, Shard};
+use ringlane_memory::eviction::frequency;
+use ringlane_memory::item::{self, FETCHED, Head, STALE, WON};
 use ringlane_types::request::{Get, Marks, Purpose, Request, Response, Value, Vivify};
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::{ValueType, placeholder};

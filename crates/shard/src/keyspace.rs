@@ -2,13 +2,13 @@
 //! and snapshots), and leaves a tombstone if replicas need one.
 
 use crate::counters::Counters;
-use crate::index::Entry;
-use crate::item::Head;
 use crate::items::Items;
 use crate::items::linking::RemovalReason;
 use crate::items::sweep::SweepStep;
 use crate::observers::Observers;
 use crate::versions::Versions;
+use ringlane_memory::index::Entry;
+use ringlane_memory::item::Head;
 use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{Get, Operation, Request};

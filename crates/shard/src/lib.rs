@@ -33,42 +33,27 @@ mod allocator;
 mod arithmetic;
 mod backing;
 mod backlogs;
-mod classes;
 mod collection;
 mod concat;
-mod config;
 mod continuation;
-mod deadline;
 mod delete;
-mod eviction;
 mod facade;
-mod flush;
 mod function;
 mod get;
-mod index;
-mod item;
 mod items;
 mod key_copy;
-mod keys_in_use;
 mod keyspace;
 mod loading;
 mod loading_filter;
 mod maintenance;
 mod observers;
-mod pins;
-mod pool;
-mod prefetch;
 mod record;
-mod region;
 mod removal;
 mod renaming;
 mod replaying;
 mod replica_reads;
-mod restart_metadata;
-mod slab;
 pub mod stats;
 mod store;
-mod ttl_wheel;
 mod undo;
 mod versions;
 mod warm_restart;
@@ -78,7 +63,6 @@ pub use allocator::pages::ReassignOutcome;
 pub use allocator::staging::{StageRefusal, Staging};
 pub use backing::ConditionNotice;
 pub use collection::{AmendError, CollectionEffect};
-pub use config::{Eviction, LfuConfig, ShardConfig};
 pub use continuation::Continuation;
 pub use items::accounting::{Usage, UsageByType};
 pub use items::sizes::SizedItem;
@@ -87,11 +71,12 @@ pub use loading::LoadOutcome;
 pub use observers::changes::{Cause, ShardChange};
 pub use observers::evicted::EvictedItem;
 pub use observers::snapshot::{SaveBacklog, SnapshotLost};
-pub use pool::PagePool;
 pub use record::PutRecordError;
-pub use region::{PinToken, Region, RegionOwner};
 pub use replaying::NotApplied;
 pub use ringlane_collections::Thresholds;
+pub use ringlane_memory::config::{Eviction, LfuConfig, ShardConfig};
+pub use ringlane_memory::pool::PagePool;
+pub use ringlane_memory::region::{PinToken, Region, RegionOwner};
 pub use stats::{ClassStats, Gauges, ScanCursor};
 pub use undo::UndoLog;
 pub use versions::records::{LiveRecord, StoredRecord};
@@ -108,8 +93,6 @@ use collection::Collections;
 use collection::checkpoint::Checkpoints;
 use collection::field_expiry::FieldExpiry;
 use counters::Counters;
-use index::Entry;
-use item::{HAS_TTL, Head, STALE, WON};
 use items::Items;
 use items::linking::RemovalReason;
 use keyspace::keyspace;
@@ -118,6 +101,9 @@ use observers::Observers;
 use replaying::Overdue;
 use ringlane_collections::Collection;
 use ringlane_functions::Scratch;
+use ringlane_memory::classes::page_bytes_for;
+use ringlane_memory::index::Entry;
+use ringlane_memory::item::{HAS_TTL, Head, PIECE_HEADER_BYTES, STALE, WON, item_at};
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{KeyBuf, MEMCACHED_KEY_BYTES_MAX};
 use ringlane_types::placeholder::Encounter;
@@ -134,11 +120,8 @@ pub const MEMORY_BYTES_MIN: u64 = 1 << 20;
 
 /// The lowest limit of a shard created with `memory_bytes`, which determines its page size.
 pub fn memory_limit_min(memory_bytes: u64) -> u64 {
-    MEMORY_BYTES_MIN.max(4 * u64::from(classes::page_bytes_for(memory_bytes)))
+    MEMORY_BYTES_MIN.max(4 * u64::from(page_bytes_for(memory_bytes)))
 }
-
-/// Bytes before the value part in a piece of a chained value.
-const PIECE_HEADER_BYTES: usize = 16;
 
 /// Input for deriving the collections' seed.
 const COLLECTION_SEED: u64 = 0xc011;
@@ -153,7 +136,7 @@ struct Chain {
 
 /// The chunk a piece of a chained value lies in.
 fn piece_at(span: &Span) -> ItemRef {
-    item::item_at(span.offset as usize - PIECE_HEADER_BYTES)
+    item_at(span.offset as usize - PIECE_HEADER_BYTES)
 }
 
 /// Why a lookup found nothing.

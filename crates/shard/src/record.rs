@@ -8,13 +8,14 @@
 use std::borrow::Cow;
 
 use crate::Shard;
-use crate::config::{Eviction, ShardConfig};
 use crate::items::linking::{Content, Put};
 use crate::keyspace::{keyspace, naming};
 use crate::observers::dirty::Audience;
 use crate::versions::records::{LiveRecord, RECORD_MARKS};
-use crate::versions::tokens::{Owner, asked_for, compare_versions, item_of};
+use crate::versions::tokens::{asked_for, compare_versions, item_of};
 use crate::versions::tombstone::TombstonePolicy;
+use ringlane_memory::config::{Eviction, ShardConfig};
+use ringlane_memory::restart_metadata::tokens::Owner;
 use ringlane_types::backing::{CONDITION, RowCondition};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{Body, Operation, Request, Response, Value};

@@ -3,12 +3,12 @@
 //!
 //! The methods are outside `items` because that module must not depend on `observers`.
 
-use crate::index::Entry;
-use crate::item::{Head, NO_CHAIN};
 use crate::items::Items;
 use crate::items::linking::{Content, RemovalReason};
 use crate::observers::Observers;
-use crate::region::PinToken;
+use ringlane_memory::index::Entry;
+use ringlane_memory::item::{Head, NO_CHAIN};
+use ringlane_memory::region::PinToken;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{ItemRef, Staged};
 

@@ -11,9 +11,9 @@
 
 use crate::Shard;
 use crate::allocator::compaction::Overdraft;
-use crate::item::{self, BINARY_KEY, EXTENDED, EXTENSIONS, FETCHED, Head, Shape};
 use crate::items::linking::RemovalReason;
 use crate::keyspace::{Keyspace, keyspace};
+use ringlane_memory::item::{self, BINARY_KEY, EXTENDED, EXTENSIONS, FETCHED, Head, Shape};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Call, KeyCommand, integer};
 use ringlane_types::data::{DataWriter, EncodedResp};

@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use crate::Shard;
 use crate::allocator::compaction::Overdraft;
-use crate::item::{self, Head, STALE, WON};
 use crate::keyspace::{keyspace, naming};
 use crate::loading::LoadOutcome;
 use crate::observers::journal::long_strings::LONG_BYTES;
 use crate::versions::records::LiveRecord;
 use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
+use ringlane_memory::item::{self, Head, STALE, WON};
 use ringlane_ring::KeySet;
 use ringlane_snapshot::{SavedItem, SavedRecord};
 use ringlane_types::ValueType;

@@ -3,9 +3,9 @@
 pub mod big_keys;
 
 use crate::Shard;
-use crate::eviction::ChunkState;
-use crate::index::BUCKET_BYTES;
 use crate::items::accounting::class_number;
+use ringlane_memory::eviction::ChunkState;
+use ringlane_memory::index::BUCKET_BYTES;
 use ringlane_types::counters;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::Hit;

@@ -1,11 +1,11 @@
 //! Write operations: `set`, `add`, `replace`, `append`, `prepend` and `cas`.
 
 use crate::allocator::staging::StageRefusal;
-use crate::index::Entry;
-use crate::item::{self, BINARY_KEY, EXTENDED, HAS_TTL, Head, STALE, Shape, WON};
 use crate::items::linking::{Content, Put, Rewrite};
 use crate::keyspace::keyspace;
 use crate::{Absent, Shard};
+use ringlane_memory::index::Entry;
+use ringlane_memory::item::{self, BINARY_KEY, EXTENDED, HAS_TTL, Head, STALE, Shape, WON};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
 use ringlane_types::request::{

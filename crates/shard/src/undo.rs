@@ -13,17 +13,16 @@ use std::ops::Range;
 use crate::allocator::Allocator;
 use crate::allocator::compaction::Overdraft;
 use crate::collection::field_expiry::FieldExpiry;
-use crate::item::{self, HAS_TTL, Head};
 use crate::items::Items;
 use crate::items::linking::RemovalReason;
 use crate::keyspace::{Keyspace, naming};
 use crate::observers::Observers;
-use ringlane_types::Budget;
-use ringlane_types::ValueType;
+use ringlane_memory::item::{self, HAS_TTL, Head};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::request::{ItemRef, Request};
 use ringlane_types::time::{Deadline, Instant};
+use ringlane_types::{Budget, ValueType};
 
 #[cfg(test)]
 mod tests;
@@ -43,7 +42,7 @@ const LOGGED_BYTES_PER_KEY: usize = 512;
 pub struct UndoLog {
     /// The last key. Each entry names the one before.
     last: Option<KeyHash>,
-    /// The last of its [keys in use](crate::keys_in_use).
+    /// The last of its [keys in use](ringlane_memory::keys_in_use).
     pub(super) last_used: Option<KeyHash>,
     /// The overdraft of its writes, which the transaction's first write decides.
     pub overdraft: Option<Overdraft>,

@@ -20,14 +20,13 @@
 //! Since format 3, one combination of marks makes an item [dirty](ringlane_types::backing).
 
 use crate::Shard;
-use crate::restart_metadata::Word;
+use ringlane_memory::restart_metadata::Word;
 use ringlane_types::Budget;
 use ringlane_types::time::Instant;
 use verifying::Verifying;
 
 mod memory;
 mod recovered_items;
-mod tokens;
 pub(crate) mod verifying;
 
 #[cfg(test)]

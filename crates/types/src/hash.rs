@@ -24,7 +24,7 @@
 //! knows the secret. `mix` is a bijection and preserves this property; it ensures that sequences,
 //! which a linear function maps to sequences, also spread like random keys under a fixed secret.
 //! The remaining attack is to time single requests to the nanosecond; bucket chains are bounded to
-//! counter that attack (see `crates/shard/src/index.rs`).
+//! counter that attack (see `crates/memory/src/index.rs`).
 //!
 //! Keys above 256 bytes are hashed in parts of that length. The hashes of the parts are the
 //! coefficients of a polynomial modulo the prime 2^61 - 1, whose value at a secret point is hashed

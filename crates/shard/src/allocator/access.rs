@@ -1,9 +1,9 @@
 //! Records reads and writes of items for the eviction policy, in each item's access time.
 
 use super::Allocator;
-use crate::eviction::frequency;
-use crate::item::{self, Head};
 use crate::items::Items;
+use ringlane_memory::eviction::frequency;
+use ringlane_memory::item::{self, Head};
 use ringlane_types::dump::Usage;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::ItemRef;
@@ -101,7 +101,7 @@ impl Allocator {
         self.reads_until_learned == 0
     }
 
-    /// See [`Policy::frequency`](crate::eviction::Policy::frequency).
+    /// See [`Policy::frequency`](ringlane_memory::eviction::Policy::frequency).
     #[inline(always)]
     pub(crate) fn frequency_of(&self, head: &Head, now: Instant) -> Option<u32> {
         self.policy.frequency(head.accessed, now)

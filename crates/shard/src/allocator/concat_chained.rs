@@ -8,13 +8,13 @@
 //! item that is being sent must not change, so its value is copied instead.
 
 use super::Allocator;
-use crate::item::{self, Head};
 use crate::items::Items;
 use crate::items::linking::Content;
 use crate::items::value::SpanList;
 use crate::keyspace::Keyspace;
 use crate::observers::Observers;
-use crate::{Chain, PIECE_HEADER_BYTES, piece_at};
+use crate::{Chain, piece_at};
+use ringlane_memory::item::{self, Head, PIECE_HEADER_BYTES};
 use ringlane_types::request::{ItemRef, Span, Staged};
 use ringlane_types::time::Instant;
 

@@ -1,4 +1,4 @@
-//! A shard's part in dividing the node's [pool](crate::pool) of pages: publishes how cold its items
+//! A shard's part in dividing the node's [pool](ringlane_memory::pool) of pages: publishes how cold its items
 //! are, and repays a debt if they are the coldest.
 //!
 //! Shards compare the mean idle time of their bytes under every policy, because the ranks of
@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use super::Allocator;
-use crate::eviction::ChunkState;
-use crate::item::{self, Kind};
 use crate::items::Items;
-use crate::pool::{Credit, LastUse, PoolLevel};
+use ringlane_memory::eviction::ChunkState;
+use ringlane_memory::item::{self, Kind};
+use ringlane_memory::pool::{Credit, LastUse, PoolLevel};
 use ringlane_types::hash::mix;
 use ringlane_types::time::Instant;
 

@@ -16,10 +16,10 @@
 //! Under policies that must keep some keys, `compaction` plans the drains, which evict nothing.
 
 use super::Allocator;
-use crate::eviction::ChunkState;
-use crate::item::Head;
 use crate::items::Items;
 use crate::keyspace::Keyspace;
+use ringlane_memory::eviction::ChunkState;
+use ringlane_memory::item::Head;
 use ringlane_types::Budget;
 use ringlane_types::hash::mix;
 use ringlane_types::request::ItemRef;

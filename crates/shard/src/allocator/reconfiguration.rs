@@ -9,16 +9,16 @@
 use std::time::Duration;
 
 use super::{Allocator, RESERVE_FROM_PAGES};
-use crate::config::{Eviction, LfuConfig};
-use crate::eviction::Policy;
-use crate::item::{self, Head, Kind};
 use crate::items::Items;
 use crate::keyspace::Keyspace;
 use crate::observers::Observers;
-use crate::restart_metadata::Word;
-use crate::slab::CLASS_INDEX;
 use crate::versions::Versions;
 use crate::{MEMORY_BYTES_MAX, MEMORY_BYTES_MIN};
+use ringlane_memory::config::{Eviction, LfuConfig};
+use ringlane_memory::eviction::Policy;
+use ringlane_memory::item::{self, Head, Kind};
+use ringlane_memory::restart_metadata::Word;
+use ringlane_memory::slab::CLASS_INDEX;
 use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::time::Instant;

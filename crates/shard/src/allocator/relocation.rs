@@ -5,14 +5,13 @@
 //! (guarded). `EvictionView::chunk_state` excludes those items.
 
 use super::Allocator;
-use crate::PIECE_HEADER_BYTES;
-use crate::item::{self, HAS_TTL, Head, LARGE, NO_CHAIN, STALE, WON};
 use crate::items::Items;
-use crate::items::long_blocks::ORDINARY_CHUNK_BYTES_MIN;
 use crate::keyspace::Keyspace;
 use crate::observers::Observers;
 use crate::versions::records::LiveRecord;
 use ringlane_collections::{BlockId, LocatedBlock};
+use ringlane_memory::item::{self, HAS_TTL, Head, LARGE, NO_CHAIN, PIECE_HEADER_BYTES, STALE, WON};
+use ringlane_memory::slab::long_blocks::ORDINARY_CHUNK_BYTES_MIN;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{ItemRef, Request};
 use ringlane_types::time::{Deadline, Instant};

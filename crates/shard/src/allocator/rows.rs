@@ -4,9 +4,9 @@
 //! the walk, and so stays for about one round.
 
 use super::Allocator;
-use crate::eviction::ChunkState;
 use crate::items::row_pages::RowStep;
 use crate::keyspace::Keyspace;
+use ringlane_memory::eviction::ChunkState;
 use ringlane_types::time::Instant;
 
 impl Allocator {

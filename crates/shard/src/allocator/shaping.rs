@@ -6,9 +6,8 @@
 //! better with one chunk per item.
 
 use super::Allocator;
-use crate::PIECE_HEADER_BYTES;
-use crate::item::{HAS_FLAGS, HAS_TTL, Shape};
 use crate::items::Items;
+use ringlane_memory::item::{HAS_FLAGS, HAS_TTL, PIECE_HEADER_BYTES, Shape};
 use ringlane_types::time::Deadline;
 
 /// Nothing up to this size is split. It is the largest chunk of the smallest page.

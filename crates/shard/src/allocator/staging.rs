@@ -11,11 +11,11 @@
 
 use super::Allocator;
 use crate::Chain;
-use crate::item::{self, NO_CHAIN, Shape};
 use crate::items::Items;
 use crate::keyspace::Keyspace;
 use crate::observers::Observers;
-use crate::pool::Credit;
+use ringlane_memory::item::{self, NO_CHAIN, Shape};
+use ringlane_memory::pool::Credit;
 use ringlane_types::Budget;
 use ringlane_types::key::Database;
 use ringlane_types::request::{ItemRef, Staged};

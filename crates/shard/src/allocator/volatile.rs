@@ -6,13 +6,13 @@
 //! TTL are rare. If there is none, and under the policy `none`, the victims are followed `rows`.
 
 use super::Allocator;
-use crate::config::Eviction;
-use crate::eviction::ChunkState;
-use crate::item::{self, Head};
 use crate::items::Items;
 use crate::keyspace::Keyspace;
-use crate::prefetch::prefetch;
 use arrayvec::ArrayVec;
+use ringlane_memory::config::Eviction;
+use ringlane_memory::eviction::ChunkState;
+use ringlane_memory::item::{self, Head};
+use ringlane_memory::prefetch::prefetch;
 use ringlane_types::Budget;
 use ringlane_types::hash::mix;
 use ringlane_types::request::ItemRef;

@@ -5,7 +5,7 @@
 
 use super::tracking::digest_of;
 use crate::Shard;
-use crate::item::Head;
+use ringlane_memory::item::Head;
 use ringlane_types::backing::is_dirty;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;

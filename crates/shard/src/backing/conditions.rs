@@ -10,12 +10,12 @@
 
 use super::tracking::digest_of;
 use crate::Shard;
-use crate::item::{EXTENSIONS, Head, Shape};
 use crate::items::conditions::stored_bytes;
 use crate::items::inventory::CHAINED_BYTES_MIN;
 use crate::items::linking::{Content, Put};
 use crate::keyspace::{keyspace, naming};
 use crate::observers::dirty::{Audience, DirtyEntry, PATIENCE};
+use ringlane_memory::item::{EXTENSIONS, Head, Shape};
 use ringlane_types::backing::{
     RowCondition, RowState, WorkOutcome, WorkReport, WriteMode, is_dirty,
 };

@@ -4,14 +4,14 @@ use std::borrow::Cow;
 
 use super::RESPONSE_BYTES_KEPT;
 use crate::Shard;
-use crate::eviction::ChunkState;
-use crate::item::Head;
 use crate::items::linking::RemovalReason;
 use crate::items::row_pages::RowStep;
 use crate::keyspace::keyspace;
 use crate::observers::prefixes::FollowingStats;
 use crate::versions::VERSIONS_PER_MILLISECOND;
 use ringlane_functions::read_row_fields;
+use ringlane_memory::eviction::ChunkState;
+use ringlane_memory::item::Head;
 use ringlane_types::backing::{BackingMode, FollowedPrefix, is_dirty};
 use ringlane_types::call::Call;
 use ringlane_types::data::{DataWriter, EncodedResp};

@@ -1,9 +1,9 @@
 //! Keeps the queue of work for the database in step with the records of backed keys.
 
-use crate::item::{Head, STALE};
 use crate::items::Items;
 use crate::keyspace::Keyspace;
 use crate::observers::dirty::{DirtyEntry, first_due};
+use ringlane_memory::item::{Head, STALE};
 use ringlane_types::backing::{DIRTY_SHIFT, WriteMode, is_dirty, row_digest, value_digest};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::time::{Deadline, Instant};

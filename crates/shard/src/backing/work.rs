@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use super::tracking::{digest_of, is_lease};
 use crate::Shard;
-use crate::item::{self, Head};
 use crate::keyspace::{keyspace, naming};
 use crate::observers::dirty::{Audience, DirtyEntry, Load, PATIENCE, first_due};
 use crate::versions::tokens::item_of;
 use ringlane_journal::{Delta, JournalRecord, KeyState};
+use ringlane_memory::item::{self, Head};
 use ringlane_types::backing::{
     Commit, DIRTY, RowCondition, WorkEntry, WorkKind, WorkOutcome, WorkReport, WriteMode, is_dirty,
     real_deadline,

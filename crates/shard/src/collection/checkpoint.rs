@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Collections, record_length};
 use crate::allocator::Allocator;
-use crate::item::Head;
 use crate::items::Items;
 use crate::keyspace::{Keyspace, naming};
 use crate::observers::Observers;
 use crate::versions::records::LiveRecord;
+use ringlane_memory::item::Head;
 use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::Value;
@@ -28,7 +28,7 @@ pub(crate) struct Checkpoints {
     bytes: usize,
     /// Journal length at the first checkpoint.
     journal_bytes: usize,
-    /// The last of the transaction's [keys in use](crate::keys_in_use).
+    /// The last of the transaction's [keys in use](ringlane_memory::keys_in_use).
     last_used: Option<KeyHash>,
     /// The transaction is between slices.
     is_paused: bool,

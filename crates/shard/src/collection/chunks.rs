@@ -5,11 +5,14 @@ use std::cell::Cell;
 
 use super::gathered::Gathered;
 use crate::allocator::Allocator;
-use crate::items::long_blocks::{self, ANCHOR_BYTES, ORDINARY_CHUNK_BYTES_MIN, PART_HEADER_BYTES};
 use crate::keyspace::Keyspace;
-use crate::prefetch::{LINE_BYTES, prefetch_address};
-use crate::{PIECE_HEADER_BYTES, item};
 use ringlane_collections::{BlockId, BlockLabel, Memory};
+use ringlane_memory::item;
+use ringlane_memory::item::PIECE_HEADER_BYTES;
+use ringlane_memory::prefetch::{LINE_BYTES, prefetch_address};
+use ringlane_memory::slab::long_blocks::{
+    self, ANCHOR_BYTES, ORDINARY_CHUNK_BYTES_MIN, PART_HEADER_BYTES,
+};
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 

@@ -3,10 +3,10 @@
 
 use super::chunks::chunks;
 use crate::Shard;
-use crate::index::Entry;
-use crate::item::Head;
 use crate::keyspace::keyspace;
 use ringlane_collections::Collection;
+use ringlane_memory::index::Entry;
+use ringlane_memory::item::Head;
 use ringlane_types::call::{Call, integer};
 use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::request::{ItemRef, Request, Response};

@@ -1,4 +1,4 @@
-//! Holds contiguous copies of the [long blocks](crate::items::long_blocks) that one command uses.
+//! Holds contiguous copies of the [long blocks](ringlane_memory::slab::long_blocks) that one command uses.
 //!
 //! The copies form a list that can grow while earlier copies are borrowed.
 

@@ -10,13 +10,13 @@
 //! ```
 
 use super::chunks::chunks;
-use crate::item::{self, HAS_TTL, Shape};
 use crate::keyspace::{keyspace, naming};
 use crate::loading::adding_call;
 use crate::record::PutRecordError;
 use crate::versions::records::LiveRecord;
 use crate::{Chain, Shard};
 use ringlane_collections::{Collection, Pace, SliceProgress, run};
+use ringlane_memory::item::{self, HAS_TTL, Shape};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call};
 use ringlane_types::hash::KeyHash;

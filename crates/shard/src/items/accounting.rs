@@ -5,7 +5,7 @@
 
 use super::Items;
 use crate::counters::Counters;
-use crate::item::{self, HAS_TTL, Head};
+use ringlane_memory::item::{self, HAS_TTL, Head};
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 use ringlane_types::{ValueType, counters};

@@ -10,9 +10,9 @@
 //! seconds. A wider epoch would add bytes to each item and only take longer to exhaust.
 
 use super::Items;
-use crate::item::{self, HAS_TTL, Head, Kind};
 use crate::piece_at;
-use crate::slab::CLASS_INDEX;
+use ringlane_memory::item::{self, HAS_TTL, Head, Kind};
+use ringlane_memory::slab::CLASS_INDEX;
 use ringlane_types::request::ItemRef;
 
 impl Items {

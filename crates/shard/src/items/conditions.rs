@@ -12,7 +12,7 @@
 use std::ops::Range;
 
 use super::Items;
-use crate::item::{self, Head};
+use ringlane_memory::item::{self, Head};
 use ringlane_types::backing::{ConditionBuffer, RowCondition, RowState, row_digest};
 
 const HEADER_BYTES: usize = 9;

@@ -2,8 +2,8 @@
 //! date.
 
 use super::Items;
-use crate::deadline;
-use crate::item::{self, Head};
+use ringlane_memory::deadline;
+use ringlane_memory::item::{self, Head};
 use ringlane_types::Budget;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::{Deadline, Instant};

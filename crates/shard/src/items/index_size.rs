@@ -1,8 +1,8 @@
 //! Grows and shrinks the hash index, a few buckets at a time, within the pages of the slab.
 
 use super::Items;
-use crate::item::{self, Head};
-use crate::prefetch::prefetch;
+use ringlane_memory::item::{self, Head};
+use ringlane_memory::prefetch::prefetch;
 use ringlane_types::request::Request;
 
 impl Items {

@@ -6,9 +6,9 @@ use std::collections::{HashMap, HashSet};
 
 use super::Items;
 use super::accounting::{Usage, UsageByType};
-use crate::item::{self, HAS_TTL, Head, Kind};
-use crate::slab::CLASS_INDEX;
 use crate::{Chain, piece_at};
+use ringlane_memory::item::{self, HAS_TTL, Head, Kind};
+use ringlane_memory::slab::CLASS_INDEX;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::ItemRef;
 

@@ -8,18 +8,17 @@
 use std::collections::BTreeSet;
 
 use super::Items;
-use super::long_blocks::{
+use crate::Chain;
+use ringlane_collections::{BlockId, BlockLabel, Collection};
+use ringlane_memory::index::Index;
+use ringlane_memory::item::{self, HEAD_BYTES_MAX, HEADER_BYTES, Head, Kind, PIECE_HEADER_BYTES};
+use ringlane_memory::prefetch::prefetch;
+use ringlane_memory::restart_metadata::{PageRole, RestartMetadata, Word};
+use ringlane_memory::slab::long_blocks::{
     self, ANCHOR_BYTES, ORDINARY_CHUNK_BYTES_MIN, PART_HEADER_BYTES, next_part,
 };
-use crate::index::Index;
-use crate::item::{self, HEAD_BYTES_MAX, HEADER_BYTES, Head, Kind};
-use crate::prefetch::prefetch;
-use crate::restart_metadata::{PageRole, RestartMetadata, Word};
-use crate::{Chain, PIECE_HEADER_BYTES};
-use ringlane_collections::{BlockId, BlockLabel, Collection};
-use ringlane_types::Memory;
-use ringlane_types::ValueType;
 use ringlane_types::request::{ItemRef, Span};
+use ringlane_types::{Memory, ValueType};
 
 /// How many chunks ahead a scan prefetches headers.
 const CHUNKS_AHEAD: usize = 12;

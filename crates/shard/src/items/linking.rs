@@ -2,8 +2,8 @@
 
 use super::Items;
 use crate::counters::Counters;
-use crate::index::Entry;
-use crate::item::{self, EXTENDED, HAS_TTL, Head, NO_CHAIN, Shape};
+use ringlane_memory::index::Entry;
+use ringlane_memory::item::{self, EXTENDED, HAS_TTL, Head, NO_CHAIN, Shape};
 use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};

@@ -3,10 +3,11 @@
 //! `warm_restart` defines a change.
 
 use super::{Items, new_index};
-use crate::restart_metadata::{PageRole, RestartMetadata, Word};
-use crate::ttl_wheel::TtlWheel;
-use crate::{item, piece_at};
+use crate::piece_at;
 use ringlane_collections::{BlockId, BlockLabel};
+use ringlane_memory::item;
+use ringlane_memory::restart_metadata::{PageRole, RestartMetadata, Word};
+use ringlane_memory::ttl_wheel::TtlWheel;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 

@@ -10,9 +10,11 @@
 use std::ops::Range;
 
 use super::Items;
-use crate::item::{self, EXTENDED, HAS_FLAGS, HAS_TTL, Head, NO_CHAIN, Shape};
-use crate::region::PinToken;
-use crate::{PIECE_HEADER_BYTES, piece_at};
+use crate::piece_at;
+use ringlane_memory::item::{
+    self, EXTENDED, HAS_FLAGS, HAS_TTL, Head, NO_CHAIN, PIECE_HEADER_BYTES, Shape,
+};
+use ringlane_memory::region::PinToken;
 use ringlane_types::request::{ItemRef, Span, Staged};
 
 impl Items {
@@ -176,8 +178,8 @@ impl Items {
     /// Turns the pin of a token into an ordinary pin, and returns its item.
     pub(crate) fn redeem(&mut self, token: PinToken) -> ItemRef {
         assert!(self.slab.region().has_issued(&token), "a token returns to its shard");
-        *self.pins.tokens_mut(token.item) -= 1;
-        token.item
+        *self.pins.tokens_mut(token.item()) -= 1;
+        token.item()
     }
 
     /// Ends one pin. Returns the item's chain record if the caller must now free the item.

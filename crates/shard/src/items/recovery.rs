@@ -7,8 +7,8 @@
 
 use super::Items;
 use super::inventory::{ChunkSet, look_ahead, sound_head};
-use crate::item::{self, HAS_TTL, Head, Kind};
-use crate::slab::PageUse;
+use ringlane_memory::item::{self, HAS_TTL, Head, Kind};
+use ringlane_memory::slab::PageUse;
 
 impl Items {
     /// Recovers memory that has no summary. `None` if it is damaged.

@@ -6,8 +6,8 @@
 //! them.
 
 use super::Items;
-use crate::item::{self, HAS_TTL, Head};
-use crate::{PIECE_HEADER_BYTES, piece_at};
+use crate::piece_at;
+use ringlane_memory::item::{self, HAS_TTL, Head, PIECE_HEADER_BYTES};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::ItemRef;
 

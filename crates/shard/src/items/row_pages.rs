@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use super::Items;
-use crate::item::{self, Head, Kind};
-use crate::slab::CLASS_INDEX;
+use ringlane_memory::item::{self, Head, Kind};
+use ringlane_memory::slab::CLASS_INDEX;
 use ringlane_types::request::ItemRef;
 
 /// Each set has at most all pages of the shard.

@@ -5,9 +5,9 @@
 //! for 24 bytes of memory, and only while the snapshot runs.
 
 use super::Items;
-use crate::classes::CHUNK_BYTES_MIN;
-use crate::flush::FlushedVersions;
-use crate::item::{self, Head};
+use ringlane_memory::classes::CHUNK_BYTES_MIN;
+use ringlane_memory::flush::FlushedVersions;
+use ringlane_memory::item::{self, Head};
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 

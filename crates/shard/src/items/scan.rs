@@ -1,10 +1,10 @@
 //! Reads the index in bulk: the cursor walk behind SCAN, and prefetching for a batch of lookups.
 
 use super::Items;
-use crate::index::{Lead, bucket_among};
-use crate::item::{self, Head};
-use crate::prefetch::{LINE_BYTES, prefetch};
 use arrayvec::ArrayVec;
+use ringlane_memory::index::{Lead, bucket_among};
+use ringlane_memory::item::{self, Head};
+use ringlane_memory::prefetch::{LINE_BYTES, prefetch};
 use ringlane_types::Memory;
 use ringlane_types::hash::KeyHash;
 

@@ -1,8 +1,8 @@
 //! Scans the items for their sizes, as `redis-cli --bigkeys` does.
 
 use super::Items;
-use crate::item::Head;
 use ringlane_collections::Collection;
+use ringlane_memory::item::Head;
 use ringlane_types::ValueType;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;

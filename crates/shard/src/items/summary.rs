@@ -2,8 +2,8 @@
 //! that no item has to be read. After a crash, `recovery` recomputes them instead.
 
 use super::Items;
-use crate::restart_metadata::Word;
-use crate::slab::PageUse;
+use ringlane_memory::restart_metadata::Word;
+use ringlane_memory::slab::PageUse;
 use ringlane_types::time::Instant;
 
 impl Items {

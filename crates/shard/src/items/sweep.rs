@@ -3,8 +3,8 @@
 //! scheme.
 
 use super::Items;
-use crate::item::{self, Head, Kind};
-use crate::slab::CLASS_INDEX;
+use ringlane_memory::item::{self, Head, Kind};
+use ringlane_memory::slab::CLASS_INDEX;
 use ringlane_types::Budget;
 use ringlane_types::key::Databases;
 

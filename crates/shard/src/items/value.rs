@@ -1,12 +1,14 @@
 //! Writes and copies item values, whether stored in one chunk or in a chain of pieces.
 
+use std::borrow::Cow;
+
 use super::Items;
-use crate::item::{self, Head, NO_CHAIN};
-use crate::{Chain, PIECE_HEADER_BYTES, piece_at};
-use ringlane_collections::Collection;
-use ringlane_types::Budget;
-use ringlane_types::Memory;
+use crate::{Chain, piece_at};
+use ringlane_collections::{BlockId, Collection};
+use ringlane_memory::item::{self, Head, NO_CHAIN, PIECE_HEADER_BYTES};
+use ringlane_memory::slab::long_blocks;
 use ringlane_types::request::{ItemRef, Span, Staged};
+use ringlane_types::{Budget, Memory};
 
 /// Copied bytes that cost as much as moving an item.
 const COPIED_BYTES_PER_WORK: usize = 4 << 10;
@@ -256,4 +258,27 @@ fn behind(spans: &[Span], mut skip: usize) -> impl Iterator<Item = Span> + '_ {
         let rest = after(*span, skipped as u32);
         (rest.bytes > 0).then_some(rest)
     })
+}
+
+impl Items {
+    /// Like [`Slab::block_bytes`], also for items that are only read from another process's memory.
+    pub(crate) fn block_bytes(&self, block: BlockId) -> Cow<'_, [u8]> {
+        match &self.recovered_chunks {
+            Some(chunks) => {
+                long_blocks::block_bytes(self.memory(), block, |chunk| chunks.bytes_of(chunk))
+            }
+            None => self.slab.block_bytes(block),
+        }
+    }
+
+    /// Moves the part that `before` links to into the allocated chunk `to`, which is at least as large.
+    pub(crate) fn move_part(&mut self, before: ItemRef, to: ItemRef) {
+        let from =
+            long_blocks::next_part(self.slab.memory(), before).expect("the chunk links to a part");
+        assert!(self.slab.class_of(from) <= self.slab.class_of(to), "a part fills its chunk");
+        self.copy_chunk(from, to);
+        long_blocks::set_next_part(self.slab.memory_mut(), before, Some(to));
+        self.label_moved(to, None);
+        self.slab.free(from);
+    }
 }

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use super::Observers;
-use crate::item::{self, Head};
 use crate::items::Items;
 use ringlane_collections::{BlockId, Collection};
+use ringlane_memory::item::{self, Head};
 use ringlane_types::Budget;
 use ringlane_types::request::ItemRef;
 

@@ -13,11 +13,11 @@
 use std::mem;
 
 use super::Observers;
-use crate::item::Head;
 use crate::items::Items;
 use crate::items::linking::RemovalReason;
 use crate::versions::Versions;
 use crate::versions::records::StoredRecord;
+use ringlane_memory::item::Head;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, Key, is_intent};
 use ringlane_types::key_event::{KeyChange, KeyEvent};
@@ -420,8 +420,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::TombstonePolicy;
-    use crate::{Eviction, LiveRecord, Shard, ShardConfig};
+    use crate::{Eviction, LiveRecord, Shard, ShardConfig, TombstonePolicy};
     use ringlane_types::call::{Arguments, Call, KeyCommand};
     use ringlane_types::hash::HashSecret;
     use ringlane_types::key::{Database, KeyBuf};

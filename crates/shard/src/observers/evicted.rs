@@ -7,9 +7,9 @@
 use std::mem;
 
 use super::Observers;
-use crate::item::{self, FETCHED, Head};
 use crate::items::Items;
 use crate::items::accounting::class_number;
+use ringlane_memory::item::{self, FETCHED, Head};
 use ringlane_types::key::{Database, Key};
 use ringlane_types::time::{Deadline, Instant};
 

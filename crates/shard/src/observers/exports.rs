@@ -5,9 +5,9 @@
 
 use super::Observers;
 use super::snapshot::frozen::{Frozen, freeze, preserve_frozen, visit_frozen_block};
-use crate::item::Head;
 use crate::items::Items;
 use ringlane_collections::BlockId;
+use ringlane_memory::item::Head;
 use ringlane_snapshot::put_element;
 use ringlane_types::ValueType;
 use ringlane_types::request::ItemRef;

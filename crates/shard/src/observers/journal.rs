@@ -16,7 +16,6 @@
 use std::ops::Range;
 
 use super::Observers;
-use crate::item::Head;
 use crate::items::Items;
 use crate::items::linking::RemovalReason;
 use crate::versions::Versions;
@@ -24,6 +23,7 @@ use crate::versions::records::{LiveRecord, StoredRecord};
 use long_strings::{LONG_BYTES, LongString, LongStrings, PartialChange};
 use ringlane_collections::{BlockReader, Collection};
 use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
+use ringlane_memory::item::Head;
 use ringlane_snapshot::put_element;
 use ringlane_types::ValueType;
 use ringlane_types::backing::CONDITION;

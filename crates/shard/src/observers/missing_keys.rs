@@ -15,9 +15,9 @@ use std::mem;
 use std::time::Duration;
 
 use super::Observers;
-use crate::item::Head;
 use crate::items::Items;
 use ahash::RandomState;
+use ringlane_memory::item::Head;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::time::Instant;
 

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use super::Observers;
 use super::snapshot::frozen::{Frozen, freeze_blocks, preserve_frozen, with_frozen_block};
-use crate::item::{self, Head};
 use crate::items::Items;
 use ringlane_collections::{BlockId, LongReply};
 use ringlane_functions::Scratch;
+use ringlane_memory::item::{self, Head};
 use ringlane_types::data::DataWriter;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::ItemRef;

@@ -12,13 +12,13 @@
 use std::ops::Range;
 
 use super::Observers;
-use crate::item::{self, EXTENSIONS, Head};
 use crate::items::Items;
 use crate::items::linking::RemovalReason;
 use crate::versions::Versions;
 use frozen::{freeze, preserve_frozen, put_frozen};
 use moment::Moment;
 use ringlane_collections::{BlockId, Collection};
+use ringlane_memory::item::{self, EXTENSIONS, Head};
 use ringlane_snapshot::{CoreSummary, SavedItem, SavedRecord, SavedRecords, put_element};
 use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;

@@ -2,8 +2,8 @@
 
 use super::Versions;
 use super::tombstone::Tombstone;
-use crate::item::{BINARY_KEY, Head, STALE, WON};
 use crate::items::Items;
+use ringlane_memory::item::{BINARY_KEY, Head, STALE, WON};
 use ringlane_types::ValueType;
 use ringlane_types::backing::{CONDITION, is_dirty};
 use ringlane_types::hash::KeyHash;

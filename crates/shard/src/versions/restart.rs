@@ -8,7 +8,7 @@
 use super::Versions;
 use super::tombstone::Tombstone;
 use crate::items::Items;
-use crate::restart_metadata::{RestartMetadata, Word};
+use ringlane_memory::restart_metadata::{RestartMetadata, Word};
 use ringlane_types::key::{Database, Key};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{Reader, SliceWriter, Writer};
@@ -16,41 +16,45 @@ use ringlane_types::wire::{Reader, SliceWriter, Writer};
 /// Version, time, database and the length of the key.
 const ENTRY_BYTES: usize = 8 + 8 + 1 + 4;
 
-impl RestartMetadata {
-    /// Appends a key's tombstone, or its removal.
-    #[cold]
-    pub(crate) fn record_tombstone(&mut self, key: Key<'_>, tombstone: Option<Tombstone>) {
-        let (version, until) = tombstone.map_or((0, 0), |it| (it.version, it.until.as_millis()));
-        let (mut half, bytes) =
-            (self.get(Word::TombstoneHalf) as usize % 2, ENTRY_BYTES + key.len());
-        if self.get_nth(Word::TombstoneBytes, half) as usize + bytes > self.tombstones(half).len() {
-            half = 1 - half;
-            let lost =
-                self.get(Word::TombstonesLost).max(self.get_nth(Word::TombstonesNewest, half));
-            self.set(Word::TombstonesLost, lost);
-            self.set_nth(Word::TombstoneBytes, half, 0);
-            self.set(Word::TombstoneHalf, half as u64);
-        }
-        let at = self.get_nth(Word::TombstoneBytes, half) as usize;
-        let mut out = SliceWriter::new(&mut self.tombstones(half)[at..at + bytes]);
-        out.put_u64(version);
-        out.put_u64(until);
-        out.put_u8(key.database.number());
-        out.put_long(key.bytes);
-        out.finish();
-        self.set_nth(Word::TombstoneBytes, half, (at + bytes) as u64);
-        self.set_nth(
-            Word::TombstonesNewest,
-            half,
-            version.max(self.get_nth(Word::TombstonesNewest, half)),
-        );
+/// Appends a key's tombstone, or its removal.
+#[cold]
+pub(super) fn record_tombstone(
+    metadata: &mut RestartMetadata,
+    key: Key<'_>,
+    tombstone: Option<Tombstone>,
+) {
+    let (version, until) = tombstone.map_or((0, 0), |it| (it.version, it.until.as_millis()));
+    let (mut half, bytes) =
+        (metadata.get(Word::TombstoneHalf) as usize % 2, ENTRY_BYTES + key.len());
+    if metadata.get_nth(Word::TombstoneBytes, half) as usize + bytes
+        > metadata.tombstones(half).len()
+    {
+        half = 1 - half;
+        let lost =
+            metadata.get(Word::TombstonesLost).max(metadata.get_nth(Word::TombstonesNewest, half));
+        metadata.set(Word::TombstonesLost, lost);
+        metadata.set_nth(Word::TombstoneBytes, half, 0);
+        metadata.set(Word::TombstoneHalf, half as u64);
     }
+    let at = metadata.get_nth(Word::TombstoneBytes, half) as usize;
+    let mut out = SliceWriter::new(&mut metadata.tombstones(half)[at..at + bytes]);
+    out.put_u64(version);
+    out.put_u64(until);
+    out.put_u8(key.database.number());
+    out.put_long(key.bytes);
+    out.finish();
+    metadata.set_nth(Word::TombstoneBytes, half, (at + bytes) as u64);
+    metadata.set_nth(
+        Word::TombstonesNewest,
+        half,
+        version.max(metadata.get_nth(Word::TombstonesNewest, half)),
+    );
+}
 
-    /// Clears all tombstones and the recovery metadata.
-    pub(crate) fn clear_records(&mut self) {
-        self.set_recovery_metadata(&[]);
-        (0..2).for_each(|half| self.set_nth(Word::TombstoneBytes, half, 0));
-    }
+/// Clears all tombstones and the recovery metadata.
+pub(super) fn clear_records(metadata: &mut RestartMetadata) {
+    metadata.set_recovery_metadata(&[]);
+    (0..2).for_each(|half| metadata.set_nth(Word::TombstoneBytes, half, 0));
 }
 
 impl Versions {

@@ -9,16 +9,14 @@
 use std::collections::BTreeMap;
 
 use super::Versions;
-use crate::item::Head;
 use crate::items::Items;
+use ringlane_memory::item::Head;
+use ringlane_memory::restart_metadata::tokens::Owner;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::request::Operation;
 
 /// Bytes of item memory per allowed token. A token itself takes about 50 bytes.
 const BYTES_PER_TOKEN: usize = 256;
-
-/// A key's hash and an item's version.
-pub(crate) type Owner = (u64, u64);
 
 /// The tokens of one shard's items.
 #[derive(Default)]

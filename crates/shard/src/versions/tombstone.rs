@@ -12,9 +12,10 @@
 use std::time::Duration;
 
 use super::Versions;
+use super::restart::{clear_records, record_tombstone};
 use crate::counters::Counters;
-use crate::item::Head;
 use crate::items::Items;
+use ringlane_memory::item::Head;
 use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
@@ -154,8 +155,11 @@ impl Versions {
         let tombstones = self.tombstones.as_mut().expect("the shard has records");
         let remains = tombstones.remains(version, now, now);
         if let Some(restart_metadata) = &mut items.slab_mut().restart_metadata {
-            restart_metadata
-                .record_tombstone(Key { database: hash.database(), bytes: key }, remains);
+            record_tombstone(
+                restart_metadata,
+                Key { database: hash.database(), bytes: key },
+                remains,
+            );
         }
         match remains {
             Some(tombstone) => {
@@ -183,7 +187,7 @@ impl Versions {
         let (memory, restart_metadata) = items.slab_mut().memory_and_metadata();
         restart_metadata
             .into_iter()
-            .for_each(|it| it.record_tombstone(head.full_key(memory), Some(tombstone)));
+            .for_each(|it| record_tombstone(it, head.full_key(memory), Some(tombstone)));
         let key = (head.key(memory), hash);
         counters.tombstones_dropped += tombstones.table.insert(key, tombstone, now);
     }
@@ -219,8 +223,11 @@ impl Versions {
             if let Some(restart_metadata) = &mut items.slab_mut().restart_metadata
                 && tombstones.table.get(hash).is_some()
             {
-                restart_metadata
-                    .record_tombstone(Key { database: hash.database(), bytes: key }, None);
+                record_tombstone(
+                    restart_metadata,
+                    Key { database: hash.database(), bytes: key },
+                    None,
+                );
             }
             tombstones.table.remove(hash);
         }
@@ -248,7 +255,7 @@ impl Versions {
     pub(crate) fn clear_tombstones(&mut self, items: &mut Items) {
         if let Some(tombstones) = &mut self.tombstones {
             tombstones.table.clear();
-            items.slab_mut().restart_metadata.iter_mut().for_each(|it| it.clear_records());
+            items.slab_mut().restart_metadata.iter_mut().for_each(|it| clear_records(it));
         }
     }
 

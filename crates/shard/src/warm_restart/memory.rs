@@ -4,11 +4,11 @@
 use std::fmt;
 
 use crate::MEMORY_BYTES_MAX;
-use crate::classes::ClassTable;
-use crate::region::Region;
-use crate::restart_metadata::{RestartMetadata, Word};
-use crate::slab::Slab;
 use crate::versions::tombstone::TABLE_BYTES_RANGE;
+use ringlane_memory::classes::ClassTable;
+use ringlane_memory::region::Region;
+use ringlane_memory::restart_metadata::{RestartMetadata, Word};
+use ringlane_memory::slab::Slab;
 use ringlane_types::DatabaseMap;
 use ringlane_types::hash::{HashSecret, KeyHash, core_of};
 use ringlane_types::key::Database;

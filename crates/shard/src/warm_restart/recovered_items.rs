@@ -2,13 +2,13 @@
 //! them in place because the core count, size or layout differs.
 
 use super::memory::{MemoryLoss, PersistentMemory};
-use crate::config::ShardConfig;
-use crate::item::{self, Head, Kind};
 use crate::items::Items;
 use crate::items::inventory::{ChunkSet, look_ahead, sound_head};
 use crate::observers::snapshot::visit_records;
-use crate::restart_metadata::{PageRole, Word};
 use crate::versions::Versions;
+use ringlane_memory::config::ShardConfig;
+use ringlane_memory::item::{self, Head, Kind};
+use ringlane_memory::restart_metadata::{PageRole, Word};
 use ringlane_snapshot::SavedRecord;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::time::Instant;

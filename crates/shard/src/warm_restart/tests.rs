@@ -5,9 +5,9 @@ use std::time::Duration;
 use ringlane_seeded::prelude::*;
 
 use super::*;
-use crate::item::{self, Head};
 use crate::observers::snapshot::visit_records;
 use crate::{Eviction, ShardConfig, TombstonePolicy};
+use ringlane_memory::item::{self, Head};
 use ringlane_snapshot::{SavedItem, SavedRecord};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::DataWriter;

@@ -4,11 +4,11 @@
 //! both directions in the TTL wheel. Each free chunk must link to another free chunk. Values have
 //! no checksums, so their bytes are not checked.
 
-use crate::item::{self, HAS_TTL, Kind};
 use crate::items::Items;
 use crate::items::inventory::sound_head;
-use crate::restart_metadata::Word;
-use crate::slab::CLASS_INDEX;
+use ringlane_memory::item::{self, HAS_TTL, Kind};
+use ringlane_memory::restart_metadata::Word;
+use ringlane_memory::slab::CLASS_INDEX;
 use ringlane_types::request::ItemRef;
 
 /// Chunks checked per turn, and a bucket's cost in chunks.

@@ -6,11 +6,12 @@
 //! wastes the difference in size until `refit` moves them back.
 
 use crate::allocator::Allocator;
-use crate::eviction::ChunkState;
-use crate::item::{self, Kind};
 use crate::items::Items;
-use crate::items::long_blocks::ORDINARY_CHUNK_BYTES_MIN;
 use arrayvec::ArrayVec;
+use ringlane_memory::classes::CLASSES_MAX;
+use ringlane_memory::eviction::ChunkState;
+use ringlane_memory::item::{self, Kind};
+use ringlane_memory::slab::long_blocks::ORDINARY_CHUNK_BYTES_MIN;
 use ringlane_types::time::Instant;
 
 /// Pages of a class among which the sparsest is chosen.
@@ -92,7 +93,7 @@ impl Allocator {
 
     fn start_spill(&mut self, urgency: Urgency, now: Instant, items: &mut Items) -> bool {
         let classes = 0..items.slab().classes.len() as u8;
-        let mut spills: ArrayVec<_, { crate::classes::CLASSES_MAX }> =
+        let mut spills: ArrayVec<_, CLASSES_MAX> =
             classes.filter_map(|class| plan_spill(class, items)).collect();
         // A class that keeps growing would otherwise lose each new page with its first item.
         let recent = &self.compaction.recent_waste;

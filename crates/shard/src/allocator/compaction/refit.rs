@@ -2,9 +2,9 @@
 //! wasted space does not accumulate.
 
 use crate::allocator::Allocator;
-use crate::eviction::ChunkState;
 use crate::items::Items;
 use crate::observers::Observers;
+use ringlane_memory::eviction::ChunkState;
 use ringlane_types::time::Instant;
 
 /// A pass begins when spills have wasted `1 / WASTE_DIVISOR` of the limit.

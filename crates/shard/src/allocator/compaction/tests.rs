@@ -2,9 +2,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::item::Head;
 use crate::observers::snapshot::visit_records;
 use crate::{Eviction, LoadOutcome, Shard, ShardConfig};
+use ringlane_memory::item::Head;
 use ringlane_snapshot::saved_elements;
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, Call, KeyCommand};

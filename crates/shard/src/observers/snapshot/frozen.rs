@@ -12,9 +12,9 @@
 use std::collections::{BTreeMap, HashSet};
 
 use super::{PART_BYTES, saved_item};
-use crate::item::Head;
 use crate::items::Items;
 use ringlane_collections::{BlockId, BlockList, BlockReader};
+use ringlane_memory::item::Head;
 use ringlane_snapshot::{CoreSummary, SavedItem, put_element};
 use ringlane_types::key::Key;
 use ringlane_types::request::ItemRef;

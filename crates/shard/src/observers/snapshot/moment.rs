@@ -13,11 +13,11 @@ use std::collections::{HashMap, VecDeque};
 
 use super::frozen::{Frozen, freeze, preserve_frozen, put_frozen};
 use super::{END, PART_BYTES, SHORT_BYTES, SLICE_BUCKETS, SLICE_BYTES, put_part, saved_item};
-use crate::item::{self, HAS_TTL, Head};
 use crate::items::Items;
 use crate::items::linking::RemovalReason;
-use crate::prefetch::prefetch;
 use ringlane_collections::BlockId;
+use ringlane_memory::item::{self, HAS_TTL, Head};
+use ringlane_memory::prefetch::prefetch;
 use ringlane_snapshot::{CoreSummary, SavedItem};
 use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;

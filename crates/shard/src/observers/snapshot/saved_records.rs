@@ -6,9 +6,9 @@
 //! drops the tombstone and takes the token as the item's CAS token, which is their correct meaning
 //! on such a node.
 
-use crate::item::Head;
 use crate::items::Items;
 use crate::versions::Versions;
+use ringlane_memory::item::Head;
 use ringlane_snapshot::{CoreSummary, SavedItem, SavedRecord};
 use ringlane_types::ValueType;
 use ringlane_types::backing::{CONDITION, is_dirty};

@@ -3,7 +3,7 @@
 //! A tombstone is a hash and a version, which is all that a lookup needs. Only scans need keys. The
 //! keys are in a second ring, where newer keys overwrite the oldest keys when space runs out.
 
-use crate::index::bucket_among;
+use ringlane_memory::index::bucket_among;
 use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KEY_BYTES_MAX;
