@@ -7,6 +7,7 @@
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -24,8 +25,9 @@ __attribute__((constructor)) static void initialize(void) {
 }
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
-    if (!real_clock_gettime) {
-        initialize();
+    // A sanitizer's allocator reads the clock before the constructor has finished, also within dlsym.
+    if (!shift) {
+        return syscall(SYS_clock_gettime, clock, time);
     }
     int result = real_clock_gettime(clock, time);
     if (result == 0 && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE)) {
