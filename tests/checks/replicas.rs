@@ -70,7 +70,7 @@ impl Check for Replicas {
     }
 
     fn case_count(&self) -> u64 {
-        if self.has_groups { 8 } else { ringlane_seeded::cases(12, 24) }
+        ringlane_seeded::cases(if self.has_groups { 8 } else { 12 }, 24)
     }
 
     fn generate(&self, _: u64, random: &mut Random) -> Case<Setup, Step> {
