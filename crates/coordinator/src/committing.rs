@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::growth::PermitReport;
 use crate::leading::{GroupQuorums, ListingOutcome, Waiter};
 use crate::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use crate::phase::{Commit, Phase};
@@ -63,27 +64,22 @@ impl Coordinator {
         self.growth.share = bytes;
     }
 
-    /// Whether a write has exceeded that share since the core last got the permit.
+    /// Takes what the core has to report about the permit, after the turns of all groups have ended.
     #[inline]
-    pub fn wants_permit(&self) -> bool {
-        self.growth.wants_permit
+    pub fn next_permit_report(&mut self) -> Option<PermitReport> {
+        self.growth.is_permit_detained &= self.held_point().is_some();
+        self.growth.next_report()
     }
 
-    /// Executes the waiting writes. Until [`Self::end_permit`], they may take these bytes of each node.
+    /// Executes the waiting writes. They may take these bytes of each node.
     pub fn on_permit<S: ReplicaStore, O: Effects>(
         &mut self,
         spaces: BTreeMap<NodeKey, u64>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        self.growth.permit = Some(spaces);
-        self.growth.wants_permit = false;
+        self.growth.on_permit(spaces);
         self.wake_waiting();
         self.begin_queued(turn);
-    }
-
-    /// Keeps further writes within the share.
-    pub fn end_permit(&mut self) {
-        self.growth.permit = None;
     }
 
     /// Notifies the other leaders if their records have filled the shard, or have freed memory.
@@ -127,7 +123,10 @@ impl Coordinator {
     /// Ends the turn of a `group`, after its changes have been passed on. Returns the turn's number, if it needs a commit.
     #[inline]
     pub fn end_turn_of(&mut self, group: Point, has_changes: bool) -> Option<u64> {
-        self.topology.leading.at_mut(group).end_turn(has_changes, self.tag_lock.held_for_job())
+        let held = self.tag_lock.held_for_job();
+        let turn = self.topology.leading.at_mut(group).end_turn(has_changes, held);
+        self.growth.on_logged(group, turn, held);
+        turn
     }
 
     /// Continues what has waited for the turns of a `group` up to `committed`. No other node can serve the group
@@ -140,6 +139,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         self.topology.leading.at_mut(group).lease_until = lease_until;
+        self.growth.on_committed(group, committed);
         let uptime = turn.effects.uptime();
         while let Some(waiter) =
             self.topology.leading.at_mut(group).take_committed(committed, uptime)
@@ -175,6 +175,7 @@ impl Coordinator {
     /// Stops leading a `group`, whose log commits no further turn.
     pub fn resign<S: ReplicaStore, O: Effects>(&mut self, group: Point, turn: &mut Turn<'_, S, O>) {
         assert!(!self.is_using(group, Duration::MAX), "no transaction outlasts its leader");
+        self.growth.on_resigned(group);
         let mut group = self.topology.leading.remove(group);
         while let Some(waiter) = group.take_committed(u64::MAX, Duration::MAX) {
             match waiter {

@@ -186,6 +186,7 @@ mod writing;
 pub use ack_count::AckCount;
 pub use client_ref::ClientRef;
 pub use committing::CountRequest;
+pub use growth::PermitReport;
 pub use leaderless::ReadRequest;
 pub use leading::{GroupQuorums, ListingOutcome};
 pub use listers::{ListedKeys, Listers};

@@ -192,6 +192,8 @@ pub(crate) struct Task {
     pub is_parked: bool,
     /// The request changed nothing on top of an intent, so it must rerun after the decision.
     pub needs_decided_keys: bool,
+    /// It has exceeded the core's [share](crate::growth) of memory.
+    pub needs_permit: bool,
     /// The request may join a batch, or is one. Later writes of its key may wait for it.
     pub is_batchable: bool,
     /// The operation's read has updated the local replica, or sent the record to an outdated one.
@@ -246,6 +248,7 @@ impl Task {
             replied: false,
             is_parked: false,
             needs_decided_keys: false,
+            needs_permit: false,
             is_batchable: false,
             has_repaired: false,
             have_replicas_differed: false,

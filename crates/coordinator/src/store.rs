@@ -111,12 +111,17 @@ pub trait ReplicaStore {
         false
     }
 
-    /// Makes the following requests run out of memory at this `limit` on what other replicas lack.
+    /// Makes the next write run out of memory at this `limit`.
     fn limit_growth(&mut self, _limit: GrowthLimit) {}
 
-    /// Whether a request has met that limit, and it is a [share](GrowthLimit::Share).
-    fn has_exceeded_share(&self) -> bool {
+    /// Whether the write has met that limit, and has to be repeated.
+    fn is_write_put_off(&self) -> bool {
         false
+    }
+
+    /// Lifts that limit. Returns the bytes that the write has taken.
+    fn end_growth_limit(&mut self) -> u64 {
+        0
     }
 
     /// Which writes coordinators should refuse for this store's keys.

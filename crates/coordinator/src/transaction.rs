@@ -12,7 +12,7 @@
 //! (`intents::commit`).
 
 use crate::catch_up::CatchUpTarget;
-use crate::growth::Growth;
+use crate::growth::{Growth, Writer};
 use crate::intents::{Clearance, Intents};
 use crate::local_replica::LocalReplica;
 use crate::operation::{Ending, Operation, Step};
@@ -61,6 +61,7 @@ struct StepRunner<'c> {
     intents: &'c mut Intents,
     read_cache: &'c mut ReadCache,
     growth: &'c mut Growth,
+    writer: Writer,
 }
 
 /// The state of a replica that has promised `promise`, and sent all or some of its newer records.
@@ -209,16 +210,19 @@ impl Coordinator {
             intents: &mut self.intents,
             read_cache: &mut self.read_cache,
             growth: &mut self.growth,
+            writer: Writer::of(&operation.task),
         };
         let task = &mut operation.task;
         match runner.run_slice(task, &mut run, pace, turn) {
             SliceEnd::Paused => {
                 operation.phase = Phase::Executing;
+                self.growth.is_permit_detained = task.needs_permit;
                 self.tag_lock.hold_for_steps(task, run, &mut self.timers, &mut self.counters);
                 Step::Wait
             }
             SliceEnd::Postponed => self.tag_lock.park_for_a_turn(operation, &mut self.timers),
             SliceEnd::BeyondShare => {
+                task.needs_permit = true;
                 operation.phase = Phase::Waiting;
                 Step::Wait
             }

@@ -14,6 +14,7 @@
 //! a round trip ago, so in that case the outcome is unknown.
 
 use crate::congested::{Sent, check_replicas, reply_must_wait};
+use crate::growth::Writer;
 use crate::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use crate::phase::{Ack, Phase, Verdict, Write};
 use crate::replicas::{Replica, Replicas, State};
@@ -30,6 +31,8 @@ use ringlane_cluster_types::record::{Record, RecordBuf};
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::codec;
+use ringlane_types::data::EncodedResp;
+use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
 mod blind;
@@ -130,11 +133,16 @@ impl Coordinator {
                 return Step::Route;
             }
         } else {
-            self.growth.begin_write(task.key.get(), &self.topology, turn.store);
+            let writer = Writer::of(task);
+            self.growth.begin_write(writer, &self.topology, turn.store);
             let has_changed =
                 self.replica.apply(task, base, version, &self.settings, &self.topology, turn);
-            if self.growth.end_write(turn.store) && !has_changed {
+            // A push that has taken its elements back leaves a new version.
+            if self.growth.end_write(writer, &self.topology, turn.store)
+                && (!has_changed || is_out_of_memory(&task.response))
+            {
                 task.response.clear();
+                task.needs_permit = true;
                 operation.phase = Phase::Waiting;
                 return Step::Wait;
             } else if !has_changed {
@@ -598,4 +606,12 @@ fn roll_back<S: ReplicaStore, O: Effects>(task: &Task, write: &Write, turn: &mut
         turn.effects.report_not_stored(crate::NotStored::Dropped(refusal));
     }
     debug_assert!(turn.held_version(task.key.get()) != write.version, "it is undone");
+}
+
+#[cold]
+fn is_out_of_memory(response: &[u8]) -> bool {
+    match codec::decode_response(response) {
+        Ok(Response::Data(EncodedResp(reply))) => reply.starts_with(b"-OOM"),
+        other => matches!(other, Ok(Response::OutOfMemory)),
+    }
 }

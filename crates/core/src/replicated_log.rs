@@ -25,7 +25,6 @@ mod full_members;
 mod group;
 mod group_state;
 mod groups;
-mod growth;
 mod lag;
 mod lease;
 mod ledger;

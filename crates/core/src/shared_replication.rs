@@ -21,7 +21,7 @@ use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::position::Position;
 use ringlane_cluster_types::term::NodeId;
 use ringlane_config::Config;
-use ringlane_coordinator::{CountRequest, GroupQuorums, ReadRequest};
+use ringlane_coordinator::{CountRequest, GroupQuorums, PermitReport, ReadRequest};
 use ringlane_engine::Quorums;
 use ringlane_io::Host;
 use ringlane_journal::{JournalLayout, JournalReplay};
@@ -339,14 +339,6 @@ pub(crate) enum Report {
     },
     /// The reply to an [`Order::ReadPart`].
     Part(GroupKey, Box<PartReply>),
-}
-
-/// What a core does about the permit, with which it may use most of its followers' free memory.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum PermitReport {
-    Wanted,
-    /// Its writes are committed.
-    Returned,
 }
 
 /// The state of the replicated log that all cores of a node share.

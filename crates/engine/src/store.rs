@@ -154,8 +154,13 @@ impl ReplicaStore for ShardStore<'_> {
     }
 
     #[inline]
-    fn has_exceeded_share(&self) -> bool {
-        self.shard.has_exceeded_share()
+    fn is_write_put_off(&self) -> bool {
+        self.shard.is_write_put_off()
+    }
+
+    #[inline]
+    fn end_growth_limit(&mut self) -> u64 {
+        self.shard.end_growth_limit()
     }
 
     #[inline]

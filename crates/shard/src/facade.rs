@@ -422,26 +422,22 @@ impl Shard {
         Some(pages as u64 * self.items.slab().page_bytes() as u64)
     }
 
-    /// The bytes of the node's free pages, or a negative number during an overdraft.
-    pub fn free_bytes_on_node(&self) -> i64 {
-        self.items.slab().pages_free_on_node() * self.items.slab().page_bytes() as i64
-    }
-
-    /// Counts growth from the time at which the node had these `free_bytes`.
-    pub fn set_growth_base(&mut self, free_bytes: i64) {
-        self.allocator.set_growth_base(free_bytes);
-    }
-
-    /// Makes requests run out of memory once the node has grown to this `limit`.
+    /// Makes the next write run out of memory at this `limit`.
     #[inline]
     pub fn limit_growth(&mut self, limit: GrowthLimit) {
-        self.allocator.limit_growth(limit);
+        self.allocator.limit_growth(limit, &self.items);
     }
 
-    /// Whether a request has met that limit, and it is a [share](GrowthLimit::Share).
+    /// Whether the write has met that limit, and has to be repeated.
     #[inline]
-    pub fn has_exceeded_share(&self) -> bool {
-        self.allocator.has_exceeded_share()
+    pub fn is_write_put_off(&self) -> bool {
+        self.allocator.is_write_put_off()
+    }
+
+    /// Lifts that limit. Returns the bytes of the pages that the write has taken.
+    #[inline]
+    pub fn end_growth_limit(&mut self) -> u64 {
+        self.allocator.end_growth_limit(&self.items)
     }
 
     /// Reserves address space, so that this new shard's memory limit can rise to `bytes`. It costs

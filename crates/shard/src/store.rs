@@ -222,8 +222,7 @@ impl Shard {
         fits: bool,
         now: Instant,
     ) -> Response<'static> {
-        if fits && self.allocator.has_exceeded_share() {
-            // The request is going to be repeated.
+        if fits && self.allocator.is_write_put_off() {
             return Response::OutOfMemory;
         }
         if store.refusal_removes
@@ -351,7 +350,14 @@ impl Shard {
         {
             return Some(*old);
         }
-        let placed = if may_remove {
+        let placed = if may_remove && self.allocator.may_put_write_off() {
+            // The old item's memory can be used only by a write that is not going to be repeated.
+            let placed = self.put(request, Some(old), put, now);
+            if placed.is_none() {
+                self.allocator.put_write_off();
+            }
+            placed
+        } else if may_remove {
             // Remove the old item first: its memory may be needed.
             self.items.remove_found(request.hash, *entry, old, &mut self.observers);
             self.put(request, None, put, now)

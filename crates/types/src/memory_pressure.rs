@@ -18,14 +18,13 @@ impl MemoryPressure {
     pub const ALL: [Self; 3] = [Self::Normal, Self::Full, Self::Critical];
 }
 
-/// How many bytes a leader may store that its followers lack.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum GrowthLimit {
-    /// Any number.
-    #[default]
-    None,
-    /// A part of the followers' space. A request that needs more is repeated later.
-    Share(u64),
-    /// All that the followers can store. A request that needs more is refused.
-    Space(u64),
+/// How much a leader's write may add to what its followers lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GrowthLimit {
+    /// The bytes for this write and earlier ones.
+    pub bytes_max: u64,
+    /// What the earlier ones have taken.
+    pub used_bytes: u64,
+    /// Whether a write that needs more is refused. Otherwise it is put off, and repeated later.
+    pub is_final: bool,
 }

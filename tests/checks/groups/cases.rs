@@ -528,7 +528,10 @@ fn a_full_follower_stops_the_growth_of_its_own_groups_only() {
 
 /// Four nodes, of which only the first is not nearly full, and tags that this node holds.
 fn form_uneven() -> (Cluster, Vec<i64>) {
-    let mut cluster = form(Cluster::shape(4, 1).with_memory(8 << 20));
+    fill_unevenly(form(Cluster::shape(4, 1).with_memory(8 << 20)))
+}
+
+fn fill_unevenly(mut cluster: Cluster) -> (Cluster, Vec<i64>) {
     let is_on_first_node = |tag: &i64| {
         let before = cluster.items()[0];
         cluster.call(0, &format!("INCR {{{tag}}}probe"));
@@ -615,15 +618,69 @@ fn a_write_that_waits_for_memory_is_not_overtaken_by_its_pipeline() {
 }
 
 #[test]
-fn a_full_node_does_not_limit_a_large_write_to_a_group_without_it() {
-    let mut cluster = form(Cluster::shape(6, 1).with_memory(8 << 20));
-    let holders = Vec::from_iter((0..60).map(|tag| {
+fn a_write_that_waits_for_memory_finds_its_key_as_it_was() {
+    let mut cluster = form(Cluster::shape(3, 1).with_memory(8 << 20));
+    let long = "x".repeat(900_000);
+    let replace = format!("set key 0 0 1|x|replace key 0 0 {}|{long}", long.len());
+    assert_eq!(cluster.text(0, "quorum", &replace), "STORED|STORED");
+    let element = "x".repeat(1000);
+    for (count, length) in [(20, 20), (900, 920)] {
+        let push = format!("RPUSH list {}", vec![&*element; count].join(" "));
+        assert_eq!(cluster.call(0, &push), Number(length));
+    }
+}
+
+#[test]
+fn a_few_keys_that_may_be_evicted_do_not_make_space_for_a_large_write() {
+    let mut shape = Cluster::shape(4, 1).with_memory(8 << 20);
+    shape.config.eviction = ringlane_shard::Eviction::VolatileLru;
+    let (mut cluster, shared) = fill_unevenly(form(shape));
+    cluster.call_all(0, for_all("SET volatile# x EX 1000"));
+    for tag in shared.into_iter().take(12) {
+        let replies = cluster.try_all(0, [format!("SETRANGE {{{tag}}}large 3999999 x")]);
+        assert!(format!("{replies:?}").contains("OOM"), "{replies:?}");
+        assert_eq!(cluster.each(|it| it.store_failures), [0; 4]);
+    }
+}
+
+/// For each of 60 tags, which nodes hold it.
+fn holders_of_tags(cluster: &mut Cluster) -> Vec<Vec<bool>> {
+    Vec::from_iter((0..60).map(|tag| {
         let before = cluster.items();
         cluster.call(0, &format!("INCR {{{tag}}}probe"));
         cluster.simulation.pass(SECOND / 100);
         Vec::from_iter(cluster.items().into_iter().zip(before).map(|(now, before)| now > before))
-    }));
-    let are_apart = |one: &[bool], other: &[bool]| one.iter().zip(other).all(|(a, b)| !(*a && *b));
+    }))
+}
+
+fn are_apart(one: &[bool], other: &[bool]) -> bool {
+    one.iter().zip(other).all(|(a, b)| !(*a && *b))
+}
+
+#[test]
+fn memory_that_one_group_frees_does_not_pay_for_a_write_in_another() {
+    let mut cluster = Cluster::led_by_first(Cluster::shape(6, 1).with_memory(8 << 20));
+    let holders = holders_of_tags(&mut cluster);
+    let mut pairs = (0..60).flat_map(|full| (0..60).map(move |freed| (full, freed)));
+    let (full, freed) = pairs
+        .find(|(full, freed)| holders[*freed][0] && are_apart(&holders[*full], &holders[*freed]))
+        .unwrap();
+    let grown = (0..60).find(|tag| holders[*tag][0] && !are_apart(&holders[*tag], &holders[full]));
+    for key in 0..330 {
+        assert_eq!(cluster.call(0, &format!("SETRANGE {{{full}}}{key} 19999 x")), Number(20_000));
+    }
+    assert_eq!(cluster.call(0, &format!("SETRANGE {{{freed}}} 3999999 x")), Number(4_000_000));
+    let commands =
+        [format!("DEL {{{freed}}}"), format!("SETRANGE {{{}}} 3999999 x", grown.unwrap())];
+    let replies = format!("{:?}", cluster.try_all(0, commands));
+    assert!(replies.contains("OOM"), "{replies}");
+    assert_eq!(cluster.each(|it| it.store_failures), [0; 6]);
+}
+
+#[test]
+fn a_full_node_does_not_limit_a_large_write_to_a_group_without_it() {
+    let mut cluster = form(Cluster::shape(6, 1).with_memory(8 << 20));
+    let holders = holders_of_tags(&mut cluster);
     let mut pairs = (0..60).flat_map(|full| (0..full).map(move |empty| (full, empty)));
     let (full, empty) =
         pairs.find(|(full, empty)| are_apart(&holders[*full], &holders[*empty])).unwrap();

@@ -10,7 +10,7 @@ const REFUSED: &str = "SERVER_ERROR quorum not reached: needed 2, reached 1";
 
 impl Cluster {
     /// The lines of the replies to memcached commands. `|` separates the lines of both.
-    fn text(&mut self, node: usize, consistency: &str, lines: &str) -> String {
+    pub(super) fn text(&mut self, node: usize, consistency: &str, lines: &str) -> String {
         let socket = self.simulation.connect_client(node).unwrap();
         let request = format!("consistency {consistency} noreply|{lines}|").replace('|', "\r\n");
         self.simulation.net.write(&socket, request.as_bytes());

@@ -141,7 +141,7 @@ impl LocalReplica {
         turn.store.execute(request, version, turn.now, responses);
         if version != Version::NONE
             && is_refused_set(&request.operation, &responses[start..])
-            && !turn.store.has_exceeded_share()
+            && !turn.store.is_write_put_off()
         {
             // The old value is gone here, so the other replicas must not keep it.
             let gone = Record::deleted(version);

@@ -203,7 +203,7 @@ impl StepRunner<'_> {
             self.replica.attempts().expose(key);
         }
         let (start, bytes_before) = (responses.len(), state.undo_bytes());
-        let mut has_exceeded_share = false;
+        let mut is_put_off = false;
         if request.operation.may_change() {
             let frees_first =
                 *work.transaction.frees_first.get_or_insert(!request.operation.may_grow());
@@ -221,11 +221,11 @@ impl StepRunner<'_> {
                 state.prior = Some(prior);
             }
             let had_collection = turn.held(key).is_some_and(|held| held.is_collection);
-            self.growth.begin_write(key, self.topology, turn.store);
+            self.growth.begin_write(self.writer, self.topology, turn.store);
             turn.store.allow_overdraft(frees_first);
             self.replica.execute_request(&mut { *request }, work.version, responses, turn);
             turn.store.allow_overdraft(false);
-            has_exceeded_share = self.growth.end_write(turn.store);
+            is_put_off = self.growth.end_write(self.writer, self.topology, turn.store);
             let draft = state.draft.get_or_insert_with(|| Draft::new(state.known));
             draft.add((&request.operation, &responses[start..]), had_collection, turn.store);
             let bytes_max = self.settings.transaction_bytes_max;
@@ -247,7 +247,7 @@ impl StepRunner<'_> {
         if work.transaction.held_bytes() + turn.store.undo_bytes() > self.run_bytes_max() {
             return Err(Refusal::TooLarge);
         }
-        if has_exceeded_share { Err(Refusal::BeyondShare) } else { Ok(()) }
+        if is_put_off { Err(Refusal::BeyondShare) } else { Ok(()) }
     }
 
     /// Maximum bytes of a transaction's keys, write message and undo data.

@@ -76,9 +76,6 @@ impl LogCore {
         shared: &SharedReplication,
     ) -> Option<Instant> {
         self.instruct(cx.engine, shared);
-        if let Execution::Spread(spread) = &mut self.execution {
-            spread.begin_turn(cx);
-        }
         (self.single().is_none_or(|it| !it.is_following()) && shared.pauses_clients()).then(|| {
             self.paused_until = cx.now.after(Duration::from_millis(1));
             self.paused_until

@@ -14,9 +14,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::groups::Groups;
-use crate::shared_replication::{GroupKey, Order, PermitReport};
+use crate::shared_replication::{GroupKey, Order};
 use ringlane_cluster_types::position::Position;
 use ringlane_cluster_types::term::NodeId;
+use ringlane_coordinator::PermitReport;
 use ringlane_types::time::Instant;
 
 /// The shared part is at most the memory divided by this. That is less than the overdraft, so the permit allows
@@ -42,7 +43,7 @@ impl Space {
 /// All that one node has to say to another. Each notice replaces the last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Notice {
-    /// `None` if the sender can evict.
+    /// `None` if the sender can evict any key.
     space: Option<Space>,
     /// The number of the sender's request for the permit, or 0.
     wanted: u64,

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use super::cores::Cores;
 use super::divider::Divider;
-use super::growth::UncommittedGrowth;
 use crate::context::CoreContext;
 use crate::links::LinkTable;
 use crate::shared_replication::{
@@ -33,7 +32,6 @@ pub(super) struct SpreadCore {
     /// The last time that was reported.
     time: Instant,
     drops: Drops,
-    growth: UncommittedGrowth,
     /// What the node counts of this core.
     provisional_writes: u64,
 }
@@ -45,14 +43,6 @@ impl SpreadCore {
 
     pub(super) fn is_closing(&self) -> bool {
         !self.closing.is_empty()
-    }
-
-    /// Has the shard count its growth from before the writes that are not committed.
-    pub(super) fn begin_turn(&mut self, cx: &mut CoreContext<'_>) {
-        let shard = cx.engine.shard_mut();
-        let free =
-            self.growth.begin_turn(shard.free_bytes_on_node(), self.divider.held_bytes(), cx.now);
-        shard.set_growth_base(free);
     }
 
     /// Carries out an order that a cluster with a leader would carry out differently, or lacks.
@@ -68,8 +58,6 @@ impl SpreadCore {
             Order::Readable(groups) => coordinator(cx.engine).set_readable(&groups),
             Order::GrowthShare(bytes) => coordinator(cx.engine).set_growth_share(bytes),
             Order::Permit(spaces) => {
-                self.growth.on_permit(cx.engine.shard().free_bytes_on_node());
-                self.begin_turn(cx);
                 cx.engine.coordinate(cx.now, links, |coordinator, turn| {
                     coordinator.on_permit(spaces, turn)
                 });
@@ -111,7 +99,6 @@ impl SpreadCore {
             LeaderOrder::Open => {}
             LeaderOrder::Serve(quorums) => coordinator(cx.engine).serve(group, quorums),
             LeaderOrder::Commit { turn: committed, lease_until, .. } => {
-                self.growth.on_committed(group, committed);
                 cx.engine.coordinate(cx.now, links, |it, turn| {
                     it.on_committed(group, committed, lease_until, turn)
                 });
@@ -125,7 +112,6 @@ impl SpreadCore {
                 _ = self.closing.entry(group).and_modify(|until| *until = Duration::ZERO)
             }
             LeaderOrder::Follow(_) => {
-                self.growth.on_committed(group, u64::MAX);
                 cx.engine.coordinate(cx.now, links, |it, turn| it.resign(group, turn))
             }
         }
@@ -190,9 +176,6 @@ impl SpreadCore {
             }
             if let Some(turn) = coordinator.end_turn_of(group, !records.is_empty()) {
                 if !records.is_empty() {
-                    if UncommittedGrowth::counts(records.len(), cx.node.config.memory_bytes) {
-                        self.growth.on_logged(group, turn, cx.now);
-                    }
                     let next_version = coordinator.next_version(cx.now).0;
                     cores.shared.report_led(
                         self.core,
@@ -207,7 +190,7 @@ impl SpreadCore {
                 cores.shared.report_led(self.core, group, LeaderReport::Time(cx.now));
             }
         }
-        while let Some(report) = self.growth.end_turn(coordinator) {
+        while let Some(report) = coordinator.next_permit_report() {
             cores.report(self.core, Report::Permit(report));
         }
         coordinator

@@ -57,10 +57,10 @@ pub(crate) struct Compaction {
     /// Pages that could not be emptied. While the list is full, no background drain starts.
     blocked: ArrayVec<u32, 64>,
     blocked_until: Instant,
-    /// The free bytes of the node from which growth counts, and [its limit](crate::Shard::limit_growth).
-    growth_base: i64,
-    growth_limit: GrowthLimit,
-    has_exceeded_share: bool,
+    /// The [limit](crate::Shard::limit_growth) of the current write, and the pages in use before it.
+    growth_limit: Option<GrowthLimit>,
+    pages_before_write: u32,
+    is_write_put_off: bool,
     /// The index is shrinking to its target load.
     shrinks_index: bool,
     /// By class, the bytes that its recent moves into larger chunks have wasted.
@@ -72,9 +72,9 @@ impl Default for Compaction {
     fn default() -> Self {
         Self {
             headroom_pages: 0,
-            growth_base: 0,
-            growth_limit: GrowthLimit::None,
-            has_exceeded_share: false,
+            growth_limit: None,
+            pages_before_write: 0,
+            is_write_put_off: false,
             overdraft: Overdraft::None,
             idle_until: Instant::default(),
             blocked: ArrayVec::new(),
@@ -116,8 +116,7 @@ impl Allocator {
         keys: &mut Keyspace<'_>,
     ) -> bool {
         if !self.may_grow_by(1, keys.items) {
-            self.compaction.has_exceeded_share =
-                matches!(self.compaction.growth_limit, GrowthLimit::Share(_));
+            self.put_write_off();
             return false;
         }
         keys.items.slab_mut().borrow_for_write(None);

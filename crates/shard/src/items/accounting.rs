@@ -154,6 +154,21 @@ impl Items {
         self.class_counters.iter().map(|class| class.item_bytes).sum()
     }
 
+    /// The least that the items with a TTL take, which they do if they are the smallest ones.
+    pub(crate) fn volatile_bytes_min(&self) -> u64 {
+        let mut left = self.wheel().len();
+        if left >= self.index().len() {
+            return self.item_bytes();
+        }
+        let classes = self.slab.classes.iter().zip(&self.class_counters);
+        let bytes = classes.map(|(class, counters)| {
+            let items = left.min(counters.items);
+            left -= items;
+            items * u64::from(class.chunk_bytes)
+        });
+        bytes.sum()
+    }
+
     /// Accounts for a collection whose length changes in place.
     #[inline]
     pub(crate) fn account_resize(&mut self, item: ItemRef, before: usize, after: usize) {

@@ -12,8 +12,8 @@ use ringlane_types::{GrowthLimit, MemoryPressure};
 const HEADROOM_DIVISOR: u32 = 32;
 /// Minimum headroom, if the shard can afford it: partly used pages vary by more than that share.
 const HEADROOM_PAGES_MIN: u32 = 8;
-/// Every share allows this much growth, so that a short write can begin a page.
-const SHARE_PAGES_MIN: i64 = 2;
+/// Every limit on growth allows this much, so that a short write can begin a page.
+const GROWTH_PAGES_MIN: u64 = 2;
 
 /// How far a write may exceed the memory limit. Policies that evict any key have no overdraft.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,44 +63,65 @@ impl Allocator {
         exceeds && !self.evicts_any_key && !self.has_victims(items)
     }
 
-    /// The pages that a replica can still fill, or `None` if it can evict. The last 1/32 of the memory is left out,
-    /// because the same keys can need more pages than on their leader. Rounded, so that it seldom changes.
+    /// The pages that a replica can still fill, or `None` if it can evict any key. The last 1/32 of the memory is
+    /// left out, because the same keys can need more pages than on their leader. Rounded, so that it seldom changes.
     pub(crate) fn replica_space(&self, items: &Items) -> Option<i64> {
+        if self.evicts_any_key {
+            return None;
+        }
         let slab = items.slab();
-        let pages = slab.pages_free_on_node() + slab.overdraft_pages() - slab.node_pages() / 32;
+        let evictable = if self.eviction.is_volatile() { items.volatile_bytes_min() } else { 0 };
+        let free = slab.pages_free_on_node() + (evictable / slab.page_bytes() as u64) as i64;
+        let pages = free + slab.overdraft_pages() - slab.node_pages() / 32;
         let step = (slab.node_pages() / 64).max(1);
-        (!self.evicts_any_key && !self.has_victims(items)).then_some(pages.max(0) / step * step)
-    }
-
-    pub(crate) fn set_growth_base(&mut self, free_bytes: i64) {
-        self.compaction.growth_base = free_bytes;
+        Some(pages.max(0) / step * step)
     }
 
     #[inline]
-    pub(crate) fn limit_growth(&mut self, limit: GrowthLimit) {
-        self.compaction.growth_limit = limit;
-        self.compaction.has_exceeded_share = false;
+    pub(crate) fn limit_growth(&mut self, limit: GrowthLimit, items: &Items) {
+        self.compaction.growth_limit = Some(limit);
+        self.compaction.pages_before_write = items.slab().pages_in_use();
     }
 
     #[inline]
-    pub(crate) fn has_exceeded_share(&self) -> bool {
-        self.compaction.has_exceeded_share
+    pub(crate) fn end_growth_limit(&mut self, items: &Items) -> u64 {
+        self.compaction.growth_limit = None;
+        self.compaction.is_write_put_off = false;
+        self.grown_bytes(0, items)
+    }
+
+    /// The bytes by which the current write has grown the shard once it has these further `pages`.
+    #[inline]
+    fn grown_bytes(&self, pages: u32, items: &Items) -> u64 {
+        let in_use = items.slab().pages_in_use() + pages;
+        let grown = in_use.saturating_sub(self.compaction.pages_before_write);
+        u64::from(grown) * items.slab().page_bytes() as u64
+    }
+
+    /// Whether the current write is repeated if it meets its limit. It must then have changed nothing.
+    #[inline]
+    pub(crate) fn may_put_write_off(&self) -> bool {
+        self.compaction.growth_limit.is_some_and(|limit| !limit.is_final)
+    }
+
+    pub(crate) fn put_write_off(&mut self) {
+        self.compaction.is_write_put_off = self.may_put_write_off();
+    }
+
+    #[inline]
+    pub(crate) fn is_write_put_off(&self) -> bool {
+        self.compaction.is_write_put_off
     }
 
     /// Whether the limit on growth allows these further `pages`.
     #[inline]
     pub(crate) fn may_grow_by(&self, pages: u32, items: &Items) -> bool {
-        let slab = items.slab();
-        let (bytes_max, pages_min) = match self.compaction.growth_limit {
-            GrowthLimit::None => return true,
-            GrowthLimit::Share(bytes) => (bytes, SHARE_PAGES_MIN),
-            // A transaction that drains a full queue needs a few pages.
-            GrowthLimit::Space(bytes) => (bytes, (slab.node_pages() / 64).max(SHARE_PAGES_MIN)),
-        };
-        let page_bytes = slab.page_bytes() as i64;
-        let left = (slab.pages_free_on_node() - i64::from(pages)) * page_bytes;
-        let allowed = (pages_min * page_bytes).max(bytes_max.try_into().unwrap_or(i64::MAX));
-        self.compaction.growth_base - left <= allowed || self.is_restoring()
+        let Some(limit) = self.compaction.growth_limit else { return true };
+        // A transaction that drains a full queue needs a few pages.
+        let pages_min = if limit.is_final { items.slab().node_pages() as u64 / 64 } else { 0 };
+        let bytes_min = pages_min.max(GROWTH_PAGES_MIN) * items.slab().page_bytes() as u64;
+        limit.used_bytes + self.grown_bytes(pages, items) <= limit.bytes_max.max(bytes_min)
+            || self.is_restoring()
     }
 
     /// The maximum of pages in use under `overdraft`.
