@@ -12,7 +12,7 @@ pub mod flags {
     /// The value is compressed with zstd.
     pub const ZSTD: u32 = 1 << 26;
     /// The empty item records that a loader found nothing.
-    pub const ABSENT: u32 = ringlane_types::placeholder::ABSENCE_FLAGS;
+    pub const ABSENT: u32 = ringlane_types::request::placeholder::ABSENCE_FLAGS;
     /// All reserved flags.
     pub const RESERVED: u32 = LZ4 | ZSTD | ABSENT;
 }

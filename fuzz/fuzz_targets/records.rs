@@ -1,4 +1,4 @@
-//! Fuzzes replica storage: a shard and a naive map get the same `ReplicaStore` calls, and must
+//! Fuzzes replica storage: a shard and a naive map get the same `Records` calls, and must
 //! return the same versioned records.
 #![no_main]
 //! Fuzzes the calls that replication makes on a store, by comparing a shard with the naive store.

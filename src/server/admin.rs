@@ -5,7 +5,7 @@
 //! clients of `--http-port`.
 //!
 //! The control executor serves the port through sockets of its own, so that a scrape never
-//! delays a client, and queries the cores for their statistics (see [`super::control_mesh`]). The
+//! delays a client, and queries the cores for their statistics (see [`super::control::control_mesh`]). The
 //! number of connections, the size of a request and the time for each step are bounded.
 
 use std::cell::{Cell, OnceCell, RefCell};
@@ -16,16 +16,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::server::tasks;
-use crate::server::tasks::{TcpListener, TcpStream};
+use super::control::tasks;
+use super::control::tasks::{TcpListener, TcpStream};
 use futures_lite::future::or;
 use log::Level;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use super::cluster::driver::ClusterDriver;
-use super::control_mesh::{ControlMesh, CoreReport, StatsRequest};
+use super::control::control_mesh::{ControlMesh, CoreReport, StatsRequest};
+use super::control::tasks::{take_turns, within};
 use super::node::Node;
-use crate::server::tasks::{take_turns, within};
 use ringlane_admin::http::{self, HttpRequest, HttpResponse, HttpStatus, Method};
 use ringlane_admin::steering::SteeringRequest;
 use ringlane_config::Config;

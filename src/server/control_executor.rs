@@ -16,12 +16,13 @@ use socket2::Socket;
 
 use super::cluster::driver::{ClusterDriver, discovery, names};
 use super::cluster::sockets::ClusterSockets;
-use super::control_mesh::ControlMesh;
+use super::control::control_mesh::ControlMesh;
+use super::control::service_manager;
+use super::control::tasks::{self, TcpListener};
 use super::etcd::Etcd;
 use super::mesh::MessageLane;
 use super::node::Node;
-use super::tasks::{self, TcpListener};
-use super::{admin, preflight, service_manager};
+use super::{admin, preflight};
 use ringlane_sys::process;
 
 /// Starts the control executor, which runs until [`ringlane_core::SharedNode::end`].

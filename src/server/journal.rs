@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicBool, fence};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use super::executor::thread_waker;
 use super::node::Node;
+use super::threads::executor::thread_waker;
 use ringlane_config::Fsync;
 use ringlane_core::DRAIN_MAX;
-use ringlane_core::shared_journal::{POISON, SharedJournal};
+use ringlane_core::node::shared_journal::{POISON, SharedJournal};
 use ringlane_journal::{
     CLUSTER_FORMAT_VERSION, FORMAT_VERSION, FORMAT_VERSION_MIN, JournalDisk, JournalIntake,
     JournalRecovery, JournalWriter, SegmentOrigin,

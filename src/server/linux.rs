@@ -1,21 +1,21 @@
 //! Implements [`Platform`], the cores' interface to the operating system, on Linux: clocks,
 //! randomness, thread wake-ups and socket queries.
 
-use std::fmt;
-use std::io;
 use std::net::Shutdown;
 use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::{fmt, io};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{SockAddr, SockRef};
 
-use super::process_stats;
 use ringlane_io::{HangUp, Host, Moved, Platform};
 use ringlane_metrics::stats::{ConnectionAddress, ProcessStats};
 use ringlane_sys::doorbell::Doorbell;
 use ringlane_sys::{host, process, random};
+
+pub(crate) mod process_stats;
 
 /// The operating system of a running server.
 pub(super) struct Linux {

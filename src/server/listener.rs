@@ -12,10 +12,11 @@ use std::os::fd::{AsRawFd, RawFd};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::owned_path::OwnedPath;
-use super::unix_socket;
 use ringlane_config::listener::ListenAddress;
 use ringlane_config::{Config, ListenerKind, ListenerReach};
 use ringlane_metrics::stats::{ConnectionState, ConnectionStats};
+
+pub(crate) mod unix_socket;
 
 /// Maximum unsent bytes that the kernel buffers per client. Without a limit it buffers megabytes
 /// for a client that does not read, and copying and freeing them takes milliseconds.

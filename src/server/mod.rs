@@ -7,8 +7,7 @@ use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
 use ringlane_config::{Config, LogFormat};
 use ringlane_core::Core;
@@ -19,15 +18,12 @@ use ringlane_sys::process;
 use ringlane_sys::random::{draw_secret, random_seed};
 use ringlane_types::hash::HashSecret;
 
-mod accepting;
 mod admin;
 mod back_end;
 mod cluster;
-mod consolidation;
+pub(crate) mod control;
 mod control_executor;
-mod control_mesh;
 mod etcd;
-mod executor;
 mod journal;
 #[cfg(test)]
 mod layer_tests;
@@ -38,29 +34,23 @@ pub mod mesh;
 mod node;
 mod owned_path;
 mod pid_file;
-mod pinning;
 pub mod preflight;
-mod process_stats;
 #[doc(hidden)]
 pub mod program;
-mod recovered;
 mod reloading;
 mod running_node;
 #[cfg(test)]
 mod scratch;
 mod scripts;
-mod service_manager;
 pub mod signals;
 pub mod snapshots;
-mod standalone_data;
 mod stored_data;
-mod tasks;
-mod unix_socket;
-mod wakeup_coalescing;
+pub(crate) mod threads;
 mod warm;
 mod worker;
 
-pub use ringlane_core::{core_message, quota};
+pub use ringlane_core::core_message;
+pub use ringlane_core::node::quota;
 pub use ringlane_sys::{doorbell, host};
 
 /// A thread's io_uring for sockets, and the types of its operations.
@@ -87,19 +77,19 @@ pub mod users_file {
     pub use ringlane_sys::users_file::{hash_password, read_users};
 }
 
-use accepting::Acceptors;
 use doorbell::Doorbell;
-use executor::CoreThread;
 use listener::Listener;
 use log_writer::LogWriter;
 use mesh::{Mesh, MessageLane};
 use node::Node;
 use pid_file::PidFileError;
-use pinning::Affinity;
 use signals::Signals;
 use snapshots::{Backups, CoreSnapshots, SnapshotWriter};
+use threads::executor::CoreThread;
+use threads::pinning::Affinity;
 use tls::Tls;
 use warm::{Beginning, CoreMemory, WarmMemory};
+use worker::accepting::Acceptors;
 use worker::{CoreEdge, MovingCore, Worker};
 
 /// Why the server could not start or had to stop.
@@ -232,7 +222,7 @@ pub fn run(mut config: Config, signals: Signals, log: &LogWriter) -> Result<(), 
         node.stop();
     } else if !node.is_stopping() {
         announce(&node);
-        service_manager::report_ready();
+        control::service_manager::report_ready();
     }
     handles.into_iter().for_each(CoreThread::join);
     // A node that is stopped while it loads saves nothing.

@@ -5,13 +5,12 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU16;
 
-use super::consolidation::Consolidation;
 use super::linux::Linux;
-use super::recovered::Recovered;
 use super::scripts;
 use super::stored_data::StoredData;
-use ringlane_config::Config;
-use ringlane_config::ShardLayout;
+use super::stored_data::recovered::Recovered;
+use super::threads::consolidation::Consolidation;
+use ringlane_config::{Config, ShardLayout};
 use ringlane_core::shared_replication::LogLimits;
 use ringlane_core::{Checkpoint, NodeParts, SharedNode};
 use ringlane_engine::Engine;

@@ -4,11 +4,10 @@
 //! than comparing version numbers. A failed check reports a [`Problem`], one sentence with the
 //! cause and the fix. All problems are collected, so that one run lists everything to fix.
 
-use std::fmt;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
@@ -16,9 +15,9 @@ use socket2::{Domain, Socket, Type};
 
 use super::back_end;
 pub use super::back_end::MEMLOCK_BYTES_MIN;
+use super::listener::unix_socket::{Occupant, occupant};
 use super::pid_file::{self, PidFileError};
 use super::running_node::RunningNode;
-use super::unix_socket::{Occupant, occupant};
 use ringlane_config::describe::ranges;
 pub use ringlane_config::descriptors::{files_besides_connections, files_needed};
 use ringlane_config::size::Size;

@@ -10,7 +10,7 @@ use log::Level;
 
 use super::node::Node;
 use ringlane_config::reload::{FileChanges, SettingsFile};
-use ringlane_core::shared_users_file::UsersFileJob;
+use ringlane_core::node::shared_users_file::UsersFileJob;
 use ringlane_protocol::resp::UsersFileQuery;
 use ringlane_sys::secret_file::{WATCH_PERIOD, stamp};
 use ringlane_sys::users_file::{read_users, save_users, verifies};

@@ -5,12 +5,10 @@
 //! with each snapshot, and on a node with a log or persistent memory also after each change. Without
 //! snapshots, it is in the directory of that memory.
 
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex, OnceLock};
-use std::thread;
 use std::time::Instant;
+use std::{fs, io, thread};
 
 use ringlane_config::{Config, MemoryPlace};
 use ringlane_core::SharedNode;
@@ -148,7 +146,7 @@ pub(super) fn keep(
     let started = thread::Builder::new().name("libraries".into()).spawn(keeping);
     let started =
         started.map_err(|error| format!("cannot start the thread for functions: {error}"))?;
-    scripts.keeping.keep_by(super::executor::thread_waker(started.thread().clone()));
+    scripts.keeping.keep_by(super::threads::executor::thread_waker(started.thread().clone()));
     Ok(())
 }
 

@@ -23,7 +23,7 @@ use super::node::Node;
 use super::warm::WarmMemory;
 use ringlane_config::size::Size;
 use ringlane_config::{Config, SnapshotConfig};
-use ringlane_core::shared_snapshots::{NO_COPY, OUTDATED, SharedSnapshots};
+use ringlane_core::node::shared_snapshots::{NO_COPY, OUTDATED, SharedSnapshots};
 use ringlane_metrics::faults::Fault;
 use ringlane_snapshot::SnapshotManifest;
 use ringlane_sys::log_directory::{JournalDirectory, has_log};

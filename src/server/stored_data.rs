@@ -7,9 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use ringlane_config::{Config, MemoryPlace};
-use ringlane_core::shared_journal::POISON;
+use ringlane_core::node::shared_journal::POISON;
 use ringlane_sys::set_aside::{self, FileSet};
 use ringlane_sys::{log_directory, snapshot_directory};
+
+pub(crate) mod recovered;
+pub(crate) mod standalone_data;
 
 /// The alternative that a refusal offers after its remedy.
 pub(super) const OVERRIDE: &str =

@@ -8,23 +8,25 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::accepting::Acceptors;
-use super::consolidation::LoadMeter;
 use super::node::Node;
-use super::pinning::Affinity;
 use super::snapshots::CoreSnapshots;
-use super::wakeup_coalescing::{Effort, WakeupCoalescing};
-use ringlane_core::{Core, CoreGroup};
+use super::threads::consolidation::LoadMeter;
+use super::threads::pinning::Affinity;
+use accepting::Acceptors;
+use ringlane_core::{Core, ThreadCores};
 use ringlane_engine::Engine;
 use ringlane_io::{CoreSet, Inboxes};
 use ringlane_sys::net::Net;
 use ringlane_sys::net_ring::NetEvent;
 use ringlane_sys::prefault::Prefaulter;
+use wakeup_coalescing::{Effort, WakeupCoalescing};
 
+pub(crate) mod accepting;
 mod idling;
 mod moving;
 mod ring_io;
 mod saving;
+pub(crate) mod wakeup_coalescing;
 
 pub(super) use moving::MovingCore;
 
@@ -45,7 +47,7 @@ pub(super) struct CoreEdge {
 pub(super) struct Worker {
     /// Dropped first, because its drop waits until the kernel has released the cores' memory.
     net: Net,
-    group: CoreGroup,
+    group: ThreadCores,
     /// By core number.
     edges: Box<[Option<Box<CoreEdge>>]>,
     /// The thread's own core, once it has stopped.
@@ -78,7 +80,7 @@ impl Worker {
             if node.config.cluster.is_some() { Duration::ZERO } else { node.config.gather };
         Self {
             net,
-            group: CoreGroup::new(thread, node.state.clone()),
+            group: ThreadCores::new(thread, node.state.clone()),
             edges: node.cores.iter().map(|_| None).collect(),
             stopped: None,
             thread,
@@ -98,7 +100,7 @@ impl Worker {
     /// been sent. Returns what that core needs for its last snapshot.
     ///
     /// It never yields to a glommio executor, which has no other task and might not resume it: see
-    /// [`super::executor`].
+    /// [`super::threads::executor`].
     pub(super) fn run(mut self, core: Core, edge: CoreEdge) -> (Engine, CoreSnapshots) {
         self.node.doorbells[self.thread].set_ring(self.net.address());
         self.adopt(Box::new(core), Box::new(edge));

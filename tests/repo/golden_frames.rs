@@ -17,11 +17,9 @@ use ringlane_protocol::{
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::Databases;
-use ringlane_types::placeholder;
-use ringlane_types::request::Consistency;
 use ringlane_types::request::{
-    Arithmetic, Delete, Get, Hit, Marks, Number, Operation, Purpose, Response, Store, StoreMode,
-    Value, Vivify,
+    Arithmetic, Consistency, Delete, Get, Hit, Marks, Number, Operation, Purpose, Response, Store,
+    StoreMode, Value, Vivify, placeholder,
 };
 use ringlane_types::time::{Deadline, Instant};
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use ringlane_cluster_types::record::{Content, RecordBuf};
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster_types::version::Version;
-use ringlane_coordinator::store::ReplicaStore;
+use ringlane_coordinator::store::Records;
 use ringlane_types::key::{Databases, KeyBuf};
 use ringlane_types::time::Instant;
 
@@ -69,7 +69,7 @@ impl Journal {
         tombstones.map(|it| it.version).max().unwrap_or(Version::NONE)
     }
 
-    pub fn replay(&self, store: &mut dyn ReplicaStore, now: Instant) {
+    pub fn replay(&self, store: &mut dyn Records, now: Instant) {
         let mut records = BTreeMap::new();
         for entry in self.valid() {
             match entry {

@@ -6,8 +6,8 @@ use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster_types::version::Version;
 use ringlane_coordinator::delta::SentDelta;
 use ringlane_coordinator::map_store::MapStore;
-use ringlane_coordinator::store::{Merged, Refusal, ReplicaStore, Scanned, SliceMark};
-use ringlane_engine::store::{ShardStore, enable_tombstones, record_of};
+use ringlane_coordinator::store::{Merged, Records, Refusal, Scanned, SliceMark};
+use ringlane_engine::cluster::store::{ShardRecords, enable_tombstones, record_of};
 use ringlane_shard::{Shard, ShardConfig};
 use ringlane_types::call::Call;
 use ringlane_types::hash::HashSecret;
@@ -72,10 +72,10 @@ impl SimStore {
         }
     }
 
-    fn with<R>(&mut self, call: impl FnOnce(&mut dyn ReplicaStore) -> R) -> R {
+    fn with<R>(&mut self, call: impl FnOnce(&mut dyn Records) -> R) -> R {
         match &mut self.kind {
             Kind::Map(map) => call(map),
-            Kind::Shard(shard) => call(&mut ShardStore::new(shard)),
+            Kind::Shard(shard) => call(&mut ShardRecords::new(shard)),
         }
     }
 
@@ -138,7 +138,7 @@ impl SimStore {
     }
 }
 
-impl ReplicaStore for SimStore {
+impl Records for SimStore {
     fn read(&mut self, key: Key<'_>, now: Instant) -> Option<Record<'_>> {
         self.watch.allow(Some(key));
         match &mut self.kind {

@@ -73,9 +73,13 @@ pub struct Live<'r> {
 }
 
 impl Live<'_> {
-    /// Whether this is a lease's [placeholder](ringlane_types::placeholder).
+    /// Whether this is a lease's [placeholder](ringlane_types::request::placeholder).
     pub fn is_placeholder(&self) -> bool {
-        ringlane_types::placeholder::is_placeholder(self.marks, self.flags, self.value.len())
+        ringlane_types::request::placeholder::is_placeholder(
+            self.marks,
+            self.flags,
+            self.value.len(),
+        )
     }
 }
 

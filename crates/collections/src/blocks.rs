@@ -40,7 +40,7 @@ pub(crate) struct Place {
 }
 
 #[derive(Clone, Debug)]
-struct Group {
+struct BlockRun {
     blocks: Row,
     count: usize,
 }
@@ -48,7 +48,7 @@ struct Group {
 /// Blocks in order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Blocks {
-    groups: Vec<Group>,
+    groups: Vec<BlockRun>,
     count: usize,
     bytes: usize,
 }
@@ -154,7 +154,7 @@ impl Blocks {
 
     /// Changes what a block holds.
     pub(crate) fn update(&mut self, place: Place, change: impl FnOnce(&mut Block)) {
-        let Group { blocks, count } = &mut self.groups[place.group];
+        let BlockRun { blocks, count } = &mut self.groups[place.group];
         let block = &mut blocks.to_mut()[place.at];
         let (elements, bytes) = (block.count as usize, block.bytes as usize);
         change(block);
@@ -166,7 +166,7 @@ impl Blocks {
     /// Adds the first block.
     pub(crate) fn begin(&mut self, block: Block) {
         assert!(self.is_empty(), "it has none");
-        self.groups = vec![Group { blocks: Row::of(&[block]), count: block.count as usize }];
+        self.groups = vec![BlockRun { blocks: Row::of(&[block]), count: block.count as usize }];
         (self.count, self.bytes) = (block.count as usize, block.bytes as usize);
     }
 
@@ -182,7 +182,7 @@ impl Blocks {
     /// Inserts a block after the one at `place`, or `before` it. Returns the new block's place.
     pub(crate) fn insert(&mut self, place: Place, before: bool, block: Block) -> Place {
         let mut place = Place { at: place.at + usize::from(!before), ..place };
-        let Group { blocks, count } = &mut self.groups[place.group];
+        let BlockRun { blocks, count } = &mut self.groups[place.group];
         blocks.insert(place.at, block);
         *count += block.count as usize;
         self.count += block.count as usize;
@@ -192,7 +192,7 @@ impl Blocks {
             let rest = blocks.split_off(half);
             let moved = rest.iter().map(|block| block.count as usize).sum();
             *count -= moved;
-            self.groups.insert(place.group + 1, Group { blocks: rest, count: moved });
+            self.groups.insert(place.group + 1, BlockRun { blocks: rest, count: moved });
             if place.at >= half {
                 place = Place { group: place.group + 1, at: place.at - half };
             }
@@ -221,7 +221,7 @@ impl Blocks {
 
     /// All blocks with their places.
     pub(crate) fn places(&self) -> impl Iterator<Item = (Place, &Block)> {
-        self.groups.iter().enumerate().flat_map(|(group, Group { blocks, .. })| {
+        self.groups.iter().enumerate().flat_map(|(group, BlockRun { blocks, .. })| {
             blocks.iter().enumerate().map(move |(at, block)| (Place { group, at }, block))
         })
     }

@@ -9,6 +9,9 @@ use ringlane_functions::sum_of_decimals;
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
 
+pub(crate) mod deadlines;
+pub(crate) mod field_options;
+
 impl<M: Memory> CommandContext<'_, '_, M> {
     /// The element of a field, unless that is missing or has expired.
     pub(crate) fn live_field(&self, field: &[u8]) -> Option<&[u8]> {

@@ -19,10 +19,6 @@ use ringlane_types::{PackedForm, ValueType};
 mod blocks;
 mod command_context;
 mod copying;
-mod deadlines;
-mod field_options;
-mod fixed_width;
-mod geo;
 mod hashes;
 mod iter;
 mod labels;
@@ -31,10 +27,8 @@ mod limits;
 mod lists;
 mod long_reply;
 mod memory;
-mod narrow_scores;
 mod options;
 mod progress;
-mod ranges;
 mod relocation;
 mod sampling;
 mod scores;
@@ -53,8 +47,7 @@ mod validate;
 pub use blocks::BlockList;
 use command_context::CommandContext;
 pub use command_context::fault_of_count;
-pub use deadlines::{push_timed_call, timed_call};
-use fixed_width::Even;
+pub use hashes::deadlines::{push_timed_call, timed_call};
 pub use iter::{BlockReader, adding_function, longest_dumped};
 use layout::Layout;
 pub use layout::score_order;
@@ -66,6 +59,7 @@ pub use progress::{Pace, SliceProgress};
 pub use relocation::LocatedBlock;
 pub use scores::{read as read_score, written as written_score};
 use sequence::Sequence;
+use sequence::fixed_width::Even;
 pub use streams::{Kept, Trim, name_missing_group};
 pub use thresholds::Thresholds;
 
@@ -153,7 +147,9 @@ impl Collection {
     pub fn packed(&mut self, is_replicated: bool) -> Option<&[u8]> {
         let plain = self.elements.packed()?;
         let is_even = match layout_of(self.value_type) {
-            Layout::Ranked => !is_replicated && narrow_scores::compact(plain, &mut self.even),
+            Layout::Ranked => {
+                !is_replicated && sequence::narrow_scores::compact(plain, &mut self.even)
+            }
             layout => Even::compact(layout, plain, &mut self.even),
         };
         Some(if is_even { &self.even } else { plain })

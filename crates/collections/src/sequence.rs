@@ -11,14 +11,15 @@ use ringlane_types::PackedForm;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blocks::{Block, Blocks, Place};
-use crate::fixed_width::Even;
 use crate::layout::{COUNT_BYTES, Layout, are_equal, deadline, listed_before, text};
 use crate::memory::{Memory, NoMemory};
-use crate::narrow_scores;
+use fixed_width::Even;
 
 mod capacity;
+pub(crate) mod fixed_width;
 mod insertion_order;
 mod integers;
+pub(crate) mod narrow_scores;
 mod sharing;
 #[cfg(test)]
 mod tests;

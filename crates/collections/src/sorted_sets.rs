@@ -11,11 +11,14 @@ use crate::layout::{SCORE_BYTES, are_equal, member, push_ranked, push_string, sc
 use crate::long_reply::{Shown, reply_member};
 use crate::memory::Memory;
 use crate::progress::{Pace, Removal};
-use crate::ranges::{Bound, By, Selection, between};
 use crate::scores::{read, reply_score};
 use crate::sequence::Found;
+use ranges::{Bound, By, Selection, between};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, KeyCommand};
+
+pub(crate) mod geo;
+pub(crate) mod ranges;
 
 const NO_FLOAT: Refusal = "ERR value is not a valid float";
 const NO_NUMBER: Refusal = "ERR resulting score is not a number (NaN)";

@@ -20,7 +20,7 @@ use entries::{Entry, FieldNames, NAMES_BYTES_MAX, put_compact, split_plain};
 use ringlane_types::call::Arguments;
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::EventOverride;
-use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
+use ringlane_types::values::stream_id::{INVALID_STREAM_ID, StreamId};
 use rows::ROW_ELEMENTS;
 
 mod delivery;

@@ -2,12 +2,13 @@
 
 use ringlane_types::{PackedForm, ValueType};
 
-use crate::fixed_width::Even;
-use crate::layout::COUNT_BYTES;
-use crate::layout::{DEADLINE_BYTES, Layout, SCORE_BYTES, is_timed, listed_before, string, text};
-use crate::layout::{compare, member, score};
-use crate::sequence::are_integers;
-use crate::{Collection, layout_of, narrow_scores};
+use crate::layout::{
+    COUNT_BYTES, DEADLINE_BYTES, Layout, SCORE_BYTES, compare, is_timed, listed_before, member,
+    score, string, text,
+};
+use crate::sequence::fixed_width::Even;
+use crate::sequence::{are_integers, narrow_scores};
+use crate::{Collection, layout_of};
 
 /// Maximum size of a string's length prefix, or of a list element's length suffix.
 const LENGTH_BYTES_MAX: usize = 5;

@@ -15,51 +15,46 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 mod added;
-mod address_limits;
-mod client_limits;
 pub mod cluster;
 pub mod describe;
 #[doc(hidden)]
 pub mod descriptors;
 pub mod etcd;
 mod followed;
-mod hosts;
 mod io_back_end;
-mod journal;
+mod limits;
 pub mod listener;
 pub mod live;
 mod logging;
-mod memory;
 pub mod node_address;
 pub mod notifications;
+mod persistence;
 mod pinning;
-mod redis_limits;
 #[doc(hidden)]
 pub mod reload;
 mod scripts;
-mod sentinel;
 #[doc(hidden)]
 pub mod settings;
 pub mod size;
 mod slow_log;
-mod snapshots;
 pub mod thresholds;
 pub mod tls;
 pub mod values;
-mod warm;
 #[doc(hidden)]
 pub mod weak_settings;
 
-pub use address_limits::AddressLimits;
 pub use cluster::ClusterConfig;
 pub use io_back_end::IoBackEnd;
-pub use journal::{Fsync, JournalConfig};
+pub use limits::address_limits::AddressLimits;
+pub use limits::memory::ShardLayout;
+pub use limits::redis_limits::RedisLimits;
 pub use listener::{ListenerKind, ListenerReach, TransportKind};
 pub use logging::{LogFormat, LogLevel};
-pub use memory::ShardLayout;
 use notifications::Notifications;
+pub use persistence::journal::{Fsync, JournalConfig};
+pub use persistence::snapshots::{SnapshotConfig, SnapshotSchedule};
+pub use persistence::warm::{MemoryPlace, WarmConfig};
 pub use pinning::Pinning;
-pub use redis_limits::RedisLimits;
 use ringlane_protocol::Limits;
 use ringlane_shard::{Eviction, LfuConfig, ShardConfig, Thresholds};
 #[doc(inline)]
@@ -71,9 +66,7 @@ use ringlane_types::users::Users;
 pub use scripts::ScriptConfig;
 use size::Size;
 pub use slow_log::SlowLogConfig;
-pub use snapshots::{SnapshotConfig, SnapshotSchedule};
 use tls::TlsConfig;
-pub use warm::{MemoryPlace, WarmConfig};
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;

@@ -9,6 +9,9 @@ use ringlane_protocol::Protocols;
 pub use ringlane_protocol::listener::{ListenerKind, ListenerReach, TransportKind};
 use ringlane_ring::RingHash;
 
+pub(crate) mod hosts;
+pub(crate) mod sentinel;
+
 /// A TCP address at which a core listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListenAddress {

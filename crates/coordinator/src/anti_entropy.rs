@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use crate::key_map::KeyMap;
 use crate::shared::Shared;
-use crate::store::{ReplicaStore, Scanned};
+use crate::store::{Records, Scanned};
 use crate::topology::Topology;
 use crate::{Effects, Timer, Turn};
 use ringlane_cluster::message::NodeMessage;
@@ -159,7 +159,7 @@ impl AntiEntropy {
     }
 
     /// Continues the comparisons in progress, and starts one when it is time.
-    pub(crate) fn tick<S: ReplicaStore, O: Effects>(
+    pub(crate) fn tick<S: Records, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -183,7 +183,7 @@ impl AntiEntropy {
     }
 
     /// Handles a message of a comparison.
-    pub(crate) fn on_message<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_message<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         message: &NodeMessage<'_>,
@@ -245,7 +245,7 @@ impl AntiEntropy {
         });
     }
 
-    fn continue_round<S: ReplicaStore, O: Effects>(
+    fn continue_round<S: Records, O: Effects>(
         &mut self,
         mut round: Round,
         shared: &mut Shared<'_>,
@@ -345,7 +345,7 @@ impl AntiEntropy {
 
 impl ReplyRound {
     /// Advances the reply to a peer's round. Returns true when the round is finished.
-    fn advance<S: ReplicaStore, O: Effects>(
+    fn advance<S: Records, O: Effects>(
         &mut self,
         shared: &Shared<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -405,7 +405,7 @@ impl ReplyRound {
 }
 
 /// Adds the records of one step to the digests.
-fn add_up<S: ReplicaStore, O: Effects>(
+fn add_up<S: Records, O: Effects>(
     scope: &Scope,
     cursor: u64,
     segments: &mut [u64; SEGMENTS],
@@ -437,7 +437,7 @@ fn common_point(scope: &Scope, key: Key<'_>, topology: &Topology) -> Option<Poin
 }
 
 /// Sends the records that are newer here, in steps, and requests the rest at the end.
-fn reconcile<S: ReplicaStore, O: Effects>(
+fn reconcile<S: Records, O: Effects>(
     scope: &Scope,
     cursor: u64,
     listed: &mut Listed,
@@ -488,7 +488,7 @@ fn reconcile<S: ReplicaStore, O: Effects>(
 }
 
 /// Sends the records of `keys`, which the peer lacks or holds in older versions.
-fn send_wanted<S: ReplicaStore, O: Effects>(
+fn send_wanted<S: Records, O: Effects>(
     from: Peer,
     keys: &[u8],
     shared: &mut Shared<'_>,

@@ -18,7 +18,7 @@
 
 use crate::clients::batches::{Member, Members};
 use crate::operation::{Ending, Origin, Progress, RequestInfo, Step, Task};
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{ClientRef, Coordinator, Effects, Turn};
 use ringlane_cluster::message::OperationId;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
@@ -99,7 +99,7 @@ impl Coordinator {
     }
 
     /// Starts the writes of a key, each of which is the first of its connection, in batches.
-    pub(crate) fn begin_batches<S: ReplicaStore, O: Effects>(
+    pub(crate) fn begin_batches<S: Records, O: Effects>(
         &mut self,
         hash: u64,
         firsts: &[OperationId],
@@ -129,7 +129,7 @@ impl Coordinator {
         draft.into_iter().for_each(|draft| self.begin_batch(hash, draft, turn));
     }
 
-    fn begin_batch<S: ReplicaStore, O: Effects>(
+    fn begin_batch<S: Records, O: Effects>(
         &mut self,
         hash: u64,
         Draft { key, asked, members, steps }: Draft,
@@ -166,7 +166,7 @@ impl Coordinator {
     }
 
     /// Replies to the requests of a batch that has ended with the encoded `response`.
-    pub(crate) fn end_batch<S: ReplicaStore, O: Effects>(
+    pub(crate) fn end_batch<S: Records, O: Effects>(
         &mut self,
         members: &[Member],
         response: &[u8],
@@ -211,7 +211,7 @@ impl Coordinator {
     }
 
     /// Ends a request of a batch with its encoded response.
-    fn pass_on<S: ReplicaStore, O: Effects>(
+    fn pass_on<S: Records, O: Effects>(
         &mut self,
         id: OperationId,
         response: &[u8],

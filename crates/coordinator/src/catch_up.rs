@@ -25,7 +25,7 @@ use std::time::Duration;
 use crate::key_map::KeyMap;
 use crate::replicas::{Replicas, State};
 use crate::shared::Shared;
-use crate::store::{Merged, ReplicaStore};
+use crate::store::{Merged, Records};
 use crate::{Effects, Timer, Timers, Turn};
 use exports::Export;
 use ringlane_cluster::message::WriteOutcome;
@@ -179,7 +179,7 @@ impl CatchUps {
     /// Merges another node's record, or starts a catch-up from `lead` if the record is a large
     /// collection or has to wait for an intent's decision. Returns `None` if the version is too far
     /// ahead of this node's clock; the sender may send the record again.
-    pub(crate) fn merge<S: ReplicaStore, O: Effects>(
+    pub(crate) fn merge<S: Records, O: Effects>(
         &mut self,
         key: Key<'_>,
         record: &Record<'_>,
@@ -260,7 +260,7 @@ impl CatchUps {
 
     /// Marks a replica as replied once its newer version has arrived. If that version is no longer
     /// being fetched, the replica is asked again.
-    pub(crate) fn record_arrivals<S: ReplicaStore, O: Effects>(
+    pub(crate) fn record_arrivals<S: Records, O: Effects>(
         &self,
         key: Key<'_>,
         replicas: &mut Replicas<Version>,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::ack_count::LatestWrites;
 use crate::operation::Task;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{ClientRef, Effects, Turn};
 use batches::Batches;
 use key_queue::KeyQueues;
@@ -100,7 +100,7 @@ impl Clients {
     }
 
     /// Replies to a client, whose next request for the same key may then start.
-    pub(crate) fn reply<S: ReplicaStore, O: Effects>(
+    pub(crate) fn reply<S: Records, O: Effects>(
         &mut self,
         requester: ClientRef,
         key: Key<'_>,
@@ -118,7 +118,7 @@ impl Clients {
     }
 
     /// Replies to a request that has joined no queue.
-    pub(crate) fn refuse<S: ReplicaStore, O: Effects>(
+    pub(crate) fn refuse<S: Records, O: Effects>(
         &mut self,
         requester: ClientRef,
         key: Key<'_>,
@@ -132,7 +132,7 @@ impl Clients {
     }
 
     /// Like `reply`, with a response encoded by the codec.
-    pub(crate) fn pass_on<S: ReplicaStore, O: Effects>(
+    pub(crate) fn pass_on<S: Records, O: Effects>(
         &mut self,
         requester: ClientRef,
         key: Key<'_>,
@@ -150,7 +150,7 @@ impl Clients {
     /// Returns a read, unexecuted, to the core that owns the client's connection, because the value
     /// exceeds the reply limit. The read is resubmitted when the connection has capacity for the
     /// value.
-    pub(crate) fn put_off<S: ReplicaStore, O: Effects>(
+    pub(crate) fn put_off<S: Records, O: Effects>(
         &mut self,
         requester: ClientRef,
         task: &Task,

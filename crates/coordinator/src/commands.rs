@@ -3,7 +3,7 @@
 
 use crate::ack_count::AckCount;
 use crate::leading::Waiter;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{ClientRef, Coordinator, Effects, Turn};
 use ringlane_cluster::message::NodeMessage;
 use ringlane_cluster_types::flushed::Flushed;
@@ -17,7 +17,7 @@ use ringlane_types::time::Instant;
 impl Coordinator {
     /// Counts the replicas that hold the latest acknowledged write of `key`. The response is
     /// delivered through `turn.effects` and decoded by [`AckCount::replied_by`].
-    pub fn take_ack_count<S: ReplicaStore, O: Effects>(
+    pub fn take_ack_count<S: Records, O: Effects>(
         &mut self,
         requester: ClientRef,
         key: Key<'_>,
@@ -62,11 +62,7 @@ impl Coordinator {
     }
 
     /// Removes all records up to `flushed`, for a flush by this node or by a node that it trusts.
-    pub fn flush<S: ReplicaStore, O: Effects>(
-        &mut self,
-        flushed: &Flushed,
-        turn: &mut Turn<'_, S, O>,
-    ) {
+    pub fn flush<S: Records, O: Effects>(&mut self, flushed: &Flushed, turn: &mut Turn<'_, S, O>) {
         if self.replica.flushes().add(flushed) {
             self.resolve_tag_lock(turn);
             self.topology.leading.iter_mut().for_each(|group| group.push(None, Waiter::Flush));
@@ -79,7 +75,7 @@ impl Coordinator {
     /// Notifies every linked core that all records up to `flushed` are gone. This core's later
     /// requests arrive after the notice, so a client that knows of the flush never reads older
     /// data.
-    pub fn announce_flush<S: ReplicaStore, O: Effects>(
+    pub fn announce_flush<S: Records, O: Effects>(
         &mut self,
         flushed: Flushed,
         turn: &mut Turn<'_, S, O>,

@@ -16,7 +16,7 @@ use crate::leading::{GroupQuorums, ListingOutcome, Waiter};
 use crate::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use crate::phase::{Commit, Phase};
 use crate::repeating::ServiceStart;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{AckCount, CHECK_EVERY, Coordinator, Effects, Turn};
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::NodeKey;
@@ -72,7 +72,7 @@ impl Coordinator {
     }
 
     /// Executes the waiting writes. They may take these bytes of each node.
-    pub fn on_permit<S: ReplicaStore, O: Effects>(
+    pub fn on_permit<S: Records, O: Effects>(
         &mut self,
         spaces: BTreeMap<NodeKey, u64>,
         turn: &mut Turn<'_, S, O>,
@@ -83,7 +83,7 @@ impl Coordinator {
     }
 
     /// Notifies the other leaders if their records have filled the shard, or have freed memory.
-    pub fn on_applied<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+    pub fn on_applied<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         self.replica.announce_memory(&self.topology, &mut self.timers, turn);
     }
 
@@ -104,11 +104,7 @@ impl Coordinator {
     }
 
     /// Ends the transaction of a `group` that is between two slices. If that undoes it, it goes to the next leader.
-    pub fn interrupt<S: ReplicaStore, O: Effects>(
-        &mut self,
-        group: Point,
-        turn: &mut Turn<'_, S, O>,
-    ) {
+    pub fn interrupt<S: Records, O: Effects>(&mut self, group: Point, turn: &mut Turn<'_, S, O>) {
         if self.is_using(group, Duration::MAX) {
             self.resolve_tag_lock(turn);
         }
@@ -131,7 +127,7 @@ impl Coordinator {
 
     /// Continues what has waited for the turns of a `group` up to `committed`. No other node can serve the group
     /// before the uptime `lease_until`.
-    pub fn on_committed<S: ReplicaStore, O: Effects>(
+    pub fn on_committed<S: Records, O: Effects>(
         &mut self,
         group: Point,
         committed: u64,
@@ -173,7 +169,7 @@ impl Coordinator {
     }
 
     /// Stops leading a `group`, whose log commits no further turn.
-    pub fn resign<S: ReplicaStore, O: Effects>(&mut self, group: Point, turn: &mut Turn<'_, S, O>) {
+    pub fn resign<S: Records, O: Effects>(&mut self, group: Point, turn: &mut Turn<'_, S, O>) {
         assert!(!self.is_using(group, Duration::MAX), "no transaction outlasts its leader");
         self.growth.on_resigned(group);
         let mut group = self.topology.leading.remove(group);
@@ -200,7 +196,7 @@ impl Coordinator {
     }
 
     /// Continues the operation whose count has `reached` this many replicas.
-    pub fn on_counted<S: ReplicaStore, O: Effects>(
+    pub fn on_counted<S: Records, O: Effects>(
         &mut self,
         id: OperationId,
         reached: u8,
@@ -222,7 +218,7 @@ impl Coordinator {
     }
 
     /// Runs `act`, unless the operation has ended or has begun again since the round that `id` names.
-    fn resume_commit<S: ReplicaStore, O: Effects>(
+    fn resume_commit<S: Records, O: Effects>(
         &mut self,
         id: OperationId,
         turn: &mut Turn<'_, S, O>,
@@ -235,7 +231,7 @@ impl Coordinator {
     }
 
     /// Continues a request that this leader has executed.
-    pub(crate) fn await_commit<S: ReplicaStore, O: Effects>(
+    pub(crate) fn await_commit<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,

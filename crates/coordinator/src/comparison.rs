@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::shared::Shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{Effects, Turn};
 use ringlane_cluster::message::{MigrationMessage, NodeMessage};
 use ringlane_cluster_types::link::Peer;
@@ -36,7 +36,7 @@ struct KeyState {
 }
 
 impl KeyState {
-    fn of<S: ReplicaStore, O>(key: Key<'_>, turn: &mut Turn<'_, S, O>) -> Self {
+    fn of<S: Records, O>(key: Key<'_>, turn: &mut Turn<'_, S, O>) -> Self {
         let is_evicting = turn.store.is_evicting();
         let record = turn.store.read(key, turn.now);
         let version = record.map_or(Version::NONE, |it| it.version);
@@ -131,7 +131,7 @@ impl Comparison {
     }
 
     /// Ends the round that is complete or late, and begins the next.
-    pub(crate) fn advance<S: ReplicaStore, O: Effects>(
+    pub(crate) fn advance<S: Records, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -170,7 +170,7 @@ impl Comparison {
         }
     }
 
-    fn begin_round<S: ReplicaStore, O: Effects>(
+    fn begin_round<S: Records, O: Effects>(
         &mut self,
         shared: &Shared<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -217,7 +217,7 @@ impl Comparison {
     }
 
     /// Handles a reply, and sends the records that are newer here.
-    pub(crate) fn on_held<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_held<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         ticket: u64,
@@ -249,7 +249,7 @@ impl Comparison {
 }
 
 /// Replies to the round of another core, and sends it the records that are newer here.
-pub(crate) fn reply_to_round<S: ReplicaStore, O: Effects>(
+pub(crate) fn reply_to_round<S: Records, O: Effects>(
     from: Peer,
     ticket: u64,
     entries: &[u8],

@@ -8,7 +8,7 @@ use crate::replica::reply_not_ready;
 use crate::serving::reply_forward;
 use crate::shared::shared;
 use crate::stale::read_stale;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::ForwardOutcome;
 use ringlane_cluster_types::version::Version;
@@ -17,7 +17,7 @@ use ringlane_types::request::Response;
 
 impl Coordinator {
     /// Handles an operation that has timed out.
-    pub(crate) fn give_up<S: ReplicaStore, O: Effects>(
+    pub(crate) fn give_up<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -72,7 +72,7 @@ impl Coordinator {
     }
 
     /// Ends an operation, and replies to the requester if it is still waiting.
-    pub(crate) fn end<S: ReplicaStore, O: Effects>(
+    pub(crate) fn end<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         ending: Ending,
@@ -150,7 +150,7 @@ impl Coordinator {
     }
 
     /// Records what the write of an ending operation leaves behind, if it has one.
-    fn end_write<S: ReplicaStore, O: Effects>(
+    fn end_write<S: Records, O: Effects>(
         &mut self,
         Operation { task, phase }: &mut Operation,
         ending: Ending,
@@ -168,7 +168,7 @@ impl Coordinator {
     }
 
     /// Replies with the operation's response.
-    pub(crate) fn reply<S: ReplicaStore, O: Effects>(
+    pub(crate) fn reply<S: Records, O: Effects>(
         &mut self,
         task: &mut Task,
         turn: &mut Turn<'_, S, O>,
@@ -195,7 +195,7 @@ impl Coordinator {
 
     /// Replies that the request was not, or may not have been, executed. A client receives
     /// `response`, and another node receives `outcome`.
-    fn refuse<S: ReplicaStore, O: Effects>(
+    fn refuse<S: Records, O: Effects>(
         &mut self,
         task: &mut Task,
         response: &Response<'_>,

@@ -15,7 +15,7 @@ use crate::handoff::HintedHandoff;
 use crate::operation::Task;
 use crate::replicas::{Replica, Replicas, State};
 use crate::shared::Shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{Effects, Turn};
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::settings::CoordinatorSettings;
@@ -43,7 +43,7 @@ pub(crate) enum Sent {
 
 /// Whether `request` may have a long reply and must wait until the link with `peer` has
 /// capacity for that reply.
-pub(crate) fn reply_must_wait<S: ReplicaStore, O: Effects>(
+pub(crate) fn reply_must_wait<S: Records, O: Effects>(
     peer: Peer,
     request: &Request<'_>,
     settings: &CoordinatorSettings,
@@ -65,7 +65,7 @@ pub(crate) fn reply_must_wait<S: ReplicaStore, O: Effects>(
         })
 }
 
-pub(crate) fn is_long_here<S: ReplicaStore, O: Effects>(
+pub(crate) fn is_long_here<S: Records, O: Effects>(
     key: Key<'_>,
     settings: &CoordinatorSettings,
     turn: &mut Turn<'_, S, O>,
@@ -83,7 +83,7 @@ pub(crate) fn silent_after(settings: &CoordinatorSettings) -> Duration {
 /// replicas get until the operation timeout. Their message is resent in case it was lost, unless it
 /// is long, which would slow them down further. Returns whether any replica must be asked again.
 /// `writing` is set if the message carries a record.
-pub(crate) fn check_replicas<A: Copy, S: ReplicaStore, O: Effects>(
+pub(crate) fn check_replicas<A: Copy, S: Records, O: Effects>(
     task: &Task,
     replicas: &mut Replicas<A>,
     writing: bool,
@@ -124,7 +124,7 @@ pub(crate) fn check_replicas<A: Copy, S: ReplicaStore, O: Effects>(
 
 /// Returns the next state of a replica that has not replied to a request sent at `since`, or `None`
 /// if its node is unknown. `long` is set if the request was a long message.
-fn check_silent<A: Copy, S: ReplicaStore, O: Effects>(
+fn check_silent<A: Copy, S: Records, O: Effects>(
     task: &Task,
     replica: &Replica<A>,
     since: Instant,

@@ -8,7 +8,7 @@
 //! delta  base u64 | is fresh u8 | command u16 | length u32 | arguments | command u16 | ...
 //! ```
 
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use ringlane_cluster_types::record::{Content, Form, Live, Record};
 use ringlane_cluster_types::version::Version;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
@@ -119,7 +119,7 @@ impl Draft {
         &mut self,
         (operation, response): (&Operation<'_>, &[u8]),
         had_collection: bool,
-        store: &mut impl ReplicaStore,
+        store: &mut impl Records,
     ) {
         // Other operations remove or replace a collection, or leave its elements unchanged.
         let Operation::Call(call) = operation else { return };

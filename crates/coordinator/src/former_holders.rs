@@ -7,14 +7,14 @@
 
 use crate::operation::Task;
 use crate::shared::shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster_types::record::Content;
 
 impl Coordinator {
     /// Passes on the deletions and expiring records of a write that has just reached its quorum.
     #[cold]
-    pub(crate) fn update_former_holders<S: ReplicaStore, O: Effects>(
+    pub(crate) fn update_former_holders<S: Records, O: Effects>(
         &mut self,
         task: &Task,
         turn: &mut Turn<'_, S, O>,

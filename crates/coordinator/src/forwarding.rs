@@ -21,7 +21,7 @@ use crate::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use crate::phase::{Forwarded, Phase};
 use crate::scheduler::hedging::may_be_hedged;
 use crate::stale::looks_further;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{CHECK_EVERY, Coordinator, Effects, Members, Turn};
 use ringlane_cluster::message::{Forward, ForwardOutcome, Message, OperationId};
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
@@ -53,7 +53,7 @@ enum Recipient {
 
 impl Coordinator {
     /// Passes the request to the first of `members` that takes it.
-    pub(crate) fn forward<S: ReplicaStore, O: Effects>(
+    pub(crate) fn forward<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         members: &Members,
@@ -120,7 +120,7 @@ impl Coordinator {
     /// Sends the request to the first of `members` that takes it, trying stalled replicas last. If
     /// `first` already has the request, sends it to another replica that is not stalled.
     #[inline]
-    fn send_forward<S: ReplicaStore, O: Effects>(
+    fn send_forward<S: Records, O: Effects>(
         &mut self,
         task: &Task,
         members: &Members,
@@ -183,7 +183,7 @@ impl Coordinator {
     }
 
     /// Checks a forwarded request, whose node may be gone, or late.
-    pub(crate) fn check_forwarded<S: ReplicaStore, O: Effects>(
+    pub(crate) fn check_forwarded<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -238,7 +238,7 @@ impl Coordinator {
 
     /// Sends a delete to a second coordinator, if there is one. Returns whether to keep waiting for
     /// the first: false if that is gone, or if this node can execute the delete alone.
-    fn delete_also<S: ReplicaStore, O: Effects>(
+    fn delete_also<S: Records, O: Effects>(
         &mut self,
         forwarded: &mut Forwarded,
         task: &Task,
@@ -258,7 +258,7 @@ impl Coordinator {
     }
 
     /// Returns the ending of a delete if the stored record is not older than its version bound.
-    pub(crate) fn beyond_bound<S: ReplicaStore, O: Effects>(
+    pub(crate) fn beyond_bound<S: Records, O: Effects>(
         task: &Task,
         turn: &mut Turn<'_, S, O>,
     ) -> Option<Ending> {
@@ -304,7 +304,7 @@ impl Coordinator {
     }
 
     /// Handles the reply to a forwarded request.
-    pub(crate) fn forward_replied<S: ReplicaStore, O: Effects>(
+    pub(crate) fn forward_replied<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         id: OperationId,
@@ -390,7 +390,7 @@ impl Coordinator {
 
     /// Handles a reply that a forwarded request was not executed, or has an unknown outcome.
     /// Another node may still execute the request.
-    fn forward_refused<S: ReplicaStore, O: Effects>(
+    fn forward_refused<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         operation: &mut Operation,
@@ -452,7 +452,7 @@ impl Coordinator {
     }
 
     /// Sends a read that `first` has not served to a second replica as well, but never to a third.
-    pub(crate) fn forward_also<S: ReplicaStore, O: Effects>(
+    pub(crate) fn forward_also<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         first: Peer,
@@ -475,7 +475,7 @@ impl Coordinator {
 
     /// Requests the next part of a reply from the node that holds the rest.
     #[cold]
-    pub(crate) fn read_on<S: ReplicaStore, O: Effects>(
+    pub(crate) fn read_on<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::operation::Task;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::topology::Topology;
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::NodeKey;
@@ -90,7 +90,7 @@ impl Growth {
         &mut self,
         writer: Writer,
         topology: &Topology,
-        store: &mut impl ReplicaStore,
+        store: &mut impl Records,
     ) {
         let Some(bytes_max) = self.share else { return };
         store.limit_growth(match &mut self.permit {
@@ -105,7 +105,7 @@ impl Growth {
         &mut self,
         writer: Writer,
         topology: &Topology,
-        store: &mut impl ReplicaStore,
+        store: &mut impl Records,
     ) -> bool {
         if self.share.is_none() {
             return false;

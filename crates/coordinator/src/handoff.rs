@@ -8,7 +8,7 @@ use crate::operation::Task;
 use crate::phase::{Ack, Write};
 use crate::replicas::State;
 use crate::shared::Shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::topology::Topology;
 use crate::transaction_keys::Decision;
 use crate::{Effects, Timer, Timers, Turn};
@@ -44,7 +44,7 @@ impl HintedHandoff {
     }
 
     /// Keeps the record held here for a replica that could not be reached.
-    pub(crate) fn keep_hint<S: ReplicaStore, O: Effects>(
+    pub(crate) fn keep_hint<S: Records, O: Effects>(
         &mut self,
         node: NodeKey,
         key: Key<'_>,
@@ -67,7 +67,7 @@ impl HintedHandoff {
     }
 
     /// Like `keep_hint`, for every key that an operation has written.
-    pub(crate) fn hint_write<S: ReplicaStore, O: Effects>(
+    pub(crate) fn hint_write<S: Records, O: Effects>(
         &mut self,
         node: NodeKey,
         task: &Task,
@@ -83,7 +83,7 @@ impl HintedHandoff {
     /// Keeps hints for the replicas that refused or missed a guarded write and so still hold an
     /// older record. A hint is delivered without the guard.
     #[inline]
-    pub(crate) fn hint_refusers<S: ReplicaStore, O: Effects>(
+    pub(crate) fn hint_refusers<S: Records, O: Effects>(
         &mut self,
         task: &Task,
         write: &Write,
@@ -101,7 +101,7 @@ impl HintedHandoff {
     /// newer write, which its own coordinator tracks, has replaced the record, or if the value
     /// never expires and so leaves no tombstone.
     #[inline]
-    pub(crate) fn record_missed_replicas<S: ReplicaStore, O: Effects>(
+    pub(crate) fn record_missed_replicas<S: Records, O: Effects>(
         &mut self,
         task: &Task,
         write: &Write,
@@ -148,7 +148,7 @@ impl HintedHandoff {
     }
 
     /// Delivers the hints of nodes that are back, and drops those that are too old.
-    pub(crate) fn tick<S: ReplicaStore, O: Effects>(
+    pub(crate) fn tick<S: Records, O: Effects>(
         &mut self,
         topology: &Topology,
         timers: &mut Timers,
@@ -171,7 +171,7 @@ impl HintedHandoff {
         timers.set(Timer::Hints, again.into_iter().chain(expire).min());
     }
 
-    fn hand_over<S: ReplicaStore, O: Effects>(
+    fn hand_over<S: Records, O: Effects>(
         &mut self,
         node: NodeKey,
         topology: &Topology,
@@ -191,7 +191,7 @@ impl HintedHandoff {
     }
 
     /// Handles a replica's confirmation that it holds the hint `ticket`, or a newer record.
-    pub(crate) fn on_merged<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_merged<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         ticket: u64,

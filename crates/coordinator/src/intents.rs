@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::operations::Operations;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::transaction_keys::Decision;
 use crate::undo::UndoRecord;
 use crate::{Members, Timers};
@@ -224,7 +224,7 @@ impl Intents {
         &mut self,
         parts: IntentParts,
         timers: &mut Timers,
-        store: &mut impl ReplicaStore,
+        store: &mut impl Records,
     ) {
         for intent in parts.load_all(store, self.pinned) {
             let point = self.point_of(intent.first_key());

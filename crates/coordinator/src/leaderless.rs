@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use crate::phase::{Forwarded, Phase};
 use crate::stale::accepts_stale;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{CHECK_EVERY, Coordinator, Effects, Members, Turn};
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::NodeKey;
@@ -39,7 +39,7 @@ impl Coordinator {
     }
 
     /// Executes a read if its hash tag `is_current` in the shard.
-    pub fn on_verdict<S: ReplicaStore, O: Effects>(
+    pub fn on_verdict<S: Records, O: Effects>(
         &mut self,
         id: OperationId,
         is_current: bool,
@@ -93,7 +93,7 @@ impl Coordinator {
 
     /// Tries a strict read at this node's replica, or else at another. `None` if there is no member to ask.
     #[cold]
-    pub(crate) fn read_without_leader<S: ReplicaStore, O: Effects>(
+    pub(crate) fn read_without_leader<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,

@@ -12,7 +12,7 @@ use crate::operation::{Dispatch, Ending, Kind, Operation, Origin, Step, Task};
 use crate::phase::{Forwarded, Phase};
 use crate::shared::shared;
 use crate::stale::{accepts_stale, is_impatient, looks_further, read_stale};
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{CHECK_EVERY, Coordinator, Effects, Members, Timer, Turn};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{Forward, Route};
@@ -107,7 +107,7 @@ impl Coordinator {
     }
 
     /// Executes, forwards, delays or refuses an operation.
-    pub(crate) fn route_to_leader<S: ReplicaStore, O: Effects>(
+    pub(crate) fn route_to_leader<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -189,7 +189,7 @@ impl Coordinator {
     }
 
     /// Routes an operation whose group this core does not serve.
-    fn route_elsewhere<S: ReplicaStore, O: Effects>(
+    fn route_elsewhere<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -238,7 +238,7 @@ impl Coordinator {
     }
 
     /// Waits for a leader, unless too few members are left for any to serve the request.
-    pub(crate) fn await_leader<S: ReplicaStore, O: Effects>(
+    pub(crate) fn await_leader<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -270,7 +270,7 @@ impl Coordinator {
     }
 
     /// Serves a read without the leader, from this node's replica or from another.
-    pub(crate) fn read_any_replica<S: ReplicaStore, O: Effects>(
+    pub(crate) fn read_any_replica<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,

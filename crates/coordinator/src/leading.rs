@@ -139,7 +139,7 @@ impl LedGroup {
 
 /// The groups of one core. The first point of a group names it.
 #[derive(Debug, Default)]
-pub(crate) struct Leading {
+pub(crate) struct LedGroups {
     groups: Vec<LedGroup>,
     index: ArcIndex,
     /// The groups of which the shard has whole keys, if old ones.
@@ -150,7 +150,7 @@ pub(crate) struct Leading {
     pub(crate) listings: Vec<ListingOutcome>,
 }
 
-impl Leading {
+impl LedGroups {
     pub(crate) fn add(&mut self, arcs: Arcs, start: ServiceStart) -> &mut LedGroup {
         assert!(
             self.groups.iter().all(|it| it.arcs.intersection(&arcs).is_empty()),

@@ -95,7 +95,7 @@ use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
 use scheduler::Scheduler;
 use shared::shared;
-use store::ReplicaStore;
+use store::Records;
 use tag_lock::TagLock;
 use timer::{Timer, Timers};
 use topology::Topology;
@@ -482,7 +482,7 @@ impl Coordinator {
 
     /// Handles a client's request, whose key is at `point`. The reply is delivered through
     /// `turn.effects`, now or later.
-    pub fn request<S: ReplicaStore, O: Effects>(
+    pub fn request<S: Records, O: Effects>(
         &mut self,
         requester: ClientRef,
         consistency: Consistency,
@@ -528,7 +528,7 @@ impl Coordinator {
 
     /// Creates and lends the operation for a client's request, or replies that there can be none.
     #[inline]
-    fn open_operation<S: ReplicaStore, O: Effects>(
+    fn open_operation<S: Records, O: Effects>(
         &mut self,
         requester: ClientRef,
         asked: RequestInfo,
@@ -593,7 +593,7 @@ impl Coordinator {
     }
 
     /// Handles a message from another node's core. `bytes` may be malformed.
-    pub fn message<S: ReplicaStore, O: Effects>(
+    pub fn message<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         bytes: &[u8],
@@ -638,7 +638,7 @@ impl Coordinator {
     }
 
     /// Runs the timers that are due. Call it after the deadline; extra calls are harmless.
-    pub fn tick<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+    pub fn tick<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         self.barriers.tick(&mut shared!(self), turn.now, turn.effects);
         self.expire_queries(turn.now, turn.effects);
         self.run_hedges(turn);
@@ -669,7 +669,7 @@ impl Coordinator {
     }
 
     /// Sends a short message for the operation `id` to the core of `node` that owns `key`.
-    fn send<S: ReplicaStore, O: Effects>(
+    fn send<S: Records, O: Effects>(
         &mut self,
         id: OperationId,
         node: NodeKey,

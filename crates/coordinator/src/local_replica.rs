@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::delta_log::DeltaLog;
 use crate::operation::Task;
 use crate::promises::Promises;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::topology::Topology;
 use crate::unconfirmed_writes::UnconfirmedWrites;
 use crate::{Effects, Timers, Turn};
@@ -115,7 +115,7 @@ impl LocalReplica {
 
     /// Returns the refusal of another coordinator's write, if a promise or its `guard` forbids it.
     #[inline]
-    pub(crate) fn check_write<S: ReplicaStore, O: Effects>(
+    pub(crate) fn check_write<S: Records, O: Effects>(
         &self,
         key: Key<'_>,
         guard: Option<Version>,
@@ -145,7 +145,7 @@ impl LocalReplica {
     }
 
     /// Promises another node to accept no write older than `version`, unless that is `NONE`.
-    pub(crate) fn promise<S: ReplicaStore, O: Effects>(
+    pub(crate) fn promise<S: Records, O: Effects>(
         &mut self,
         key: Key<'_>,
         version: Version,
@@ -165,7 +165,7 @@ impl LocalReplica {
     }
 
     /// Assigns the version of the operation's write, and makes the promise for it on this replica.
-    pub(crate) fn promise_own<S: ReplicaStore, O: Effects>(
+    pub(crate) fn promise_own<S: Records, O: Effects>(
         &mut self,
         task: &mut Task,
         clock: &mut VersionClock,
@@ -231,7 +231,7 @@ impl LocalReplica {
     /// A write computed without the transaction has left a promise with some replica of every write
     /// quorum. But promises do not outlast their view, so this holds only if the transaction
     /// `is_promised` in the current view.
-    pub(crate) fn conflict_of<S: ReplicaStore, O: Effects>(
+    pub(crate) fn conflict_of<S: Records, O: Effects>(
         &self,
         &Entry { key, known, record }: &Entry<'_>,
         version: Version,
@@ -247,7 +247,7 @@ impl LocalReplica {
 
     /// Notifies the coordinators if this core has become full or has free memory again.
     #[inline]
-    pub(crate) fn announce_memory<S: ReplicaStore, O: Effects>(
+    pub(crate) fn announce_memory<S: Records, O: Effects>(
         &mut self,
         topology: &Topology,
         timers: &mut Timers,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::store::{Merged, Refusal, ReplicaStore, Scanned};
+use crate::store::{Merged, Records, Refusal, Scanned};
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::record::{Record, RecordBuf};
 use ringlane_cluster_types::version::Version;
@@ -25,7 +25,7 @@ pub struct MapStore {
     flushed: Flushed,
     /// Merging a longer value fails for lack of memory.
     pub(crate) value_bytes_max: Option<usize>,
-    /// The result of [`ReplicaStore::evicts_any_key`]. Nothing is ever evicted.
+    /// The result of [`Records::evicts_any_key`]. Nothing is ever evicted.
     pub(crate) evicts_any_key: bool,
 }
 
@@ -87,7 +87,7 @@ fn hash(key: Key<'_>) -> u64 {
     xxh3_64_with_seed(key.bytes, key.database.number().into()) >> 1
 }
 
-impl ReplicaStore for MapStore {
+impl Records for MapStore {
     fn record_count(&self) -> u64 {
         self.records.len() as u64
     }

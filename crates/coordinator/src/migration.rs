@@ -8,7 +8,7 @@ use crate::handoff::HintedHandoff;
 use crate::operation::{Ending, Operation, Origin, Task, Versioning};
 use crate::phase::Phase;
 use crate::shared::shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{Coordinator, Effects, RangeTransfers, Timer, Turn};
 use ringlane_cluster::message::{
     CollectionMessage, IntentMessage, Message, MigrationMessage, MigrationStage, NodeMessage,
@@ -92,7 +92,7 @@ impl Coordinator {
             && is_about_records(message)
     }
 
-    pub(crate) fn migration_message<S: ReplicaStore, O: Effects>(
+    pub(crate) fn migration_message<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         message: MigrationMessage<'_>,
@@ -115,10 +115,7 @@ impl Coordinator {
     }
 
     /// Continues the comparison, and enters the next stage if that is due. No tag may be held.
-    pub(crate) fn advance_migration<S: ReplicaStore, O: Effects>(
-        &mut self,
-        turn: &mut Turn<'_, S, O>,
-    ) {
+    pub(crate) fn advance_migration<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         use MigrationStage::{Compared, Comparing, Equal, Failed, Quiet};
         if !self.timers.is_due(Timer::Migration, turn.now) {
             return;
@@ -147,7 +144,7 @@ impl Coordinator {
     }
 
     /// Whether nothing that this core has begun can still change a replica.
-    fn is_quiet<S: ReplicaStore, O>(&self, turn: &Turn<'_, S, O>) -> bool {
+    fn is_quiet<S: Records, O>(&self, turn: &Turn<'_, S, O>) -> bool {
         let has_begun = |Operation { task, phase }: &Operation| {
             phase.stamp().is_some() || !task.is_unapplied() && !matches!(phase, Phase::Forwarded(_))
         };
@@ -159,7 +156,7 @@ impl Coordinator {
     }
 
     /// Leaves the keys to the replicated log for good, and routes all requests to their leaders.
-    pub fn adopt_groups<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+    pub fn adopt_groups<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         assert!(
             !self.has_groups() && self.settings.replication.is_strict(),
             "only strict coordinators migrate"

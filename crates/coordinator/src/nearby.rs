@@ -3,14 +3,14 @@
 //! The replica serves it as it would [without a leader](crate::leaderless). If it cannot do so at once, the read goes to the leader.
 
 use crate::operation::{Kind, Nearby, Operation, Origin, Step};
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{Coordinator, Effects, Members, Turn};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_types::request::Consistency;
 
 impl Coordinator {
     /// Tries a read at a replica in this node's zone. `None` if the operation is for its `leader`.
-    pub(crate) fn read_nearby<S: ReplicaStore, O: Effects>(
+    pub(crate) fn read_nearby<S: Records, O: Effects>(
         &mut self,
         leader: NodeKey,
         operation: &mut Operation,

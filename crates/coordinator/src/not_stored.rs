@@ -1,6 +1,6 @@
 //! Reports records from other nodes, and restored records, that this core could not store.
 
-use crate::store::{Merged, Refusal, ReplicaStore};
+use crate::store::{Merged, Records, Refusal};
 use crate::{Effects, Turn};
 use ringlane_cluster_types::record::{Record, RecordBuf};
 use ringlane_cluster_types::settings::CoordinatorSettings;
@@ -27,7 +27,7 @@ pub enum NotStored {
     Outdated,
 }
 
-impl<S: ReplicaStore, O: Effects> Turn<'_, S, O> {
+impl<S: Records, O: Effects> Turn<'_, S, O> {
     /// Reports a record that cannot be requested again, if the store has refused it.
     pub(crate) fn report_if_refused(&mut self, merged: Merged) {
         if let Some(refusal) = merged.refusal() {
@@ -75,7 +75,7 @@ impl<S: ReplicaStore, O: Effects> Turn<'_, S, O> {
 
 /// Whether a refused record that came with `ticket` may be acknowledged. A hint may: its sender
 /// remains a replica, and later hints may free memory. The sync of a stopping node has to wait.
-pub(crate) fn may_drop<S: ReplicaStore, O: Effects>(
+pub(crate) fn may_drop<S: Records, O: Effects>(
     ticket: u64,
     refusal: Refusal,
     turn: &mut Turn<'_, S, O>,

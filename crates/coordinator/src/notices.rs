@@ -9,7 +9,7 @@ use crate::leaders::is_left_to_log;
 use crate::operation::{Ending, Progress, Step};
 use crate::phase::Phase;
 use crate::shared::shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::tombstones::release_tombstones;
 use crate::topology::Meeting;
 use crate::{Coordinator, Effects, Timer, Turn};
@@ -26,7 +26,7 @@ use ringlane_types::time::Instant;
 
 impl Coordinator {
     /// Handles a notice that the cluster manager sends to all cores of the node.
-    pub fn notice<S: ReplicaStore, O: Effects>(
+    pub fn notice<S: Records, O: Effects>(
         &mut self,
         notice: ManagerNotice,
         turn: &mut Turn<'_, S, O>,
@@ -86,7 +86,7 @@ impl Coordinator {
 
     /// Applies a new view. Views arrive in order, including all earlier ones since this node
     /// joined.
-    pub(crate) fn view_changed<S: ReplicaStore, O: Effects>(
+    pub(crate) fn view_changed<S: Records, O: Effects>(
         &mut self,
         view: Arc<View>,
         turn: &mut Turn<'_, S, O>,
@@ -142,7 +142,7 @@ impl Coordinator {
     }
 
     /// Handles gossip's report that this boot of a node is alive or dead.
-    pub(crate) fn liveness<S: ReplicaStore, O: Effects>(
+    pub(crate) fn liveness<S: Records, O: Effects>(
         &mut self,
         node: NodeKey,
         boot: Boot,
@@ -155,7 +155,7 @@ impl Coordinator {
     }
 
     /// Delivers the hints of a node that is back, or stops waiting for one that is not.
-    fn reach_changed<S: ReplicaStore, O: Effects>(
+    fn reach_changed<S: Records, O: Effects>(
         &mut self,
         node: NodeKey,
         is_back: bool,
@@ -185,11 +185,7 @@ impl Coordinator {
     }
 
     /// Handles a link that has opened or closed.
-    pub fn link<S: ReplicaStore, O: Effects>(
-        &mut self,
-        event: LinkEvent,
-        turn: &mut Turn<'_, S, O>,
-    ) {
+    pub fn link<S: Records, O: Effects>(&mut self, event: LinkEvent, turn: &mut Turn<'_, S, O>) {
         let (LinkEvent::Up { peer, .. } | LinkEvent::Down { peer, .. }) = event;
         self.read_cache.drop_tracker(peer.node);
         if !self.topology.is_outsider(peer.node) {
@@ -230,7 +226,7 @@ impl Coordinator {
 
     /// Begins a new boot, without membership or operations, and with data only if it is `kept`.
     /// The clock and the facts about other nodes stay.
-    fn restart<S: ReplicaStore, O: Effects>(
+    fn restart<S: Records, O: Effects>(
         &mut self,
         boot: Boot,
         kept: Option<&RecoveryMetadata>,
@@ -279,7 +275,7 @@ impl Coordinator {
 
     /// Applies the recovery metadata of the data just loaded into the store. Must be called before
     /// any notice.
-    pub fn restore<S: ReplicaStore, O: Effects>(
+    pub fn restore<S: Records, O: Effects>(
         &mut self,
         recovery_metadata: &RecoveryMetadata,
         turn: &mut Turn<'_, S, O>,

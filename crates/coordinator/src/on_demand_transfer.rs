@@ -15,7 +15,7 @@ use crate::congested::Sent;
 use crate::operation::{Operation, Origin, Step, Task};
 use crate::phase::{Fetch, Phase};
 use crate::replicas::{Replica, State};
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::Message;
 use ringlane_cluster::view::Source;
@@ -29,7 +29,7 @@ const FETCHED_AHEAD_MAX: usize = 64;
 
 impl Coordinator {
     /// Whether the operation's key has to be fetched before this core may act on it.
-    pub(crate) fn must_fetch<S: ReplicaStore, O: Effects>(
+    pub(crate) fn must_fetch<S: Records, O: Effects>(
         &mut self,
         task: &Task,
         turn: &mut Turn<'_, S, O>,
@@ -52,7 +52,7 @@ impl Coordinator {
 
     /// Starts to fetch those `keys` of a transaction that are not complete here. Returns whether
     /// there are any, in which case the transaction must be retried later.
-    pub(crate) fn fetch_ahead<'k, S: ReplicaStore, O: Effects>(
+    pub(crate) fn fetch_ahead<'k, S: Records, O: Effects>(
         &mut self,
         keys: impl Iterator<Item = Key<'k>>,
         turn: &mut Turn<'_, S, O>,
@@ -71,7 +71,7 @@ impl Coordinator {
     }
 
     /// Asks the former holders of the oldest view that has not been handled.
-    pub(crate) fn begin_fetch<S: ReplicaStore, O: Effects>(
+    pub(crate) fn begin_fetch<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -102,7 +102,7 @@ impl Coordinator {
     }
 
     /// Asks the holders that have not been asked.
-    pub(crate) fn fetch<S: ReplicaStore, O: Effects>(
+    pub(crate) fn fetch<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,

@@ -8,7 +8,7 @@ use crate::phase::{Commit, Congested, Phase};
 use crate::scheduler::hedging::may_be_hedged;
 use crate::shared::shared;
 use crate::stale::is_impatient;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{Coordinator, Effects, Members, Timer, Turn};
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::NodeKey;
@@ -22,7 +22,7 @@ const STEPS_MAX: u32 = 1000;
 
 impl Coordinator {
     /// Starts an operation by running `first`, and schedules its checks if it has to wait.
-    pub(crate) fn start<S: ReplicaStore, O: Effects>(
+    pub(crate) fn start<S: Records, O: Effects>(
         &mut self,
         operation: Box<Operation>,
         turn: &mut Turn<'_, S, O>,
@@ -44,7 +44,7 @@ impl Coordinator {
     }
 
     /// Runs `act` on the operation `id`, if it is still in progress.
-    pub(crate) fn with<S: ReplicaStore, O: Effects>(
+    pub(crate) fn with<S: Records, O: Effects>(
         &mut self,
         id: OperationId,
         turn: &mut Turn<'_, S, O>,
@@ -61,7 +61,7 @@ impl Coordinator {
 
     /// Runs `act` on a lent operation, executes the resulting steps, and returns the operation to
     /// the table.
-    pub(crate) fn run<S: ReplicaStore, O: Effects>(
+    pub(crate) fn run<S: Records, O: Effects>(
         &mut self,
         mut operation: Box<Operation>,
         turn: &mut Turn<'_, S, O>,
@@ -108,7 +108,7 @@ impl Coordinator {
 
     /// Starts the queued requests whose predecessor has its reply, and ends the requests of batches
     /// that have ended.
-    pub(crate) fn begin_queued<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+    pub(crate) fn begin_queued<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         while self.intents.has_woken() {
             self.resume_woken(turn);
         }
@@ -144,7 +144,7 @@ impl Coordinator {
     /// Starts a queued request. A request that has waited until its deadline ends without an
     /// attempt: otherwise each of many requests for one silent replica would delay the next by a
     /// whole timeout.
-    pub(crate) fn begin_waiting<S: ReplicaStore, O: Effects>(
+    pub(crate) fn begin_waiting<S: Records, O: Effects>(
         &mut self,
         id: OperationId,
         turn: &mut Turn<'_, S, O>,
@@ -162,7 +162,7 @@ impl Coordinator {
     }
 
     /// Checks the operations that are due.
-    pub(crate) fn run_checks<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+    pub(crate) fn run_checks<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         if !self.timers.is_due(Timer::Checks, turn.now) {
             return;
         }
@@ -175,7 +175,7 @@ impl Coordinator {
     }
 
     /// Checks all operations selected by `concerned`.
-    pub(crate) fn recheck<S: ReplicaStore, O: Effects>(
+    pub(crate) fn recheck<S: Records, O: Effects>(
         &mut self,
         concerned: impl Fn(&Operation) -> bool,
         turn: &mut Turn<'_, S, O>,
@@ -186,7 +186,7 @@ impl Coordinator {
     }
 
     /// Rechecks the operations and intents that wait for `node`, which has become unreachable.
-    pub(crate) fn node_went<S: ReplicaStore, O: Effects>(
+    pub(crate) fn node_went<S: Records, O: Effects>(
         &mut self,
         node: NodeKey,
         turn: &mut Turn<'_, S, O>,
@@ -198,7 +198,7 @@ impl Coordinator {
 
     /// Checks an operation in progress: whether it has timed out, its view is still in effect, and
     /// the nodes it waits for are still present.
-    pub(crate) fn check<S: ReplicaStore, O: Effects>(
+    pub(crate) fn check<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -273,7 +273,7 @@ impl Coordinator {
     /// Like [`Coordinator::with`] for a lent operation, during a tag hold or after one has parked
     /// the operation.
     #[cold]
-    pub(crate) fn run_beside_hold<S: ReplicaStore, O: Effects>(
+    pub(crate) fn run_beside_hold<S: Records, O: Effects>(
         &mut self,
         mut operation: Box<Operation>,
         turn: &mut Turn<'_, S, O>,

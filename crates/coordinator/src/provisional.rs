@@ -11,7 +11,7 @@ use crate::leading::Waiter;
 use crate::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use crate::provisional_records::is_provisional;
 use crate::stale::accepts_stale;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{CHECK_EVERY, Coordinator, Effects, Members, NotStored, Timer, Turn};
 use ringlane_cluster::message::{Message, OperationId};
 use ringlane_cluster_types::link::Peer;
@@ -44,7 +44,7 @@ impl Coordinator {
 
     /// Routes an operation that concerns a provisional record. `None` for any other.
     #[cold]
-    pub(crate) fn route_provisional<S: ReplicaStore, O: Effects>(
+    pub(crate) fn route_provisional<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -109,7 +109,7 @@ impl Coordinator {
     }
 
     /// `None` if the store cannot execute the write without changing its own keys.
-    fn write_provisional<S: ReplicaStore, O: Effects>(
+    fn write_provisional<S: Records, O: Effects>(
         &mut self,
         task: &mut Task,
         turn: &mut Turn<'_, S, O>,
@@ -145,7 +145,7 @@ impl Coordinator {
     }
 
     /// Offers the next records to their leaders, if that is due.
-    pub(crate) fn deliver_provisional<S: ReplicaStore, O: Effects>(
+    pub(crate) fn deliver_provisional<S: Records, O: Effects>(
         &mut self,
         turn: &mut Turn<'_, S, O>,
     ) {
@@ -161,7 +161,7 @@ impl Coordinator {
         }
     }
 
-    fn offer_provisional<S: ReplicaStore, O: Effects>(
+    fn offer_provisional<S: Records, O: Effects>(
         &mut self,
         ticket: u64,
         turn: &mut Turn<'_, S, O>,
@@ -191,7 +191,7 @@ impl Coordinator {
 
     /// Handles a message about records. Those of coordinators are obsolete.
     #[cold]
-    pub(crate) fn provisional_message<S: ReplicaStore, O: Effects>(
+    pub(crate) fn provisional_message<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         bytes: &[u8],
@@ -209,7 +209,7 @@ impl Coordinator {
     }
 
     /// Logs a record unless the key has a newer one, if this leader can do so now. Otherwise its `holder` offers it again.
-    fn adopt_provisional<S: ReplicaStore, O: Effects>(
+    fn adopt_provisional<S: Records, O: Effects>(
         &mut self,
         holder: Peer,
         ticket: u64,

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::catch_up::{ASK_AGAIN_AFTER, CatchUpTarget, CatchUps};
 use crate::shared::Shared;
-use crate::store::{Merged, Refusal, ReplicaStore, Scanned};
+use crate::store::{Merged, Records, Refusal, Scanned};
 use crate::topology::Topology;
 use crate::{Effects, NotStored, Timer, Turn};
 use leaving::Leaving;
@@ -243,7 +243,7 @@ impl RangeTransfers {
 
     /// Whether `key` has to be fetched first, for a transfer after the first of `epochs` and before
     /// the second.
-    pub(crate) fn must_fetch_key<S: ReplicaStore, O: Effects>(
+    pub(crate) fn must_fetch_key<S: Records, O: Effects>(
         &self,
         key: Key<'_>,
         point: Point,
@@ -282,7 +282,7 @@ impl RangeTransfers {
 
     /// Starts to copy the ranges that a new view assigns to this node. Stops the sweep, because
     /// other nodes must first copy the ranges that this node has lost.
-    pub(crate) fn on_view<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_view<S: Records, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -297,7 +297,7 @@ impl RangeTransfers {
     }
 
     /// Updates the transfers after a node's liveness has changed.
-    pub(crate) fn on_liveness<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_liveness<S: Records, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -324,7 +324,7 @@ impl RangeTransfers {
     }
 
     /// Runs the timers that are due.
-    pub(crate) fn tick<S: ReplicaStore, O: Effects>(
+    pub(crate) fn tick<S: Records, O: Effects>(
         &mut self,
         catch_ups: &mut CatchUps,
         shared: &mut Shared<'_>,
@@ -388,7 +388,7 @@ impl RangeTransfers {
     }
 
     /// Drops completed transfers, and reports the epoch up to which all ranges are copied.
-    fn finish<S: ReplicaStore, O: Effects>(
+    fn finish<S: Records, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -458,11 +458,7 @@ impl RangeTransfers {
     }
 
     /// Requests the parts that are due.
-    fn pull<S: ReplicaStore, O: Effects>(
-        &mut self,
-        shared: &mut Shared<'_>,
-        turn: &mut Turn<'_, S, O>,
-    ) {
+    fn pull<S: Records, O: Effects>(&mut self, shared: &mut Shared<'_>, turn: &mut Turn<'_, S, O>) {
         let now = turn.now;
         for pull in &mut self.pulls {
             if pull.due > now || !pull.awaited.is_empty() {
@@ -487,7 +483,7 @@ impl RangeTransfers {
     }
 
     /// Removes some of the records that this node no longer owns.
-    fn sweep<S: ReplicaStore, O: Effects>(
+    fn sweep<S: Records, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -518,7 +514,7 @@ impl RangeTransfers {
     }
 
     /// Merges a part that has arrived from a former holder.
-    pub(crate) fn on_part<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_part<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         Part { epoch, cursor, next, expected_bytes, merges }: Part<'_>,
@@ -578,7 +574,7 @@ impl RangeTransfers {
     }
 
     /// Advances a pull whose latest part has arrived completely.
-    fn advance<S: ReplicaStore, O: Effects>(
+    fn advance<S: Records, O: Effects>(
         &mut self,
         at: usize,
         shared: &mut Shared<'_>,
@@ -596,7 +592,7 @@ impl RangeTransfers {
     }
 
     /// Records that everything has been copied from one holder.
-    pub(crate) fn on_copied<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_copied<S: Records, O: Effects>(
         &mut self,
         node: NodeKey,
         boot: Boot,
@@ -618,7 +614,7 @@ impl RangeTransfers {
 }
 
 /// Stores a record of a part, or adds it to `awaited` if it arrives separately.
-fn take_record<S: ReplicaStore, O: Effects>(
+fn take_record<S: Records, O: Effects>(
     from: Peer,
     key: Key<'_>,
     record: &Record<'_>,

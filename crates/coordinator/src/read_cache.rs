@@ -9,7 +9,7 @@ use crate::hot_keys::HotKeys;
 use crate::operation::{Kind, Task};
 use crate::operations::Operations;
 use crate::phase::Forwarded;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::topology::Topology;
 use crate::{ClientRef, Effects, Turn};
 use grants::Grants;
@@ -81,7 +81,7 @@ impl ReadCache {
     }
 
     /// Serves a plain read of a hot key from a cached copy, if there is one.
-    pub(crate) fn reply_by_copy<S: ReplicaStore, O: Effects>(
+    pub(crate) fn reply_by_copy<S: Records, O: Effects>(
         &mut self,
         requester: ClientRef,
         task: &mut Task,

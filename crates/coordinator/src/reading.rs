@@ -26,7 +26,7 @@ use crate::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use crate::phase::{Phase, Read};
 use crate::replicas::{Replica, Replicas, State};
 use crate::shared::shared;
-use crate::store::{Merged, ReplicaStore};
+use crate::store::{Merged, Records};
 use crate::{Coordinator, Effects, Members, Turn};
 use ringlane_cluster::message::{Message, OperationId, ReadOutcome};
 use ringlane_cluster_types::breaker::BreakerState;
@@ -61,7 +61,7 @@ pub(crate) fn with_repaired_mark(response: &[u8], is_set: bool) -> Option<Vec<u8
 
 impl Coordinator {
     /// Starts reading from `members`, of which `needed` must take part.
-    pub(crate) fn begin_read<S: ReplicaStore, O: Effects>(
+    pub(crate) fn begin_read<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         members: &Members,
@@ -105,7 +105,7 @@ impl Coordinator {
     }
 
     /// Starts reading again, from the same replicas.
-    pub(crate) fn read_again<S: ReplicaStore, O: Effects>(
+    pub(crate) fn read_again<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -119,7 +119,7 @@ impl Coordinator {
 
     /// Asks as many replicas as are still needed, plus up to `more`, and ends the phase when enough
     /// have replied. Stalled replicas are asked last.
-    pub(crate) fn read<S: ReplicaStore, O: Effects>(
+    pub(crate) fn read<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         more: usize,
@@ -169,7 +169,7 @@ impl Coordinator {
     }
 
     /// Ends the read phase once enough replicas have replied.
-    fn end_read<S: ReplicaStore, O: Effects>(
+    fn end_read<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -249,7 +249,7 @@ impl Coordinator {
     }
 
     /// Handles a replica's reply to a read, or a former holder's reply to a fetch.
-    pub(crate) fn read_replied<S: ReplicaStore, O: Effects>(
+    pub(crate) fn read_replied<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         id: OperationId,
@@ -299,7 +299,7 @@ impl Coordinator {
 
     /// Merges a replica's record into the own store, and returns the resulting state of the
     /// replica; `known` is the version that the request named.
-    fn take_over<S: ReplicaStore, O: Effects>(
+    fn take_over<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         key: Key<'_>,
@@ -342,7 +342,7 @@ impl Coordinator {
 
     /// Read repair: sends the local record, which is the newest, to the replicas that returned an
     /// older record. Returns whether there are any.
-    fn repair<S: ReplicaStore, O: Effects>(
+    fn repair<S: Records, O: Effects>(
         &mut self,
         key: Key<'_>,
         read: &mut Read,
@@ -378,7 +378,7 @@ impl Coordinator {
 
     /// Continues an ack count whose replicas have returned nothing newer than `held`.
     #[cold]
-    fn count_replicas<S: ReplicaStore, O: Effects>(
+    fn count_replicas<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         held: Version,

@@ -22,7 +22,7 @@ use crate::handoff::HintedHandoff;
 use crate::intents::{Inquiry, Intent, TagIntents};
 use crate::operations::Operations;
 use crate::shared::Shared;
-use crate::store::{ReplicaStore, SliceMark};
+use crate::store::{Records, SliceMark};
 use crate::transaction_keys::Decision;
 use crate::{CHECK_EVERY, Effects, Timer, Turn};
 use ringlane_cluster::message::{IntentMessage, OperationId};
@@ -50,7 +50,7 @@ pub(crate) struct Recovery<'c> {
 
 impl Recovery<'_> {
     /// Advances all recoveries that are due. Returns the operations that may have a decision.
-    pub(crate) fn run<S: ReplicaStore, O: Effects>(
+    pub(crate) fn run<S: Records, O: Effects>(
         &mut self,
         turn: &mut Turn<'_, S, O>,
     ) -> Vec<OperationId> {
@@ -74,7 +74,7 @@ impl Recovery<'_> {
     }
 
     /// Evaluates the reports on a tag, and asks again if that is due.
-    fn recover<S: ReplicaStore, O: Effects>(
+    fn recover<S: Records, O: Effects>(
         &mut self,
         point: Point,
         inquiry: &mut Inquiry,
@@ -146,7 +146,7 @@ impl Recovery<'_> {
     }
 
     /// Commits the intents that the reports allow, and keeps hints for the other replicas.
-    fn commit_proven<S: ReplicaStore, O: Effects>(
+    fn commit_proven<S: Records, O: Effects>(
         &mut self,
         point: Point,
         inquiry: &Inquiry,
@@ -173,7 +173,7 @@ impl Recovery<'_> {
         }
     }
 
-    fn hint_all<S: ReplicaStore, O: Effects>(
+    fn hint_all<S: Records, O: Effects>(
         &mut self,
         point: Point,
         key: Key<'_>,
@@ -188,7 +188,7 @@ impl Recovery<'_> {
 
     /// Replaces the records of the remaining intents, once none of them can have committed. True if
     /// that continues in the next turn.
-    fn roll_back_rest<S: ReplicaStore, O: Effects>(
+    fn roll_back_rest<S: Records, O: Effects>(
         &mut self,
         point: Point,
         inquiry: &Inquiry,
@@ -250,7 +250,7 @@ impl Recovery<'_> {
         false
     }
 
-    fn replace<S: ReplicaStore, O: Effects>(
+    fn replace<S: Records, O: Effects>(
         &mut self,
         point: Point,
         key: &KeyBuf,
@@ -268,7 +268,7 @@ impl Recovery<'_> {
     }
 
     /// Closes intents whose records have been replaced.
-    fn close_aborted<S: ReplicaStore, O: Effects>(
+    fn close_aborted<S: Records, O: Effects>(
         &mut self,
         point: Point,
         intents: &[Intent],
@@ -303,7 +303,7 @@ impl Recovery<'_> {
 
     /// Gives a restored record the version after `aborted`, so that it wins against a copy of the
     /// aborted transaction on the disk of an absent node.
-    fn supersede<S: ReplicaStore, O: Effects>(
+    fn supersede<S: Records, O: Effects>(
         &mut self,
         key: Key<'_>,
         aborted: Version,

@@ -12,7 +12,7 @@ use crate::provisional_records::is_provisional;
 use crate::range_transfer::{Arrival, Part};
 use crate::recovery::send_report;
 use crate::shared::shared;
-use crate::store::{Merged, ReplicaStore};
+use crate::store::{Merged, Records};
 use crate::{Coordinator, Effects, PeerTicket, Timer, Turn};
 use ringlane_cluster::message::{
     IntentMessage, Message, NodeMessage, OperationId, ReadOutcome, WriteOutcome,
@@ -27,7 +27,7 @@ use ringlane_types::request::Consistency;
 
 impl Coordinator {
     /// Handles a message about a key.
-    pub(crate) fn data_message<S: ReplicaStore, O: Effects>(
+    pub(crate) fn data_message<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         bytes: &[u8],
@@ -84,7 +84,7 @@ impl Coordinator {
     }
 
     /// Handles a message that is not about a single key.
-    pub(crate) fn node_message<S: ReplicaStore, O: Effects>(
+    pub(crate) fn node_message<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         message: &NodeMessage<'_>,
@@ -164,7 +164,7 @@ impl Coordinator {
     }
 
     /// Executes a message that had to wait until its key was complete on this core.
-    pub(crate) fn resume<S: ReplicaStore, O: Effects>(
+    pub(crate) fn resume<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         bytes: &[u8],
@@ -181,7 +181,7 @@ impl Coordinator {
     }
 
     /// Executes a message. The views must agree, and the key must be complete.
-    fn act<S: ReplicaStore, O: Effects>(
+    fn act<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         bytes: &[u8],
@@ -222,7 +222,7 @@ impl Coordinator {
 
     /// Queues or refuses a message that depends on an undecided record.
     #[cold]
-    fn meets_intent<S: ReplicaStore, O: Effects>(
+    fn meets_intent<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         bytes: &[u8],
@@ -251,7 +251,7 @@ impl Coordinator {
 
     /// Whether this core is in the view that a message is stamped with. If not, reports the
     /// mismatch to the sender.
-    fn is_in_view<S: ReplicaStore, O: Effects>(
+    fn is_in_view<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         stamp: u64,
@@ -266,7 +266,7 @@ impl Coordinator {
     }
 
     /// Makes the message wait if its key has to be fetched first.
-    fn waits_for_fetch<S: ReplicaStore, O: Effects>(
+    fn waits_for_fetch<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         key: Key<'_>,
@@ -300,7 +300,7 @@ impl Coordinator {
         true
     }
 
-    fn take_write<S: ReplicaStore, O: Effects>(
+    fn take_write<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         key: Key<'_>,
@@ -324,7 +324,7 @@ impl Coordinator {
     }
 
     /// Replies with this node's record of a key; `known` is the version known to the requester.
-    fn reply_with_record<S: ReplicaStore, O: Effects>(
+    fn reply_with_record<S: Records, O: Effects>(
         &mut self,
         to: Peer,
         asked: OperationId,
@@ -352,7 +352,7 @@ impl Coordinator {
     }
 
     /// Replies that this core is in another view than the sender of `message`.
-    pub(crate) fn reply_other_view<S: ReplicaStore, O: Effects>(
+    pub(crate) fn reply_other_view<S: Records, O: Effects>(
         &self,
         to: Peer,
         message: &[u8],
@@ -365,7 +365,7 @@ impl Coordinator {
 
     /// Handles a message about intents.
     #[cold]
-    pub(crate) fn intent_message<S: ReplicaStore, O: Effects>(
+    pub(crate) fn intent_message<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         bytes: &[u8],
@@ -393,7 +393,7 @@ impl Coordinator {
 
     /// Handles a message of a catch-up, and notifies the waiters on its key.
     #[cold]
-    pub(crate) fn collection_message<S: ReplicaStore, O: Effects>(
+    pub(crate) fn collection_message<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         bytes: &[u8],
@@ -416,7 +416,7 @@ impl Coordinator {
 
     /// Merges a repair or a hint. A hint has a `ticket`, and is acknowledged once its sender can
     /// drop it.
-    fn take_merge<S: ReplicaStore, O: Effects>(
+    fn take_merge<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         ticket: u64,
@@ -448,7 +448,7 @@ impl Coordinator {
     }
 
     /// Applies the flush of another node, and replies if it has a `ticket`.
-    fn flush_requested<S: ReplicaStore, O: Effects>(
+    fn flush_requested<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         ticket: Option<u64>,
@@ -488,7 +488,7 @@ impl Coordinator {
 
     /// Makes a message that requests the record of `key` wait until the link has capacity for the
     /// reply. Returns true if the message waits or has been refused.
-    fn waits_for_capacity<S: ReplicaStore, O: Effects>(
+    fn waits_for_capacity<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         key: Key<'_>,
@@ -508,7 +508,7 @@ impl Coordinator {
     /// Starts an operation for a message about `key` that has to wait; `first` begins the wait. If
     /// there is no free slot in the table, or no memory for the message's value, the sender is
     /// asked to retry.
-    pub(crate) fn hold_message<S: ReplicaStore, O: Effects>(
+    pub(crate) fn hold_message<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         key: Key<'_>,
@@ -537,7 +537,7 @@ impl Coordinator {
 }
 
 /// Replies that this core cannot execute `message` yet.
-pub(crate) fn reply_not_ready<S: ReplicaStore, O: Effects>(
+pub(crate) fn reply_not_ready<S: Records, O: Effects>(
     to: Peer,
     message: &[u8],
     turn: &mut Turn<'_, S, O>,
@@ -545,7 +545,7 @@ pub(crate) fn reply_not_ready<S: ReplicaStore, O: Effects>(
     refuse(to, message, ReadOutcome::NotReady, WriteOutcome::NotReady, turn);
 }
 
-pub(crate) fn reply_read<S: ReplicaStore, O: Effects>(
+pub(crate) fn reply_read<S: Records, O: Effects>(
     to: Peer,
     operation: OperationId,
     outcome: ReadOutcome<'_>,
@@ -556,7 +556,7 @@ pub(crate) fn reply_read<S: ReplicaStore, O: Effects>(
     }
 }
 
-pub(crate) fn reply_write<S: ReplicaStore, O: Effects>(
+pub(crate) fn reply_write<S: Records, O: Effects>(
     to: Peer,
     operation: OperationId,
     outcome: WriteOutcome,
@@ -568,7 +568,7 @@ pub(crate) fn reply_write<S: ReplicaStore, O: Effects>(
 }
 
 /// Replies to a read or write that is not executed.
-fn refuse<S: ReplicaStore, O: Effects>(
+fn refuse<S: Records, O: Effects>(
     to: Peer,
     message: &[u8],
     read: ReadOutcome<'_>,

@@ -8,7 +8,7 @@ use crate::recovery::Recovery;
 use crate::replicas::State;
 use crate::scheduler::hedging::{has_late_replica, is_early, is_late};
 use crate::shared::shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::tag_lock::Job;
 use crate::transaction::Pace;
 use crate::{Coordinator, Effects, Timer, Turn};
@@ -19,7 +19,7 @@ use ringlane_types::time::Instant;
 
 impl Coordinator {
     /// Checks the reads that did not get a prompt reply, and hedges the late reads.
-    pub(crate) fn run_hedges<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+    pub(crate) fn run_hedges<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         if !self.timers.is_due(Timer::Hedges, turn.now) {
             return;
         }
@@ -39,7 +39,7 @@ impl Coordinator {
     }
 
     /// Asks one more node if a reply is late.
-    pub(crate) fn hedge<S: ReplicaStore, O: Effects>(
+    pub(crate) fn hedge<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -70,7 +70,7 @@ impl Coordinator {
     }
 
     /// Resumes waiting operations when the link with `peer` has capacity again.
-    pub fn on_buffer_available<S: ReplicaStore, O: Effects>(
+    pub fn on_buffer_available<S: Records, O: Effects>(
         &mut self,
         peer: Peer,
         turn: &mut Turn<'_, S, O>,
@@ -84,7 +84,7 @@ impl Coordinator {
         self.begin_queued(turn);
     }
 
-    fn try_again<S: ReplicaStore, O: Effects>(
+    fn try_again<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         peer: Peer,
@@ -112,10 +112,7 @@ impl Coordinator {
     }
 
     /// Restarts the operations whose keys are no longer busy.
-    pub(crate) fn look_at_backlogs<S: ReplicaStore, O: Effects>(
-        &mut self,
-        turn: &mut Turn<'_, S, O>,
-    ) {
+    pub(crate) fn look_at_backlogs<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         for key in self.scheduler.take_free_keys(&mut self.timers, turn) {
             let waits = |operation: &Operation| {
                 matches!(operation.phase, Phase::Waiting)
@@ -127,7 +124,7 @@ impl Coordinator {
 
     /// Resumes the work that has waited for a decision.
     #[cold]
-    pub(crate) fn resume_woken<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+    pub(crate) fn resume_woken<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         for waiter in self.intents.take_woken() {
             match waiter {
                 IntentWaiter::Message(from, bytes) => self.message(from, &bytes, turn),
@@ -142,7 +139,7 @@ impl Coordinator {
     }
 
     /// Runs the next slice of the hold, or ends a hold whose job has finished.
-    pub(crate) fn continue_hold<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+    pub(crate) fn continue_hold<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         match self.tag_lock.take_job() {
             Some(job) => self.run_job(job, Pace::Slice, turn),
             None => self.tag_lock.release(),
@@ -151,22 +148,14 @@ impl Coordinator {
 
     /// Makes the store consistent at once, before a flush or a view change, which cannot wait.
     /// Steps are undone and restart later; work that is already decided is completed.
-    pub(crate) fn resolve_tag_lock<S: ReplicaStore, O: Effects>(
-        &mut self,
-        turn: &mut Turn<'_, S, O>,
-    ) {
+    pub(crate) fn resolve_tag_lock<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         if let Some(job) = self.tag_lock.take_job() {
             self.run_job(job, Pace::Settle, turn);
         }
         assert!(!self.tag_lock.has_job(), "nothing is half done");
     }
 
-    fn run_job<S: ReplicaStore, O: Effects>(
-        &mut self,
-        job: Job,
-        pace: Pace,
-        turn: &mut Turn<'_, S, O>,
-    ) {
+    fn run_job<S: Records, O: Effects>(&mut self, job: Job, pace: Pace, turn: &mut Turn<'_, S, O>) {
         match job {
             Job::Replica(work) => self.continue_as_replica(work, pace, turn),
             Job::Steps(id, run) => {
@@ -179,7 +168,7 @@ impl Coordinator {
     }
 
     /// Resumes deferred and parked work. If any of it starts a hold, the rest keeps its order.
-    pub(crate) fn resume_held<S: ReplicaStore, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+    pub(crate) fn resume_held<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         if !self.has_slices() || self.tag_lock.is_active() {
             return;
         }
@@ -204,7 +193,7 @@ impl Coordinator {
     }
 
     /// Handles a message about a lease, and resumes the operations that have waited for it.
-    pub(crate) fn lease_message<S: ReplicaStore, O: Effects>(
+    pub(crate) fn lease_message<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         message: &LeaseMessage<'_>,
@@ -228,10 +217,7 @@ impl Coordinator {
     }
 
     /// Advances the recoveries that are due, and checks the operations that wait for them.
-    pub(crate) fn run_recoveries<S: ReplicaStore, O: Effects>(
-        &mut self,
-        turn: &mut Turn<'_, S, O>,
-    ) {
+    pub(crate) fn run_recoveries<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         if !self.timers.is_due(Timer::Recovery, turn.now) || self.tag_lock.is_active() {
             return;
         }

@@ -3,14 +3,14 @@
 use crate::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use crate::phase::Phase;
 use crate::shared::shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{Coordinator, Effects, Members, Turn};
 use ringlane_cluster_types::version::Version;
 
 impl Coordinator {
     /// Starts a client's request that no earlier request blocks.
     #[inline]
-    pub(crate) fn begin<S: ReplicaStore, O: Effects>(
+    pub(crate) fn begin<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -29,7 +29,7 @@ impl Coordinator {
     }
 
     /// Starts an operation, or restarts it under the view in effect.
-    pub(crate) fn route<S: ReplicaStore, O: Effects>(
+    pub(crate) fn route<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -94,7 +94,7 @@ impl Coordinator {
 
     /// Coordinates an operation that this core may execute, because nothing remains to be fetched
     /// from the former holders.
-    pub(crate) fn coordinate<S: ReplicaStore, O: Effects>(
+    pub(crate) fn coordinate<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         members: &Members,

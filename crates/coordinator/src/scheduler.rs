@@ -9,7 +9,7 @@ use crate::hedge_delay::HEDGE_AFTER_MIN;
 use crate::operation::{Kind, Operation};
 use crate::operations::Operations;
 use crate::phase::{Congested, Phase};
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{CHECK_EVERY, Effects, Timer, Timers, Turn};
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::link::Peer;
@@ -126,7 +126,7 @@ impl Scheduler {
 
     /// Makes an operation wait until none of its keys is busy. Returns false if none is busy now.
     #[cold]
-    pub(crate) fn waits_for_backlog<S: ReplicaStore, O: Effects>(
+    pub(crate) fn waits_for_backlog<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         timers: &mut Timers,
@@ -146,7 +146,7 @@ impl Scheduler {
     }
 
     /// Removes the keys that are no longer busy, if a check is due.
-    pub(crate) fn take_free_keys<S: ReplicaStore, O: Effects>(
+    pub(crate) fn take_free_keys<S: Records, O: Effects>(
         &mut self,
         timers: &mut Timers,
         turn: &mut Turn<'_, S, O>,

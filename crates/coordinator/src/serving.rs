@@ -2,7 +2,7 @@
 
 use crate::congested::reply_must_wait;
 use crate::operation::{Dispatch, Ending, Kind, Origin, RequestInfo, Step, Versioning};
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::transaction_keys::Transaction;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::{Forward, ForwardOutcome, Message, OperationId, Route};
@@ -15,7 +15,7 @@ use ringlane_types::transaction::{TransactionStep, steps_of};
 
 impl Coordinator {
     /// Handles a request that another node has forwarded.
-    pub(crate) fn forwarded_here<S: ReplicaStore, O: Effects>(
+    pub(crate) fn forwarded_here<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         forward: &Forward<'_>,
@@ -70,7 +70,7 @@ impl Coordinator {
 
     /// Starts the operation for another node's request, or makes it wait until the link has
     /// capacity for the reply.
-    fn begin_forwarded<S: ReplicaStore, O: Effects>(
+    fn begin_forwarded<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         forward: &Forward<'_>,
@@ -112,7 +112,7 @@ impl Coordinator {
 
     /// Serves another node's request for a key whose only replica is this node. No operation is
     /// needed.
-    fn reply_as_sole_replica<S: ReplicaStore, O: Effects>(
+    fn reply_as_sole_replica<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         asked: OperationId,
@@ -140,7 +140,7 @@ impl Coordinator {
 
 /// Sends another node the outcome of the request that it forwarded, with the response if there
 /// is one.
-pub(crate) fn reply_forward<S: ReplicaStore, O: Effects>(
+pub(crate) fn reply_forward<S: Records, O: Effects>(
     peer: Peer,
     asked: OperationId,
     outcome: ForwardOutcome,
@@ -153,7 +153,7 @@ pub(crate) fn reply_forward<S: ReplicaStore, O: Effects>(
     }
 }
 
-fn reply_not_begun<S: ReplicaStore, O: Effects>(
+fn reply_not_begun<S: Records, O: Effects>(
     peer: Peer,
     asked: OperationId,
     turn: &mut Turn<'_, S, O>,

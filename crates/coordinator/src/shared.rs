@@ -5,7 +5,7 @@
 use crate::intents::Intents;
 use crate::local_replica::LocalReplica;
 use crate::provisional_records::ProvisionalRecords;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::topology::Topology;
 use crate::{Effects, Timers, Turn};
 use ringlane_cluster::message::Message;
@@ -46,7 +46,7 @@ pub(crate) use shared;
 
 impl Shared<'_> {
     /// Sends the record held here for the receiver to merge.
-    pub(crate) fn send_record<S: ReplicaStore, O: Effects>(
+    pub(crate) fn send_record<S: Records, O: Effects>(
         &mut self,
         node: NodeKey,
         key: Key<'_>,

@@ -7,7 +7,7 @@ use crate::congested::reply_must_wait;
 use crate::operation::{Kind, Origin, Task};
 use crate::phase::Forwarded;
 use crate::shared::Shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::tag_lock::TagLock;
 use crate::topology::Topology;
 use crate::{CHECK_EVERY, Effects, Turn};
@@ -45,7 +45,7 @@ pub(crate) fn looks_further(
 
 /// Executes a read that reached no quorum on the local record, if this node is a replica and
 /// the client accepts stale values. A hit is marked as unconfirmed.
-pub(crate) fn read_stale<S: ReplicaStore, O: Effects>(
+pub(crate) fn read_stale<S: Records, O: Effects>(
     task: &mut Task,
     tag_lock: &TagLock,
     shared: &mut Shared<'_>,

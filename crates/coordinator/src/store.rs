@@ -80,7 +80,7 @@ pub struct Scanned<'s> {
 ///
 /// A value whose deadline has passed is a tombstone of the same version from then on, whatever the
 /// store does with its memory: see [`Record::at`].
-pub trait ReplicaStore {
+pub trait Records {
     /// The record of `key`, deletions included. Does not count as a use.
     fn read(&mut self, key: Key<'_>, now: Instant) -> Option<Record<'_>>;
 
@@ -88,12 +88,12 @@ pub trait ReplicaStore {
     /// memory limit for it, within a bound.
     fn merge(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged;
 
-    /// Like [`ReplicaStore::merge`] for a record that atomicity depends on. The bound is higher.
+    /// Like [`Records::merge`] for a record that atomicity depends on. The bound is higher.
     fn merge_beyond_limit(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged {
         self.merge(key, record, now)
     }
 
-    /// Lets [`ReplicaStore::execute`] exceed the memory limit slightly, so that a transaction can end.
+    /// Lets [`Records::execute`] exceed the memory limit slightly, so that a transaction can end.
     fn allow_overdraft(&mut self, _is_allowed: bool) {}
 
     /// Whether the store may drop any record to free memory, so that a missing key is no data loss.
@@ -156,7 +156,7 @@ pub trait ReplicaStore {
         response: &mut Vec<u8>,
     );
 
-    /// Like [`ReplicaStore::execute`], but on `record` or the stored record, whichever is newer. The result replaces `record`, and
+    /// Like [`Records::execute`], but on `record` or the stored record, whichever is newer. The result replaces `record`, and
     /// the store stays as it is. False, without a response, for collections, backed keys and values that do not fit.
     #[must_use = "the request may not have been executed"]
     fn execute_detached(
@@ -195,7 +195,7 @@ pub trait ReplicaStore {
     /// key that belongs to other nodes now.
     fn forget(&mut self, key: Key<'_>, version: Version);
 
-    /// Like [`ReplicaStore::forget`], for a record whose write must not reach a database either.
+    /// Like [`Records::forget`], for a record whose write must not reach a database either.
     fn abort(&mut self, key: Key<'_>, version: Version) {
         self.forget(key, version);
     }
@@ -297,7 +297,7 @@ pub trait ReplicaStore {
     /// Lets commands on collections reply with up to `bytes`. Zero restores the usual limit.
     fn raise_reply_limit(&mut self, _bytes: usize) {}
 
-    /// Remembers the large collection of `key` until [`ReplicaStore::end_checkpoints`].
+    /// Remembers the large collection of `key` until [`Records::end_checkpoints`].
     fn checkpoint(&mut self, _key: Key<'_>, _now: Instant) {}
 
     /// Ends all checkpoints. With `restores`, rolls their keys back to the checkpointed state.
@@ -309,7 +309,7 @@ pub trait ReplicaStore {
         None
     }
 
-    /// Like [`ReplicaStore::begin_export`], but the export also survives a deletion of the key.
+    /// Like [`Records::begin_export`], but the export also survives a deletion of the key.
     fn begin_pinned_export(&mut self, _key: Key<'_>, _now: Instant) -> Option<u64> {
         None
     }
@@ -332,7 +332,7 @@ pub trait ReplicaStore {
         None
     }
 
-    /// Like [`ReplicaStore::merge`] for the collection of a complete import, which `record` stands for.
+    /// Like [`Records::merge`] for the collection of a complete import, which `record` stands for.
     fn merge_imported(
         &mut self,
         _key: Key<'_>,

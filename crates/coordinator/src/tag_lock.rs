@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 use crate::operation::{Operation, Step, Task};
 use crate::operations::Operations;
 use crate::phase::Phase;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::topology::Topology;
 use crate::transaction::{ReplicaWork, Run};
 use crate::{Timer, Timers, Turn};
@@ -178,7 +178,7 @@ impl TagLock {
 
     /// Whether a hold could begin now. If the store does not admit one, the parked operations retry
     /// in the next turn.
-    pub(crate) fn may_hold<S: ReplicaStore, O>(
+    pub(crate) fn may_hold<S: Records, O>(
         &mut self,
         timers: &mut Timers,
         turn: &Turn<'_, S, O>,

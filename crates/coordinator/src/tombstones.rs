@@ -6,14 +6,14 @@
 //! begins once the cluster has been fully replicated for a whole tombstone lifetime.
 
 use crate::anti_entropy::AntiEntropy;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{Effects, Turn};
 use ringlane_cluster::manager_notice::Replicated;
 use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_cluster_types::version::Version;
 
 /// Drops tombstones early, given that all writes from `since` to `until` reached all replicas.
-pub(crate) fn release_tombstones<S: ReplicaStore, O: Effects>(
+pub(crate) fn release_tombstones<S: Records, O: Effects>(
     Replicated { since, until }: Replicated,
     settings: &CoordinatorSettings,
     anti_entropy: &mut AntiEntropy,

@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::leading::Leading;
+use crate::leading::LedGroups;
 use crate::minority::Minority;
 use crate::operation::Task;
 use crate::peers::Peers;
@@ -40,7 +40,7 @@ pub(crate) struct Topology {
     pub is_member: bool,
     pub minority: Minority,
     has_groups: bool,
-    pub leading: Leading,
+    pub leading: LedGroups,
     /// The latest views; the last one is in effect.
     history: VecDeque<Arc<View>>,
     pub peers: Peers,
@@ -76,7 +76,7 @@ impl Topology {
             is_member: false,
             minority: Minority::default(),
             has_groups: settings.has_groups(),
-            leading: Leading::default(),
+            leading: LedGroups::default(),
             history: VecDeque::new(),
             peers,
             reach: HashMap::with_hasher(hasher),

@@ -21,7 +21,7 @@ use crate::phase::Phase;
 use crate::read_cache::ReadCache;
 use crate::replicas::State;
 use crate::shared::shared;
-use crate::store::{Merged, ReplicaStore, SliceMark};
+use crate::store::{Merged, Records, SliceMark};
 use crate::topology::Topology;
 use crate::transaction_keys::Transaction;
 use crate::{Coordinator, Effects, Members, Turn};
@@ -76,7 +76,7 @@ fn state_after(are_taken: bool, is_complete: bool, promise: Version) -> State<Ve
 
 impl Coordinator {
     /// Handles a replica's promise, which comes with the records that are newer than those here.
-    fn records_arrived<S: ReplicaStore, O: Effects>(
+    fn records_arrived<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         id: OperationId,
@@ -160,7 +160,7 @@ impl Coordinator {
 
     /// Begins a transaction on the own store; continues with the other `members` if that changed anything.
     #[cold]
-    pub(crate) fn execute_transaction<S: ReplicaStore, O: Effects>(
+    pub(crate) fn execute_transaction<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         members: &Members,
@@ -180,7 +180,7 @@ impl Coordinator {
     }
 
     /// Runs the next slice of the transaction that holds its tag.
-    pub(crate) fn continue_transaction<S: ReplicaStore, O: Effects>(
+    pub(crate) fn continue_transaction<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         mut run: Run,
@@ -193,7 +193,7 @@ impl Coordinator {
     }
 
     /// Runs a slice that has begun. After the last slice, replicates the result or ends the run.
-    fn run_slice<S: ReplicaStore, O: Effects>(
+    fn run_slice<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         mut run: Run,
@@ -243,7 +243,7 @@ impl Coordinator {
 
     /// Handles a message about the keys of a transaction, which was read from `bytes`.
     #[cold]
-    pub(crate) fn transaction_message<S: ReplicaStore, O: Effects>(
+    pub(crate) fn transaction_message<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         message: &TransactionMessage<'_>,
@@ -291,7 +291,7 @@ impl Coordinator {
     }
 
     /// Runs the next slice of another coordinator's message.
-    pub(crate) fn continue_as_replica<S: ReplicaStore, O: Effects>(
+    pub(crate) fn continue_as_replica<S: Records, O: Effects>(
         &mut self,
         mut work: Box<ReplicaWork>,
         pace: Pace,

@@ -3,7 +3,7 @@
 
 use crate::delta::Draft;
 use crate::phase::Write;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::undo::UndoRecord;
 use crate::{Effects, Turn};
 use ringlane_cluster::message::{CommitState, Entry, OperationId, TransactionMessage};
@@ -124,7 +124,7 @@ impl KeyState {
     }
 
     /// Removes the record that the steps have written under `version`.
-    pub(crate) fn remove<S: ReplicaStore, O>(&self, version: Version, turn: &mut Turn<'_, S, O>) {
+    pub(crate) fn remove<S: Records, O>(&self, version: Version, turn: &mut Turn<'_, S, O>) {
         if self.prior.is_some() {
             let refusal = turn.store.roll_back(self.key.get(), version, None, turn.now);
             assert_eq!(refusal, None, "a removal needs no memory");
@@ -132,7 +132,7 @@ impl KeyState {
     }
 
     /// Restores the record that the steps have replaced.
-    pub(crate) fn restore<S: ReplicaStore, O: Effects>(&self, turn: &mut Turn<'_, S, O>) {
+    pub(crate) fn restore<S: Records, O: Effects>(&self, turn: &mut Turn<'_, S, O>) {
         if let Some(prior) = self.prior.as_ref().filter(|prior| prior.version() != Version::NONE) {
             let merged = turn.store.merge_beyond_limit(self.key.get(), &prior.get(), turn.now);
             turn.report_if_refused(merged);
@@ -285,7 +285,7 @@ impl Transaction {
     }
 
     /// Records the local versions, before replicas are asked for newer records in the view `stamp`.
-    pub(crate) fn begin_read<S: ReplicaStore, O>(&mut self, stamp: u64, turn: &mut Turn<'_, S, O>) {
+    pub(crate) fn begin_read<S: Records, O>(&mut self, stamp: u64, turn: &mut Turn<'_, S, O>) {
         self.promised_in = stamp;
         self.entries.clear();
         // If the versions have changed, replicas send more than needed, or the next run notices.
@@ -341,7 +341,7 @@ impl Transaction {
 
     /// Restores the records that the steps executed under `version` have replaced. All new records
     /// are removed first, since the former records may need their memory.
-    pub(crate) fn roll_back<S: ReplicaStore, O: Effects>(
+    pub(crate) fn roll_back<S: Records, O: Effects>(
         &self,
         version: Version,
         turn: &mut Turn<'_, S, O>,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use crate::Turn;
 use crate::blind_writes::BlindWrites;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use ringlane_cluster_types::record::{Content, Record};
 use ringlane_cluster_types::version::Version;
 use ringlane_types::hash::{HashSecret, KeyHash};
@@ -77,7 +77,7 @@ impl UnconfirmedWrites {
 
     /// Returns the record of `key` for a client, another node or a computation. This is the only
     /// way to get a record for them, so that the observation is always recorded.
-    pub(crate) fn disclose<'s, S: ReplicaStore>(
+    pub(crate) fn disclose<'s, S: Records>(
         &mut self,
         key: Key<'_>,
         store: &'s mut S,
@@ -90,7 +90,7 @@ impl UnconfirmedWrites {
     /// Returns the record of `key` for the replicas of the write that created it. Their replies
     /// decide that write's outcome, so this does not expose the record. The caller must expose a
     /// record that belongs to another write.
-    pub(crate) fn replicate<'s, S: ReplicaStore>(
+    pub(crate) fn replicate<'s, S: Records>(
         &self,
         key: Key<'_>,
         store: &'s mut S,
@@ -144,7 +144,7 @@ pub(crate) struct Held {
     pub is_large: bool,
 }
 
-impl<S: ReplicaStore, O> Turn<'_, S, O> {
+impl<S: Records, O> Turn<'_, S, O> {
     /// Returns the metadata of the record of `key`, for this core's own decisions.
     pub(crate) fn held(&mut self, key: Key<'_>) -> Option<Held> {
         let held = |record: Record<'_>| Held {

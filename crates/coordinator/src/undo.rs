@@ -4,7 +4,7 @@
 //! A small record is copied. A large collection is kept as a copy-on-write export, which a rollback
 //! imports again in slices. A transaction thus pays only for the blocks that it changes.
 
-use crate::store::{Merged, ReplicaStore};
+use crate::store::{Merged, Records};
 use ringlane_cluster_types::record::{Record, RecordBuf};
 use ringlane_cluster_types::version::Version;
 use ringlane_types::key::Key;
@@ -26,7 +26,7 @@ pub(crate) struct UndoRecord {
 
 impl UndoRecord {
     /// Keeps the current record of `key`, which is about to change.
-    pub(crate) fn keep(key: Key<'_>, store: &mut impl ReplicaStore, now: Instant) -> Self {
+    pub(crate) fn keep(key: Key<'_>, store: &mut impl Records, now: Instant) -> Self {
         let record = store.read(key, now).map(|it| RecordBuf::copied(&it)).unwrap_or_default();
         let export =
             if record.get().is_large() { store.begin_pinned_export(key, now) } else { None };
@@ -49,12 +49,7 @@ impl UndoRecord {
     }
 
     /// Copies the next piece of a large collection. False if no piece was left.
-    pub(crate) fn prepare(
-        &mut self,
-        key: Key<'_>,
-        store: &mut impl ReplicaStore,
-        now: Instant,
-    ) -> bool {
+    pub(crate) fn prepare(&mut self, key: Key<'_>, store: &mut impl Records, now: Instant) -> bool {
         let Some(export) = self.export else { return false };
         let mut piece = Vec::new();
         let has_more = store.export(export, PIECE_BYTES, &mut piece);
@@ -72,7 +67,7 @@ impl UndoRecord {
     pub(crate) fn restore(
         &mut self,
         key: Key<'_>,
-        store: &mut impl ReplicaStore,
+        store: &mut impl Records,
         now: Instant,
     ) -> Merged {
         assert!(self.export.is_none(), "a collection is restored whole");
@@ -86,7 +81,7 @@ impl UndoRecord {
     }
 
     /// Frees the export and the import in the store.
-    pub(crate) fn release(&mut self, store: &mut impl ReplicaStore) {
+    pub(crate) fn release(&mut self, store: &mut impl Records) {
         self.export.take().into_iter().chain(self.import.take()).for_each(|it| store.abandon(it));
     }
 }

@@ -18,7 +18,7 @@ use crate::operation::{Ending, Kind, Operation, Step, Task};
 use crate::phase::{Phase, Read};
 use crate::replicas::{Replicas, State};
 use crate::shared::shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::{Entry, ReadOutcome};
 use ringlane_cluster_types::identity::NodeKey;
@@ -29,7 +29,7 @@ use ringlane_ring::REPLICAS_MAX;
 impl Coordinator {
     /// Continues a request that has been executed, and has changed nothing.
     #[inline]
-    pub(crate) fn end_unchanged<S: ReplicaStore, O: Effects>(
+    pub(crate) fn end_unchanged<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -43,7 +43,7 @@ impl Coordinator {
     }
 
     #[cold]
-    fn begin_write_back<S: ReplicaStore, O: Effects>(
+    fn begin_write_back<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -103,7 +103,7 @@ impl Coordinator {
 
     /// Handles the reply of `node` to the write-back of one key, or its refusal.
     #[cold]
-    pub(crate) fn on_write_back_reply<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_write_back_reply<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         node: NodeKey,
@@ -128,7 +128,7 @@ impl Coordinator {
     /// Counts `node`, or repairs it. Those of its `entries` that have no record name the keys for which
     /// it holds an older version.
     #[cold]
-    pub(crate) fn continue_write_back<S: ReplicaStore, O: Effects>(
+    pub(crate) fn continue_write_back<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         node: NodeKey,

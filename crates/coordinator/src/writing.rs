@@ -19,7 +19,7 @@ use crate::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use crate::phase::{Ack, Phase, Verdict, Write};
 use crate::replicas::{Replica, Replicas, State};
 use crate::shared::shared;
-use crate::store::{ReplicaStore, SliceMark};
+use crate::store::{Records, SliceMark};
 use crate::transaction_keys::{Decision, Transaction};
 use crate::undo::UndoRecord;
 use crate::{Coordinator, Effects, Members, Turn};
@@ -47,7 +47,7 @@ enum Payload<'p> {
 
 impl Coordinator {
     /// Executes the request on the local store, and replicates any change to the other `members`.
-    pub(crate) fn execute_write<S: ReplicaStore, O: Effects>(
+    pub(crate) fn execute_write<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         members: &Members,
@@ -89,7 +89,7 @@ impl Coordinator {
 
     /// Executes a request for one key that has nothing more to wait for.
     #[inline]
-    fn execute_single<S: ReplicaStore, O: Effects>(
+    fn execute_single<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         members: &Members,
@@ -159,7 +159,7 @@ impl Coordinator {
     }
 
     /// Starts sending the other `members` what was written here, computed from `base` if it is guarded.
-    pub(crate) fn begin_write<S: ReplicaStore, O: Effects>(
+    pub(crate) fn begin_write<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         base: Option<Version>,
@@ -190,7 +190,7 @@ impl Coordinator {
     }
 
     /// Sends the write to replicas that have not got it, and ends the operation if possible.
-    pub(crate) fn write<S: ReplicaStore, O: Effects>(
+    pub(crate) fn write<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -337,7 +337,7 @@ impl Coordinator {
     }
 
     /// Replies once enough replicas hold the write. Retries or gives up if that is impossible.
-    pub(crate) fn evaluate_acks<S: ReplicaStore, O: Effects>(
+    pub(crate) fn evaluate_acks<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -415,7 +415,7 @@ impl Coordinator {
     }
 
     /// Handles a replica's reply to a write.
-    pub(crate) fn write_replied<S: ReplicaStore, O: Effects>(
+    pub(crate) fn write_replied<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         id: OperationId,
@@ -465,7 +465,7 @@ impl Coordinator {
     }
 
     /// Checks a write whose replicas have not all replied.
-    pub(crate) fn check_write<S: ReplicaStore, O: Effects>(
+    pub(crate) fn check_write<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -487,7 +487,7 @@ impl Coordinator {
     }
 
     /// Continues a write after a view change. Only the replicas of the new view count.
-    fn write_under_new_view<S: ReplicaStore, O: Effects>(
+    fn write_under_new_view<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -522,7 +522,7 @@ impl Coordinator {
     }
 
     /// Handles a write that has timed out. Replicas that did not apply it get a hint.
-    pub(crate) fn give_up_write<S: ReplicaStore, O: Effects>(
+    pub(crate) fn give_up_write<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
@@ -551,7 +551,7 @@ impl Coordinator {
     /// Executes a single-key command on an undecided record, as an intent. False if it has changed
     /// nothing: then no commit would confirm its reply, so it has to run again.
     #[cold]
-    fn chain_write<S: ReplicaStore, O: Effects>(
+    fn chain_write<S: Records, O: Effects>(
         &mut self,
         task: &mut Task,
         members: &Members,
@@ -594,7 +594,7 @@ impl Coordinator {
     }
 }
 
-fn roll_back<S: ReplicaStore, O: Effects>(task: &Task, write: &Write, turn: &mut Turn<'_, S, O>) {
+fn roll_back<S: Records, O: Effects>(task: &Task, write: &Write, turn: &mut Turn<'_, S, O>) {
     assert!(!write.sent_again && !task.replied, "nobody else may have it");
     if let Some(transaction) = &task.transaction {
         return transaction.roll_back(write.version, turn);

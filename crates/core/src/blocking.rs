@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::clients::Clients;
+use crate::clients::wait_queue::WaitQueue;
 use crate::connection::memory::UNCOUNTED_BYTES;
 use crate::connection::{Life, List};
 use crate::context::CoreContext;
@@ -19,7 +20,6 @@ use crate::core_message::{CoreMessage, ReplyTo, WaitMessage};
 use crate::links::LinkTable;
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
-use crate::wait_queue::WaitQueue;
 use queues::KeyQueues;
 use ringlane_cluster::message::{WaitNote, Waiter};
 use ringlane_cluster_types::link::Peer;

@@ -25,6 +25,7 @@ use ringlane_types::time::Instant;
 
 mod ready_lists;
 mod replies;
+pub(crate) mod wait_queue;
 
 /// Capacity that an output buffer may retain between uses.
 const OUTPUT_BYTES_KEPT: usize = 64 << 10;

@@ -6,8 +6,8 @@
 //! coordinator (its replication logic) receives the updates and the frames, and collects outgoing
 //! messages in [`LinkTable::buffer_for`].
 
-use crate::manager_reports::ManagerReport;
-use crate::script_sharing::ScriptSharing;
+use crate::node::manager_reports::ManagerReport;
+use script_sharing::ScriptSharing;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +16,13 @@ use log::Level;
 
 use crate::context::CoreContext;
 use crate::core_message::{CensusMessage, CoreCommand, CoreEvent, CoreMessage, ReplyTo};
-use crate::hot_key_reports::HotKeyReports;
 use crate::links::{LinkSettings, LinkTable};
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
-use crate::node_view::NodeView;
+use crate::node::node_view::NodeView;
 use crate::pubsub::release_publishers;
 use crate::setup::frame_bytes_max;
+use hot_key_reports::HotKeyReports;
 use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster_types::link::{LinkEvent, Peer};
@@ -37,6 +37,9 @@ use ringlane_protocol::command_stats::Failure;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
+
+pub(crate) mod hot_key_reports;
+pub(crate) mod script_sharing;
 
 /// A cluster update that a core applies between two turns.
 #[derive(Clone, Debug)]

@@ -22,6 +22,7 @@ use transport::Transport;
 pub(crate) mod ebb;
 pub(crate) mod eof_probe;
 mod forwarding;
+pub(crate) mod held_sends;
 mod layered;
 pub(crate) mod memory;
 pub(crate) mod moving;

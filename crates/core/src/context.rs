@@ -4,7 +4,7 @@
 use crate::clients::Clients;
 use crate::core_message::ReplyTo;
 use crate::node::SharedNode;
-use crate::node_view::NodeView;
+use crate::node::node_view::NodeView;
 use ringlane_engine::Engine;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{encode_data, with_timeout};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::connection::moving::Detached;
 use super::links::NewLink;
-use super::quota::Meter;
+use crate::node::quota::Meter;
 use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::manager_notice::ManagerNotice;
@@ -73,7 +73,7 @@ impl ReplyTo {
 #[derive(Debug)]
 pub enum CoreMessage {
     /// A connection that the sender accepted and hands to the receiver, which has fewer.
-    Connection(OwnedFd, ListenerKind, Option<Box<super::quota::QuotaShare>>),
+    Connection(OwnedFd, ListenerKind, Option<Box<crate::node::quota::QuotaShare>>),
     /// A connection that the admin port has counted, with its user's name if the node has users.
     Errand(OwnedFd, ListenerKind, Option<Box<[u8]>>),
     /// A connection whose client has asked for the receiver.

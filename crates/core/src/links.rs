@@ -15,8 +15,8 @@ use std::collections::{HashMap, VecDeque};
 use std::mem;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
-use crate::clock::Clock;
-use crate::held_sends::HeldSends;
+use crate::connection::held_sends::HeldSends;
+use crate::node::clock::Clock;
 use ringlane_cluster::flow::{Arrivals, Class, Gathering, Sending};
 use ringlane_cluster::frame::Opener;
 use ringlane_cluster::handshake::LinkSession;

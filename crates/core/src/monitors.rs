@@ -9,7 +9,7 @@ use crate::clients::Clients;
 use crate::connection::{Life, List};
 use crate::context::CoreContext;
 use crate::node::SharedNode;
-use crate::watchers::Watcher;
+use crate::node::watchers::Watcher;
 use ringlane_engine::{Engine, WatchedClient};
 use ringlane_protocol::watch::{Stream, WatchFilter};
 use ringlane_protocol::{AdminReply, Decoder};

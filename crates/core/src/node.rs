@@ -4,9 +4,9 @@
 //! those touched once per connection.
 
 use crate::connection::table::FIRST_IDS;
-use crate::core_conditions::CoreConditions;
-use crate::manager_reports::{ManagerReport, ManagerReports};
 use crate::shared_replication::{LogLimits, SharedReplication};
+use core_conditions::CoreConditions;
+use manager_reports::{ManagerReport, ManagerReports};
 use ringlane_types::users::Users;
 use std::fmt;
 use std::hash::Hash;
@@ -17,14 +17,9 @@ use std::time::Duration;
 
 use log::kv::Value;
 
-use super::audit::{AuditEvent, AuditLog};
-use super::clock::Clock;
-use super::quota::Quotas;
-use super::shared_backups::SharedBackups;
-use super::shared_journal::SharedJournal;
-use super::shared_snapshots::{SaveBacklogs, SharedSnapshots};
-use super::shared_users_file::SharedUsersFile;
-use super::watchers::Watchers;
+use audit::{AuditEvent, AuditLog};
+use clock::Clock;
+use quota::Quotas;
 use ringlane_cluster_types::identity::Boot;
 use ringlane_cluster_types::link;
 use ringlane_config::{Config, ListenerKind, LogLevel, ShardLayout};
@@ -45,8 +40,29 @@ use ringlane_types::key_event::KeyspaceEvents;
 use ringlane_types::log_limiter::{LogKind, LogLimiter};
 use ringlane_types::time::Instant;
 use ringlane_types::users::{LoginRefusal, Logins};
+use shared_backups::SharedBackups;
+use shared_journal::SharedJournal;
+use shared_snapshots::{SaveBacklogs, SharedSnapshots};
+use shared_users_file::SharedUsersFile;
+use watchers::Watchers;
 
+pub mod audit;
+pub mod clock;
+pub mod condition;
+pub(crate) mod core_conditions;
+pub mod full_disk;
+pub mod manager_reports;
+pub mod members;
+pub(crate) mod node_view;
+pub(crate) mod published_stats;
+pub mod quota;
 mod settings;
+pub mod shared_backups;
+pub mod shared_journal;
+pub mod shared_snapshots;
+pub mod shared_users_file;
+pub(crate) mod topology;
+pub(crate) mod watchers;
 
 pub(crate) use settings::EventSetting;
 
@@ -91,7 +107,7 @@ pub struct SharedNode {
     /// What the coordinators know of silent nodes.
     pub(crate) silences: Silences,
     /// The statistics that scripts can read.
-    pub(crate) script_stats: crate::published_stats::PublishedStats,
+    pub(crate) script_stats: published_stats::PublishedStats,
     /// The number of connections that have been given a `CLIENT ID`.
     connections_numbered: AtomicU64,
     /// Statistics of each core.

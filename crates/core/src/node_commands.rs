@@ -14,12 +14,12 @@ use crate::context::{CoreContext, encoded};
 use crate::core_message::{CoreMessage, CoreQuery, CoreReply, PageRequest, ReplyTo};
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
-use crate::shared_snapshots::SaveTicket;
-use crate::shared_users_file::UsersFileJob;
+use crate::node::shared_snapshots::SaveTicket;
+use crate::node::shared_users_file::UsersFileJob;
 use crate::tracking::redirects::{Redirect, begin_redirect};
 use crate::transactions::send_off_flush;
-use big_keys::reply_big_keys;
 use command_plan::Job;
+use listings::big_keys::reply_big_keys;
 use listings::{Listed, Listing};
 use ringlane_cluster_types::version::Version;
 use ringlane_engine::Engine;
@@ -27,7 +27,7 @@ use ringlane_io::layer::Reload;
 use ringlane_protocol::prefixes::PrefixCounters;
 use ringlane_shard::stats::big_keys::BigKeysReport;
 
-use crate::topology;
+use crate::node::topology;
 use ringlane_metrics::stats::keyspace::KeysTopic;
 use ringlane_metrics::stats::{CoreStats, Snapshot, Topic, info, latency, render};
 use ringlane_protocol::admin_command::AdminReply;
@@ -45,11 +45,9 @@ use walks::{Delivery, WalkInProgress};
 
 pub(crate) mod acl;
 mod backups;
-mod big_keys;
 pub(crate) mod channel_queries;
 pub(crate) mod client_queries;
 pub(crate) mod cluster_flush;
-mod cluster_scan;
 pub(crate) mod command_plan;
 pub(crate) mod held_slices;
 pub(crate) mod keys;
@@ -69,7 +67,6 @@ mod saves;
 pub(crate) mod script_facts;
 pub(crate) mod sentinel;
 pub(crate) mod users;
-mod users_file;
 mod walks;
 
 /// Maximum commands that collect statistics at once: each takes tens of KiB per core.

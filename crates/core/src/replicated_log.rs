@@ -4,11 +4,11 @@
 //! ```text
 //! leader     LogCore --changes--> Batch --entry--> Replica --> Stream
 //!               ^--------commit-- Service <--------'              |
-//! follower   LogCore <--records-- Store <--------- Replica <-- Stream
+//! follower   LogCore <--records-- Applier <--------- Replica <-- Stream
 //! ```
 //!
 //! Each core has a [`LogCore`]. The first core also runs the [`Replicator`], which owns the other parts, with
-//! a `Replica`, a `Store` and a `Service` for each group. If all keys form one group, a [`Forwarder`] carries the commands
+//! a `Replica`, a `Applier` and a `Service` for each group. If all keys form one group, a [`TunnelDriver`] carries the commands
 //! of followers' clients. With several groups, the coordinators route each request.
 //! `docs/internals/replicated-log.md` states the protocol.
 
@@ -50,6 +50,6 @@ mod surroundings;
 mod verdicts;
 
 pub(crate) use cores::Cores;
-pub(crate) use forwarder::{Forwarder, wake_stranded};
+pub(crate) use forwarder::{TunnelDriver, wake_stranded};
 pub(crate) use log_core::LogCore;
 pub(crate) use replicator::Replicator;

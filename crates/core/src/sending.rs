@@ -6,10 +6,10 @@ use std::mem;
 use std::time::Duration;
 
 use crate::clients::Clients;
+use crate::connection::held_sends::HeldSends;
 use crate::connection::memory::Charge;
 use crate::connection::{Connection, DEFERRALS_MAX, Life, List};
 use crate::context::CoreContext;
-use crate::held_sends::HeldSends;
 use crate::limits::rate_limiting::RateLimiters;
 use crate::monitors::{MonitorClients, monitor_disconnect};
 use crate::stats::request_timer::RequestTimer;

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use crate::checkpoint::Checkpoint;
 use crate::commits::StoredIndexes;
-use crate::shared_journal::POISON;
+use crate::node::shared_journal::POISON;
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::identity::NodeKey;

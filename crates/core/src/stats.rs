@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::context::CoreContext;
-use crate::core_conditions::CoreCondition;
 use crate::links::LinkTable;
-use crate::node_view::NodeView;
+use crate::node::core_conditions::CoreCondition;
+use crate::node::node_view::NodeView;
 use crate::shared_replication::{LogStatus, REPLICATOR_CORE, SharedReplication};
 use event_loop::EventLoop;
 use ringlane_cluster_types::counters::CoordinatorCounters;
-use ringlane_engine::forwarding::TunnelCounters;
+use ringlane_engine::tunnel::TunnelCounters;
 use ringlane_engine::{BigKeysScan, Engine};
 use ringlane_metrics::latency::Stopwatch;
 use ringlane_metrics::stats::info::SubscribedNames;

@@ -59,7 +59,7 @@ const MESSAGES_PER_TURN: u32 = 8;
 /// Once messages have taken this long, only one more is handled in the turn.
 const MESSAGES_TIME: Duration = Duration::from_micros(500);
 
-/// One core of a node. A [`CoreGroup`](crate::CoreGroup) runs it.
+/// One core of a node. A [`ThreadCores`](crate::ThreadCores) runs it.
 pub struct Core {
     core: CoreState,
     mesh: Mesh,

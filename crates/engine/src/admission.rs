@@ -7,8 +7,8 @@
 //! the shard refuses a write instead, when an allocation fails. A node without users and in none of
 //! these states skips admission.
 
-use crate::placement::{Place, changes_listening, is_report, place_of};
 use crate::{Batch, BoundedOutput, Engine, Outbox, ParsedRequest, Session, WORK_WEIGHT, quantum};
+use placement::{Place, changes_listening, is_report, place_of};
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::{
     DISCARDED_BECAUSE, OUT_OF_MEMORY, PortRole, RespCommand, RespDecoder, TransactionCommand,
@@ -23,6 +23,8 @@ use ringlane_types::time::Instant;
 use ringlane_types::users::Denial;
 
 mod acl;
+pub(crate) mod login;
+pub(crate) mod placement;
 mod quorums;
 
 pub(crate) use acl::check_admin;
@@ -52,7 +54,7 @@ pub enum LoadingState {
     Refusals,
 }
 
-/// Whether a core executes commands on keys and channels, or [forwards](crate::forwarding) them.
+/// Whether a core executes commands on keys and channels, or [forwards](crate::tunnel) them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Leadership {
     /// It executes them, as every core does without the replicated log.
@@ -346,7 +348,7 @@ impl Engine {
         self.record_adjustments();
     }
 
-    /// Starts or stops [forwarding](crate::forwarding) all commands on keys and channels.
+    /// Starts or stops [forwarding](crate::tunnel) all commands on keys and channels.
     pub fn set_leadership(&mut self, leadership: Leadership) {
         self.admission.leadership = leadership;
         self.record_adjustments();

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::admission::NO_LEADER;
 use crate::cluster::{PeerOutbox, ReplicaRequest};
-use crate::response_hooks::count_prefix;
+use crate::observers::response_hooks::count_prefix;
 use crate::storage::{CLUSTERED, STANDALONE};
 use crate::{Engine, Outbox, ParsedRequest, Session};
 use ringlane_cluster_types::version::Version;

@@ -13,9 +13,8 @@ use arrayvec::ArrayVec;
 use ringlane_coordinator::PeerTicket;
 use ringlane_types::data::{DataWriter, EncodedResp};
 
-use super::store::{ShardStore, enable_tombstones};
 use super::{BATCH, Engine, Session};
-use crate::tracking::Invalidated;
+use crate::observers::tracking::Invalidated;
 use ringlane_cluster::message::{Messages, WaitNote};
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
@@ -31,6 +30,9 @@ use ringlane_types::key::{Database, Databases, Key, KeyBuf};
 use ringlane_types::program::{Program, ProgramCall};
 use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
+use store::{ShardRecords, enable_tombstones};
+
+pub mod store;
 
 /// Capacity that the response buffer may retain between uses.
 const REPLY_BYTES_KEPT: usize = 256 << 10;
@@ -285,7 +287,7 @@ impl ClusterPart {
             true => self.coordinator.next_version(now),
             false => Version::NONE,
         };
-        ShardStore::new(shard).execute_local(request, version, now)
+        ShardRecords::new(shard).execute_local(request, version, now)
     }
 
     #[inline]
@@ -306,11 +308,11 @@ impl ClusterPart {
         shard: &mut Shard,
         now: Instant,
         links: &mut L,
-        call: impl FnOnce(&mut Coordinator, &mut Turn<'_, ShardStore<'_>, TurnEffects<'_, L>>),
+        call: impl FnOnce(&mut Coordinator, &mut Turn<'_, ShardRecords<'_>, TurnEffects<'_, L>>),
     ) {
         let Self { coordinator, replies, programs, .. } = self;
         let effects = &mut TurnEffects { links, replies, programs };
-        call(coordinator, &mut Turn { now, store: &mut ShardStore::new(shard), effects });
+        call(coordinator, &mut Turn { now, store: &mut ShardRecords::new(shard), effects });
     }
 }
 
@@ -623,7 +625,7 @@ impl Engine {
         &mut self,
         now: Instant,
         links: &mut L,
-        call: impl FnOnce(&mut Coordinator, &mut Turn<'_, ShardStore<'_>, TurnEffects<'_, L>>),
+        call: impl FnOnce(&mut Coordinator, &mut Turn<'_, ShardRecords<'_>, TurnEffects<'_, L>>),
     ) {
         self.storage.coordinate(now, links, call);
     }

@@ -3,14 +3,15 @@
 
 use arrayvec::ArrayVec;
 
-use crate::awaited_keys::is_same_push;
-use crate::forwarding::Next;
 use crate::micro_clock::with_micros;
 use crate::multi_key::MultiKey;
+use crate::observers::timing;
+use crate::sequencer::awaited_keys::is_same_push;
 use crate::storage::{CLUSTERED, STANDALONE};
+use crate::tunnel::Next;
 use crate::{
     BATCH, Batch, BoundedOutput, Engine, EngineConfig, InputState, Outbox, ParsedRequest, Progress,
-    Session, Stop, WORK_WEIGHT, quantum, timing,
+    Session, Stop, WORK_WEIGHT, quantum,
 };
 use ringlane_protocol::command_stats::CommandId;
 use ringlane_protocol::pipeline::{Pipeline, REPLY_LIMIT_BYTES_MIN};

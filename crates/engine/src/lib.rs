@@ -44,56 +44,46 @@ use ringlane_types::{Budget, DatabaseMap};
 const BATCH: usize = 24;
 
 mod admission;
-mod awaited_keys;
 mod backing;
-mod big_keys;
 mod blocked_clients;
 mod channels;
 pub mod cluster;
 mod config;
 mod defer;
 mod feed;
-pub mod forwarding;
-mod hot_key_sampler;
-mod login;
 mod message_order;
 mod micro_clock;
 mod multi_key;
 mod neighbours;
+mod observers;
 mod output;
 mod pipelined_writes;
-mod placement;
 mod progress;
 mod quantum;
-mod recovery_metadata;
-mod response_hooks;
 mod router;
 mod sequencer;
 mod serve;
 mod storage;
-pub mod store;
 mod streaming;
-mod timing;
-mod tracking;
-mod traffic;
 mod transaction;
-mod written_keys;
+pub mod tunnel;
 
 use admission::Admission;
 pub use admission::{Denials, Denied, Leadership, LoadingState, Quorums, ReplicaDemand};
-pub use big_keys::BigKeysScan;
 pub use blocked_clients::{BlockedClients, PLACE_BYTES, RENEW_EVERY, Stock};
 pub use channels::MESSAGES_PER_REQUEST;
 pub use cluster::{AckCountRequester, QueryEvent};
 pub use config::EngineConfig;
 pub use defer::Awaited;
-use forwarding::TunnelUse;
-pub use hot_key_sampler::HotKeySampler;
 pub use micro_clock::MicroClock;
+pub use observers::big_keys::BigKeysScan;
+pub use observers::hot_key_sampler::HotKeySampler;
+pub use observers::response_hooks::{Monitor, ResponseHooks, Tap, WATCHERS_MAX, WatchedClient};
+pub use observers::tracking::Invalidated;
+pub use observers::traffic::Traffic;
 pub use output::BoundedOutput;
 pub use progress::{Progress, Stop};
 pub use quantum::WORK_WEIGHT;
-pub use response_hooks::{Monitor, ResponseHooks, Tap, WATCHERS_MAX, WatchedClient};
 use ringlane_protocol::timed_calls::TimedCalls;
 use router::Router;
 pub use sequencer::Sequencer;
@@ -101,14 +91,13 @@ pub use serve::{CoreRequest, Served};
 pub use storage::Outcome;
 use storage::Storage;
 use streaming::StreamingBody;
-pub use tracking::Invalidated;
-pub use traffic::Traffic;
 use transaction::execution::Execution;
 pub use transaction::execution::{Convoy, NodeFacts, ScriptHost};
 pub use transaction::{
     EventLists, PartialReply, SaveStart, Subscriptions, Transaction, WaitAttempt,
 };
 use transaction::{TransactionRules, Transactions};
+use tunnel::TunnelUse;
 
 /// Accepts requests for other cores.
 pub trait Outbox: PeerOutbox {
@@ -336,7 +325,7 @@ pub struct Engine {
     /// The source of the replies to TIME, which the cores of a node share.
     pub micro_clock: Arc<MicroClock>,
     pubsub: PubSub,
-    tunnels: forwarding::Tunnels,
+    tunnels: tunnel::Tunnels,
     traffic: Traffic,
     commands: CommandStats,
     asked_keys: HotKeySampler,

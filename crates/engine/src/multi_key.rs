@@ -86,7 +86,7 @@ impl Engine {
                 return false;
             }
             let parts = asked.count as usize / asked.arguments_per_key();
-            session.pipeline.begin_group(parts as u16, reply_bytes_max(context));
+            session.pipeline.begin_split(parts as u16, reply_bytes_max(context));
         }
         resp(&mut session.decoder).split_next();
         true

@@ -23,8 +23,10 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use crate::Engine;
-use crate::awaited_keys::AwaitedKeys;
 use crate::message_order::{CoreMessageOrder, MessageOrder};
+use awaited_keys::AwaitedKeys;
+
+pub(crate) mod awaited_keys;
 
 /// Issues the tickets of a node's shards.
 #[derive(Clone, Debug)]

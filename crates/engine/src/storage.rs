@@ -9,15 +9,17 @@
 use arrayvec::ArrayVec;
 
 use crate::ResponseHooks;
+use crate::cluster::store::ShardRecords;
 use crate::cluster::{ClusterPart, PeerOutbox, ReplicaRequest, TurnEffects};
-use crate::response_hooks::count_prefix;
-use crate::store::ShardStore;
+use crate::observers::response_hooks::count_prefix;
 use ringlane_coordinator::{ClientRef, Coordinator, Turn};
 use ringlane_ring::Point;
 use ringlane_shard::Shard;
 use ringlane_types::key::Key;
 use ringlane_types::request::{Request, Response};
 use ringlane_types::time::Instant;
+
+pub(crate) mod recovery_metadata;
 
 /// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,7 +154,7 @@ impl Storage {
         &mut self,
         now: Instant,
         links: &mut L,
-        call: impl FnOnce(&mut Coordinator, &mut Turn<'_, ShardStore<'_>, TurnEffects<'_, L>>),
+        call: impl FnOnce(&mut Coordinator, &mut Turn<'_, ShardRecords<'_>, TurnEffects<'_, L>>),
     ) {
         if let Some(cluster) = &mut self.cluster {
             cluster.coordinate(&mut self.shard, now, links, call);

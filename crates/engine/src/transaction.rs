@@ -55,13 +55,10 @@ use ringlane_types::{Budget, DatabaseMap, codec};
 
 mod attempt;
 pub(crate) mod claims;
-mod cluster_continuation;
-mod cluster_messages;
 mod clustered;
 mod continuation;
 mod executing;
 pub(crate) mod execution;
-mod fan_out;
 mod flush;
 mod handover;
 mod interpreters;
@@ -121,8 +118,8 @@ pub struct Transaction {
     is_watch: bool,
     /// Whether this is a continuation: one long request of a pipeline.
     is_continuation: bool,
-    in_cluster: cluster_continuation::ClusterContinuation,
-    messages: Option<Box<cluster_messages::ClusterMessages>>,
+    in_cluster: clustered::cluster_continuation::ClusterContinuation,
+    messages: Option<Box<clustered::cluster_messages::ClusterMessages>>,
     /// Whether the keys may be written one by one if they are too large to replicate as a unit.
     may_split_by_key: bool,
     /// The consistency level of the reads, if the transaction fans out.

@@ -21,10 +21,10 @@ pub struct Watch {
     client: Client,
     start: String,
     entries: Entries,
-    stage: Stage,
+    stage: WatchStage,
 }
 
-enum Stage {
+enum WatchStage {
     /// The copy is missing or may have gaps.
     Unread,
     /// The copy is complete up to this revision.
@@ -36,7 +36,7 @@ enum Stage {
 impl Watch {
     /// Creates a watch of the keys that begin with `start`. Nothing is sent yet.
     pub fn new(client: Client, start: &str) -> Self {
-        Self { client, start: start.into(), entries: Entries::new(), stage: Stage::Unread }
+        Self { client, start: start.into(), entries: Entries::new(), stage: WatchStage::Unread }
     }
 
     /// Returns all current entries: at once on the first call and after an error, and otherwise
@@ -44,26 +44,26 @@ impl Watch {
     pub fn wait(&mut self) -> Result<&Entries, Error> {
         loop {
             // Every error leaves the stage at `Unread`.
-            match std::mem::replace(&mut self.stage, Stage::Unread) {
-                Stage::Unread => {
+            match std::mem::replace(&mut self.stage, WatchStage::Unread) {
+                WatchStage::Unread => {
                     let (entries, revision) = self.client.list(&self.start)?;
-                    (self.entries, self.stage) = (entries, Stage::Read(revision));
+                    (self.entries, self.stage) = (entries, WatchStage::Read(revision));
                     return Ok(&self.entries);
                 }
-                Stage::Read(revision) => {
+                WatchStage::Read(revision) => {
                     let mut range = self.client.range(&self.start);
                     range["start_revision"] = revision.saturating_add(1).to_string().into();
                     let (request, end) =
                         (json!({ "create_request": range }), Instant::now() + STREAM_SPAN);
                     let (_, messages) = self.client.gateway.open("watch", &request, STREAM_SPAN)?;
-                    self.stage = Stage::Streaming(Box::new(messages), end);
+                    self.stage = WatchStage::Streaming(Box::new(messages), end);
                 }
-                Stage::Streaming(mut messages, end) => match messages.next() {
+                WatchStage::Streaming(mut messages, end) => match messages.next() {
                     // The revisions that were still missing have been compacted.
                     Ok(message) if message["canceled"] == true => {}
                     Ok(message) => {
                         self.apply(list(&message["events"]))?;
-                        self.stage = Stage::Streaming(messages, end);
+                        self.stage = WatchStage::Streaming(messages, end);
                         return Ok(&self.entries);
                     }
                     // A socket's timeout may fire a little early.

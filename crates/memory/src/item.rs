@@ -38,7 +38,7 @@
 use ringlane_types::backing::is_followed_row;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, Key, MEMCACHED_KEY_BYTES_MAX};
-use ringlane_types::placeholder::is_placeholder;
+use ringlane_types::request::placeholder::is_placeholder;
 use ringlane_types::request::{ItemRef, Marks};
 use ringlane_types::time::Instant;
 use ringlane_types::{Memory, ValueType};
@@ -324,7 +324,7 @@ impl Head {
         self.marks >= STALE && self.has(EXTENDED | STALE | WON)
     }
 
-    /// Whether the item is a lease's [placeholder](ringlane_types::placeholder).
+    /// Whether the item is a lease's [placeholder](ringlane_types::request::placeholder).
     pub fn is_placeholder(&self, memory: &Memory) -> bool {
         is_placeholder(self.marks, self.flags(memory), self.value_bytes(memory))
     }

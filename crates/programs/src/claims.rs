@@ -6,7 +6,7 @@ use crate::requester::{LONG_REPLY, MALFORMED, Requester, Step, Stop, Work};
 use ringlane_types::call::{Arguments, KeyCommand, integer};
 use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::program::ProgramCall;
-use ringlane_types::stream_id::StreamId;
+use ringlane_types::values::stream_id::StreamId;
 
 /// The pending entries that XAUTOCLAIM examines for each entry of its count, as in Redis.
 const EXAMINED_TIMES: usize = 10;

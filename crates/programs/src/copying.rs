@@ -46,7 +46,7 @@ const LONG_ELEMENT: &[u8] = limit_errors::LONG_DUMP_ELEMENT;
 
 /// The next request of the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum CopyStage {
     /// The source's value, if it is a string.
     ReadString,
     /// The string has this length, for which the program needs more capacity.
@@ -105,14 +105,14 @@ enum Form {
 /// Stores a value under a key.
 #[derive(Debug)]
 pub(crate) struct Copying {
-    stage: Stage,
+    stage: CopyStage,
     /// `None` for a dump.
     source: Option<KeyBuf>,
     target: (Vec<u8>, Option<Database>),
     moves: bool,
     /// Whether a long value may be renamed in place, as far as is known.
     may_stay: bool,
-    /// Whether there is a [`Stage::Announce`].
+    /// Whether there is a [`CopyStage::Announce`].
     announces: bool,
     replaces: bool,
     event: KeyEvent,
@@ -153,14 +153,14 @@ impl Copying {
         };
         let target = (target.bytes.to_vec(), Some(target.database));
         let (source, moves) = (Some(source.into()), call.kind.takes());
-        let copying = Self::to(target, Stage::ReadString, event);
+        let copying = Self::to(target, CopyStage::ReadString, event);
         Self { source, moves, may_stay: moves, replaces, next: Some(0), ..copying }
     }
 
     /// `KEY MILLISECONDS PAYLOAD [OPTION...]`, whose options have been checked.
     pub(crate) fn restoring(mut arguments: Arguments<'_>) -> Self {
         let key = arguments.next().unwrap_or_default().to_vec();
-        let mut copying = Self::to((key, None), Stage::Target, KeyEvent::Restore);
+        let mut copying = Self::to((key, None), CopyStage::Target, KeyEvent::Restore);
         let millis =
             arguments.next().and_then(integer).filter(|it| *it > 0).map(i64::cast_unsigned);
         // Any other payload is decoded as one of Redis. Its errors are reported unless the key
@@ -185,7 +185,7 @@ impl Copying {
         copying
     }
 
-    fn to(target: (Vec<u8>, Option<Database>), stage: Stage, event: KeyEvent) -> Self {
+    fn to(target: (Vec<u8>, Option<Database>), stage: CopyStage, event: KeyEvent) -> Self {
         Self {
             stage,
             source: None,
@@ -211,40 +211,40 @@ impl Copying {
         }
     }
 
-    fn respond(&mut self, response: &Response<'_>, stage: Stage) -> Stage {
+    fn respond(&mut self, response: &Response<'_>, stage: CopyStage) -> CopyStage {
         self.reply.resize(codec::encoded_response_bytes(response), 0);
         codec::encode_response(response, &mut self.reply);
         stage
     }
 
-    fn end(&mut self, reply: &[u8]) -> Stage {
-        self.respond(&Response::Data(EncodedResp(reply)), Stage::Done)
+    fn end(&mut self, reply: &[u8]) -> CopyStage {
+        self.respond(&Response::Data(EncodedResp(reply)), CopyStage::Done)
     }
 
-    fn no_source(&mut self) -> Stage {
+    fn no_source(&mut self) -> CopyStage {
         self.end(if self.event == KeyEvent::RenameTo { b"-ERR no such key\r\n" } else { b":0\r\n" })
     }
 
     /// Returns the stage that follows the reading of the source.
-    fn after_source(&mut self) -> Stage {
+    fn after_source(&mut self) -> CopyStage {
         let is_target =
             |it: &KeyBuf| (&it.bytes, Some(it.database)) == (&self.target.0, self.target.1);
         match self.replaces {
-            false => Stage::Target,
+            false => CopyStage::Target,
             // A key that is renamed to itself does not change: it may be watched.
             true if self.source.as_ref().is_some_and(is_target) => self.end(OK),
             // A target that cannot be used must be found out before the source is removed.
-            true if matches!(self.form, Form::InPlace) => Stage::Target,
+            true if matches!(self.form, Form::InPlace) => CopyStage::Target,
             true => self.first_write(),
         }
     }
 
-    fn first_write(&self) -> Stage {
+    fn first_write(&self) -> CopyStage {
         match self.form {
-            Form::Pieces => Stage::Clear,
-            Form::InPlace if self.announces => Stage::Clear,
-            Form::InPlace => Stage::RenameFrom,
-            Form::String(_) | Form::Packed => Stage::StoreWhole,
+            Form::Pieces => CopyStage::Clear,
+            Form::InPlace if self.announces => CopyStage::Clear,
+            Form::InPlace => CopyStage::RenameFrom,
+            Form::String(_) | Form::Packed => CopyStage::StoreWhole,
         }
     }
 
@@ -257,11 +257,11 @@ impl Copying {
     }
 
     /// Gives up renaming the value in place, and returns the stage that copies it.
-    fn copy_instead(&mut self) -> Stage {
+    fn copy_instead(&mut self) -> CopyStage {
         (self.may_stay, self.form) = (false, Form::Pieces);
         match self.stage {
-            Stage::PrepareRename { is_string: false } => Stage::CopyOut,
-            _ => Stage::ReadString,
+            CopyStage::PrepareRename { is_string: false } => CopyStage::CopyOut,
+            _ => CopyStage::ReadString,
         }
     }
 
@@ -269,13 +269,17 @@ impl Copying {
     fn write_argument(&mut self) {
         self.arguments.clear();
         let number = match self.stage {
-            Stage::Read | Stage::CopyOut | Stage::ReadBlocks => self.next.map(|index| index as i64),
-            Stage::Count => Some(u32::MAX.into()),
-            Stage::Deadline | Stage::Announce => {
+            CopyStage::Read | CopyStage::CopyOut | CopyStage::ReadBlocks => {
+                self.next.map(|index| index as i64)
+            }
+            CopyStage::Count => Some(u32::MAX.into()),
+            CopyStage::Deadline | CopyStage::Announce => {
                 Some(self.deadline.as_millis().min(i64::MAX as u64) as i64)
             }
-            Stage::PrepareRename { .. } | Stage::RenameFrom => Some(self.target.0.len() as i64),
-            Stage::RenameTo(number) => Some(number),
+            CopyStage::PrepareRename { .. } | CopyStage::RenameFrom => {
+                Some(self.target.0.len() as i64)
+            }
+            CopyStage::RenameTo(number) => Some(number),
             _ => None,
         };
         if let Some(number) = number {
@@ -286,15 +290,19 @@ impl Copying {
     /// The keyspace event of the next request.
     fn reported(&self) -> EventOverride {
         match self.stage {
-            Stage::Add if self.count > 0 => EventOverride::Not,
-            Stage::Add | Stage::StoreWhole if self.announces => EventOverride::Only(KeyEvent::New),
-            Stage::Add | Stage::StoreWhole | Stage::RemoveSource => EventOverride::As(self.event),
-            Stage::Clear if matches!(self.form, Form::InPlace) => {
+            CopyStage::Add if self.count > 0 => EventOverride::Not,
+            CopyStage::Add | CopyStage::StoreWhole if self.announces => {
                 EventOverride::Only(KeyEvent::New)
             }
-            Stage::RenameFrom => EventOverride::As(self.event),
-            Stage::Announce | Stage::RenameTo(_) => EventOverride::Only(self.event),
-            Stage::Abandon => EventOverride::AsUsual,
+            CopyStage::Add | CopyStage::StoreWhole | CopyStage::RemoveSource => {
+                EventOverride::As(self.event)
+            }
+            CopyStage::Clear if matches!(self.form, Form::InPlace) => {
+                EventOverride::Only(KeyEvent::New)
+            }
+            CopyStage::RenameFrom => EventOverride::As(self.event),
+            CopyStage::Announce | CopyStage::RenameTo(_) => EventOverride::Only(self.event),
+            CopyStage::Abandon => EventOverride::AsUsual,
             _ => EventOverride::Not,
         }
     }
@@ -309,14 +317,14 @@ impl Copying {
     }
 
     /// Sets the reply once the target is complete, and returns the next stage.
-    fn stored(&mut self) -> Stage {
+    fn stored(&mut self) -> CopyStage {
         let says_ok = self.source.is_none() || self.moves && self.replaces;
         let done = self.end(if says_ok { OK } else { b":1\r\n" });
         match self.moves {
             true if matches!(self.form, Form::InPlace) => done,
-            true => Stage::RemoveSource,
+            true => CopyStage::RemoveSource,
             false if self.usage.is_empty() => done,
-            false => Stage::Usage,
+            false => CopyStage::Usage,
         }
     }
 
@@ -352,13 +360,13 @@ impl Copying {
                 (self.strings, self.value_type) = (value.content, value.value_type);
                 if self.value_type == ValueType::String {
                     self.form = Form::String(0);
-                    Stage::StoreWhole
+                    CopyStage::StoreWhole
                 } else {
-                    Stage::Check(0)
+                    CopyStage::Check(0)
                 }
             }
             Err(RdbFault::TooLong) if context.capacity < context.capacity_max => {
-                (self.stage, self.decoder) = (Stage::Target, None);
+                (self.stage, self.decoder) = (CopyStage::Target, None);
                 let bytes = DECODING_GROWTH * context.capacity.max(self.strings.len());
                 return ProgramStep::NeedsCapacity(bytes.min(context.capacity_max));
             }
@@ -378,8 +386,8 @@ impl Copying {
         self.added_bytes = (self.added_bytes + piece.len()) % self.strings.len();
         self.stage = match found {
             None => self.end(BAD_DUMP),
-            Some(bytes) if self.added_bytes == 0 => Stage::Measure(longest.max(bytes)),
-            Some(bytes) => Stage::Check(longest.max(bytes)),
+            Some(bytes) if self.added_bytes == 0 => CopyStage::Measure(longest.max(bytes)),
+            Some(bytes) => CopyStage::Check(longest.max(bytes)),
         };
         1 + strings as u32 / 4
     }
@@ -395,7 +403,7 @@ impl Copying {
     }
 
     /// Takes a piece of the source, and the index of the next one. `None` if the source has gone.
-    fn take_piece(&mut self, mut data: EncodedResp<'_>) -> Option<Stage> {
+    fn take_piece(&mut self, mut data: EncodedResp<'_>) -> Option<CopyStage> {
         let all = data.0;
         let mut strings = Arguments(all);
         strings.by_ref().for_each(drop);
@@ -406,68 +414,70 @@ impl Copying {
         };
         (self.strings, self.added_bytes) = (all[..all.len() - strings.0.len()].to_vec(), 0);
         self.next = (next < count).then_some(next as usize);
-        Some(Stage::Add)
+        Some(CopyStage::Add)
     }
 
-    fn added(&mut self, added: i64) -> Stage {
+    fn added(&mut self, added: i64) -> CopyStage {
         let (piece, strings) = self.piece();
         self.added_bytes += piece.len();
         let is_row = matches!(self.value_type, ValueType::List | ValueType::Stream);
         self.count += if is_row { strings } else { added as usize };
         match self.next {
-            _ if self.added_bytes < self.strings.len() => Stage::Add,
-            Some(_) => Stage::Read,
-            None => Stage::Count,
+            _ if self.added_bytes < self.strings.len() => CopyStage::Add,
+            Some(_) => CopyStage::Read,
+            None => CopyStage::Count,
         }
     }
 
     /// Returns the stage that follows the reply of a key command.
-    fn after_data(&mut self, mut data: EncodedResp<'_>) -> Stage {
-        let evicted = |this: &mut Self| this.respond(&Response::OutOfMemory, Stage::Abandon);
+    fn after_data(&mut self, mut data: EncodedResp<'_>) -> CopyStage {
+        let evicted = |this: &mut Self| this.respond(&Response::OutOfMemory, CopyStage::Abandon);
         match (self.stage, { data }.next()) {
-            (Stage::PrepareRename { .. }, Some(DataItem::Integer(_))) => {
+            (CopyStage::PrepareRename { .. }, Some(DataItem::Integer(_))) => {
                 self.form = Form::InPlace;
                 self.after_source()
             }
-            (Stage::RenameFrom, Some(DataItem::Integer(number))) => Stage::RenameTo(number),
-            (Stage::PrepareRename { .. } | Stage::RenameFrom, _) => self.copy_instead(),
-            (Stage::CopyOut, Some(DataItem::Bytes(copy))) => {
+            (CopyStage::RenameFrom, Some(DataItem::Integer(number))) => CopyStage::RenameTo(number),
+            (CopyStage::PrepareRename { .. } | CopyStage::RenameFrom, _) => self.copy_instead(),
+            (CopyStage::CopyOut, Some(DataItem::Bytes(copy))) => {
                 self.take_blocks(copy, data);
                 self.form = Form::Packed;
                 // The copy has the deadline, but the program needs it too.
-                if self.announces { Stage::Source } else { self.after_source() }
+                if self.announces { CopyStage::Source } else { self.after_source() }
             }
-            (Stage::ReadBlocks, Some(DataItem::Bytes(copy))) => {
+            (CopyStage::ReadBlocks, Some(DataItem::Bytes(copy))) => {
                 self.take_blocks(copy, data);
                 Arguments::push(&mut self.strings, b"MORE");
-                Stage::AddBlocks
+                CopyStage::AddBlocks
             }
-            (Stage::ReadBlocks, _) => evicted(self),
-            (Stage::CopyOut, Some(DataItem::Integer(_))) => Stage::Source,
-            (Stage::CopyOut, _) => self.no_source(),
-            (Stage::Type, Some(DataItem::Word(name))) => {
+            (CopyStage::ReadBlocks, _) => evicted(self),
+            (CopyStage::CopyOut, Some(DataItem::Integer(_))) => CopyStage::Source,
+            (CopyStage::CopyOut, _) => self.no_source(),
+            (CopyStage::Type, Some(DataItem::Word(name))) => {
                 let found = ValueType::ALL.into_iter().find(|it| it.name().as_bytes() == name);
                 self.value_type = found.unwrap_or_default();
                 self.after_source()
             }
-            (Stage::Measure(longest), Some(DataItem::Integer(most))) if longest as i64 <= most => {
-                Stage::Clear
+            (CopyStage::Measure(longest), Some(DataItem::Integer(most)))
+                if longest as i64 <= most =>
+            {
+                CopyStage::Clear
             }
-            (Stage::Measure(_), _) => self.end(LONG_ELEMENT),
-            (Stage::Read, _) => self.take_piece(data).unwrap_or_else(|| evicted(self)),
-            (Stage::Add, Some(DataItem::Integer(added))) => self.added(added),
-            (Stage::Add, Some(DataItem::Error([b'O', ..]))) => evicted(self),
-            (Stage::Count, _) if data.nth(1) == Some(DataItem::Integer(self.count as i64)) => {
+            (CopyStage::Measure(_), _) => self.end(LONG_ELEMENT),
+            (CopyStage::Read, _) => self.take_piece(data).unwrap_or_else(|| evicted(self)),
+            (CopyStage::Add, Some(DataItem::Integer(added))) => self.added(added),
+            (CopyStage::Add, Some(DataItem::Error([b'O', ..]))) => evicted(self),
+            (CopyStage::Count, _) if data.nth(1) == Some(DataItem::Integer(self.count as i64)) => {
                 // A key that is restored without a TTL keeps the default TTL.
                 if self.deadline.is_never() && self.source.is_none() {
                     self.stored()
                 } else {
-                    Stage::Deadline
+                    CopyStage::Deadline
                 }
             }
-            (Stage::Count, _) => evicted(self),
-            (Stage::Deadline, Some(DataItem::Integer(_))) => self.stored(),
-            _ => self.respond(&Response::Data(EncodedResp(BAD_DUMP)), Stage::Abandon),
+            (CopyStage::Count, _) => evicted(self),
+            (CopyStage::Deadline, Some(DataItem::Integer(_))) => self.stored(),
+            _ => self.respond(&Response::Data(EncodedResp(BAD_DUMP)), CopyStage::Abandon),
         }
     }
 }
@@ -477,25 +487,25 @@ impl Program for Copying {
         if let Some(millis) = self.ttl.take() {
             self.deadline = Deadline::from_ttl_millis(millis, context.now);
         }
-        if matches!(self.stage, Stage::PrepareRename { .. }) && !self.is_within_shard(context) {
+        if matches!(self.stage, CopyStage::PrepareRename { .. }) && !self.is_within_shard(context) {
             self.stage = self.copy_instead();
         }
         let (stage, deadline) = (self.stage, self.deadline);
         self.has_default_ttl = context.default_ttl.is_some();
-        if stage == Stage::ReadString {
+        if stage == CopyStage::ReadString {
             self.announces = self.moves && context.orders_events;
             self.may_stay &= context.pinned.is_some();
         }
         self.write_argument();
         let call = |function, arguments| Operation::Call(Call::new(function, Arguments(arguments)));
         let operation = match stage {
-            Stage::Source | Stage::Target => Operation::Get(Get::INSPECT),
-            Stage::Decode => return self.decode(context),
-            Stage::Check(longest) => return ProgramStep::Worked(self.check(longest)),
-            Stage::Measure(_) => call(KeyCommand::ElementBytesMax, b""),
-            Stage::Type => call(KeyCommand::Object, b"$4\r\nTYPE\r\n"),
-            Stage::Usage => call(KeyCommand::Object, &self.usage),
-            Stage::ReadString => {
+            CopyStage::Source | CopyStage::Target => Operation::Get(Get::INSPECT),
+            CopyStage::Decode => return self.decode(context),
+            CopyStage::Check(longest) => return ProgramStep::Worked(self.check(longest)),
+            CopyStage::Measure(_) => call(KeyCommand::ElementBytesMax, b""),
+            CopyStage::Type => call(KeyCommand::Object, b"$4\r\nTYPE\r\n"),
+            CopyStage::Usage => call(KeyCommand::Object, &self.usage),
+            CopyStage::ReadString => {
                 let reply_limit = match context.capacity < context.capacity_max {
                     _ if self.may_stay => ReplyLimit::of(
                         COPIED_STRING_BYTES_MAX.min(context.capacity / STRING_COPIES),
@@ -505,34 +515,43 @@ impl Program for Copying {
                 };
                 Operation::Get(Get { omits_value: false, reply_limit, ..Get::INSPECT })
             }
-            Stage::Grow(bytes) => {
-                self.stage = Stage::ReadString;
+            CopyStage::Grow(bytes) => {
+                self.stage = CopyStage::ReadString;
                 return ProgramStep::NeedsCapacity(context.capacity_max.min(STRING_COPIES * bytes));
             }
-            Stage::PrepareRename { .. } => call(KeyCommand::PrepareRename, &self.arguments),
-            Stage::RenameFrom => call(KeyCommand::RenameFrom, &self.arguments),
-            Stage::RenameTo(_) => call(KeyCommand::RenameTo, &self.arguments),
-            Stage::CopyOut | Stage::ReadBlocks => call(KeyCommand::CopyOut, &self.arguments),
-            Stage::StoreWhole | Stage::AddBlocks => self.store_whole(),
-            Stage::Clear | Stage::RemoveSource | Stage::Abandon => {
+            CopyStage::PrepareRename { .. } => call(KeyCommand::PrepareRename, &self.arguments),
+            CopyStage::RenameFrom => call(KeyCommand::RenameFrom, &self.arguments),
+            CopyStage::RenameTo(_) => call(KeyCommand::RenameTo, &self.arguments),
+            CopyStage::CopyOut | CopyStage::ReadBlocks => {
+                call(KeyCommand::CopyOut, &self.arguments)
+            }
+            CopyStage::StoreWhole | CopyStage::AddBlocks => self.store_whole(),
+            CopyStage::Clear | CopyStage::RemoveSource | CopyStage::Abandon => {
                 Operation::Delete(Delete::default())
             }
-            Stage::Read | Stage::Count => call(KeyCommand::Dump, &self.arguments),
-            Stage::Add => call(adding_function(self.value_type), self.piece().0),
-            Stage::Deadline | Stage::Announce if deadline.is_never() => {
+            CopyStage::Read | CopyStage::Count => call(KeyCommand::Dump, &self.arguments),
+            CopyStage::Add => call(adding_function(self.value_type), self.piece().0),
+            CopyStage::Deadline | CopyStage::Announce if deadline.is_never() => {
                 call(KeyCommand::Persist, b"")
             }
-            Stage::Deadline | Stage::Announce => call(KeyCommand::Expire, &self.arguments),
-            Stage::Done => {
+            CopyStage::Deadline | CopyStage::Announce => call(KeyCommand::Expire, &self.arguments),
+            CopyStage::Done => {
                 return ProgramStep::Done(
                     codec::decode_response(&self.reply).expect("it was encoded"),
                 );
             }
         };
         let reported = self.reported();
-        let is_source = matches!(stage, Stage::ReadString | Stage::CopyOut | Stage::Source)
-            || matches!(stage, Stage::Type | Stage::Read | Stage::ReadBlocks | Stage::RemoveSource)
-            || matches!(stage, Stage::PrepareRename { .. } | Stage::RenameFrom);
+        let is_source =
+            matches!(stage, CopyStage::ReadString | CopyStage::CopyOut | CopyStage::Source)
+                || matches!(
+                    stage,
+                    CopyStage::Type
+                        | CopyStage::Read
+                        | CopyStage::ReadBlocks
+                        | CopyStage::RemoveSource
+                )
+                || matches!(stage, CopyStage::PrepareRename { .. } | CopyStage::RenameFrom);
         let (key, database) = match self.source.as_ref().filter(|_| is_source).map(KeyBuf::get) {
             Some(Key { database, bytes }) => (bytes, Some(database)),
             None => (&self.target.0[..], self.target.1),
@@ -542,74 +561,81 @@ impl Program for Copying {
 
     fn replied(&mut self, response: &Response<'_>) {
         self.stage = match (self.stage, *response) {
-            (Stage::Source, Response::Hit(hit)) => {
+            (CopyStage::Source, Response::Hit(hit)) => {
                 self.deadline = hit.deadline;
-                Stage::Type
+                CopyStage::Type
             }
-            (Stage::Source | Stage::ReadString, Response::Miss) => self.no_source(),
-            (Stage::Target, Response::Hit(_)) if !self.replaces => self.end(match self.source {
-                Some(_) => b":0\r\n",
-                None => b"-BUSYKEY Target key name already exists.\r\n",
-            }),
-            (Stage::Target, Response::Hit(_) | Response::Miss) => match self.form {
+            (CopyStage::Source | CopyStage::ReadString, Response::Miss) => self.no_source(),
+            (CopyStage::Target, Response::Hit(_)) if !self.replaces => {
+                self.end(match self.source {
+                    Some(_) => b":0\r\n",
+                    None => b"-BUSYKEY Target key name already exists.\r\n",
+                })
+            }
+            (CopyStage::Target, Response::Hit(_) | Response::Miss) => match self.form {
                 _ if self.source.is_some() => self.first_write(),
-                Form::Pieces if self.value_type == ValueType::String => Stage::Decode,
-                Form::Pieces => Stage::Check(0),
-                _ => Stage::StoreWhole,
+                Form::Pieces if self.value_type == ValueType::String => CopyStage::Decode,
+                Form::Pieces => CopyStage::Check(0),
+                _ => CopyStage::StoreWhole,
             },
-            (Stage::ReadString, Response::Hit(hit)) => {
+            (CopyStage::ReadString, Response::Hit(hit)) => {
                 (self.strings, self.deadline) = (hit.value.to_vec(), hit.deadline);
                 self.form = Form::String(hit.flags);
                 self.after_source()
             }
-            (Stage::ReadString, Response::WrongType | Response::ReplyTooLarge { .. })
+            (CopyStage::ReadString, Response::WrongType | Response::ReplyTooLarge { .. })
                 if self.may_stay =>
             {
-                Stage::PrepareRename { is_string: !matches!(response, Response::WrongType) }
+                CopyStage::PrepareRename { is_string: !matches!(response, Response::WrongType) }
             }
-            (Stage::RenameTo(_), Response::Stored { .. }) => self.stored(),
-            (Stage::ReadString, Response::WrongType) => Stage::CopyOut,
-            (Stage::ReadString, Response::ReplyTooLarge { value_bytes, .. }) => {
-                Stage::Grow(value_bytes as usize)
+            (CopyStage::RenameTo(_), Response::Stored { .. }) => self.stored(),
+            (CopyStage::ReadString, Response::WrongType) => CopyStage::CopyOut,
+            (CopyStage::ReadString, Response::ReplyTooLarge { value_bytes, .. }) => {
+                CopyStage::Grow(value_bytes as usize)
             }
-            (Stage::StoreWhole | Stage::AddBlocks, Response::Stored { .. })
+            (CopyStage::StoreWhole | CopyStage::AddBlocks, Response::Stored { .. })
                 if matches!(self.form, Form::Packed) && self.next.is_some() =>
             {
-                Stage::ReadBlocks
+                CopyStage::ReadBlocks
             }
-            (Stage::StoreWhole | Stage::AddBlocks, Response::Stored { .. }) => {
+            (CopyStage::StoreWhole | CopyStage::AddBlocks, Response::Stored { .. }) => {
                 self.strings = Vec::new();
                 let is_persistent = matches!(self.form, Form::String(_))
                     && self.deadline.is_never()
                     && self.source.is_some();
-                if is_persistent && self.has_default_ttl { Stage::Deadline } else { self.stored() }
+                if is_persistent && self.has_default_ttl {
+                    CopyStage::Deadline
+                } else {
+                    self.stored()
+                }
             }
-            (Stage::Clear, Response::Deleted | Response::NotFound) => match self.form {
-                Form::InPlace => Stage::RenameFrom,
-                _ if self.source.is_some() => Stage::Read,
-                _ => Stage::Add,
+            (CopyStage::Clear, Response::Deleted | Response::NotFound) => match self.form {
+                Form::InPlace => CopyStage::RenameFrom,
+                _ if self.source.is_some() => CopyStage::Read,
+                _ => CopyStage::Add,
             },
-            (Stage::RemoveSource, Response::Deleted) if self.announces => Stage::Announce,
-            (Stage::RemoveSource, Response::Deleted | Response::NotFound)
-            | (Stage::Announce | Stage::Usage | Stage::Abandon, _) => Stage::Done,
+            (CopyStage::RemoveSource, Response::Deleted) if self.announces => CopyStage::Announce,
+            (CopyStage::RemoveSource, Response::Deleted | Response::NotFound)
+            | (CopyStage::Announce | CopyStage::Usage | CopyStage::Abandon, _) => CopyStage::Done,
             (
-                Stage::PrepareRename { .. }
-                | Stage::RenameFrom
-                | Stage::CopyOut
-                | Stage::Type
-                | Stage::Measure(_)
-                | Stage::Read
-                | Stage::ReadBlocks
-                | Stage::Add
-                | Stage::Count
-                | Stage::Deadline,
+                CopyStage::PrepareRename { .. }
+                | CopyStage::RenameFrom
+                | CopyStage::CopyOut
+                | CopyStage::Type
+                | CopyStage::Measure(_)
+                | CopyStage::Read
+                | CopyStage::ReadBlocks
+                | CopyStage::Add
+                | CopyStage::Count
+                | CopyStage::Deadline,
                 Response::Data(data),
             ) => self.after_data(data),
-            (Stage::ReadBlocks | Stage::AddBlocks, failure)
-            | (Stage::Read | Stage::Add | Stage::Count | Stage::Deadline, failure) => {
-                self.respond(&failure, Stage::Abandon)
-            }
-            (_, failure) => self.respond(&failure, Stage::Done),
+            (CopyStage::ReadBlocks | CopyStage::AddBlocks, failure)
+            | (
+                CopyStage::Read | CopyStage::Add | CopyStage::Count | CopyStage::Deadline,
+                failure,
+            ) => self.respond(&failure, CopyStage::Abandon),
+            (_, failure) => self.respond(&failure, CopyStage::Done),
         };
     }
 }

@@ -5,14 +5,13 @@
 //! arguments for the next attempt, with each `$` resolved to an id.
 
 use ringlane_types::call::{Arguments, Call, KeyCommand};
-use ringlane_types::codec;
 use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
-use ringlane_types::limit_errors;
 use ringlane_types::program::{
     Ask, EventOverride, Program, ProgramContext, ProgramStep, StreamReading,
 };
 use ringlane_types::request::{Operation, ReplyLimit, Response};
-use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
+use ringlane_types::values::stream_id::{INVALID_STREAM_ID, StreamId};
+use ringlane_types::{codec, limit_errors};
 
 /// The count to which a blocking read falls back if its reply is too long.
 const AWAITED_MAX: u64 = 1000;

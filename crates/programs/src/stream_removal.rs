@@ -8,7 +8,7 @@ use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::EventOverride;
 use ringlane_types::request::ReplyLimit;
-use ringlane_types::stream_id::StreamId;
+use ringlane_types::values::stream_id::StreamId;
 
 mod by_id;
 mod trimming;

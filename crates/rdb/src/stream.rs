@@ -53,7 +53,7 @@ fn read_id(input: &mut Input<'_>) -> Outcome<Id> {
 
 /// A consumer group.
 #[derive(Debug, Default)]
-pub(crate) struct Group {
+pub(crate) struct ConsumerGroup {
     pub(crate) last: Id,
     /// The number of entries that the group has read, or -1.
     pub(crate) read: i64,
@@ -70,7 +70,7 @@ pub(crate) struct Pending {
 }
 
 /// A group, and the pending entries of each of its consumers.
-type OwnedGroup = (Group, BTreeMap<Vec<u8>, Vec<Id>>);
+type OwnedGroup = (ConsumerGroup, BTreeMap<Vec<u8>, Vec<Id>>);
 
 /// What is known of the entries that have been read.
 #[derive(Debug, Default)]
@@ -161,7 +161,8 @@ fn read_name(input: &mut Input<'_>, left: &mut usize) -> Outcome<Vec<u8>> {
 fn read_group(revision: u8, input: &mut Input<'_>, left: &mut usize) -> Outcome<OwnedGroup> {
     let last = read_id(input)?;
     let read = if revision >= 2 { input.length()?.cast_signed().max(-1) } else { -1 };
-    let (mut group, mut owned) = (Group { last, read, ..Group::default() }, BTreeMap::new());
+    let (mut group, mut owned) =
+        (ConsumerGroup { last, read, ..ConsumerGroup::default() }, BTreeMap::new());
     for _ in 0..input.length()? {
         charge(left, 0)?;
         let (id, delivered) = (Id::from_be_bytes(input.array()?), input.time()?);

@@ -34,7 +34,7 @@ pub(crate) struct Feed {
     held: Option<Position>,
     from: Option<Position>,
     keys: Vec<u8>,
-    stage: Stage,
+    stage: FeedStage,
     copy: CopyScope,
     /// The index at which the log ended when the session began.
     begun_at: u64,
@@ -46,7 +46,7 @@ pub(crate) struct Feed {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum FeedStage {
     Waiting,
     Copying { cursor: u64, number: u64, is_amid_key: bool },
     Following,
@@ -66,7 +66,7 @@ impl Feed {
         {
             return Err(shared);
         }
-        let (keys, stage, copy, sent) = (keys.to_vec(), Stage::Waiting, CopyScope::Nothing, 0);
+        let (keys, stage, copy, sent) = (keys.to_vec(), FeedStage::Waiting, CopyScope::Nothing, 0);
         Ok(Self {
             subscriber,
             term,
@@ -93,12 +93,12 @@ impl Feed {
 
     /// Whether the subscriber has been sent all of the log up to `index`.
     pub(crate) fn has_sent(&self, index: u64) -> bool {
-        self.stage == Stage::Following && self.sent >= index
+        self.stage == FeedStage::Following && self.sent >= index
     }
 
     /// The index of the last entry that the subscriber has been sent, if it has or gets all keys up to that.
     pub(crate) fn followed(&self) -> Option<u64> {
-        (self.stage == Stage::Following).then_some(self.sent)
+        (self.stage == FeedStage::Following).then_some(self.sent)
     }
 
     pub(crate) fn demand(&self) -> Option<Demand> {
@@ -107,11 +107,11 @@ impl Feed {
     }
 
     pub(crate) fn is_copying(&self) -> bool {
-        matches!(self.stage, Stage::Copying { .. })
+        matches!(self.stage, FeedStage::Copying { .. })
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
-        self.stage == Stage::Waiting
+        self.stage == FeedStage::Waiting
     }
 
     /// Whether the session has begun with a copy, for which the subscriber has given up its data.
@@ -140,9 +140,9 @@ impl Feed {
         self.sent = self.from.filter(|_| copy != CopyScope::All).unwrap_or(end).index;
         (self.copy, self.begun_at) = (copy, end.index);
         self.stage = if self.is_copy() {
-            Stage::Copying { cursor: 0, number: 0, is_amid_key: false }
+            FeedStage::Copying { cursor: 0, number: 0, is_amid_key: false }
         } else {
-            Stage::Following
+            FeedStage::Following
         };
         let body = Body::Accept { session: self.session, end, copy };
         effects.send(self.subscriber, &Message { term: self.term, body });
@@ -157,7 +157,7 @@ impl Feed {
         let session = self.session;
         while !self.is_waiting() {
             let is_current = self.sent == backlog.end().index;
-            let is_amid_key = matches!(self.stage, Stage::Copying { is_amid_key: true, .. });
+            let is_amid_key = matches!(self.stage, FeedStage::Copying { is_amid_key: true, .. });
             if is_current
                 && !is_amid_key
                 && self.awaited_bytes > 0
@@ -167,10 +167,10 @@ impl Feed {
             }
             let next = (!is_current).then(|| backlog.get(self.sent + 1).ok_or(FellBehind));
             match (next.transpose()?, self.stage) {
-                (None, Stage::Following) => break,
+                (None, FeedStage::Following) => break,
                 _ if !effects.has_capacity(self.subscriber) => break,
-                (None, Stage::Copying { cursor, number, .. })
-                | (_, Stage::Copying { cursor, number, is_amid_key: true }) => {
+                (None, FeedStage::Copying { cursor, number, .. })
+                | (_, FeedStage::Copying { cursor, number, is_amid_key: true }) => {
                     if !self.send_part(cursor, number, effects) {
                         break;
                     }
@@ -179,7 +179,7 @@ impl Feed {
                     self.send(Body::Entry { session, position, records }, records, effects);
                     self.sent = position.index;
                 }
-                (None, Stage::Waiting) => unreachable!("the session has begun"),
+                (None, FeedStage::Waiting) => unreachable!("the session has begun"),
             }
         }
         Ok(())
@@ -193,14 +193,14 @@ impl Feed {
             match effects.read_part(PartQuery { subscriber, session, keys, cursor }, &mut part) {
                 PartOutcome::Pending => return false,
                 PartOutcome::More(cursor) => {
-                    Stage::Copying { cursor, number: number + 1, is_amid_key: false }
+                    FeedStage::Copying { cursor, number: number + 1, is_amid_key: false }
                 }
                 PartOutcome::AmidKey => {
-                    Stage::Copying { cursor, number: number + 1, is_amid_key: true }
+                    FeedStage::Copying { cursor, number: number + 1, is_amid_key: true }
                 }
-                PartOutcome::Last => Stage::Following,
+                PartOutcome::Last => FeedStage::Following,
             };
-        let (is_last, records) = (self.stage == Stage::Following, &Bytes::from(part));
+        let (is_last, records) = (self.stage == FeedStage::Following, &Bytes::from(part));
         self.awaited_bytes += records.len() as u64;
         self.send(Body::Part { session, number, index, is_last, records }, records, effects);
         true

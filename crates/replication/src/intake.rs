@@ -18,13 +18,13 @@ pub(crate) struct Intake {
     source: NodeId,
     term: u64,
     session: u64,
-    stage: Stage,
+    stage: IntakeStage,
     /// The keys of the entries that the source may lack.
     keys: Vec<u8>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum IntakeStage {
     Requested { from: Option<Position> },
     Copying { parts: u64 },
     Following,
@@ -48,7 +48,7 @@ impl Intake {
         let keys = if from.is_some() { keys } else { Vec::new() };
         let body = Body::Subscribe { session, held, from, keys: &keys };
         effects.send(source, &Message { term, body });
-        Self { source, term, session, stage: Stage::Requested { from }, keys }
+        Self { source, term, session, stage: IntakeStage::Requested { from }, keys }
     }
 
     pub(crate) fn source(&self) -> NodeId {
@@ -66,7 +66,7 @@ impl Intake {
 
     /// Whether the source has yet to accept the subscription.
     pub(crate) fn is_requested(&self) -> bool {
-        matches!(self.stage, Stage::Requested { .. })
+        matches!(self.stage, IntakeStage::Requested { .. })
     }
 
     /// Handles an acceptance, an entry or a part of this session.
@@ -78,7 +78,7 @@ impl Intake {
     ) -> Result<(), NotStored> {
         let own = log.end();
         match (body, self.stage) {
-            (Body::Accept { end, copy, .. }, Stage::Requested { from }) => {
+            (Body::Accept { end, copy, .. }, IntakeStage::Requested { from }) => {
                 match (copy, from) {
                     (CopyScope::All, _) => log.clear(end, effects),
                     (CopyScope::Keys, Some(from)) => {
@@ -88,24 +88,34 @@ impl Intake {
                     _ => return Ok(()),
                 }
                 let is_copy = copy != CopyScope::Nothing;
-                self.stage = if is_copy { Stage::Copying { parts: 0 } } else { Stage::Following };
+                self.stage = if is_copy {
+                    IntakeStage::Copying { parts: 0 }
+                } else {
+                    IntakeStage::Following
+                };
                 // Only the leader has entries of its term before its followers do.
                 if end.term == self.term {
                     log.set_target(end);
                 }
                 Ok(())
             }
-            (Body::Entry { position, records, .. }, Stage::Copying { .. } | Stage::Following)
-                if position.index == own.index.wrapping_add(1)
-                    && (own.term..=self.term).contains(&position.term) =>
+            (
+                Body::Entry { position, records, .. },
+                IntakeStage::Copying { .. } | IntakeStage::Following,
+            ) if position.index == own.index.wrapping_add(1)
+                && (own.term..=self.term).contains(&position.term) =>
             {
                 log.append(position.term, records, effects)
             }
-            (Body::Part { number, index, is_last, records, .. }, Stage::Copying { parts })
-                if number == parts && index == own.index =>
-            {
-                self.stage =
-                    if is_last { Stage::Following } else { Stage::Copying { parts: parts + 1 } };
+            (
+                Body::Part { number, index, is_last, records, .. },
+                IntakeStage::Copying { parts },
+            ) if number == parts && index == own.index => {
+                self.stage = if is_last {
+                    IntakeStage::Following
+                } else {
+                    IntakeStage::Copying { parts: parts + 1 }
+                };
                 log.apply_part(records, is_last, effects)
             }
             _ => Ok(()),

@@ -62,7 +62,7 @@ struct Callee {
 
 /// The action to take when the interpreter finishes its job.
 #[derive(Debug)]
-enum Stage {
+enum ScriptStage {
     /// No job is in progress.
     Replied,
     /// Cache the script, and run it if keys and arguments are given.
@@ -112,7 +112,7 @@ pub struct ScriptRun {
     edition: u64,
     command: RespCommand,
     version3: bool,
-    stage: Stage,
+    stage: ScriptStage,
     /// The function's name and number of keys, for reporting the running function.
     heading: Vec<u8>,
     may_write: bool,
@@ -151,7 +151,7 @@ impl ScriptRun {
             edition: 0,
             command: RespCommand::Eval,
             version3: false,
-            stage: Stage::Replied,
+            stage: ScriptStage::Replied,
             heading: Vec::new(),
             may_write: false,
             is_oom: false,
@@ -199,7 +199,7 @@ impl ScriptRun {
 
     /// Whether no command is in progress.
     pub fn is_done(&self) -> bool {
-        matches!(self.stage, Stage::Replied)
+        matches!(self.stage, ScriptStage::Replied)
     }
 
     /// Whether the script was killed, or has exceeded its time, instructions or memory.
@@ -247,8 +247,10 @@ impl ScriptRun {
 
     /// Runs until the script needs its owner or is done.
     pub fn resume(&mut self) -> ScriptStep {
-        while !matches!(self.stage, Stage::Replied | Stage::Changed { .. } | Stage::Keeping { .. })
-            && let Some(fiber) = self.fiber.as_mut()
+        while !matches!(
+            self.stage,
+            ScriptStage::Replied | ScriptStage::Changed { .. } | ScriptStage::Keeping { .. }
+        ) && let Some(fiber) = self.fiber.as_mut()
         {
             // A paused script may have taken the buffer out of its cell, so buffers are swapped.
             self.buffer = fiber.exchange().buffer.replace(mem::take(&mut self.buffer));
@@ -267,19 +269,19 @@ impl ScriptRun {
                 Event::Done => self.follow().unwrap_or_else(|error| self.fail(&error)),
             }
         }
-        if let Stage::Changed { has_paused } = &mut self.stage {
+        if let ScriptStage::Changed { has_paused } = &mut self.stage {
             if !mem::replace(has_paused, true) {
                 return ScriptStep::Pause;
             }
             self.announce_libraries();
         }
-        if let Stage::Keeping { disk, cluster } = self.stage {
+        if let ScriptStage::Keeping { disk, cluster } = self.stage {
             self.watch();
             match (disk.map_or(Some(true), |it| self.node.keeping.outcome(it)), self.verdict.take())
             {
                 (None, None) => return ScriptStep::Pause,
                 (_, None) if !self.node.sharing.is_shared(cluster) => return ScriptStep::Pause,
-                (Some(true), _) => self.stage = Stage::Replied,
+                (Some(true), _) => self.stage = ScriptStage::Replied,
                 _ => self.fail(NOT_KEPT),
             }
         }
@@ -328,7 +330,9 @@ impl ScriptRun {
             }
             (Some(Fate::Killed), _) => "ERR Script killed by user with SCRIPT KILL.",
             _ if self.is_patient => return,
-            (_, Stage::Registering { .. }) if span > LOAD_TIME_LIMIT => "ERR FUNCTION LOAD timeout",
+            (_, ScriptStage::Registering { .. }) if span > LOAD_TIME_LIMIT => {
+                "ERR FUNCTION LOAD timeout"
+            }
             _ if span > self.node.settings.time_limit => {
                 "ERR the script has run for longer than --script-time-limit allows"
             }
@@ -351,7 +355,7 @@ impl ScriptRun {
     }
 
     fn fail(&mut self, error: &str) {
-        self.stage = Stage::Replied;
+        self.stage = ScriptStage::Replied;
         self.buffer.clear();
         write_line(&mut self.buffer, b'-', error.as_bytes());
     }
@@ -438,7 +442,11 @@ impl ScriptRun {
         if self.is_oom && code.text.starts_with(b"#!") {
             return Err(OUT_OF_MEMORY.into());
         }
-        self.start(code, Task::Run { function, keys, version3: self.version3 }, Stage::Running)
+        self.start(
+            code,
+            Task::Run { function, keys, version3: self.version3 },
+            ScriptStage::Running,
+        )
     }
 
     fn compile(&mut self, text: &[u8], words: Option<(usize, Vec<u8>)>) -> Result<(), String> {
@@ -447,7 +455,7 @@ impl ScriptRun {
         let code = Arc::new(
             known.map_or_else(|| Code::script(self.node.next_number(), text, digest), Ok)?,
         );
-        self.start(Arc::clone(&code), Task::Load, Stage::Compiling(code, words))
+        self.start(Arc::clone(&code), Task::Load, ScriptStage::Compiling(code, words))
     }
 
     /// `FUNCTION LOAD [REPLACE] text`
@@ -481,7 +489,11 @@ impl ScriptRun {
         policy: Policy,
     ) -> Result<(), String> {
         if let Some(code) = codes.get(loaded.len()).cloned() {
-            return self.start(code, Task::Load, Stage::Registering { codes, loaded, policy });
+            return self.start(
+                code,
+                Task::Load,
+                ScriptStage::Registering { codes, loaded, policy },
+            );
         }
         let is_load = self.command == RespCommand::FunctionLoad;
         // FUNCTION RESTORE's errors name a library without quotes.
@@ -501,7 +513,7 @@ impl ScriptRun {
     /// Delays the reply to a library change until the change is on the disk, if it must be.
     fn keep_libraries(&mut self) {
         if self.node.keeping.has_writer() && !self.is_patient {
-            (self.stage, self.has_written) = (Stage::Changed { has_paused: false }, true);
+            (self.stage, self.has_written) = (ScriptStage::Changed { has_paused: false }, true);
         } else {
             self.announce_libraries();
         }
@@ -520,12 +532,12 @@ impl ScriptRun {
         }
         let cluster = self.node.sharing.record_change();
         if disk.is_some() || cluster > 0 {
-            (self.stage, self.has_written) = (Stage::Keeping { disk, cluster }, true);
+            (self.stage, self.has_written) = (ScriptStage::Keeping { disk, cluster }, true);
         }
     }
 
     /// Gives the interpreter a job.
-    fn start(&mut self, code: Arc<Code>, task: Task, stage: Stage) -> Result<(), String> {
+    fn start(&mut self, code: Arc<Code>, task: Task, stage: ScriptStage) -> Result<(), String> {
         if self.fiber.is_none() {
             let settings = &self.node.settings;
             let exchange = Exchange::new(self.node.next_seed());
@@ -544,18 +556,19 @@ impl ScriptRun {
 
     /// Advances to the next stage after a job has finished.
     fn follow(&mut self) -> Result<(), String> {
-        let stage = mem::replace(&mut self.stage, Stage::Replied);
+        let stage = mem::replace(&mut self.stage, ScriptStage::Replied);
         self.is_aborted =
             self.verdict.is_some() || [MUCH_MEMORY, MANY_INSTRUCTIONS].contains(&&self.buffer[..]);
         if let Some(verdict) = self.verdict.take() {
             return Err(verdict.into());
         }
         match stage {
-            Stage::Replied | Stage::Running | Stage::Changed { .. } | Stage::Keeping { .. } => {
-                Ok(())
-            }
+            ScriptStage::Replied
+            | ScriptStage::Running
+            | ScriptStage::Changed { .. }
+            | ScriptStage::Keeping { .. } => Ok(()),
             _ if EncodedResp(&self.buffer).is_error() => Ok(()),
-            Stage::Compiling(code, words) => {
+            ScriptStage::Compiling(code, words) => {
                 let is_new = self.node.registry().add_script(&code, words.is_none());
                 let Some((keys, words)) = words else {
                     self.buffer.clear();
@@ -568,11 +581,11 @@ impl ScriptRun {
                 self.buffer = words;
                 self.run(Callee { flags: code.flags(), code, function: None }, keys)
             }
-            Stage::Registering { codes, mut loaded, policy } => {
+            ScriptStage::Registering { codes, mut loaded, policy } => {
                 loaded.push(self.registered(&codes[loaded.len()])?);
                 self.register_next(codes, loaded, policy)
             }
-            Stage::Borrowing { code, name, keys, words } => {
+            ScriptStage::Borrowing { code, name, keys, words } => {
                 self.keep_foreign(self.registered(&code)?);
                 self.call_foreign(&code.text, &name, (keys, &words))
             }

@@ -27,9 +27,11 @@ use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Database;
 use ringlane_types::program::EventOverride;
-use ringlane_types::request::{Body, Delete, Get, Marks, Operation, Purpose, Request, Response};
+use ringlane_types::request::{
+    Body, Delete, Get, Marks, Operation, Purpose, Request, Response, placeholder,
+};
 use ringlane_types::time::{Deadline, Instant};
-use ringlane_types::{ValueType, codec, placeholder};
+use ringlane_types::{ValueType, codec};
 use tracking::{is_lease, shifted};
 
 mod audit;
@@ -332,7 +334,7 @@ impl Shard {
         }
         if let Some(head) = left.filter(|_| is_new || has_written) {
             self.queue().record_write(request.hash, head.version);
-            if self.has_coordinators() {
+            if self.uses_quorums() {
                 self.queue().notify(request.hash, Audience::Replicas);
             }
         }

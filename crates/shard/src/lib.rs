@@ -26,34 +26,26 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
+mod commands;
 pub mod counters;
 
-mod all_or_nothing;
 mod allocator;
-mod arithmetic;
 mod backing;
 mod backlogs;
 mod collection;
-mod concat;
 mod continuation;
-mod delete;
 mod facade;
-mod function;
-mod get;
 mod items;
 mod key_copy;
 mod keyspace;
 mod loading;
-mod loading_filter;
 mod maintenance;
 mod observers;
 mod record;
 mod removal;
-mod renaming;
 mod replaying;
 mod replica_reads;
 pub mod stats;
-mod store;
 mod undo;
 mod versions;
 mod warm_restart;
@@ -96,7 +88,7 @@ use counters::Counters;
 use items::Items;
 use items::linking::RemovalReason;
 use keyspace::keyspace;
-use loading_filter::LoadingFilter;
+use loading::loading_filter::LoadingFilter;
 use observers::Observers;
 use replaying::Overdue;
 use ringlane_collections::Collection;
@@ -106,7 +98,7 @@ use ringlane_memory::index::Entry;
 use ringlane_memory::item::{HAS_TTL, Head, PIECE_HEADER_BYTES, STALE, WON, item_at};
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{KeyBuf, MEMCACHED_KEY_BYTES_MAX};
-use ringlane_types::placeholder::Encounter;
+use ringlane_types::request::placeholder::Encounter;
 use ringlane_types::request::{Body, ItemRef, Operation, Request, Response, Span};
 use ringlane_types::time::Instant;
 use undo::Undo;

@@ -11,7 +11,7 @@ use crate::allocator::compaction::Overdraft;
 use crate::counters::Counters;
 use crate::items::linking::{Content, Put};
 use crate::keyspace::{keyspace, naming};
-use crate::loading_filter::LoadingFilter;
+use loading_filter::LoadingFilter;
 use ringlane_memory::item::{self, BINARY_KEY, EXTENSIONS, Head};
 use ringlane_snapshot::{SavedItem, SavedRecord, SavedRecords, saved_elements};
 use ringlane_types::ValueType;
@@ -23,6 +23,8 @@ use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Databases;
 use ringlane_types::request::{Operation, Request, Response, Store, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
+
+pub(crate) mod loading_filter;
 
 /// Records whose index buckets are prefetched together.
 const PREFETCHED: usize = 16;

@@ -59,7 +59,7 @@ impl UndoLog {
 #[derive(Default)]
 pub(crate) struct Undo {
     entries: BTreeMap<u64, Box<Entry>>,
-    /// The old items of entries that have been [renamed](crate::renaming) since, with the keys of those entries.
+    /// The old items of entries that have been [renamed](crate::commands::renaming) since, with the keys of those entries.
     renamed: BTreeMap<u32, KeyHash>,
     bytes: usize,
     /// Replaces the limit that follows from the memory.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
-use ringlane_core::shared_journal::{POISON, SharedJournal};
+use ringlane_core::node::shared_journal::{POISON, SharedJournal};
 use ringlane_core::{Checkpoint, SharedNode};
 use ringlane_engine::Engine;
 use ringlane_journal::{

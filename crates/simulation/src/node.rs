@@ -11,7 +11,7 @@ use ringlane_config::{ListenerKind, ListenerReach};
 use ringlane_core::core_message::{CoreCommand, CoreEvent, CoreMessage};
 use ringlane_core::mesh::{self, MessageLane};
 use ringlane_core::shared_replication::LogStatus;
-use ringlane_core::{Core, CoreGroup, IdlePlan, NodeParts, SharedNode, setup};
+use ringlane_core::{Core, IdlePlan, NodeParts, SharedNode, ThreadCores, setup};
 use ringlane_io::{Inboxes, IoEvent, Token};
 use ringlane_scripts::{ScriptSettings, Scripts};
 use ringlane_testing::back_end::{Completion, MemoryBackEnd};
@@ -33,7 +33,7 @@ pub(crate) struct Host {
 }
 
 struct SimThread {
-    group: CoreGroup,
+    group: ThreadCores,
     back_end: MemoryBackEnd,
     /// When the thread has work without any event.
     due: Option<Duration>,
@@ -96,7 +96,7 @@ impl SimNode {
             .then(|| LogWriter::recover(&state, machine.disk.clone(), &mut engines))
             .unzip();
         let threads = meshes.into_iter().zip(engines).enumerate().map(|(core, (mesh, engine))| {
-            let mut group = CoreGroup::new(core, state.clone());
+            let mut group = ThreadCores::new(core, state.clone());
             group.add(Box::new(Core::new(engine, state.clone(), mesh, Vec::new())));
             SimThread {
                 group,
@@ -253,7 +253,7 @@ impl SimNode {
 
 /// The product's part of a turn. The cost check counts its instructions, and finds it by name.
 #[inline(never)]
-fn run_cores(group: &mut CoreGroup, accepted: &mut [Vec<OwnedFd>], completions: Vec<Completion>) {
+fn run_cores(group: &mut ThreadCores, accepted: &mut [Vec<OwnedFd>], completions: Vec<Completion>) {
     group.begin_turn();
     for core in group.cores() {
         for socket in accepted[core].drain(..) {

@@ -15,7 +15,7 @@ use std::collections::HashMap;
 use ringlane_functions::{CallContext, Change, Item, Scratch, new_value};
 use ringlane_shard::counters::Counters;
 use ringlane_types::call::{Call, KeyCommand};
-use ringlane_types::placeholder::{self, Encounter};
+use ringlane_types::request::placeholder::{self, Encounter};
 use ringlane_types::request::{
     Arithmetic, Body, Delete, Get, Marks, Operation, Purpose, Response, Store, StoreMode, Value,
 };

@@ -1,5 +1,5 @@
 //! Differential test of replica storage: a shard and a naive map (`MapStore`) get the same
-//! `ReplicaStore` calls, and must agree on every response and versioned record.
+//! `Records` calls, and must agree on every response and versioned record.
 //!
 //! With ample memory the shard drops only expired tombstones. Otherwise the shard may have evicted
 //! records that the map still has, but every record that it returns must match the map. Both
@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use ringlane_cluster_types::record::{Content, Form, Live, Record, RecordBuf, RetentionTimes};
 use ringlane_cluster_types::version::Version;
-use ringlane_coordinator::store::ReplicaStore;
-use ringlane_engine::store::{ShardStore, enable_tombstones};
+use ringlane_coordinator::store::Records;
+use ringlane_engine::cluster::store::{ShardRecords, enable_tombstones};
 use ringlane_shard::{Eviction, Shard, ShardConfig};
 use ringlane_types::codec;
 use ringlane_types::key::{Database, Databases, Key, KeyBuf};
@@ -137,15 +137,15 @@ impl Pair {
         self.compare(key);
     }
 
-    fn shard_store(&mut self) -> ShardStore<'_> {
-        ShardStore::new(&mut self.shard)
+    fn shard_store(&mut self) -> ShardRecords<'_> {
+        ShardRecords::new(&mut self.shard)
     }
 
     /// Calls both stores and checks that the results are equal.
     fn both<T: PartialEq + std::fmt::Debug>(
         &mut self,
         key: Key<'_>,
-        call: impl Fn(&mut dyn ReplicaStore, Instant) -> T,
+        call: impl Fn(&mut dyn Records, Instant) -> T,
     ) {
         self.settle(key);
         let now = self.now;
@@ -316,7 +316,7 @@ impl Pair {
             let owed = scanned(&mut self.map, now).into_iter().map(|(key, _)| key);
             Walk { cursor: 0, owed: owed.collect(), seen: BTreeSet::new() }
         });
-        let next = ShardStore::new(&mut self.shard).scan(walk.cursor, count, now, &mut |shown| {
+        let next = ShardRecords::new(&mut self.shard).scan(walk.cursor, count, now, &mut |shown| {
             // With many records the index may grow so that some are shown again.
             let first = walk.seen.insert(shown.key.into());
             assert!(first || self.pressed, "key {} is shown again", shown.key[0]);
@@ -405,7 +405,7 @@ impl Pair {
     }
 }
 
-fn scanned(store: &mut dyn ReplicaStore, now: Instant) -> Vec<(KeyBuf, RecordBuf)> {
+fn scanned(store: &mut dyn Records, now: Instant) -> Vec<(KeyBuf, RecordBuf)> {
     let (mut found, mut cursor) = (Vec::new(), Some(0));
     while let Some(from) = cursor {
         cursor = store.scan(from, 3, now, &mut |scanned| {

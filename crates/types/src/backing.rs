@@ -7,7 +7,7 @@
 //! | State | Record |
 //! | --- | --- |
 //! | Dirty value | A string with all marks of [`DIRTY`], and a deadline that is later by [`DIRTY_SHIFT`] |
-//! | Dirty deletion | A [placeholder](crate::placeholder) with all marks of [`DIRTY`] |
+//! | Dirty deletion | A [placeholder](crate::request::placeholder) with all marks of [`DIRTY`] |
 //! | Row being loaded | A placeholder with only the won mark |
 //! | Missing row | A placeholder with only the stale mark |
 //! | Followed row | A string with only the stale mark, and the client flags [`FOLLOWED_FLAGS`] |

@@ -10,7 +10,7 @@ use std::io::Write;
 
 use crate::ValueType;
 use crate::command::Access;
-use crate::reply_limit::ReplyLimit;
+use crate::limits::reply_limit::ReplyLimit;
 
 mod numbers;
 

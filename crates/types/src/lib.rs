@@ -8,47 +8,38 @@
 
 pub mod backing;
 mod backing_errors;
-mod budget;
 pub mod call;
 pub mod channel;
 pub mod codec;
 pub mod command;
-mod consistency;
 mod counters;
 pub mod data;
 mod database_map;
 pub mod dump;
 pub mod glob;
 pub mod hash;
-mod item_size;
 pub mod key;
 pub mod key_event;
 pub mod limit_errors;
+mod limits;
 pub mod log_limiter;
-mod marks;
-mod memory;
-mod memory_pressure;
-mod packed_form;
-pub mod placeholder;
 pub mod process;
 pub mod program;
-mod reply_limit;
 pub mod request;
 pub mod scan_cursor;
-pub mod stream_id;
 pub mod time;
 pub mod transaction;
 pub mod users;
-mod value_type;
+pub mod values;
 pub mod wire;
 
-pub use budget::Budget;
 pub use database_map::DatabaseMap;
-pub use item_size::item_fits;
-pub use memory::Memory;
-pub use memory_pressure::{GrowthLimit, MemoryPressure};
-pub use packed_form::PackedForm;
-pub use value_type::ValueType;
+pub use limits::budget::Budget;
+pub use limits::item_size::item_fits;
+pub use limits::memory_pressure::{GrowthLimit, MemoryPressure};
+pub use values::memory::Memory;
+pub use values::packed_form::PackedForm;
+pub use values::value_type::ValueType;
 
 /// Maximum number of cores of one node.
 pub const CORES_MAX: usize = 256;

@@ -16,9 +16,12 @@ use crate::hash::KeyHash;
 use crate::key::{Database, Key};
 use crate::time::{Deadline, Instant};
 
-pub use crate::consistency::Consistency;
-pub use crate::marks::Marks;
-pub use crate::reply_limit::{NEEDS_SLICES, ReplyLimit};
+pub use crate::limits::reply_limit::{NEEDS_SLICES, ReplyLimit};
+pub use crate::values::marks::Marks;
+pub use consistency::Consistency;
+
+pub(crate) mod consistency;
+pub mod placeholder;
 
 /// One operation on one key.
 #[derive(Clone, Copy, Debug)]

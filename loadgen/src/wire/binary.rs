@@ -9,8 +9,8 @@ use ringlane_protocol::compact::opcode::request_flags;
 use ringlane_protocol::compact::{Opcode, Status};
 
 use super::{
-    Asked, Decoded, ReplyDecoder, ReplyOutcome, Stage, Trouble, WireRequest, WrongReply, shrunk,
-    unspoken,
+    Asked, Decoded, ReplyDecoder, ReplyOutcome, ReplyStage, Trouble, WireRequest, WrongReply,
+    shrunk, unspoken,
 };
 use crate::workload::keys::KEY_BYTES_MAX;
 use crate::workload::mix::WorkloadCommand;
@@ -80,7 +80,7 @@ pub(crate) fn decode(
     loop {
         let rest = &input[at..];
         match decoder.stage {
-            Stage::Line => {
+            ReplyStage::Line => {
                 // Checked at once: a server of another protocol may send less than a header.
                 if rest.first().is_some_and(|&byte| byte != opcode as u8) {
                     return Err(unspoken("an answer with the request's opcode", rest));
@@ -123,14 +123,14 @@ pub(crate) fn decode(
                 }
                 return Ok(decoder.done(at, outcome(workload, asked, head.status, value)?));
             }
-            Stage::Value => {
+            ReplyStage::Value => {
                 let Some(taken) = decoder.proceed_value(workload, asked, rest)? else {
                     return Ok(Decoded::More { consumed: at });
                 };
                 at += taken;
             }
-            Stage::AfterValue => {
-                decoder.stage = Stage::Line;
+            ReplyStage::AfterValue => {
+                decoder.stage = ReplyStage::Line;
                 if !decoder.more {
                     return Ok(decoder.finish(at));
                 }

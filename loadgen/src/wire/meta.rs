@@ -4,7 +4,7 @@
 //! this protocol send it.
 
 use super::{
-    Asked, Decoded, ReplyDecoder, ReplyOutcome, Stage, Trouble, WireRequest, is_error_line,
+    Asked, Decoded, ReplyDecoder, ReplyOutcome, ReplyStage, Trouble, WireRequest, is_error_line,
     line_bytes, read_decimal, shrunk, unspoken, write_decimal,
 };
 use crate::workload::mix::WorkloadCommand;
@@ -90,7 +90,7 @@ fn values(
     loop {
         let rest = &input[at..];
         match decoder.stage {
-            Stage::Line => {
+            ReplyStage::Line => {
                 let Some(end) = line_bytes(rest, WANTED)? else {
                     return Ok(Decoded::More { consumed: at });
                 };
@@ -135,13 +135,13 @@ fn values(
                     }
                 }
             }
-            Stage::Value => {
+            ReplyStage::Value => {
                 let Some(taken) = decoder.proceed_value(workload, asked, rest)? else {
                     return Ok(Decoded::More { consumed: at });
                 };
                 at += taken;
             }
-            Stage::AfterValue => {
+            ReplyStage::AfterValue => {
                 let Some(taken) = decoder.end_value_line(rest)? else {
                     return Ok(Decoded::More { consumed: at });
                 };

@@ -120,7 +120,7 @@ pub(crate) struct WrongReply {
 /// Decodes one connection's replies and keeps the position within the current reply.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReplyDecoder {
-    stage: Stage,
+    stage: ReplyStage,
     check: Option<Check>,
     /// Bytes of the value that have not arrived.
     remaining: usize,
@@ -136,7 +136,7 @@ pub(crate) struct ReplyDecoder {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum ReplyStage {
     #[default]
     Line,
     Value,
@@ -216,7 +216,7 @@ impl ReplyDecoder {
         }
         self.hits += 1;
         self.remaining = value_bytes - at_hand;
-        self.stage = if self.remaining == 0 { Stage::AfterValue } else { Stage::Value };
+        self.stage = if self.remaining == 0 { ReplyStage::AfterValue } else { ReplyStage::Value };
         Ok(Some(at_hand))
     }
 
@@ -239,7 +239,7 @@ impl ReplyDecoder {
         }
         self.remaining -= taken;
         if self.remaining == 0 {
-            self.stage = Stage::AfterValue;
+            self.stage = ReplyStage::AfterValue;
         }
         Ok(Some(taken))
     }
@@ -253,7 +253,7 @@ impl ReplyDecoder {
         if !input.starts_with(b"\r\n") {
             return Err(unspoken("a line end after the value", input));
         }
-        self.stage = Stage::Line;
+        self.stage = ReplyStage::Line;
         Ok(Some(2))
     }
 
@@ -266,7 +266,7 @@ impl ReplyDecoder {
 
     #[inline]
     fn done(&mut self, consumed: usize, outcome: ReplyOutcome) -> Decoded {
-        (self.hits, self.position, self.stage) = (0, 0, Stage::Line);
+        (self.hits, self.position, self.stage) = (0, 0, ReplyStage::Line);
         Decoded::Done { consumed, outcome }
     }
 

@@ -1,7 +1,7 @@
 //! Client side of the Redis protocol, RESP2 and RESP3.
 
 use super::{
-    Asked, Decoded, ReplyDecoder, ReplyOutcome, Stage, Trouble, WireRequest, line_bytes,
+    Asked, Decoded, ReplyDecoder, ReplyOutcome, ReplyStage, Trouble, WireRequest, line_bytes,
     read_decimal, shrunk, unspoken, write_decimal,
 };
 use crate::workload::keys::KEY_BYTES_MAX;
@@ -146,11 +146,11 @@ fn values(
     loop {
         let rest = &input[at..];
         match decoder.stage {
-            Stage::Line if decoder.position == asked.keys.len() => {
+            ReplyStage::Line if decoder.position == asked.keys.len() => {
                 decoder.more = false;
                 return Ok(decoder.finish(at));
             }
-            Stage::Line => {
+            ReplyStage::Line => {
                 let Some(end) = line_bytes(rest, WANTED)? else {
                     return Ok(Decoded::More { consumed: at });
                 };
@@ -187,13 +187,13 @@ fn values(
                     _ => return Err(unspoken(WANTED, rest)),
                 }
             }
-            Stage::Value => {
+            ReplyStage::Value => {
                 let Some(taken) = decoder.proceed_value(workload, asked, rest)? else {
                     return Ok(Decoded::More { consumed: at });
                 };
                 at += taken;
             }
-            Stage::AfterValue => {
+            ReplyStage::AfterValue => {
                 let Some(taken) = decoder.end_value_line(rest)? else {
                     return Ok(Decoded::More { consumed: at });
                 };

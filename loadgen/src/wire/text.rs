@@ -1,7 +1,7 @@
 //! Client side of memcached's classic text commands.
 
 use super::{
-    Asked, Decoded, ReplyDecoder, ReplyOutcome, Stage, Trouble, WireRequest, is_error_line,
+    Asked, Decoded, ReplyDecoder, ReplyOutcome, ReplyStage, Trouble, WireRequest, is_error_line,
     line_bytes, read_decimal, shrunk, unspoken, write_decimal,
 };
 use crate::workload::mix::WorkloadCommand;
@@ -79,7 +79,7 @@ fn values(
     loop {
         let rest = &input[at..];
         match decoder.stage {
-            Stage::Line if rest.starts_with(b"VALUE ") => {
+            ReplyStage::Line if rest.starts_with(b"VALUE ") => {
                 // The key has a known length, so the line's end is looked for behind it.
                 let key_end = 6 + workload.keys.key_bytes();
                 let Some(tail) = rest.get(key_end..) else {
@@ -105,8 +105,8 @@ fn values(
                     }
                 }
             }
-            Stage::Line if rest.starts_with(b"END\r\n") => return Ok(decoder.finish(at + 5)),
-            Stage::Line => {
+            ReplyStage::Line if rest.starts_with(b"END\r\n") => return Ok(decoder.finish(at + 5)),
+            ReplyStage::Line => {
                 let Some(end) = line_bytes(rest, WANTED)? else {
                     return Ok(Decoded::More { consumed: at });
                 };
@@ -116,13 +116,13 @@ fn values(
                 let words = String::from_utf8_lossy(&rest[..end]).into_owned();
                 return Ok(decoder.done(at + end + 2, ReplyOutcome::Refused(words)));
             }
-            Stage::Value => {
+            ReplyStage::Value => {
                 let Some(taken) = decoder.proceed_value(workload, asked, rest)? else {
                     return Ok(Decoded::More { consumed: at });
                 };
                 at += taken;
             }
-            Stage::AfterValue => {
+            ReplyStage::AfterValue => {
                 let Some(taken) = decoder.end_value_line(rest)? else {
                     return Ok(Decoded::More { consumed: at });
                 };

@@ -6,7 +6,7 @@
 
 use super::Admin;
 use super::reports::json_response;
-use crate::server::control_mesh::StatsRequest;
+use crate::server::control::control_mesh::StatsRequest;
 use ringlane_admin::http::{self, HttpResponse, HttpStatus};
 use ringlane_metrics::stats::keyspace::KeysTopic;
 use ringlane_metrics::stats::tree;

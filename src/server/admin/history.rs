@@ -2,8 +2,8 @@
 //! cluster-wide totals.
 
 use super::Admin;
-use crate::server::control_mesh::StatsRequest;
-use crate::server::tasks;
+use crate::server::control::control_mesh::StatsRequest;
+use crate::server::control::tasks;
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_metrics::stats::{Snapshot, history};
 

@@ -9,8 +9,8 @@ use std::rc::Rc;
 
 use super::login::Visitor;
 use super::{Admin, Page};
+use crate::server::control::tasks;
 use crate::server::core_message::{CoreMessage, PageRequest};
-use crate::server::tasks;
 use ringlane_admin::http::{self, HttpRequest, HttpResponse, HttpStatus, Method};
 
 /// Maximum pages in progress; further requests get 503.

@@ -11,7 +11,7 @@ use log::Level;
 
 use super::Admin;
 use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus};
-use ringlane_core::audit::AuditEvent;
+use ringlane_core::node::audit::AuditEvent;
 use ringlane_protocol::MemcachedCommand;
 use ringlane_types::command::CommandSpec;
 use ringlane_types::log_limiter::LogKind;

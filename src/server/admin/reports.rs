@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use serde_json::{Map, Value, json};
 
 use super::Admin;
-use crate::server::control_mesh::StatsRequest;
+use crate::server::control::control_mesh::StatsRequest;
 use ringlane_admin::http::{self, HttpRequest, HttpResponse, HttpStatus};
 use ringlane_cluster::view::View;
 use ringlane_cluster_types::status::Health;

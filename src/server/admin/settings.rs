@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use super::Admin;
 use super::login::Visitor;
 use super::reports::{bad_request, json_response};
-use crate::server::control_mesh::StatsRequest;
+use crate::server::control::control_mesh::StatsRequest;
 use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus, Method};
 use ringlane_config::describe;
 use ringlane_config::live::{self, Assignment, SettingChange};

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::Admin;
 use super::login::Visitor;
 use super::reports::json_response;
-use crate::server::tasks;
+use crate::server::control::tasks;
 use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus, Method};
 use ringlane_protocol::MemcachedCommand;
 use ringlane_protocol::resp::RespCommand;

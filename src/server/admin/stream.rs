@@ -3,10 +3,10 @@
 use std::io;
 use std::net::Shutdown;
 
-use crate::server::tasks::TcpStream;
+use crate::server::control::tasks::TcpStream;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 
-use crate::server::tasks::take_turns;
+use crate::server::control::tasks::take_turns;
 use ringlane_io::layer::{Layer, LayerEvent, ReceiveOutcome, Steps};
 use ringlane_tls::TlsSession;
 

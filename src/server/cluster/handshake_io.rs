@@ -1,14 +1,13 @@
 //! Runs the handshake between nodes over real connections, with a timeout.
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
-use crate::server::tasks;
-use crate::server::tasks::TcpStream;
+use crate::server::control::tasks;
+use crate::server::control::tasks::TcpStream;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 
 use super::sockets;

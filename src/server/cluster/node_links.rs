@@ -10,11 +10,11 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
-use crate::server::tasks::{self, Task, TcpStream};
+use crate::server::control::tasks::{self, Task, TcpStream};
 use async_channel::{Receiver, Sender};
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 
-use crate::server::tasks::take_turns;
+use crate::server::control::tasks::take_turns;
 use ringlane_cluster::frame::{Opened, Opener, Sealer};
 use ringlane_cluster::handshake::LinkSession;
 use ringlane_cluster_types::identity::{Boot, NodeKey};

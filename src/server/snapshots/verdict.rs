@@ -7,8 +7,7 @@
 //! preserves the files for the operator and continues. `--allow-partial-load` overrides these refusals;
 //! `--snapshot-strict` refuses in more cases.
 
-use crate::server::standalone_data;
-use crate::server::stored_data::OVERRIDE;
+use crate::server::stored_data::{OVERRIDE, standalone_data};
 use ringlane_config::Config;
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_sys::log_directory::has_log;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, MsgHdr, SockAddr, Socket, Type};
 
-use crate::server::service_manager;
+use crate::server::control::service_manager;
 use ringlane_config::MemoryPlace;
 use ringlane_sys::directory_lock::nearest_writable;
 use ringlane_sys::mapping::{self, MappedFile, MemoryFile};

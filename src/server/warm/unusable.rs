@@ -7,8 +7,7 @@
 
 use super::holder::Holder;
 use super::marks;
-use crate::server::standalone_data;
-use crate::server::stored_data::{self, OVERRIDE};
+use crate::server::stored_data::{self, OVERRIDE, standalone_data};
 use ringlane_config::{Config, MemoryPlace};
 use ringlane_snapshot::{MemoryHeader, MemoryRefusal, MemoryTerms, RunMark};
 use ringlane_sys::log_directory::has_log;

@@ -11,7 +11,7 @@ pub(in crate::server) struct MovingCore {
     edge: Box<CoreEdge>,
 }
 
-/// A core that [`CoreGroup::depart`](ringlane_core::CoreGroup::depart) has returned.
+/// A core that [`ThreadCores::depart`](ringlane_core::ThreadCores::depart) has returned.
 struct DetachedCore(Box<Core>);
 
 // SAFETY: a core is not `Send` because its connections share `Rc`s, and because its buffers point

@@ -3,8 +3,8 @@
 
 #![allow(unsafe_code)]
 
+use super::accepting::core_of_listener;
 use super::{Worker, edge};
-use crate::server::accepting::core_of_listener;
 use ringlane_io::{IoEvent, IoRequest, ReceiveEnd};
 use ringlane_sys::net_ring::NetEvent;
 

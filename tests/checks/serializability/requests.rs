@@ -136,8 +136,8 @@ impl Exchange {
 
     /// The code of a reply that is one of the [`REFUSALS`].
     fn refusal(&self, reply: &RedisReply) -> Option<&'static str> {
-        let has_coordinators = self.prefix.starts_with('{');
-        let error = error_of(reply).filter(|_| !has_coordinators)?;
+        let uses_quorums = self.prefix.starts_with('{');
+        let error = error_of(reply).filter(|_| !uses_quorums)?;
         REFUSALS.into_iter().find(|code| error.starts_with(code))
     }
 

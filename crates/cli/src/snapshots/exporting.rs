@@ -17,7 +17,7 @@ use ringlane_sys::snapshot_directory::Generation;
 use ringlane_types::ValueType;
 use ringlane_types::backing::{DIRTY_SHIFT, is_dirty, is_followed_row, real_deadline};
 use ringlane_types::key::KeyBuf;
-use ringlane_types::placeholder::is_placeholder;
+use ringlane_types::request::placeholder::is_placeholder;
 use ringlane_types::time::Deadline;
 
 pub mod exact;

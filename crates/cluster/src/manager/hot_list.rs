@@ -12,6 +12,8 @@ use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{Reader, Writer};
 
+pub(crate) mod hot_points;
+
 /// Most keys that a core or a node reports.
 pub const HOT_KEYS_REPORTED: usize = 8;
 /// How often a node reports them.

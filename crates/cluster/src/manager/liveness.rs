@@ -9,6 +9,8 @@ use ringlane_cluster_types::identity::{Identity, NodeKey, Role};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
+pub(crate) mod link_loss_probes;
+
 /// Drops the links to a boot of `node` that gossip has not declared dead, and marks it dead.
 pub(super) fn unlink(node: NodeKey, former: &Identity, effects: &mut Vec<ManagerEffect>) {
     let Identity { boot, link: address, .. } = *former;

@@ -12,7 +12,6 @@
 
 use std::collections::BTreeMap;
 
-use super::late_rejoin::Brought;
 use super::log_lines::{log, send_consensus};
 use super::outdated::UNNOTICED_MAX;
 use super::{ClusterManager, ManagerEffect};
@@ -20,10 +19,13 @@ use crate::manager_notice::ManagerNotice;
 use crate::message::NodeMessage;
 use crate::roster::{MemberData, Roster, RosterMember};
 use crate::roster_consensus::ConsensusMessage;
+use late_rejoin::Brought;
 use ringlane_cluster_types::fingerprint::GossipRefusal;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_types::time::Instant;
+
+pub(crate) mod late_rejoin;
 
 /// The manager's state about data from earlier processes.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rand::RngExt;
 
-use super::link_loss_probes::LinkLossProbes;
+use super::liveness::link_loss_probes::LinkLossProbes;
 use super::log_lines::log;
 use super::outdated::Standing;
 use super::rebalancing::Rebalancing;

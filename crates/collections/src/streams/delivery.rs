@@ -12,7 +12,7 @@ use crate::command_context::{CommandContext, Outcome, Refusal, SYNTAX};
 use crate::memory::Memory;
 use ringlane_types::call::integer;
 use ringlane_types::program::EventOverride;
-use ringlane_types::stream_id::StreamId;
+use ringlane_types::values::stream_id::StreamId;
 
 /// Maximum entries and reply bytes of one delivery, which does not run in slices. A client's command
 /// is a program of as many deliveries as it needs. Logs and replicas depend on these limits.

@@ -13,7 +13,7 @@
 
 use ringlane_types::call::{Arguments, integer};
 use ringlane_types::data::DataWriter;
-use ringlane_types::stream_id::StreamId;
+use ringlane_types::values::stream_id::StreamId;
 
 use crate::layout::string;
 

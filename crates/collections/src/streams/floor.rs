@@ -16,7 +16,7 @@ use super::parse_id;
 use crate::command_context::{CommandContext, Outcome, SYNTAX};
 use crate::memory::Memory;
 use ringlane_types::call::Arguments;
-use ringlane_types::stream_id::StreamId;
+use ringlane_types::values::stream_id::StreamId;
 
 /// The content of the floor.
 #[derive(Clone, Copy, Default)]

@@ -8,7 +8,7 @@ use crate::progress::{PAUSED, Removal};
 use ringlane_types::call::{Call, KeyCommand, integer};
 use ringlane_types::limit_errors;
 use ringlane_types::program::EventOverride;
-use ringlane_types::stream_id::StreamId;
+use ringlane_types::values::stream_id::StreamId;
 
 const NO_GROUP: Refusal = "NOGROUP No such key or consumer group";
 const WRONG_CREATE: Refusal =

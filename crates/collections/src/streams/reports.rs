@@ -10,7 +10,7 @@ use super::rows::{Kind, number_of};
 use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome, SYNTAX};
 use crate::memory::Memory;
 use ringlane_types::call::integer;
-use ringlane_types::stream_id::StreamId;
+use ringlane_types::values::stream_id::StreamId;
 
 /// Returns the first `most` indexes of `range`.
 fn some(range: Range<usize>, most: usize) -> Range<usize> {

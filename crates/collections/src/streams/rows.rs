@@ -20,7 +20,7 @@ use crate::memory::Memory;
 use crate::progress::PAUSED;
 use ringlane_types::call::{Arguments, integer};
 use ringlane_types::data::DataWriter;
-use ringlane_types::stream_id::StreamId;
+use ringlane_types::values::stream_id::StreamId;
 
 /// The slice cost, in elements, of handling a few rows, each of which needs a search.
 pub(super) const ROW_ELEMENTS: usize = 4;

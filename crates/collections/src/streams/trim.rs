@@ -3,7 +3,7 @@
 use super::parse_id;
 use crate::command_context::{NOT_AN_INTEGER, SYNTAX};
 use ringlane_types::call::{Arguments, integer};
-use ringlane_types::stream_id::StreamId;
+use ringlane_types::values::stream_id::StreamId;
 
 /// The most entries that an approximate trim removes by default, as in Redis.
 const TRIMMED_MAX: usize = 10_000;

@@ -95,7 +95,7 @@ fn a_forged_name_is_not_multiplied() {
 
 #[test]
 fn ids_are_not_checked_without_a_stream_or_a_group() {
-    let invalid = format!("-{}", ringlane_types::stream_id::INVALID_STREAM_ID);
+    let invalid = format!("-{}", ringlane_types::values::stream_id::INVALID_STREAM_ID);
     Bench::new(ValueType::Stream).replies(&[
         (XDel, "bad", ":0"),
         (XAck, "1 group bad", ":0"),

@@ -4,7 +4,7 @@
 use super::{CatchUps, PATIENCE};
 use crate::intents::Clearance;
 use crate::shared::Shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{Effects, Timer, Turn};
 use ringlane_cluster::message::CollectionMessage;
 use ringlane_cluster_types::link::Peer;
@@ -41,7 +41,7 @@ pub(super) struct Export {
 
 impl CatchUps {
     /// Sends a further piece of an export. False if the request is the first of its ticket.
-    pub(super) fn continue_export<S: ReplicaStore, O: Effects>(
+    pub(super) fn continue_export<S: Records, O: Effects>(
         &mut self,
         requester: Requester,
         piece: u32,
@@ -63,7 +63,7 @@ impl CatchUps {
     }
 
     /// Sends a piece of exactly `version` of a large collection, for a replica to stage.
-    pub(crate) fn send_staged<S: ReplicaStore, O: Effects>(
+    pub(crate) fn send_staged<S: Records, O: Effects>(
         &mut self,
         requester: Requester,
         piece: u32,
@@ -85,7 +85,7 @@ impl CatchUps {
     }
 
     /// Replies to the `message` of a core that holds version `held` of `key`.
-    pub(super) fn send_wanted<S: ReplicaStore, O: Effects>(
+    pub(super) fn send_wanted<S: Records, O: Effects>(
         &mut self,
         requester: Requester,
         key: Key<'_>,
@@ -142,7 +142,7 @@ impl CatchUps {
         send_records(requester, has_more, &records, turn);
     }
 
-    fn begin_export<S: ReplicaStore, O: Effects>(
+    fn begin_export<S: Records, O: Effects>(
         &mut self,
         requester: Requester,
         key: Key<'_>,
@@ -172,7 +172,7 @@ impl CatchUps {
     }
 
     /// Sends the next piece of an export, or the last one again.
-    fn send_piece<S: ReplicaStore, O: Effects>(
+    fn send_piece<S: Records, O: Effects>(
         &mut self,
         at: usize,
         piece: u32,
@@ -206,7 +206,7 @@ impl CatchUps {
     }
 
     /// Ends the exports that are no longer being requested. Returns the time of the next check.
-    pub(super) fn end_idle_exports<S: ReplicaStore, O: Effects>(
+    pub(super) fn end_idle_exports<S: Records, O: Effects>(
         &mut self,
         turn: &mut Turn<'_, S, O>,
     ) -> Option<Instant> {

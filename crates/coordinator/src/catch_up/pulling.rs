@@ -8,7 +8,7 @@ use super::{
 };
 use crate::not_stored::may_drop;
 use crate::shared::Shared;
-use crate::store::{Merged, Refusal, ReplicaStore};
+use crate::store::{Merged, Records, Refusal};
 use crate::{CHECK_EVERY, Effects, Timer, Turn};
 use ringlane_cluster::message::{CollectionMessage, IntentMessage, Message};
 use ringlane_cluster_types::link::Peer;
@@ -47,7 +47,7 @@ enum Next {
 impl CatchUps {
     /// Handles a message of a catch-up. Returns what has been received, if the message was awaited.
     #[cold]
-    pub(crate) fn on_message<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_message<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         bytes: &[u8],
@@ -93,7 +93,7 @@ impl CatchUps {
         Some(self.go_on(catch_up, next, shared, turn))
     }
 
-    fn take_piece<S: ReplicaStore, O: Effects>(
+    fn take_piece<S: Records, O: Effects>(
         &mut self,
         catch_up: &mut CatchUp,
         record: &Record<'_>,
@@ -138,7 +138,7 @@ impl CatchUps {
         }
     }
 
-    fn take_records<S: ReplicaStore, O: Effects>(
+    fn take_records<S: Records, O: Effects>(
         &mut self,
         catch_up: &mut CatchUp,
         records: &[u8],
@@ -174,7 +174,7 @@ impl CatchUps {
     }
 
     /// Sends the next request or ends the catch-up.
-    fn go_on<S: ReplicaStore, O: Effects>(
+    fn go_on<S: Records, O: Effects>(
         &mut self,
         mut catch_up: CatchUp,
         next: Next,
@@ -222,7 +222,7 @@ impl CatchUps {
     }
 
     /// Starts queued catch-ups, resends requests, and abandons catch-ups whose source is silent.
-    pub(crate) fn tick<S: ReplicaStore, O: Effects>(
+    pub(crate) fn tick<S: Records, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -257,7 +257,7 @@ impl CatchUps {
     }
 }
 
-fn ask_source<S: ReplicaStore, O: Effects>(
+fn ask_source<S: Records, O: Effects>(
     catch_up: &mut CatchUp,
     clock: &mut VersionClock,
     turn: &mut Turn<'_, S, O>,

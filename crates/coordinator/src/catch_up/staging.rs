@@ -5,7 +5,7 @@
 //! transaction's other keys. A rollback stages the records that it restores in the same way.
 
 use super::{CatchUp, CatchUpTarget, CatchUps, PATIENCE, StagedCopy, Staging};
-use crate::store::{Merged, ReplicaStore};
+use crate::store::{Merged, Records};
 use crate::topology::Topology;
 use crate::{Effects, Timers, Turn};
 use ringlane_cluster_types::identity::NodeKey;
@@ -19,7 +19,7 @@ use ringlane_types::time::Instant;
 
 impl StagedCopy {
     /// Stores the copy if it is newer than the stored record.
-    fn merge<S: ReplicaStore, O>(self, turn: &mut Turn<'_, S, O>) -> Merged {
+    fn merge<S: Records, O>(self, turn: &mut Turn<'_, S, O>) -> Merged {
         let (key, record) = (self.key.get(), &self.record.get());
         match self.import {
             Some(import) => turn.store.merge_imported(key, import, record, turn.now),
@@ -30,7 +30,7 @@ impl StagedCopy {
 
 impl CatchUps {
     /// Starts to stage `version` of `key`, unless that is under way. True if the copy is complete.
-    pub(crate) fn stage<S: ReplicaStore, O: Effects>(
+    pub(crate) fn stage<S: Records, O: Effects>(
         &mut self,
         source: Peer,
         key: Key<'_>,
@@ -47,7 +47,7 @@ impl CatchUps {
     }
 
     /// Starts a catch-up whose result is staged, unless it is under way.
-    fn begin_staging<S: ReplicaStore, O>(
+    fn begin_staging<S: Records, O>(
         &mut self,
         key: Key<'_>,
         lead: CatchUpTarget,
@@ -66,7 +66,7 @@ impl CatchUps {
     }
 
     /// Keeps the complete copy of a staging catch-up.
-    pub(super) fn keep_staged<S: ReplicaStore, O>(
+    pub(super) fn keep_staged<S: Records, O>(
         &mut self,
         catch_up: &mut CatchUp,
         record: &Record<'_>,
@@ -87,7 +87,7 @@ impl CatchUps {
     }
 
     /// Stores the staged copy of `version` of `key`, if there is one.
-    pub(crate) fn merge_staged<S: ReplicaStore, O>(
+    pub(crate) fn merge_staged<S: Records, O>(
         &mut self,
         key: Key<'_>,
         version: Version,
@@ -98,7 +98,7 @@ impl CatchUps {
     }
 
     /// Unstages the copies of a transaction that has committed without this replica.
-    pub(crate) fn commit_staged<S: ReplicaStore, O: Effects>(
+    pub(crate) fn commit_staged<S: Records, O: Effects>(
         &mut self,
         point: Point,
         version: Version,
@@ -119,7 +119,7 @@ impl CatchUps {
     }
 
     /// Requests `version` of a key from `node`. True if it is staged, or does not fit in memory.
-    pub(crate) fn fetch_base<S: ReplicaStore, O>(
+    pub(crate) fn fetch_base<S: Records, O>(
         &mut self,
         key: &KeyBuf,
         node: NodeKey,
@@ -143,7 +143,7 @@ impl CatchUps {
     }
 
     /// Stores the staged replacement of an aborted record of `key`, if there is one.
-    pub(crate) fn merge_base<S: ReplicaStore, O: Effects>(
+    pub(crate) fn merge_base<S: Records, O: Effects>(
         &mut self,
         key: &KeyBuf,
         turn: &mut Turn<'_, S, O>,
@@ -155,7 +155,7 @@ impl CatchUps {
     }
 
     /// Drops the copies of transactions that have timed out. Returns the next expiry time.
-    pub(super) fn expire_staged<S: ReplicaStore, O>(
+    pub(super) fn expire_staged<S: Records, O>(
         &mut self,
         turn: &mut Turn<'_, S, O>,
     ) -> Option<Instant> {

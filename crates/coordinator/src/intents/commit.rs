@@ -17,7 +17,7 @@ use crate::operation::{Kind, Step, Task};
 use crate::operations::Operations;
 use crate::phase::{Ack, Write};
 
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::topology::Topology;
 use crate::transaction_keys::{Decision, Transaction};
 use crate::{Effects, Members, NotStored, Timers, Turn};
@@ -72,7 +72,7 @@ impl Topology {
 impl Intents {
     /// Queues an operation that must not execute before its tag's intents are decided.
     #[cold]
-    pub(crate) fn delays<S: ReplicaStore, O>(
+    pub(crate) fn delays<S: Records, O>(
         &mut self,
         task: &Task,
         topology: &Topology,
@@ -99,7 +99,7 @@ impl Intents {
     /// Queues a message whose reply would disclose a hidden record. Each key comes with the version
     /// that the sender has, which needs no hiding.
     #[cold]
-    pub(crate) fn clear_message<'k, S: ReplicaStore, O>(
+    pub(crate) fn clear_message<'k, S: Records, O>(
         &mut self,
         from: Peer,
         bytes: &[u8],
@@ -160,7 +160,7 @@ impl Intents {
     }
 
     /// Opens the intent of a transaction that has just been executed here, if it needs one.
-    pub(crate) fn open_own<S: ReplicaStore, O: Effects>(
+    pub(crate) fn open_own<S: Records, O: Effects>(
         &mut self,
         task: &Task,
         transaction: &mut Transaction,
@@ -205,7 +205,7 @@ impl Intents {
     }
 
     /// Adds an intent to the table, and to the store if that survives a restart.
-    pub(crate) fn open<S: ReplicaStore, O: Effects>(
+    pub(crate) fn open<S: Records, O: Effects>(
         &mut self,
         point: Point,
         mut intent: Intent,
@@ -224,7 +224,7 @@ impl Intents {
     }
 
     /// Removes an intent from the table and from the store.
-    pub(crate) fn close<S: ReplicaStore, O>(
+    pub(crate) fn close<S: Records, O>(
         &mut self,
         point: Point,
         version: Version,
@@ -240,7 +240,7 @@ impl Intents {
     }
 
     /// Commits an undecided intent and its predecessors.
-    pub(crate) fn commit<S: ReplicaStore, O: Effects>(
+    pub(crate) fn commit<S: Records, O: Effects>(
         &mut self,
         point: Point,
         version: Version,
@@ -269,7 +269,7 @@ impl Intents {
     }
 
     /// Commits the intent of a running operation.
-    pub(crate) fn commit_own<S: ReplicaStore, O: Effects>(
+    pub(crate) fn commit_own<S: Records, O: Effects>(
         &mut self,
         task: &mut Task,
         topology: &Topology,
@@ -282,7 +282,7 @@ impl Intents {
     }
 
     /// Handles what a replica's reply means for the intent of `task`, apart from the count.
-    pub(crate) fn on_write_reply<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_write_reply<S: Records, O: Effects>(
         &mut self,
         node: NodeKey,
         task: &mut Task,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{Intent, Intents, TagIntents};
 use crate::operations::Operations;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::topology::Topology;
 use crate::transaction_keys::Decision;
 use crate::{Timer, Timers, Turn};
@@ -138,7 +138,7 @@ impl Intents {
     /// sender may never have seen. If the sender then lost its data, no report could establish
     /// whether the record builds on the intent. `base` is the base of a guarded write, or else the
     /// record's own version.
-    pub(crate) fn would_bury<S: ReplicaStore, O>(
+    pub(crate) fn would_bury<S: Records, O>(
         &mut self,
         from: Peer,
         key: Key<'_>,
@@ -163,7 +163,7 @@ impl Intents {
     }
 
     /// Drops all intents, because the store is about to be cleared.
-    pub(crate) fn drop_all<S: ReplicaStore, O>(
+    pub(crate) fn drop_all<S: Records, O>(
         &mut self,
         operations: &mut Operations,
         turn: &mut Turn<'_, S, O>,

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use super::Intent;
-use crate::store::{Refusal, ReplicaStore, Scanned};
+use crate::store::{Records, Refusal, Scanned};
 use crate::undo::UndoRecord;
 use ringlane_cluster::message::{CollectionMessage, put_rows, read_record, read_rows};
 use ringlane_cluster_types::identity::{Boot, NodeKey};
@@ -43,7 +43,7 @@ impl IntentParts {
     }
 
     /// Returns the complete intents, and removes the parts of incomplete ones from `store`.
-    pub(super) fn load_all(self, store: &mut impl ReplicaStore, pinned: Databases) -> Vec<Intent> {
+    pub(super) fn load_all(self, store: &mut impl Records, pinned: Databases) -> Vec<Intent> {
         let parts = Vec::from_iter(self.0);
         let same_intent = |(key, (version, _)): &(KeyBuf, (Version, _)),
                            other: &(KeyBuf, (_, _))| {
@@ -76,7 +76,7 @@ impl Intent {
     /// Writes the intent to `store`, up to the first part that the store refuses.
     pub(super) fn persist(
         &mut self,
-        store: &mut impl ReplicaStore,
+        store: &mut impl Records,
         pinned: Databases,
         now: Instant,
     ) -> Result<(), Refusal> {
@@ -91,7 +91,7 @@ impl Intent {
     }
 
     /// Removes the intent from `store`.
-    pub(super) fn erase(&self, store: &mut impl ReplicaStore, pinned: Databases) {
+    pub(super) fn erase(&self, store: &mut impl Records, pinned: Databases) {
         for key in (0..self.stored_parts).filter_map(|part| self.part_key(part, pinned)) {
             store.forget(key.get(), self.version);
         }

@@ -5,7 +5,7 @@ use super::LocalReplica;
 use crate::delta::Draft;
 use crate::operation::{Ending, Origin, Task, Versioning};
 use crate::phase::Write;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::topology::Topology;
 use crate::{Effects, Turn};
 use ringlane_cluster_types::record::Record;
@@ -20,7 +20,7 @@ impl LocalReplica {
     /// Executes a write under `version`, on the record `base` if it is guarded. False if it has
     /// changed nothing.
     #[inline]
-    pub(crate) fn apply<S: ReplicaStore, O: Effects>(
+    pub(crate) fn apply<S: Records, O: Effects>(
         &mut self,
         task: &mut Task,
         base: Option<Version>,
@@ -85,7 +85,7 @@ impl LocalReplica {
     }
 
     /// Records the delta of the request that has just resulted in a large collection.
-    fn remember_own<S: ReplicaStore, O: Effects>(
+    fn remember_own<S: Records, O: Effects>(
         &mut self,
         task: &Task,
         settings: &CoordinatorSettings,
@@ -101,7 +101,7 @@ impl LocalReplica {
     }
 
     /// Keeps the record that a guarded write is about to replace; returns its version.
-    pub(crate) fn keep_prior<S: ReplicaStore, O: Effects>(
+    pub(crate) fn keep_prior<S: Records, O: Effects>(
         &mut self,
         task: &mut Task,
         turn: &mut Turn<'_, S, O>,
@@ -114,7 +114,7 @@ impl LocalReplica {
     }
 
     /// Executes the task's request on the local store.
-    pub(crate) fn execute<S: ReplicaStore, O: Effects>(
+    pub(crate) fn execute<S: Records, O: Effects>(
         &self,
         task: &mut Task,
         version: Version,
@@ -129,7 +129,7 @@ impl LocalReplica {
 
     /// Executes one request on the local store, and appends its response.
     #[inline]
-    pub(crate) fn execute_request<S: ReplicaStore, O: Effects>(
+    pub(crate) fn execute_request<S: Records, O: Effects>(
         &self,
         request: &mut Request<'_>,
         version: Version,
@@ -152,7 +152,7 @@ impl LocalReplica {
 
     /// Returns the version for a blind write, or the operation's ending if none can be used.
     #[inline]
-    pub(crate) fn blind_version<S: ReplicaStore, O: Effects>(
+    pub(crate) fn blind_version<S: Records, O: Effects>(
         &self,
         task: &Task,
         clock: &mut VersionClock,
@@ -189,7 +189,7 @@ impl LocalReplica {
 
     /// Whether a blind write can be made under a fixed version, which no replica has refused. If
     /// the record has that version, it is this very write, made by an earlier attempt.
-    fn is_newest<S: ReplicaStore, O: Effects>(
+    fn is_newest<S: Records, O: Effects>(
         &self,
         version: Version,
         task: &Task,

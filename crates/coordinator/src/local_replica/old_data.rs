@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::LocalReplica;
 use crate::Turn;
-use crate::store::{ReplicaStore, Scanned};
+use crate::store::{Records, Scanned};
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster_types::version::{Version, VersionClock};
@@ -28,7 +28,7 @@ pub(super) struct FreshnessWatermark {
 impl LocalReplica {
     /// Applies the recovery metadata of the data just loaded, and advances `clock` past all of its
     /// records. `visit` sees each record, so that a restart needs only one scan.
-    pub(crate) fn restore<S: ReplicaStore, O>(
+    pub(crate) fn restore<S: Records, O>(
         &mut self,
         recovery_metadata: &RecoveryMetadata,
         clock: &mut VersionClock,
@@ -62,13 +62,13 @@ impl LocalReplica {
     }
 
     /// Discards all records and their recovery metadata.
-    pub(crate) fn clear(&mut self, store: &mut impl ReplicaStore) {
+    pub(crate) fn clear(&mut self, store: &mut impl Records) {
         store.clear();
         self.watermark = FreshnessWatermark::default();
     }
 
     /// Removes all records up to `flushed`.
-    pub(crate) fn flush(&mut self, flushed: &Flushed, store: &mut impl ReplicaStore) {
+    pub(crate) fn flush(&mut self, flushed: &Flushed, store: &mut impl Records) {
         for (databases, version) in flushed.iter() {
             store.flush(databases, version);
         }

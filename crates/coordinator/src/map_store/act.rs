@@ -6,7 +6,7 @@ use ringlane_functions::{CallContext, Change, Item, Scratch, new_value, run};
 use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
-use ringlane_types::placeholder::{self, Encounter};
+use ringlane_types::request::placeholder::{self, Encounter};
 use ringlane_types::request::{
     Arithmetic, Body, Delete, Get, Hit, Marks, Number, Operation, Request, Response, Store,
     StoreMode, Value,

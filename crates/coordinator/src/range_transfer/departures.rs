@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::RangeTransfers;
 use crate::shared::Shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::topology::Topology;
 use crate::{Effects, Turn};
 use ringlane_cluster::message::ForgottenNode;
@@ -16,7 +16,7 @@ use ringlane_ring::NodeIndex;
 
 impl RangeTransfers {
     /// Records whether most nodes are stopping. No source is given up meanwhile.
-    pub(crate) fn on_cluster_stopping<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_cluster_stopping<S: Records, O: Effects>(
         &mut self,
         is_stopping: bool,
         shared: &mut Shared<'_>,
@@ -29,7 +29,7 @@ impl RangeTransfers {
 
     /// Drops the unfinished transfers of a node that has discarded its data outside the ring. Their
     /// sources may have exited, and the node copies all of its ranges when it rejoins.
-    pub(crate) fn abandon<S: ReplicaStore, O: Effects>(
+    pub(crate) fn abandon<S: Records, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -43,7 +43,7 @@ impl RangeTransfers {
     }
 
     /// Stops waiting for a forgotten node.
-    pub(crate) fn on_forgotten<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_forgotten<S: Records, O: Effects>(
         &mut self,
         forgotten: ForgottenNode,
         shared: &mut Shared<'_>,
@@ -60,7 +60,7 @@ impl RangeTransfers {
 
     /// Records the progress of a stopping core. Returns whether all transfers can finish without
     /// its node.
-    pub(super) fn release<S: ReplicaStore, O: Effects>(
+    pub(super) fn release<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         synced_since: Option<u64>,

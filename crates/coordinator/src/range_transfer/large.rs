@@ -6,7 +6,7 @@
 use super::{Pull, RangeTransfers};
 use crate::catch_up::{CatchUpTarget, CatchUps};
 use crate::shared::Shared;
-use crate::store::{Refusal, ReplicaStore};
+use crate::store::{Records, Refusal};
 use crate::{Effects, NotStored, Turn};
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::version::Version;
@@ -32,7 +32,7 @@ impl Pull {
 
 impl RangeTransfers {
     /// Handles data of a large collection. If a pull awaits it, it counts for the rate limit.
-    pub(crate) fn on_arrival<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_arrival<S: Records, O: Effects>(
         &mut self,
         Arrival { key, bytes, ended }: Arrival<'_>,
         shared: &mut Shared<'_>,
@@ -53,7 +53,7 @@ impl RangeTransfers {
     }
 
     /// Requests the collections of due pulls again: a catch-up may be abandoned or not yet started.
-    pub(super) fn await_again<S: ReplicaStore, O: Effects>(
+    pub(super) fn await_again<S: Records, O: Effects>(
         &mut self,
         catch_ups: &mut CatchUps,
         shared: &mut Shared<'_>,
@@ -89,7 +89,7 @@ impl RangeTransfers {
     }
 
     /// Stops waiting for the collections that pass `is_settled`, and advances the unblocked pulls.
-    fn stop_awaiting<S: ReplicaStore, O: Effects>(
+    fn stop_awaiting<S: Records, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use super::RangeTransfers;
 use crate::shared::Shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::topology::Topology;
 use crate::{Effects, Timer, Timers, Turn};
 use ringlane_cluster::message::{LeaveMessage, NodeMessage};
@@ -66,7 +66,7 @@ impl RangeTransfers {
     }
 
     /// Takes the next step if it is due, unless this core still `has_grants` of a former view.
-    pub(crate) fn continue_leaving<S: ReplicaStore, O: Effects>(
+    pub(crate) fn continue_leaving<S: Records, O: Effects>(
         &mut self,
         has_grants: bool,
         shared: &mut Shared<'_>,
@@ -101,7 +101,7 @@ impl RangeTransfers {
 
     /// Handles a request of a stopping core, or a reply to this one.
     #[cold]
-    pub(crate) fn leave_message<S: ReplicaStore, O: Effects>(
+    pub(crate) fn leave_message<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         message: LeaveMessage<'_>,
@@ -153,7 +153,7 @@ impl RangeTransfers {
 }
 
 impl Leaving {
-    fn advance<S: ReplicaStore, O: Effects>(
+    fn advance<S: Records, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,

@@ -3,7 +3,7 @@
 
 use super::{PASS_SHIFT, PULL_BYTES, RangeTransfers};
 use crate::shared::Shared;
-use crate::store::{ReplicaStore, Scanned};
+use crate::store::{Records, Scanned};
 use crate::{Effects, Turn};
 use ringlane_cluster::message::{Message, NodeMessage};
 use ringlane_cluster_types::link::Peer;
@@ -22,7 +22,7 @@ const _: () = assert!(SCAN_RECORDS_MAX.is_multiple_of(LOOK_STEP) && SAMPLE <= SC
 
 impl RangeTransfers {
     /// Serves another node's pull of the ranges that it gained in the epoch in `tag`.
-    pub(crate) fn on_pull<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_pull<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         tag: u64,
@@ -95,7 +95,7 @@ impl RangeTransfers {
 }
 
 /// Estimates from a sample the bytes on a link of the records that another node `wants`.
-fn estimate(store: &mut impl ReplicaStore, now: Instant, wants: impl Fn(Key<'_>) -> bool) -> u64 {
+fn estimate(store: &mut impl Records, now: Instant, wants: impl Fn(Key<'_>) -> bool) -> u64 {
     const AROUND_BYTES: usize = 24;
     let (mut seen, mut bytes) = (0, 0);
     store.scan(0, SAMPLE, now, &mut |Scanned { key, record, .. }: Scanned<'_>| {

@@ -16,7 +16,7 @@ use crate::key_map::KeyMap;
 use crate::leading::{HeldGrant, Waiter};
 use crate::operation::Task;
 use crate::shared::Shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{Effects, Turn};
 use ringlane_cluster::message::{LeaseMessage, OperationId};
 use ringlane_cluster::timescale::stretched;
@@ -158,7 +158,7 @@ impl ReadCache {
     }
 
     /// Whether this core or another may serve a copy of `key` that is older than the stored record.
-    pub(crate) fn has_outdated_lease<S: ReplicaStore, O>(
+    pub(crate) fn has_outdated_lease<S: Records, O>(
         &mut self,
         key: Key<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -180,7 +180,7 @@ impl ReadCache {
     }
 
     /// Handles a message about a lease. Returns the operations that no longer wait for a holder.
-    pub(crate) fn on_lease_message<S: ReplicaStore, O: Effects>(
+    pub(crate) fn on_lease_message<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         message: &LeaseMessage<'_>,
@@ -205,7 +205,7 @@ impl ReadCache {
         Vec::new()
     }
 
-    fn grant<S: ReplicaStore, O: Effects>(
+    fn grant<S: Records, O: Effects>(
         &mut self,
         holder: Peer,
         request: &LeaseMessage<'_>,
@@ -246,7 +246,7 @@ impl ReadCache {
 
     /// Revokes all leases of `key`, of which the operation `id` has written or read a newer record.
     #[inline]
-    pub(crate) fn revoke_leases<S: ReplicaStore, O: Effects>(
+    pub(crate) fn revoke_leases<S: Records, O: Effects>(
         &mut self,
         id: OperationId,
         key: Key<'_>,

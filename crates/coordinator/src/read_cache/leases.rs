@@ -25,7 +25,7 @@ use crate::hot_keys::COUNTED_MAX;
 use crate::key_map::KeyMap;
 use crate::operation::{Kind, Origin, Task};
 use crate::shared::Shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::topology::Topology;
 use crate::{ClientRef, Effects, Turn};
 use arrayvec::ArrayVec;
@@ -132,7 +132,7 @@ impl ReadCache {
 
     /// Serves a client's read of a hot key from a lease, if there is one. Requests a lease if that
     /// is worthwhile, unless a transaction has locked the key's tag.
-    pub(crate) fn reply_by_lease<S: ReplicaStore, O: Effects>(
+    pub(crate) fn reply_by_lease<S: Records, O: Effects>(
         &mut self,
         task: &mut Task,
         is_locked: bool,
@@ -181,7 +181,7 @@ impl ReadCache {
         true
     }
 
-    fn ask_for_lease<S: ReplicaStore, O: Effects>(
+    fn ask_for_lease<S: Records, O: Effects>(
         &mut self,
         task: &Task,
         shared: &mut Shared<'_>,

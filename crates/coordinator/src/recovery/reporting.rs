@@ -4,7 +4,7 @@
 use crate::range_transfer::RangeTransfers;
 use crate::shared::Shared;
 
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::{Effects, Turn};
 use ringlane_cluster::message::{Entry, IntentMessage, KeyReport, ReplicaReport};
 use ringlane_cluster::view::Source;
@@ -12,7 +12,7 @@ use ringlane_cluster_types::link::Peer;
 use ringlane_ring::Point;
 
 /// Replies to an inquiry, regardless of this core's view.
-pub(crate) fn send_report<S: ReplicaStore, O: Effects>(
+pub(crate) fn send_report<S: Records, O: Effects>(
     to: Peer,
     ticket: u64,
     entries: &[u8],

@@ -2,7 +2,7 @@
 //! rollback.
 
 use super::work::{ARGUMENT_BYTES_PER_WORK, COPIED_BYTES_PER_WORK, REQUEST_WORK, Refusal, Work};
-use super::{Effects, ReplicaStore, StepRunner, Turn, Version};
+use super::{Effects, Records, StepRunner, Turn, Version};
 use crate::delta::Draft;
 use crate::unconfirmed_writes::Held;
 use crate::undo::UndoRecord;
@@ -85,7 +85,7 @@ impl Steps {
 
 impl StepRunner<'_> {
     /// Checks conditions and reply sizes before any step executes, so that little has to be undone.
-    pub(super) fn check_steps<S: ReplicaStore, O: Effects>(
+    pub(super) fn check_steps<S: Records, O: Effects>(
         &mut self,
         list: &[u8],
         reply_limit: usize,
@@ -127,7 +127,7 @@ impl StepRunner<'_> {
     }
 
     /// Executes the steps of `list` until the slice is over. Returns true if none is left.
-    pub(super) fn execute_steps<S: ReplicaStore, O: Effects>(
+    pub(super) fn execute_steps<S: Records, O: Effects>(
         &mut self,
         steps: &mut Steps,
         work: &mut Work<'_>,
@@ -162,7 +162,7 @@ impl StepRunner<'_> {
     }
 
     /// Records the state of a key for WATCH.
-    fn inspect<S: ReplicaStore, O: Effects>(
+    fn inspect<S: Records, O: Effects>(
         &mut self,
         steps: &mut Steps,
         work: &mut Work<'_>,
@@ -185,7 +185,7 @@ impl StepRunner<'_> {
     /// Executes one request of a transaction and appends its response. Keeps the replaced record,
     /// and records any change to a collection. A key that no step names is added to the transaction
     /// if it has the same tag.
-    fn execute_in_transaction<S: ReplicaStore, O: Effects>(
+    fn execute_in_transaction<S: Records, O: Effects>(
         &mut self,
         is_trial: &mut bool,
         work: &mut Work<'_>,
@@ -257,7 +257,7 @@ impl StepRunner<'_> {
 
     /// Adds a key to a transaction, and returns its index. The run continues on the local record,
     /// to find further keys, but its result counts only if no other node can have a newer record.
-    fn discover<S: ReplicaStore, O: Effects>(
+    fn discover<S: Records, O: Effects>(
         &mut self,
         is_trial: &mut bool,
         work: &mut Work<'_>,
@@ -285,7 +285,7 @@ impl StepRunner<'_> {
 
 /// Returns the refusal for a step that failed midway through the large collection of `key`. If the
 /// original collection has expired, the transaction reruns without it. Else memory ran out.
-fn refusal_for_loss<S: ReplicaStore, O>(
+fn refusal_for_loss<S: Records, O>(
     key: Key<'_>,
     Work { transaction, .. }: &Work<'_>,
     turn: &mut Turn<'_, S, O>,

@@ -15,7 +15,7 @@ use crate::intents::{Clearance, Intent, needs_staging};
 use crate::operations::Operations;
 use crate::replica::{reply_read, reply_write};
 use crate::shared::Shared;
-use crate::store::{Merged, ReplicaStore, SliceMark};
+use crate::store::{Merged, Records, SliceMark};
 use crate::undo::UndoRecord;
 use crate::{Effects, Timer, Turn};
 use ringlane_cluster::message::{
@@ -49,11 +49,11 @@ pub(super) struct Pass {
     pub version: Version,
     /// Where the next entry begins.
     at: usize,
-    stage: Stage,
+    stage: PassStage,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum PassStage {
     /// Makes the promises, and collects records newer than the reader's, up to one message's size.
     Promising { records: Vec<u8>, is_complete: bool },
     /// Checks whether a key conflicts with the write, or needs a catch-up first.
@@ -68,7 +68,7 @@ impl Pass {
     pub(super) fn begin<'m>(from: Peer, message: &TransactionMessage<'m>) -> (Self, u64, &'m [u8]) {
         let (operation, stamp, version, entries, stage) = match *message {
             TransactionMessage::Read { operation, stamp, promise, entries } => {
-                let stage = Stage::Promising { records: Vec::new(), is_complete: true };
+                let stage = PassStage::Promising { records: Vec::new(), is_complete: true };
                 (operation, stamp, promise, entries, stage)
             }
             TransactionMessage::Write {
@@ -79,7 +79,7 @@ impl Pass {
                 state,
                 entries,
             } => {
-                let stage = Stage::Judging { is_promised, state, is_behind: false };
+                let stage = PassStage::Judging { is_promised, state, is_behind: false };
                 (operation, stamp, version, entries, stage)
             }
             TransactionMessage::Records { .. } => unreachable!("a reply goes to its operation"),
@@ -88,7 +88,7 @@ impl Pass {
     }
 
     /// Refuses the message with the outcome for its kind.
-    pub(super) fn refuse<S: ReplicaStore, O: Effects>(
+    pub(super) fn refuse<S: Records, O: Effects>(
         &self,
         read: ReadOutcome<'_>,
         write: WriteOutcome,
@@ -96,7 +96,7 @@ impl Pass {
     ) {
         let Some(operation) = self.operation else { return };
         match self.stage {
-            Stage::Promising { .. } => reply_read(self.from, operation, read, turn),
+            PassStage::Promising { .. } => reply_read(self.from, operation, read, turn),
             _ => reply_write(self.from, operation, write, turn),
         }
     }
@@ -110,7 +110,7 @@ impl ReplicaWork {
     /// Bytes of the message and of the reply so far.
     pub(crate) fn bytes(&self) -> usize {
         match &self.pass.stage {
-            Stage::Promising { records, .. } => self.entries.len() + records.len(),
+            PassStage::Promising { records, .. } => self.entries.len() + records.len(),
             _ => self.entries.len(),
         }
     }
@@ -141,7 +141,7 @@ pub(super) struct Participant<'c> {
 
 impl Participant<'_> {
     /// Whether this core's intents let it handle a message now.
-    pub(super) fn clear_entries<S: ReplicaStore, O: Effects>(
+    pub(super) fn clear_entries<S: Records, O: Effects>(
         &mut self,
         &Pass { from, ref stage, .. }: &Pass,
         bytes: &[u8],
@@ -152,7 +152,7 @@ impl Participant<'_> {
         if intents.is_empty() {
             return Clearance::Proceed;
         }
-        let Stage::Judging { state, .. } = stage else {
+        let PassStage::Judging { state, .. } = stage else {
             let keys = Entry::all(entries).map(|entry| (entry.key, entry.known));
             return intents.clear_message(from, bytes, keys, settings, turn);
         };
@@ -169,7 +169,7 @@ impl Participant<'_> {
     }
 
     /// Runs the next slice of a message. Returns true if the message is complete.
-    pub(super) fn run_slice<S: ReplicaStore, O: Effects>(
+    pub(super) fn run_slice<S: Records, O: Effects>(
         &mut self,
         work: &mut ReplicaWork,
         pace: Pace,
@@ -183,14 +183,14 @@ impl Participant<'_> {
                 return true;
             }
         }
-        let is_whole = !matches!(work.pass.stage, Stage::Applying { .. });
+        let is_whole = !matches!(work.pass.stage, PassStage::Applying { .. });
         turn.store.record_slice(if is_whole { SliceMark::Ends } else { SliceMark::Pauses });
         false
     }
 
     /// Processes the next entry, or a part of it. Returns true if the reply to the message has been
     /// sent.
-    pub(super) fn take_entry<S: ReplicaStore, O: Effects>(
+    pub(super) fn take_entry<S: Records, O: Effects>(
         &mut self,
         pass: &mut Pass,
         entries: &[u8],
@@ -204,7 +204,7 @@ impl Participant<'_> {
         slice.spend(LOOK_WORK);
         let Shared { replica, clock, .. } = &mut self.shared;
         match &mut pass.stage {
-            Stage::Promising { records, is_complete } => {
+            PassStage::Promising { records, is_complete } => {
                 if let Err(outcome) = replica.promise(entry.key, version, clock, turn) {
                     operation.into_iter().for_each(|id| reply_read(from, id, outcome, turn));
                     return true;
@@ -213,7 +213,7 @@ impl Participant<'_> {
                 *is_complete = *is_complete && self.add_newer(from, version, &entry, records, turn);
                 slice.spend(LOOK_WORK + (records.len() - before) / COPIED_BYTES_PER_WORK);
             }
-            Stage::Judging { is_promised, state, is_behind } => {
+            PassStage::Judging { is_promised, state, is_behind } => {
                 // Only the predecessor's own record proves that the predecessor was applied here.
                 let is_chained =
                     matches!(*state, CommitState::Undecided(Some(oldest)) if entry.known >= oldest);
@@ -228,7 +228,7 @@ impl Participant<'_> {
                 *is_behind |= is_chained && turn.held_version(entry.key) < entry.known
                     || self.catches_up_with(from, &entry, *state, turn);
             }
-            Stage::Applying { outcome, repeated } => {
+            PassStage::Applying { outcome, repeated } => {
                 if let Some(record) = &entry.record {
                     match self.apply_part(from, entry.key, record, repeated, slice, turn) {
                         None => return false,
@@ -245,7 +245,7 @@ impl Participant<'_> {
 
     /// Ends a stage after its last entry. Returns true if that completes the message, including its
     /// reply.
-    fn end_stage<S: ReplicaStore, O: Effects>(
+    fn end_stage<S: Records, O: Effects>(
         &mut self,
         pass: &mut Pass,
         entries: &[u8],
@@ -253,7 +253,7 @@ impl Participant<'_> {
     ) -> bool {
         let (to, Shared { settings, topology, intents, .. }) = (pass.from, &mut self.shared);
         match (&pass.stage, pass.operation) {
-            (&Stage::Judging { is_behind: false, state, .. }, _) => {
+            (&PassStage::Judging { is_behind: false, state, .. }, _) => {
                 match state {
                     CommitState::Undecided(_) if topology.do_replicas_keep_intents() => {
                         self.open_replica_intent(to.node, pass.version, entries, turn);
@@ -266,14 +266,16 @@ impl Participant<'_> {
                     }
                     _ => {}
                 }
-                pass.stage = Stage::Applying { outcome: WriteOutcome::Applied, repeated: 0 };
+                pass.stage = PassStage::Applying { outcome: WriteOutcome::Applied, repeated: 0 };
                 pass.at = 0;
                 return false;
             }
             (_, None) => {}
-            (Stage::Judging { .. }, Some(id)) => reply_write(to, id, WriteOutcome::Behind, turn),
-            (Stage::Applying { outcome, .. }, Some(id)) => reply_write(to, id, *outcome, turn),
-            (&Stage::Promising { records: ref entries, is_complete }, Some(operation)) => {
+            (PassStage::Judging { .. }, Some(id)) => {
+                reply_write(to, id, WriteOutcome::Behind, turn)
+            }
+            (PassStage::Applying { outcome, .. }, Some(id)) => reply_write(to, id, *outcome, turn),
+            (&PassStage::Promising { records: ref entries, is_complete }, Some(operation)) => {
                 if entries.len() > settings.long_bytes && !turn.effects.takes_long_reply(to) {
                     reply_read(to, operation, ReadOutcome::NotReady, turn);
                 } else if let Some(out) = turn.effects.buffer_for(to) {
@@ -285,7 +287,7 @@ impl Participant<'_> {
     }
 
     /// Opens the intent of another coordinator's transaction, which is about to be applied here.
-    fn open_replica_intent<S: ReplicaStore, O: Effects>(
+    fn open_replica_intent<S: Records, O: Effects>(
         &mut self,
         coordinator: NodeKey,
         version: Version,
@@ -327,7 +329,7 @@ impl Participant<'_> {
 
     /// Adds a key's record to `records` if it is newer than the reader's, or only its version if it
     /// is older. Returns false if the record does not fit.
-    fn add_newer<S: ReplicaStore, O: Effects>(
+    fn add_newer<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         promise: Version,
@@ -361,7 +363,7 @@ impl Participant<'_> {
 
     /// Starts a catch-up if an entry is a large collection that cannot be derived from the local
     /// record. Returns whether the write has to wait for it.
-    fn catches_up_with<S: ReplicaStore, O: Effects>(
+    fn catches_up_with<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         &Entry { key, record, .. }: &Entry<'_>,
@@ -386,7 +388,7 @@ impl Participant<'_> {
 
     /// Stores a record. For a delta, replays some or all of the commands after the first `repeated`
     /// bytes. Returns `None` if more commands remain.
-    fn apply_part<S: ReplicaStore, O: Effects>(
+    fn apply_part<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         key: Key<'_>,

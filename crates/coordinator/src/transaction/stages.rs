@@ -12,7 +12,7 @@ use super::StepRunner;
 use super::executing::Steps;
 use super::work::{COPIED_BYTES_PER_WORK, LOOK_WORK, Pace, REQUEST_WORK, Refusal, Slice, Work};
 use crate::operation::{Ending, Step, Task};
-use crate::store::{ReplicaStore, SliceMark};
+use crate::store::{Records, SliceMark};
 use crate::transaction_keys::{KeyState, Transaction};
 use crate::{Effects, Members, Turn};
 use ringlane_cluster::message::Entry;
@@ -39,7 +39,7 @@ const TOO_SLOW: &[u8] =
 
 /// The stage of a run. All stages except `Executing` iterate over the keys.
 #[derive(Clone, Copy, Debug)]
-enum Stage {
+enum RunStage {
     /// Checks whether the keys have changed since replicas promised the transaction's version.
     Preparing,
     Executing,
@@ -54,7 +54,7 @@ enum Stage {
 /// The progress of one run of a transaction.
 #[derive(Debug)]
 pub(crate) struct Run {
-    stage: Stage,
+    stage: RunStage,
     /// The key that is next in this stage.
     at: usize,
     pub members: Members,
@@ -73,7 +73,7 @@ impl Run {
     /// Creates a run that begins `now`, for the replicas `members`.
     pub(super) fn new(members: Members, now: Instant) -> Self {
         Self {
-            stage: Stage::Preparing,
+            stage: RunStage::Preparing,
             at: 0,
             members,
             has_logged_too_much: false,
@@ -85,14 +85,14 @@ impl Run {
         }
     }
 
-    fn enter(&mut self, stage: Stage) {
+    fn enter(&mut self, stage: RunStage) {
         (self.stage, self.at) = (stage, 0);
     }
 
     /// Prepares a further slice. The run is undone if the store must be consistent at once, if it
     /// has logged too much, or if too little of the operation's `timeout` is left before the
     /// deadline `until`.
-    pub(super) fn resume<S: ReplicaStore, O>(
+    pub(super) fn resume<S: Records, O>(
         &mut self,
         pace: Pace,
         until: Instant,
@@ -111,16 +111,18 @@ impl Run {
     }
 
     /// Starts to undo the run, unless its outcome is decided.
-    fn refuse<S: ReplicaStore, O>(&mut self, refusal: Refusal, turn: &mut Turn<'_, S, O>) {
+    fn refuse<S: Records, O>(&mut self, refusal: Refusal, turn: &mut Turn<'_, S, O>) {
         match self.stage {
             // Skip the keys: any changes that they record from an earlier run are already undone.
-            Stage::Preparing => (self.stage, self.at) = (Stage::Restoring(refusal), usize::MAX),
-            Stage::Executing | Stage::Collecting => {
+            RunStage::Preparing => {
+                (self.stage, self.at) = (RunStage::Restoring(refusal), usize::MAX)
+            }
+            RunStage::Executing | RunStage::Collecting => {
                 turn.store.end_checkpoints(true, turn.now);
                 let may_pass = self.steps.is_trial && !matches!(refusal, Refusal::TooSlow);
-                self.enter(Stage::Removing(if may_pass { Refusal::Overtaken } else { refusal }));
+                self.enter(RunStage::Removing(if may_pass { Refusal::Overtaken } else { refusal }));
             }
-            Stage::Committing | Stage::Removing(_) | Stage::Restoring(_) => {}
+            RunStage::Committing | RunStage::Removing(_) | RunStage::Restoring(_) => {}
         }
     }
 }
@@ -141,7 +143,7 @@ pub(super) enum SliceEnd {
 
 impl StepRunner<'_> {
     /// Runs a slice that has begun. The last slice leaves the response in `task`.
-    pub(super) fn run_slice<S: ReplicaStore, O: Effects>(
+    pub(super) fn run_slice<S: Records, O: Effects>(
         &mut self,
         task: &mut Task,
         run: &mut Run,
@@ -223,7 +225,7 @@ impl StepRunner<'_> {
     }
 
     /// Advances the run by one step. Returns the outcome once the store is consistent.
-    fn advance<S: ReplicaStore, O: Effects>(
+    fn advance<S: Records, O: Effects>(
         &mut self,
         run: &mut Run,
         work: &mut Work<'_>,
@@ -234,34 +236,34 @@ impl StepRunner<'_> {
         run.at += usize::from(at.is_some());
         let mut done = Ok(());
         match (run.stage, at) {
-            (Stage::Preparing, Some(at)) => self.prepare_key(run, work, at, task, turn),
-            (Stage::Preparing, None) => {
+            (RunStage::Preparing, Some(at)) => self.prepare_key(run, work, at, task, turn),
+            (RunStage::Preparing, None) => {
                 work.transaction.frees_first = None;
                 done = self.end_preparation(run, task, turn);
             }
-            (Stage::Executing, _) => done = self.execute_stage(run, work, task, turn),
-            (Stage::Collecting, Some(at)) => done = self.collect_key(work, at, task, turn),
-            (Stage::Collecting, None) => {
+            (RunStage::Executing, _) => done = self.execute_stage(run, work, task, turn),
+            (RunStage::Collecting, Some(at)) => done = self.collect_key(work, at, task, turn),
+            (RunStage::Collecting, None) => {
                 turn.store.end_checkpoints(false, turn.now);
-                run.enter(Stage::Committing);
+                run.enter(RunStage::Committing);
             }
-            (Stage::Committing, Some(at)) => self.commit_key(work, at, task, turn),
-            (Stage::Committing, None) => return Some(Ok(())),
-            (Stage::Removing(_), Some(at)) => {
+            (RunStage::Committing, Some(at)) => self.commit_key(work, at, task, turn),
+            (RunStage::Committing, None) => return Some(Ok(())),
+            (RunStage::Removing(_), Some(at)) => {
                 let state = &mut work.transaction.keys[at];
                 state.undo.take().iter_mut().for_each(|undo| undo.release(turn.store));
                 work.slice.spend(if state.prior.is_some() { REQUEST_WORK } else { 0 });
                 state.remove(work.version, turn);
             }
-            (Stage::Removing(refusal), None) => run.enter(Stage::Restoring(refusal)),
-            (Stage::Restoring(_), Some(at)) => {
+            (RunStage::Removing(refusal), None) => run.enter(RunStage::Restoring(refusal)),
+            (RunStage::Restoring(_), Some(at)) => {
                 let state = &work.transaction.keys[at];
                 let work_of = |bytes| REQUEST_WORK + bytes / COPIED_BYTES_PER_WORK;
                 work.slice.spend(state.prior.as_ref().map_or(0, |it| work_of(it.value_bytes())));
                 state.restore(turn);
                 work.transaction.reset(at);
             }
-            (Stage::Restoring(refusal), None) => {
+            (RunStage::Restoring(refusal), None) => {
                 work.transaction.end_run(run.steps.has_begun);
                 return Some(Err(refusal));
             }
@@ -270,7 +272,7 @@ impl StepRunner<'_> {
         None
     }
 
-    fn prepare_key<S: ReplicaStore, O: Effects>(
+    fn prepare_key<S: Records, O: Effects>(
         &self,
         run: &mut Run,
         work: &mut Work<'_>,
@@ -292,7 +294,7 @@ impl StepRunner<'_> {
         (*known, *is_used) = (version, false);
     }
 
-    fn end_preparation<S: ReplicaStore, O: Effects>(
+    fn end_preparation<S: Records, O: Effects>(
         &mut self,
         run: &mut Run,
         task: &Task,
@@ -308,11 +310,11 @@ impl StepRunner<'_> {
             return Err(if could_fit { Refusal::Busy } else { Refusal::TooLarge });
         }
         self.check_steps(steps_in(task), task.reply_limit().0 as usize, turn)?;
-        run.enter(Stage::Executing);
+        run.enter(RunStage::Executing);
         Ok(())
     }
 
-    fn execute_stage<S: ReplicaStore, O: Effects>(
+    fn execute_stage<S: Records, O: Effects>(
         &mut self,
         run: &mut Run,
         work: &mut Work<'_>,
@@ -327,12 +329,12 @@ impl StepRunner<'_> {
             return Err(Refusal::Overtaken);
         }
         work.transaction.entries.clear();
-        run.enter(Stage::Collecting);
+        run.enter(RunStage::Collecting);
         Ok(())
     }
 
     /// Adds a key to the write message for the replicas, if that stays within the size limit.
-    fn collect_key<S: ReplicaStore, O: Effects>(
+    fn collect_key<S: Records, O: Effects>(
         &mut self,
         work: &mut Work<'_>,
         at: usize,
@@ -358,7 +360,7 @@ impl StepRunner<'_> {
     }
 
     /// Revokes the leases of a written key and records the unconfirmed write, before it is sent.
-    fn commit_key<S: ReplicaStore, O: Effects>(
+    fn commit_key<S: Records, O: Effects>(
         &mut self,
         work: &mut Work<'_>,
         at: usize,

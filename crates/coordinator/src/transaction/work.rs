@@ -1,7 +1,7 @@
 //! A transaction's work budget for one turn (event-loop iteration), and the reasons why a
 //! transaction can be refused. Work is counted, not timed.
 
-use super::{ReplicaStore, Transaction, Turn, Version};
+use super::{Records, Transaction, Turn, Version};
 use ringlane_types::Budget;
 
 /// The work units charged for examining a key, and for executing a request or storing a record.
@@ -58,7 +58,7 @@ pub(super) struct Slice {
 
 impl Slice {
     /// Creates a budget of `work` units, or an unlimited one for `Pace::Settle`.
-    pub(super) fn new<S: ReplicaStore, O>(pace: Pace, work: usize, turn: &Turn<'_, S, O>) -> Self {
+    pub(super) fn new<S: Records, O>(pace: Pace, work: usize, turn: &Turn<'_, S, O>) -> Self {
         let units =
             if pace == Pace::Slice { work.try_into().unwrap_or(u32::MAX) } else { u32::MAX };
         Self { budget: Budget::new(units), work_before: turn.store.work() }
@@ -69,7 +69,7 @@ impl Slice {
     }
 
     /// Whether the budget is spent, counting the store's work during the slice.
-    pub(super) fn is_spent<S: ReplicaStore, O>(&self, turn: &Turn<'_, S, O>) -> bool {
+    pub(super) fn is_spent<S: Records, O>(&self, turn: &Turn<'_, S, O>) -> bool {
         turn.store.work().wrapping_sub(self.work_before) >= self.budget.left()
     }
 }

@@ -10,7 +10,7 @@ use crate::operation::{Ending, Operation, Origin, Step, Task, Versioning};
 use crate::phase::{Ack, Phase, Write};
 use crate::replicas::State;
 use crate::shared::shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::transaction_keys::Decision;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster_types::version::Version;
@@ -19,7 +19,7 @@ impl Coordinator {
     /// Keeps the record that a blind write is about to replace, if the write may have to be undone.
     /// Returns false if it may have to be, but the record is too long to copy, or is this very write
     /// from another coordinator.
-    pub(super) fn keep_overwritten<S: ReplicaStore, O: Effects>(
+    pub(super) fn keep_overwritten<S: Records, O: Effects>(
         &mut self,
         task: &mut Task,
         turn: &mut Turn<'_, S, O>,
@@ -66,7 +66,7 @@ impl Coordinator {
 
     /// Continues a blind write that lacks its quorum because replicas know of a newer version.
     #[cold]
-    pub(super) fn blind_write_refused<S: ReplicaStore, O: Effects>(
+    pub(super) fn blind_write_refused<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,

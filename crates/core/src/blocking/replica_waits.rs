@@ -9,13 +9,13 @@
 use std::time::Duration;
 
 use super::UNBLOCKED;
+use crate::clients::wait_queue::WaitQueue;
 use crate::commits::{Commits, LogPoint};
 use crate::connection::{Life, List};
 use crate::context::{CoreContext, encoded};
 use crate::core_message::{CensusMessage, CoreMessage, ReplyTo};
 use crate::links::LinkTable;
 use crate::mesh::Mesh;
-use crate::wait_queue::WaitQueue;
 use ringlane_cluster_types::status::Health;
 use ringlane_coordinator::AckCount;
 use ringlane_engine::{AckCountRequester, Engine};

@@ -1,7 +1,7 @@
-//! What the two ends of a [tunnel](ringlane_engine::forwarding) have to know of their connections.
+//! What the two ends of a [tunnel](ringlane_engine::tunnel) have to know of their connections.
 
 use super::{Connection, Input, Life, List};
-use ringlane_engine::forwarding::InputEnd;
+use ringlane_engine::tunnel::InputEnd;
 
 impl Connection {
     /// How much more input the connection has.

@@ -105,9 +105,9 @@ impl CoreState {
                 self.departures.begin(cx.clients, to.token, core);
             }
             CommandPlan::TakeWork(query) => self.sidecars.hand_out(cx, to, query),
-            CommandPlan::Audit(query) => crate::backing::audit(cx, to, &query),
+            CommandPlan::Audit(query) => super::backing::audit(cx, to, &query),
             CommandPlan::Follow(prefixes) => {
-                crate::backing::follow(cx, to, &prefixes);
+                super::backing::follow(cx, to, &prefixes);
                 self.has_remote_work |= self.engine.has_backed_keys();
             }
             CommandPlan::Stop => {

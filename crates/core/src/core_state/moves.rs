@@ -1,5 +1,5 @@
 //! Hands a connection over to another core, and takes one over: see
-//! [`connection_moves`](crate::connection_moves).
+//! [`connection_moves`](super::connection_moves).
 
 use super::CoreState;
 use crate::context::CoreContext;

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
 
-use crate::clock::Clock;
 use crate::connection::transport::Transport;
 use crate::connection::{Connection, List};
+use crate::node::clock::Clock;
 use ringlane_io::layer::{LayerEvent, ReceiveOutcome, Steps};
 
 /// Capacity that the buffer for received bytes may retain.

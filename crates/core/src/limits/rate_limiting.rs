@@ -13,12 +13,12 @@ use std::time::Duration;
 use log::Level;
 
 use crate::clients::Clients;
+use crate::clients::wait_queue::WaitQueue;
 use crate::connection::memory::UNCOUNTED_BYTES;
 use crate::connection::{Connection, List};
 use crate::context::CoreContext;
 use crate::node::SharedNode;
-use crate::quota::{Meter, Owner, QuotaShare, Resource, UserShare};
-use crate::wait_queue::WaitQueue;
+use crate::node::quota::{Meter, Owner, QuotaShare, Resource, UserShare};
 use ringlane_config::{AddressLimits, ListenerKind, TransportKind};
 use ringlane_engine::Stop;
 use ringlane_types::Budget;

@@ -14,7 +14,7 @@ use crate::shared_replication::SharedReplication;
 use ringlane_cluster_types::quorum::AgreedQuorums;
 use ringlane_config::Config;
 use ringlane_config::live::{self, Assignment, SettingChange};
-use ringlane_engine::forwarding::is_event_setting;
+use ringlane_engine::tunnel::is_event_setting;
 use ringlane_pubsub::SoftLimit;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::Users;

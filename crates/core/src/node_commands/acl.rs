@@ -9,17 +9,19 @@ use std::sync::atomic::Ordering::Relaxed;
 use log::Level;
 
 use super::command_plan::CommandPlan;
-use crate::audit::AuditEvent;
 use crate::clients::Clients;
 use crate::connection::{Connection, Life, List};
 use crate::context::CoreContext;
 use crate::node::SharedNode;
+use crate::node::audit::AuditEvent;
 use ringlane_engine::Denied;
 use ringlane_protocol::resp::{AclQuery, RespCommand};
 use ringlane_protocol::{Decoder, is_command};
 use ringlane_types::data::DataWriter;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::DEFAULT_USER;
+
+pub(crate) mod users_file;
 
 /// Longest list of users in bytes; a longer one is refused.
 const LIST_BYTES_MAX: usize = 64 << 10;

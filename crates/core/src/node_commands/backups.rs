@@ -10,7 +10,7 @@ use crate::connection::Life;
 use crate::context::{CoreContext, encoded};
 use crate::core_message::{CoreMessage, CoreQuery, KeySlots, KeysQuery, ReplyTo};
 use crate::mesh::Mesh;
-use crate::shared_backups::{
+use crate::node::shared_backups::{
     BUSY, BackupQuery, BackupRequest, BackupSource, ClientBackup, Ending, Question,
 };
 use ringlane_cluster_types::link::Peer;

@@ -19,14 +19,14 @@ use ringlane_types::time::Instant;
 pub(crate) struct ClusterFlush {
     databases: Databases,
     delayed_until: Option<Instant>,
-    stage: Stage,
+    stage: FlushStage,
     /// The barrier of this stage has missed the leader of a group.
     has_failed: bool,
 }
 
 /// What a flush waits for, in order.
 #[derive(Clone, Copy)]
-enum Stage {
+enum FlushStage {
     LocalVersions,
     RemoteVersions,
     LocalFlush(Version),
@@ -39,7 +39,7 @@ impl ClusterFlush {
     /// The error of a flush that has ended, if any.
     pub(super) fn failure(&self) -> Option<Response<'static>> {
         self.has_failed.then_some(match self.stage {
-            Stage::Cancelled => {
+            FlushStage::Cancelled => {
                 Response::QuorumNotReached { needed: 1, reached: 0, is_unapplied: true }
             }
             _ => Response::Uncertain,
@@ -51,7 +51,7 @@ impl ClusterFlush {
         Self {
             databases,
             delayed_until: (at > now).then_some(at),
-            stage: Stage::LocalVersions,
+            stage: FlushStage::LocalVersions,
             has_failed: false,
         }
     }
@@ -80,38 +80,38 @@ impl NodeCommands {
             core_count as usize
         };
         (flush.stage, command.waiting) = match flush.stage {
-            Stage::RemoteFlush | Stage::Cancelled => return false,
+            FlushStage::RemoteFlush | FlushStage::Cancelled => return false,
             stage if flush.has_failed || command.collected.is_found => {
-                if matches!(stage, Stage::RemoteVersions) {
+                if matches!(stage, FlushStage::RemoteVersions) {
                     coordinator.cancel_flush();
                 }
                 (
-                    Stage::Cancelled,
+                    FlushStage::Cancelled,
                     query_all(CoreQuery::FlushUpTo(Databases::NONE, now, Version::NONE)),
                 )
             }
-            Stage::LocalVersions => {
+            FlushStage::LocalVersions => {
                 coordinator.pass_version(command.collected.newest);
                 coordinator.begin_barrier(number, Flushed::NOTHING, now);
-                (Stage::RemoteVersions, 1)
+                (FlushStage::RemoteVersions, 1)
             }
-            Stage::RemoteVersions => {
+            FlushStage::RemoteVersions => {
                 let version = coordinator.next_version(now);
                 // Not the current time: another core's turn may have begun earlier.
                 let at = flush.delayed_until.unwrap_or_default();
                 (
-                    Stage::LocalFlush(version),
+                    FlushStage::LocalFlush(version),
                     query_all(CoreQuery::FlushUpTo(flush.databases, at, version)),
                 )
             }
-            Stage::LocalFlush(version) => {
+            FlushStage::LocalFlush(version) => {
                 let is_due = flush.delayed_until.is_none_or(|at| at <= now);
                 if !is_due {
                     coordinator.cancel_flush();
                     return false;
                 }
                 coordinator.begin_barrier(number, Flushed::of(flush.databases, version), now);
-                (Stage::RemoteFlush, 1)
+                (FlushStage::RemoteFlush, 1)
             }
         };
         true

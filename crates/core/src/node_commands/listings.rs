@@ -23,6 +23,8 @@ use ringlane_types::key::Database;
 use ringlane_types::request::Hit;
 use ringlane_types::time::Instant;
 
+pub(crate) mod big_keys;
+
 /// Items that a core lists before it continues serving.
 const ITEMS_AT_ONCE: u32 = 64;
 /// Connections listed at a time: each costs about two microseconds, mostly in the kernel.

@@ -29,7 +29,7 @@ const CHANNELS: u8 = 1;
 const SUBSCRIBERS: u8 = 2;
 /// The tag of a query whose rest is for [`Scripts::merge`](ringlane_scripts::Scripts::merge).
 pub(crate) const SCRIPTS: u8 = 3;
-/// The tag of a query about a [share](crate::shared_backups). Link version 18 may not know it, and then cannot reply.
+/// The tag of a query about a [share](crate::node::shared_backups). Link version 18 may not know it, and then cannot reply.
 const BACKUP: u8 = 4;
 
 /// Replies to a query of another node.

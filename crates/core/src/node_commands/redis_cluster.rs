@@ -4,17 +4,19 @@ use super::route::Scope;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::cluster_scan::ClusterScanWalk;
 use super::command_plan::{CommandPlan, Job};
 use super::keys::SlotKeysWalk;
 use crate::connection::Connection;
 use crate::core_message::KeySlots;
 use crate::node::SharedNode;
+use cluster_scan::ClusterScanWalk;
 use ringlane_metrics::stats::slot_map::{SlotMap, redis_id, redis_shard_id};
 use ringlane_protocol::admin_command::AdminReply;
 use ringlane_protocol::resp::{ClusterQuery, PortRole};
 use ringlane_types::data::DataWriter;
 use ringlane_types::key::Database;
+
+pub(crate) mod cluster_scan;
 
 /// Plans a query of a connection.
 pub(super) fn plan_cluster_query(

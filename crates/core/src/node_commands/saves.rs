@@ -4,14 +4,12 @@
 //! core's next periodic tick.
 
 use super::NodeCommands;
-use super::command_plan::AwaitedSync;
-use super::command_plan::{CommandPlan, Job};
+use super::command_plan::{AwaitedSync, CommandPlan, Job};
 use crate::clients::Clients;
-use crate::context::CoreContext;
-use crate::context::encoded;
+use crate::context::{CoreContext, encoded};
 use crate::core_message::ReplyTo;
 use crate::node::SharedNode;
-use crate::shared_snapshots::{NO_COPY, SaveTicket};
+use crate::node::shared_snapshots::{NO_COPY, SaveTicket};
 use ringlane_config::Fsync;
 use ringlane_protocol::resp::SaveQuery;
 use ringlane_types::data::DataWriter;

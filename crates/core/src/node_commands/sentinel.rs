@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use super::command_plan::CommandPlan;
 use super::redis_cluster::address_for;
 use crate::context::CoreContext;
-use crate::members::role_ports;
+use crate::node::members::role_ports;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::status::Health;
 use ringlane_metrics::stats::health::alive_and_needed;

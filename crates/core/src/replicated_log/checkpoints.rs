@@ -7,7 +7,7 @@ use super::groups::Groups;
 use super::ledger::Ledger;
 use crate::checkpoint::{Checkpoint, GroupCheckpoint};
 use crate::context::CoreContext;
-use crate::shared_journal::POISON;
+use crate::node::shared_journal::POISON;
 use crate::shared_replication::SharedReplication;
 
 /// The receivers of checkpoints.

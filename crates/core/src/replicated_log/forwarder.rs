@@ -1,4 +1,4 @@
-//! Connects a core's [tunnels](ringlane_engine::forwarding) and remote clients to its links and its
+//! Connects a core's [tunnels](ringlane_engine::tunnel) and remote clients to its links and its
 //! connections.
 
 use std::collections::BTreeMap;
@@ -15,13 +15,13 @@ use ringlane_cluster::flow::Class;
 use ringlane_cluster::message::Messages;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::{LinkEvent, Peer, PeerBuffer};
-use ringlane_engine::forwarding::{ClientFacts, Route, TUNNEL, ToLeader, TunnelMessage, Verdict};
+use ringlane_engine::tunnel::{ClientFacts, Route, TUNNEL, ToLeader, TunnelMessage, Verdict};
 use ringlane_io::IoQueue;
 use ringlane_types::wire::CodecError;
 
 /// One core's part in forwarding.
 #[derive(Default)]
-pub(crate) struct Forwarder {
+pub(crate) struct TunnelDriver {
     /// For each linked node, the core that this one forwards to.
     peers: BTreeMap<NodeKey, Peer>,
     remote_clients: RemoteClients,
@@ -29,7 +29,7 @@ pub(crate) struct Forwarder {
     broken: Vec<Peer>,
 }
 
-impl Forwarder {
+impl TunnelDriver {
     pub(crate) fn on_link(&mut self, event: LinkEvent, cx: &mut CoreContext<'_>) {
         match event {
             LinkEvent::Up { peer, facts } => {

@@ -11,11 +11,11 @@ use super::lag::Lag;
 use super::lease::GrantedLease;
 use super::ledger::Ledger;
 use super::post::{Post, Topic};
-use super::store::{Condition, Store};
+use super::store::{Applier, Condition};
 use super::streams::Delivery;
 use super::surroundings::Surroundings;
 use crate::checkpoint::ADOPTED;
-use crate::node_view::NodeView;
+use crate::node::node_view::NodeView;
 use crate::shared_replication::GroupKey;
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster_types::identity::Boot;
@@ -135,7 +135,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub(super) fn new(store: Store, succession: &Succession, lease: GrantedLease) -> Self {
+    pub(super) fn new(store: Applier, succession: &Succession, lease: GrantedLease) -> Self {
         Self {
             replica: None,
             promised: None,
@@ -167,7 +167,7 @@ impl Group {
 
     /// The group that takes its `arcs` from `sources` that have ended, with their promises and leases.
     pub(super) fn succeeding(arcs: Arcs, sources: &[&Self], uptime: Duration) -> Self {
-        let store = Store::succeeding(arcs, &Vec::from_iter(sources.iter().map(|it| it.store())));
+        let store = Applier::succeeding(arcs, &Vec::from_iter(sources.iter().map(|it| it.store())));
         let lease = sources.iter().fold(sources[0].lease, |all, it| all.and(it.lease, uptime));
         let promised = sources.iter().try_fold(0, |all, it| Some(it.promised?.max(all)));
         let least_term = sources.iter().map(|it| it.least_term).fold(0, u64::max);
@@ -184,7 +184,7 @@ impl Group {
         &self.store().keys().arcs
     }
 
-    pub(super) fn store(&self) -> &Store {
+    pub(super) fn store(&self) -> &Applier {
         &self.around.store
     }
 

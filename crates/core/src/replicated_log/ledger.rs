@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use crate::checkpoint::{Checkpoint, GroupCheckpoint, key_points};
 use crate::node::SharedNode;
-use crate::shared_journal::SharedJournal;
+use crate::node::shared_journal::SharedJournal;
 use crate::shared_replication::{GroupKey, REPLICATOR_CORE, SharedReplication};
 
 use ringlane_config::Fsync;

@@ -11,7 +11,7 @@ use super::single_core::SingleCore;
 use super::spread_core::{self, SpreadCore};
 use crate::context::CoreContext;
 use crate::links::LinkTable;
-use crate::node_view::review_memory;
+use crate::node::node_view::review_memory;
 use crate::sending::Sending;
 use crate::shared_replication::{Order, Report, SharedReplication};
 use ringlane_engine::Engine;

@@ -1,4 +1,4 @@
-//! The leader's end of [tunnels](ringlane_engine::forwarding): connections without a socket, whose
+//! The leader's end of [tunnels](ringlane_engine::tunnel): connections without a socket, whose
 //! input and output pass through a link.
 //!
 //! Their sends wait for the commit like any other, and are taken from the queue of the back end.
@@ -12,7 +12,7 @@ use crate::links::LinkTable;
 use crate::sending::Sending;
 use ringlane_cluster::flow::Class;
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
-use ringlane_engine::forwarding::{
+use ringlane_engine::tunnel::{
     PIECE_BYTES, ReturnedCommand, ToLeader, ToOrigin, TunnelId, WINDOW_BYTES,
 };
 use ringlane_io::{IoQueue, IoRequest, SendBuffer, SendOutcome, Token};

@@ -19,15 +19,15 @@ use super::post::{Post, Topic};
 use super::replica_space::{Space, SpaceReports};
 use super::review::Review;
 use super::single_group::SingleGroup;
-use super::store::{Condition, Shards, Store};
+use super::store::{Applier, Condition, Shards};
 use super::streams::{Delivery, Streams, replicator_of};
 use super::verdicts::Verdicts;
 use crate::checkpoint::{Checkpoint, key_points};
 use crate::context::CoreContext;
 use crate::links::LinkTable;
-use crate::manager_reports::ManagerReport;
 use crate::node::SharedNode;
-use crate::node_view::NodeView;
+use crate::node::manager_reports::ManagerReport;
+use crate::node::node_view::NodeView;
 use crate::shared_replication::{LeaderReport, Order, Report, Restored, SharedReplication};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{Messages, is_of_log};
@@ -98,7 +98,7 @@ impl Replicator {
         let stores = checkpoint
             .groups
             .iter()
-            .map(|it| Store::new(it.arcs.clone(), state.clone(), shards.clone()));
+            .map(|it| Applier::new(it.arcs.clone(), state.clone(), shards.clone()));
         let mut groups = Groups::new(stores.map(|it| Group::new(it, &succession, lease)).collect());
         let mut ledger = Ledger::new(checkpoint, node, shared);
         if shared.is_running() {

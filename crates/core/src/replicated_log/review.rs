@@ -4,7 +4,7 @@ use super::group::{GroupContext, Settlement};
 use super::groups::Groups;
 use super::regrouper::Regrouper;
 use crate::core_message::{CoreEvent, CoreMessage};
-use crate::manager_reports::ManagerReport;
+use crate::node::manager_reports::ManagerReport;
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::roster::RosterChange;
 use ringlane_replication::succession::Grouping;

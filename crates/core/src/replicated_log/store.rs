@@ -53,7 +53,7 @@ impl Condition {
 }
 
 /// A group's changes on their way to the shards and the disk.
-pub(super) struct Store {
+pub(super) struct Applier {
     keys: KeySet,
     shards: Shards,
     /// As of the last change, whether or not that has been applied.
@@ -120,7 +120,7 @@ struct Round {
     has_failed: bool,
 }
 
-impl Store {
+impl Applier {
     /// The store of the group of `arcs`, whose keys are in the shards as of this `state`, if at all.
     pub(super) fn new(arcs: Arcs, state: GroupState, shards: Shards) -> Self {
         Self {

@@ -18,7 +18,7 @@ use bytes::{Buf, Bytes};
 use super::batch::KEPT_BYTES;
 use ringlane_cluster::message::behind_length;
 use ringlane_cluster_types::link::LONG_BYTES;
-use ringlane_engine::forwarding::TUNNEL;
+use ringlane_engine::tunnel::TUNNEL;
 use ringlane_replication::{put_length, read_with_length};
 use ringlane_types::wire::{CodecError, Reader, Writer};
 

@@ -6,7 +6,7 @@ use super::copies::Copies;
 use super::cores::Cores;
 use super::group_state::put_header;
 use super::post::{Post, Topic};
-use super::store::Store;
+use super::store::Applier;
 use ringlane_cluster_types::term::NodeId;
 use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
 use ringlane_replication::{
@@ -16,7 +16,7 @@ use ringlane_types::wire::Writer;
 
 /// What a replica acts on.
 pub(super) struct Surroundings {
-    pub(super) store: Store,
+    pub(super) store: Applier,
     pub(super) copies: Copies,
     /// Names the group in messages.
     pub(super) digest: u64,
@@ -34,7 +34,7 @@ pub(super) struct ReplicaEffects<'e, 'c> {
 }
 
 impl Surroundings {
-    pub(super) fn new(store: Store) -> Self {
+    pub(super) fn new(store: Applier) -> Self {
         let (copies, digest) = (Copies::new(store.keys().clone()), store.keys().arcs.digest());
         Self { store, copies, digest, events: Vec::new(), is_stalled: false }
     }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use super::Core;
 use crate::clients::Clients;
 use crate::context::CoreContext;
-use crate::shared_journal::SharedJournal;
+use crate::node::shared_journal::SharedJournal;
 use ringlane_config::Fsync;
 use ringlane_journal::JournalLane;
 use ringlane_metrics::latency::StallCause;

@@ -5,15 +5,15 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::{Core, HEARTBEAT_MILLIS};
+use crate::cluster_io::hot_key_reports::HotKeyReports;
 use crate::cluster_io::{CoreCluster, CoreUpdate, execute_command, flush_links, links_of};
 use crate::context::CoreContext;
 use crate::core_message::CoreCommand;
-use crate::hot_key_reports::HotKeyReports;
 use crate::links::LinkTable;
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
 use crate::outbound::{Neighbours, Outbound};
-use crate::replicated_log::{Cores, Forwarder, LogCore, Replicator, wake_stranded};
+use crate::replicated_log::{Cores, LogCore, Replicator, TunnelDriver, wake_stranded};
 use crate::shared_replication::{REPLICATOR_CORE, SharedReplication};
 use ringlane_engine::cluster::NoPeers;
 use ringlane_engine::{Engine, Leadership, LoadingState};
@@ -38,7 +38,7 @@ pub(super) struct Replicating {
 
 /// The links of a core in a cluster with a leader, which has no coordinator.
 pub(super) struct TunnelLinks {
-    pub(super) forwarder: Forwarder,
+    pub(super) forwarder: TunnelDriver,
     pub(super) links: LinkTable,
     pub(super) hot_keys: HotKeyReports,
 }

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::is_invalidation;
-use crate::placement::is_report;
+use crate::admission::placement::is_report;
 use ringlane_coordinator::ClientRef;
 use ringlane_types::backing::{BackingError, BackingResponse, WorkOutcome, WorkReport};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
@@ -44,7 +44,7 @@ struct Waiter {
     /// The encoded deletion that follows, while `message` loads its row.
     deletion: Option<Vec<u8>>,
     bytes: usize,
-    stage: Stage,
+    stage: WaiterStage,
     until: Instant,
     /// When its stage ends at the latest, if it waits for a report.
     due: Option<Instant>,
@@ -57,7 +57,7 @@ struct Waiter {
     outdated: u64,
 }
 
-enum Stage {
+enum WaiterStage {
     /// The request is queued or executing.
     Running,
     /// The row is being loaded under this lease; 0 if that is not known yet.
@@ -150,7 +150,7 @@ impl Waiters {
             bytes: WAITER_BYTES + message.len() + deletion.as_ref().map_or(0, Vec::len),
             message,
             deletion,
-            stage: Stage::Running,
+            stage: WaiterStage::Running,
             until: now.after(WAIT_MAX),
             due: None,
             pause: FIRST_PAUSE,
@@ -218,17 +218,17 @@ impl Waiters {
 
     fn time_out(&mut self, id: u64) {
         let error = match self.waiter(id).0.stage {
-            Stage::Committing { is_write: true, .. } => BackingError::CommitUnknown,
-            Stage::Committing { .. } => BackingError::CommitTimeout,
-            Stage::Loading(_) | Stage::Running => BackingError::LoadTimeout,
+            WaiterStage::Committing { is_write: true, .. } => BackingError::CommitUnknown,
+            WaiterStage::Committing { .. } => BackingError::CommitTimeout,
+            WaiterStage::Loading(_) | WaiterStage::Running => BackingError::LoadTimeout,
         };
         self.fail(id, error, b"");
     }
 
     /// Makes a waiter enter `stage`, and returns the stage that it leaves.
-    fn enter(&mut self, id: u64, stage: Stage, due: Option<Instant>) -> Stage {
-        let held = |stage: &Stage| match stage {
-            Stage::Committing { response, .. } => response.len(),
+    fn enter(&mut self, id: u64, stage: WaiterStage, due: Option<Instant>) -> WaiterStage {
+        let held = |stage: &WaiterStage| match stage {
+            WaiterStage::Committing { response, .. } => response.len(),
             _ => 0,
         };
         self.bytes += held(&stage);
@@ -242,7 +242,7 @@ impl Waiters {
     }
 
     fn repeat(&mut self, id: u64) {
-        self.enter(id, Stage::Running, None);
+        self.enter(id, WaiterStage::Running, None);
         self.ready.push_back(id);
     }
 
@@ -270,13 +270,13 @@ impl Waiters {
         let stage = match decoded {
             Response::Backing(it) if it.error == BackingError::NotCached => {
                 waiter.outdated = it.detail.first_chunk().map_or(0, |it| u64::from_le_bytes(*it));
-                Stage::Loading(it.version)
+                WaiterStage::Loading(it.version)
             }
             _ if waiter.deletion.is_some() => {
                 self.resume_deletion(id);
                 return None;
             }
-            Response::Backing(it) if it.uncommitted().is_some() => Stage::Committing {
+            Response::Backing(it) if it.uncommitted().is_some() => WaiterStage::Committing {
                 version: it.version,
                 is_write: it.error == BackingError::UncommittedWrite,
                 response: it.detail.to_vec(),
@@ -284,7 +284,7 @@ impl Waiters {
             _ => return Some(self.end(id, response)),
         };
         let due = match stage {
-            Stage::Committing { is_write: true, .. } => waiter.until,
+            WaiterStage::Committing { is_write: true, .. } => waiter.until,
             _ => waiter.until.min(now.after(waiter.pause)),
         };
         waiter.pause = WAIT_MAX.min(2 * waiter.pause);
@@ -298,7 +298,9 @@ impl Waiters {
     /// Asks for the lease of a waiter's key, unless it has one or is being asked for.
     fn take_lease(&mut self, id: u64, now: Instant) {
         let (waiter, key) = self.waiter(id);
-        if matches!(waiter.stage, Stage::Loading(0)) && !mem::replace(&mut key.is_leasing, true) {
+        if matches!(waiter.stage, WaiterStage::Loading(0))
+            && !mem::replace(&mut key.is_leasing, true)
+        {
             let (message, outdated) =
                 (mem::take(&mut waiter.message), waiter.outdated.to_le_bytes());
             let request = lease_of(&codec::decode_request(&message).expect(OWN), &outdated);
@@ -317,7 +319,7 @@ impl Waiters {
         for id in self.ids_of(hash) {
             if let ((waiter, _), Response::Backing(it)) = (self.waiter(id), response) {
                 waiter.lease = waiter.lease.max(it.version);
-                if let Stage::Loading(lease @ 0) = &mut waiter.stage {
+                if let WaiterStage::Loading(lease @ 0) = &mut waiter.stage {
                     *lease = it.version;
                 }
             }
@@ -363,39 +365,46 @@ impl Waiters {
         let (waiter, key) = self.waiter(id);
         let (rejected, reason) = (key.rejected.0, key.rejected.1.clone());
         match waiter.stage {
-            Stage::Loading(lease) if rejected != 0 && [lease, waiter.lease].contains(&rejected) => {
+            WaiterStage::Loading(lease)
+                if rejected != 0 && [lease, waiter.lease].contains(&rejected) =>
+            {
                 self.fail(id, BackingError::LoadFailed, &reason);
             }
-            Stage::Loading(_) if waiter.reports != key.reports => self.repeat(id),
-            Stage::Committing { version, is_write: true, .. } if version == rejected => {
+            WaiterStage::Loading(_) if waiter.reports != key.reports => self.repeat(id),
+            WaiterStage::Committing { version, is_write: true, .. } if version == rejected => {
                 self.fail(id, BackingError::Rejected, &reason);
             }
-            Stage::Committing { version, is_write: false, .. } if version == rejected => {
+            WaiterStage::Committing { version, is_write: false, .. } if version == rejected => {
                 self.repeat(id);
             }
-            Stage::Committing { version, .. }
+            WaiterStage::Committing { version, .. }
                 if key.conflicts.iter().any(|versions| versions.contains(&version)) =>
             {
                 self.repeat(id);
             }
-            Stage::Committing { version, is_write, .. } if version <= key.doubted => match is_write
-            {
-                true => self.fail(id, BackingError::CommitUnknown, b""),
-                false => self.repeat(id),
-            },
-            Stage::Committing { version, .. }
+            WaiterStage::Committing { version, is_write, .. } if version <= key.doubted => {
+                match is_write {
+                    true => self.fail(id, BackingError::CommitUnknown, b""),
+                    false => self.repeat(id),
+                }
+            }
+            WaiterStage::Committing { version, .. }
                 if key.commits.iter().any(|versions| versions.contains(&version)) =>
             {
-                if let Stage::Committing { response, .. } = self.enter(id, Stage::Running, None) {
+                if let WaiterStage::Committing { response, .. } =
+                    self.enter(id, WaiterStage::Running, None)
+                {
                     self.end(id, &response);
                 }
             }
             // A sidecar may have taken this version before the rejected one replaced it.
-            Stage::Committing { version, is_write, .. } if version < rejected => match is_write {
-                true => self.fail(id, BackingError::CommitUnknown, b""),
-                false => self.repeat(id),
-            },
-            Stage::Loading(lease) => {
+            WaiterStage::Committing { version, is_write, .. } if version < rejected => {
+                match is_write {
+                    true => self.fail(id, BackingError::CommitUnknown, b""),
+                    false => self.repeat(id),
+                }
+            }
+            WaiterStage::Loading(lease) => {
                 waiter.lease = waiter.lease.max(lease);
                 return true;
             }
@@ -416,7 +425,7 @@ impl Waiters {
 
     /// Ends a request with the encoded `response`, and returns the request.
     fn end(&mut self, id: u64, response: &[u8]) -> Vec<u8> {
-        self.enter(id, Stage::Running, None);
+        self.enter(id, WaiterStage::Running, None);
         let (waiter, key) = self.waiter(id);
         let hash = waiter.hash.to_bits();
         key.is_leasing &= waiter.requester.is_some();

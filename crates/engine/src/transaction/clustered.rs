@@ -10,11 +10,11 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
-use super::fan_out::Halt;
 use super::messages::{Messages, encoded};
 use super::{OWN, Part, Participant, Phase, Planner, Transaction, Verdict};
 use crate::cluster::{FOR_TRANSACTION, PeerOutbox, ReplicaRequest};
 use crate::quantum;
+use fan_out::Halt;
 use ringlane_coordinator::ClientRef;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::EncodedResp;
@@ -25,6 +25,10 @@ use ringlane_types::transaction::{
     Role, STEPS_MAX, TOO_LARGE, TOO_LONG, TransactionOutcome, TransactionStep, replies_in,
 };
 use ringlane_types::{Budget, codec};
+
+pub(crate) mod cluster_continuation;
+pub(crate) mod cluster_messages;
+pub(crate) mod fan_out;
 
 /// Maximum requests of a split transaction, because they are grouped by tag without yielding.
 const SPLIT_REQUESTS_MAX: usize = 4 * STEPS_MAX;

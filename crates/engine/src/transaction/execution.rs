@@ -69,7 +69,7 @@ pub(crate) struct Execution {
     is_begun: bool,
     /// Offset in `commands` up to which planning, or replying, has progressed.
     position: usize,
-    stage: Stage,
+    stage: ExecStage,
     /// Bytes reserved for the replies.
     reserved: usize,
 }
@@ -95,7 +95,7 @@ enum Purpose {
 }
 
 #[derive(Debug)]
-enum Stage {
+enum ExecStage {
     /// The commands are being translated into requests.
     Planning(Box<Transaction>),
     /// The transaction can start once this many bytes are available for its replies.
@@ -113,7 +113,7 @@ impl Execution {
         (purpose, form): (Purpose, RespForm),
         commands: Vec<u8>,
         now: Instant,
-        stage: Stage,
+        stage: ExecStage,
     ) -> &mut Self {
         session.upcoming = InputState::Transaction(Box::new(Self {
             purpose,
@@ -139,10 +139,10 @@ impl Execution {
     /// Returns the memory use in bytes.
     fn bytes(&self) -> usize {
         let travels = match &self.stage {
-            Stage::Away => self.commands.len(),
-            Stage::Planning(it) | Stage::AwaitingCapacity(it, _) | Stage::Replying(it) => {
-                it.bytes()
-            }
+            ExecStage::Away => self.commands.len(),
+            ExecStage::Planning(it)
+            | ExecStage::AwaitingCapacity(it, _)
+            | ExecStage::Replying(it) => it.bytes(),
         };
         self.commands.len() + travels
     }
@@ -156,7 +156,7 @@ impl Session {
         }
     }
 
-    fn stage(&self) -> Option<&Stage> {
+    fn stage(&self) -> Option<&ExecStage> {
         self.execution().map(|execution| &execution.stage)
     }
 
@@ -191,7 +191,7 @@ impl Session {
     /// Whether a transaction is in flight.
     #[inline]
     pub fn is_transaction_away(&self) -> bool {
-        matches!(self.stage(), Some(Stage::Away))
+        matches!(self.stage(), Some(ExecStage::Away))
     }
 
     /// Abandons a transaction that is in flight, so that no reply is written for it.
@@ -211,7 +211,7 @@ impl Session {
     /// Whether a transaction waits for connection memory; see [`Engine::resume`].
     #[inline]
     pub fn awaits_capacity(&self) -> bool {
-        matches!(self.stage(), Some(Stage::AwaitingCapacity(..)))
+        matches!(self.stage(), Some(ExecStage::AwaitingCapacity(..)))
     }
 
     /// Takes back a transaction that is [done](Transaction::is_done). Feed the engine afterwards,
@@ -221,7 +221,7 @@ impl Session {
     /// If the session has no transaction in flight.
     pub fn end_transaction(&mut self, transaction: Box<Transaction>) {
         let InputState::Transaction(execution) = &mut self.upcoming else { panic!("none is away") };
-        assert!(matches!(execution.stage, Stage::Away), "each comes home once");
+        assert!(matches!(execution.stage, ExecStage::Away), "each comes home once");
         execution.on_complete(transaction);
     }
 }
@@ -233,13 +233,13 @@ impl Execution {
             Verdict::NeedsCapacity(bytes) if bytes <= transaction.capacity_max => {
                 // A waiting transaction must not hold memory that others wait for.
                 self.reserved = 0;
-                Stage::AwaitingCapacity(transaction, bytes)
+                ExecStage::AwaitingCapacity(transaction, bytes)
             }
             _ => {
                 self.reserved = 0;
                 self.position = 0;
                 transaction.set_publisher(None);
-                Stage::Replying(transaction)
+                ExecStage::Replying(transaction)
             }
         };
     }
@@ -343,7 +343,7 @@ impl Engine {
             matches!(purpose, Purpose::StoreAll | Purpose::DeleteAll | Purpose::MultiKey);
         (transaction.capacity_max, transaction.times.planned) =
             (reply_bytes_max(context), context.now);
-        let stage = Stage::Planning(Box::new(transaction));
+        let stage = ExecStage::Planning(Box::new(transaction));
         let execution = Execution::begin(session, (purpose, form), commands, context.now, stage);
         (execution.count, execution.watched) = (count, watched);
     }
@@ -361,14 +361,14 @@ impl Engine {
         let InputState::Transaction(mut execution) = upcoming else {
             panic!("there is no transaction");
         };
-        if let (Purpose::Program, Stage::Replying(done)) = (execution.purpose, &execution.stage)
+        if let (Purpose::Program, ExecStage::Replying(done)) = (execution.purpose, &execution.stage)
             && done.has_failed()
             && let Some(call) = execution.form.command.program(Arguments(&execution.commands))
             && let Some(next) = self.planner().fan_out_instead(done, call, execution.database)
         {
-            execution.stage = Stage::Planning(next);
+            execution.stage = ExecStage::Planning(next);
         }
-        if let (Purpose::Script, Stage::Replying(done)) = (execution.purpose, &execution.stage)
+        if let (Purpose::Script, ExecStage::Replying(done)) = (execution.purpose, &execution.stage)
             && let Some(need) = done.need_of_script()
         {
             session.upcoming = InputState::Request;
@@ -381,7 +381,7 @@ impl Engine {
         let (present, context) = (context.now, &Context { now: execution.now, ..*context });
         let stop = loop {
             match &execution.stage {
-                Stage::Planning(_) => {
+                ExecStage::Planning(_) => {
                     let mut planned = 0;
                     let is_planned =
                         self.planner().plan(&mut execution, session, context, &mut planned);
@@ -389,7 +389,7 @@ impl Engine {
                     if !is_planned {
                         break Stop::QuantumUsed;
                     }
-                    if let Stage::Planning(transaction) = &execution.stage {
+                    if let ExecStage::Planning(transaction) = &execution.stage {
                         self.record_written(session, transaction.written_keys());
                     }
                     let is_reserved = outbox.reserve(CAPACITY_BYTES, Claim::Usual);
@@ -397,13 +397,13 @@ impl Engine {
                     let capacity = execution.reserved.max(CAPACITY_BYTES_MIN);
                     self.send_off(&mut execution, capacity, present, outbox);
                 }
-                Stage::AwaitingCapacity(..) => {
+                ExecStage::AwaitingCapacity(..) => {
                     if !self.grant_capacity(&mut execution, present, outbox) {
                         break Stop::HeldBack;
                     }
                 }
-                Stage::Away => break Stop::HeldBack,
-                Stage::Replying(_) => {
+                ExecStage::Away => break Stop::HeldBack,
+                ExecStage::Replying(_) => {
                     let stop = match execution.form.has_reply() {
                         true => self.write_replies(&mut execution, session, context, out, outbox),
                         false => {
@@ -458,7 +458,7 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> bool {
         // A transaction that executes at once can need more again.
-        while let Stage::AwaitingCapacity(_, bytes) = execution.stage {
+        while let ExecStage::AwaitingCapacity(_, bytes) = execution.stage {
             if !outbox.reserve(bytes, Claim::Known) {
                 return false;
             }
@@ -476,8 +476,10 @@ impl Engine {
         now: Instant,
         outbox: &mut impl Outbox,
     ) {
-        let mut transaction = match mem::replace(&mut execution.stage, Stage::Away) {
-            Stage::Planning(transaction) | Stage::AwaitingCapacity(transaction, _) => transaction,
+        let mut transaction = match mem::replace(&mut execution.stage, ExecStage::Away) {
+            ExecStage::Planning(transaction) | ExecStage::AwaitingCapacity(transaction, _) => {
+                transaction
+            }
             stage => unreachable!("{stage:?} has begun"),
         };
         if transaction.verdict == Verdict::Failed {
@@ -594,7 +596,7 @@ fn await_script(
     session: &mut Session,
     (form, _, arguments): (RespForm, RespCommand, Arguments<'_>),
     now: Instant,
-    stage: Stage,
+    stage: ExecStage,
 ) {
     Execution::begin(session, (Purpose::Script, form), arguments.0.to_vec(), now, stage);
 }

@@ -10,22 +10,19 @@
 //! commands a program cannot restart, so its memory is estimated from the sizes of its values.
 //!
 //! In a cluster, a program on keys of one hash tag is a single request, which the keys' coordinator
-//! runs. For other programs see [`fan_out`](super::fan_out).
+//! runs. For other programs see [`fan_out`](super::clustered::fan_out).
 
 use std::collections::VecDeque;
 
-use super::Participant;
-use super::Planner;
 use super::keyspace::{Access, CoreKeys, Halt};
 use super::messages::Messages;
 use super::rollback::{ENTRY_FULL, UNDO_FULL};
-use super::{OWN, Part, Pause, SHORT_REPLY_BYTES, Transaction, Verdict, place_of};
+use super::{
+    OWN, Part, Participant, Pause, Planner, SHORT_REPLY_BYTES, Transaction, Verdict, place_of,
+};
 use crate::quantum;
 use ringlane_programs::{Executor, Finish};
-use ringlane_types::Budget;
-use ringlane_types::DatabaseMap;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
-use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key, KeyBuf};
@@ -33,6 +30,7 @@ use ringlane_types::program::{LockScope, Program, ProgramCall, ProgramContext, P
 use ringlane_types::request::{Get, Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::{MIXED_VERSIONS, ReplySizeEstimate};
+use ringlane_types::{Budget, DatabaseMap, codec};
 
 /// Maximum keys that one step of planning claims.
 pub(super) const CLAIMS_AT_ONCE: usize = 256;

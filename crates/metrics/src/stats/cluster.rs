@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::cluster_stats::{CoreClusterStats, STATS};
 use super::{CoreStats, Emit, Snapshot};
+use cluster_stats::{CoreClusterStats, STATS};
 use ringlane_cluster_types::breaker::BreakerState;
 use ringlane_cluster_types::identity::{Boot, NodeKey, Role};
 use ringlane_cluster_types::link::{self, ClientEndpoint, PeerFacts};
@@ -19,6 +19,7 @@ use ringlane_ring::Point;
 use ringlane_types::key::Databases;
 use status::Status;
 
+pub(crate) mod cluster_stats;
 pub mod status;
 
 /// A node with points on the ring, and its client address.

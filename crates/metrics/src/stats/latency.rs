@@ -9,6 +9,8 @@ use crate::latency::{LatencyHistogram, WINDOWS};
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 
+pub(crate) mod loops;
+
 /// The times of each command on all cores, by protocol and name in lower case.
 pub(super) fn by_command(
     cores: &[CoreStats],
@@ -62,7 +64,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     }
     let untimed = snapshot.sum(|core| core.latency.untimed);
     emit(format_args!("untimed_calls"), format_args!("{untimed}"));
-    super::loops::render(snapshot.cores, emit);
+    loops::render(snapshot.cores, emit);
 }
 
 /// The statistics of the last ten seconds, as JSON.
@@ -88,7 +90,7 @@ pub fn page(snapshot: &Snapshot<'_>) -> Value {
         "commands": commands.collect::<Vec<_>>(),
         "untimed_calls": snapshot.sum(|core| core.latency.untimed),
     });
-    page.as_object_mut().expect("made above").extend(super::loops::fields(snapshot.cores));
+    page.as_object_mut().expect("made above").extend(loops::fields(snapshot.cores));
     page
 }
 

@@ -25,7 +25,6 @@ use ringlane_types::time::Instant;
 pub mod announcements;
 mod classes;
 mod cluster;
-mod cluster_stats;
 mod commands;
 mod connections;
 mod cores;
@@ -39,7 +38,6 @@ pub mod json;
 pub mod keyspace;
 mod kind;
 pub mod latency;
-mod loops;
 pub mod memory;
 pub mod persistence;
 pub mod prometheus;
@@ -50,10 +48,10 @@ pub mod slow_log;
 pub mod stalls;
 pub mod tree;
 
+pub use cluster::cluster_stats::{CoreClusterStats, LinkCounters};
 #[doc(hidden)]
 pub use cluster::status;
 pub use cluster::{ClusterView, GossipBytes, RingNodeView};
-pub use cluster_stats::{CoreClusterStats, LinkCounters};
 pub use connections::{ConnectionState, ConnectionStats, render as render_connections};
 pub use hot_keys::url_encoded;
 #[doc(inline)]

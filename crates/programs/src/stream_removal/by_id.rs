@@ -8,7 +8,7 @@ use ringlane_types::call::KeyCommand;
 use ringlane_types::data::DataWriter;
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::{ProgramCall, ProgramKind, References};
-use ringlane_types::stream_id::{INVALID_STREAM_ID, StreamId};
+use ringlane_types::values::stream_id::{INVALID_STREAM_ID, StreamId};
 
 /// The outcomes for an id.
 const NOT_FOUND: i64 = -1;
@@ -17,7 +17,7 @@ const STILL_REFERENCED: i64 = 2;
 
 /// The next request of the command.
 #[derive(Clone, Copy, Debug)]
-enum Stage {
+enum RemovalStage {
     FindKey,
     ListGroups,
     /// The first stage of each id: XACKDEL acknowledges it.
@@ -36,7 +36,7 @@ pub(crate) struct Deletion {
     references: References,
     ids: Vec<StreamId>,
     done: usize,
-    stage: Stage,
+    stage: RemovalStage,
     reply: Vec<u8>,
 }
 
@@ -62,8 +62,11 @@ impl Deletion {
         let ids = ids.ok_or(Stop::refused(INVALID_STREAM_ID))?;
         let (references, mut reply) = (references.unwrap_or_default(), Vec::new());
         DataWriter(&mut reply).list(ids.len());
-        let stage =
-            if references == References::Keep { Stage::Acknowledge } else { Stage::FindKey };
+        let stage = if references == References::Keep {
+            RemovalStage::Acknowledge
+        } else {
+            RemovalStage::FindKey
+        };
         Ok(Self {
             stream,
             group: group.map(<[u8]>::to_vec),
@@ -76,10 +79,10 @@ impl Deletion {
     }
 
     /// Records the outcome for the current id. Returns the first stage of the next id.
-    fn end_id(&mut self, outcome: i64) -> Stage {
+    fn end_id(&mut self, outcome: i64) -> RemovalStage {
         DataWriter(&mut self.reply).integer(outcome);
         self.done += 1;
-        Stage::Acknowledge
+        RemovalStage::Acknowledge
     }
 
     fn visit_group(
@@ -87,18 +90,20 @@ impl Deletion {
         requester: &mut Requester,
         id: StreamId,
         index: usize,
-    ) -> Step<Stage> {
-        let Some(group) = self.stream.busy_groups.get(index) else { return Ok(Stage::Delete) };
+    ) -> Step<RemovalStage> {
+        let Some(group) = self.stream.busy_groups.get(index) else {
+            return Ok(RemovalStage::Delete);
+        };
         if self.references == References::Delete {
             self.stream.acknowledge(requester, group, &[id])?;
-            return Ok(Stage::VisitGroup(index + 1));
+            return Ok(RemovalStage::VisitGroup(index + 1));
         }
         let pending = deliver(requester, (&self.stream.key, KeyCommand::XPending), |words| {
             push_ids(words.push(group), &[id, id]);
             words.number(1);
         })?;
         Ok(match ids_in(&pending)?.is_empty() {
-            true => Stage::VisitGroup(index + 1),
+            true => RemovalStage::VisitGroup(index + 1),
             false => self.end_id(STILL_REFERENCED),
         })
     }
@@ -110,23 +115,25 @@ impl Work for Deletion {
             return Err(Stop::Reply(std::mem::take(&mut self.reply)));
         };
         self.stage = match self.stage {
-            Stage::FindKey if requester.exists(&self.stream.key)? => Stage::ListGroups,
-            Stage::FindKey => Stage::Acknowledge,
-            Stage::ListGroups => {
-                self.stream.list_groups(requester)?;
-                Stage::Acknowledge
+            RemovalStage::FindKey if requester.exists(&self.stream.key)? => {
+                RemovalStage::ListGroups
             }
-            Stage::Acknowledge => match &self.group {
+            RemovalStage::FindKey => RemovalStage::Acknowledge,
+            RemovalStage::ListGroups => {
+                self.stream.list_groups(requester)?;
+                RemovalStage::Acknowledge
+            }
+            RemovalStage::Acknowledge => match &self.group {
                 Some(group) if self.stream.acknowledge(requester, group, &[id])? == 0 => {
                     self.end_id(NOT_FOUND)
                 }
                 _ if self.references == References::Respect && id > self.stream.read_by_all => {
                     self.end_id(STILL_REFERENCED)
                 }
-                _ => Stage::VisitGroup(0),
+                _ => RemovalStage::VisitGroup(0),
             },
-            Stage::VisitGroup(index) => self.visit_group(requester, id, index)?,
-            Stage::Delete => {
+            RemovalStage::VisitGroup(index) => self.visit_group(requester, id, index)?,
+            RemovalStage::Delete => {
                 let count =
                     self.stream.remove(requester, KeyCommand::XDel, |it| push_ids(it, &[id]))?;
                 // An id that XACKDEL has acknowledged counts as deleted, even if its entry was gone.

@@ -12,11 +12,11 @@ use ringlane_types::call::{Arguments, KeyCommand};
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::{EventOverride, ProgramCall, ProgramKind, References};
 use ringlane_types::request::ReplyLimit;
-use ringlane_types::stream_id::StreamId;
+use ringlane_types::values::stream_id::StreamId;
 
 /// The next request of the command.
 #[derive(Clone, Copy, Debug)]
-enum Stage {
+enum TrimStage {
     Add,
     Measure,
     ListGroups,
@@ -38,7 +38,7 @@ pub(crate) struct Trimming {
     /// The id, fields and values of XADD, and then its reply.
     entry: Vec<u8>,
     added: Option<Vec<u8>>,
-    stage: Stage,
+    stage: TrimStage,
     /// The length of the stream before the trim.
     length: usize,
     /// The most entries to remove, and the entries that have been removed or have to stay.
@@ -71,7 +71,7 @@ impl Trimming {
             trim,
             entry: rest.0.to_vec(),
             added: None,
-            stage: if adds { Stage::Add } else { Stage::Measure },
+            stage: if adds { TrimStage::Add } else { TrimStage::Measure },
             length: 0,
             wanted: 0,
             removed: 0,
@@ -83,7 +83,7 @@ impl Trimming {
         })
     }
 
-    fn add(&mut self, requester: &mut Requester) -> Step<Stage> {
+    fn add(&mut self, requester: &mut Requester) -> Step<TrimStage> {
         self.added = Some(deliver(requester, (&self.stream.key, KeyCommand::XAdd), |words| {
             if self.trim.only_if_there {
                 words.push("NOMKSTREAM");
@@ -91,11 +91,11 @@ impl Trimming {
             Arguments(&self.entry).for_each(|word| _ = words.push(word));
         })?);
         (requester.has_changed, requester.completes_change) = (true, true);
-        Ok(Stage::Measure)
+        Ok(TrimStage::Measure)
     }
 
-    fn measure(&mut self, requester: &mut Requester) -> Step<Stage> {
-        let Some(kept) = self.trim.kept else { return Ok(Stage::Reply) };
+    fn measure(&mut self, requester: &mut Requester) -> Step<TrimStage> {
+        let Some(kept) = self.trim.kept else { return Ok(TrimStage::Reply) };
         self.length = requester.call(&self.stream.key, KeyCommand::XLen, &[])?.count()?;
         let (excess, last) = match kept {
             Kept::Newest(count) => (self.length.saturating_sub(count), Some(StreamId::MAX)),
@@ -103,7 +103,7 @@ impl Trimming {
         };
         self.wanted = excess.min(self.trim.removed_max());
         self.unread = last.map(|last| (StreamId(0), last));
-        Ok(if self.wanted == 0 { Stage::Reply } else { Stage::ListGroups })
+        Ok(if self.wanted == 0 { TrimStage::Reply } else { TrimStage::ListGroups })
     }
 
     /// Requests `count` elements that begin with an id. `None` if fewer have to be requested.
@@ -133,10 +133,10 @@ impl Trimming {
         }
     }
 
-    fn read(&mut self, requester: &mut Requester) -> Step<Stage> {
+    fn read(&mut self, requester: &mut Requester) -> Step<TrimStage> {
         let left = self.wanted - self.removed;
         let Some((first, mut last)) = self.unread.filter(|_| left > 0) else {
-            return Ok(Stage::Reply);
+            return Ok(TrimStage::Reply);
         };
         if self.references == References::Respect {
             last = last.min(self.stream.read_by_all);
@@ -149,11 +149,11 @@ impl Trimming {
         })?;
         let Some(ids) = ids else {
             self.width = count / 2;
-            return Ok(Stage::Read);
+            return Ok(TrimStage::Read);
         };
         let next = ids.last().filter(|_| ids.len() == count).and_then(|id| id.next());
         (self.unread, self.batch) = (next.map(|next| (next, last)), ids);
-        Ok(Stage::VisitGroup(0, StreamId(0)))
+        Ok(TrimStage::VisitGroup(0, StreamId(0)))
     }
 
     fn visit_group(
@@ -161,12 +161,12 @@ impl Trimming {
         requester: &mut Requester,
         index: usize,
         from: StreamId,
-    ) -> Step<Stage> {
-        let next_group = Stage::VisitGroup(index + 1, StreamId(0));
+    ) -> Step<TrimStage> {
+        let next_group = TrimStage::VisitGroup(index + 1, StreamId(0));
         let (Some(group), Some(&last)) = (self.stream.busy_groups.get(index), self.batch.last())
         else {
             self.batch.truncate(self.wanted - self.removed);
-            return Ok(Stage::RemoveFront);
+            return Ok(TrimStage::RemoveFront);
         };
         if self.references == References::Delete {
             self.stream.acknowledge(requester, group, &self.batch)?;
@@ -186,10 +186,12 @@ impl Trimming {
         }
         // Ids of deleted entries can be pending too, so there may be more than the batch has.
         let next = pending.last().filter(|_| pending.len() == count).and_then(|id| id.next());
-        Ok(next.filter(|next| *next <= last).map_or(next_group, |it| Stage::VisitGroup(index, it)))
+        Ok(next
+            .filter(|next| *next <= last)
+            .map_or(next_group, |it| TrimStage::VisitGroup(index, it)))
     }
 
-    fn remove_front(&mut self, requester: &mut Requester) -> Step<Stage> {
+    fn remove_front(&mut self, requester: &mut Requester) -> Step<TrimStage> {
         let count = self.batch.partition_point(|id| self.first_spared.is_none_or(|it| *id < it));
         if count > 0 {
             let kept = self.length.saturating_sub(self.removed + count);
@@ -197,29 +199,31 @@ impl Trimming {
             self.stream.remove(requester, KeyCommand::XTrim, write)?;
             self.removed += self.batch.drain(..count).len();
         }
-        Ok(Stage::RemoveRest)
+        Ok(TrimStage::RemoveRest)
     }
 
-    fn remove_rest(&mut self, requester: &mut Requester) -> Step<Stage> {
+    fn remove_rest(&mut self, requester: &mut Requester) -> Step<TrimStage> {
         if !self.batch.is_empty() {
             self.stream.remove(requester, KeyCommand::XDel, |it| push_ids(it, &self.batch))?;
             self.removed += self.batch.len();
         }
-        Ok(Stage::Read)
+        Ok(TrimStage::Read)
     }
 }
 
 impl Work for Trimming {
     fn step(&mut self, requester: &mut Requester) -> Step {
         self.stage = match self.stage {
-            Stage::Add => self.add(requester)?,
-            Stage::Measure => self.measure(requester)?,
-            Stage::ListGroups => self.stream.list_groups(requester).map(|()| Stage::Read)?,
-            Stage::Read => self.read(requester)?,
-            Stage::VisitGroup(index, from) => self.visit_group(requester, index, from)?,
-            Stage::RemoveFront => self.remove_front(requester)?,
-            Stage::RemoveRest => self.remove_rest(requester)?,
-            Stage::Reply => {
+            TrimStage::Add => self.add(requester)?,
+            TrimStage::Measure => self.measure(requester)?,
+            TrimStage::ListGroups => {
+                self.stream.list_groups(requester).map(|()| TrimStage::Read)?
+            }
+            TrimStage::Read => self.read(requester)?,
+            TrimStage::VisitGroup(index, from) => self.visit_group(requester, index, from)?,
+            TrimStage::RemoveFront => self.remove_front(requester)?,
+            TrimStage::RemoveRest => self.remove_rest(requester)?,
+            TrimStage::Reply => {
                 return Err(self.added.take().map_or(Stop::count(self.removed), Stop::Reply));
             }
         };

@@ -36,9 +36,9 @@ const OVER_QUOTA: Refusal =
 /// State of one connection's decoder.
 #[derive(Debug, Default)]
 pub struct HttpDecoder {
-    stage: Stage,
+    stage: DecodeStage,
     /// The stage before the last step.
-    before: Stage,
+    before: DecodeStage,
     /// `None` if no authentication is required.
     guard: Option<Box<Guard>>,
     unfinished: Option<Box<Unfinished>>,
@@ -46,7 +46,7 @@ pub struct HttpDecoder {
 
 /// The progress of the request at the start of the input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum DecodeStage {
     #[default]
     New,
     /// A login was requested and has not succeeded yet.
@@ -92,15 +92,15 @@ impl HttpDecoder {
     /// Records that the last login succeeded.
     pub(crate) fn admit(&mut self) {
         let guard = self.guard.as_mut().expect("it has asked for a login");
-        assert!(self.stage == Stage::LoggingIn, "nothing is read while a login is verified");
+        assert!(self.stage == DecodeStage::LoggingIn, "nothing is read while a login is verified");
         guard.admitted = Admitted::Field(guard.offered.take().expect("it has offered a field"));
-        self.stage = Stage::New;
+        self.stage = DecodeStage::New;
     }
 
     /// Refuses the last login because its user is over quota.
     pub fn refuse_for_quota(&mut self) {
-        assert!(self.stage == Stage::LoggingIn, "nothing is read while a login is verified");
-        self.stage = Stage::OverQuota;
+        assert!(self.stage == DecodeStage::LoggingIn, "nothing is read while a login is verified");
+        self.stage = DecodeStage::OverQuota;
     }
 
     /// Forces the next request to be verified again: passwords may have changed, or be guessed at.
@@ -113,7 +113,7 @@ impl HttpDecoder {
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.stage == Stage::Ended && self.unfinished.is_none()
+        self.stage == DecodeStage::Ended && self.unfinished.is_none()
     }
 
     pub(crate) fn undo_step(&mut self) {
@@ -122,7 +122,7 @@ impl HttpDecoder {
 
     pub(crate) fn is_between_commands(&self) -> bool {
         matches!(self.unfinished.as_deref(), None | Some(Unfinished::Arriving(_)))
-            && self.stage != Stage::Ended
+            && self.stage != DecodeStage::Ended
     }
 
     pub(crate) fn forget_request(&mut self) {
@@ -131,11 +131,11 @@ impl HttpDecoder {
 
     /// Whether the next request has had its `100 Continue`.
     pub(crate) fn has_invited_body(&self) -> bool {
-        self.stage == Stage::Continued
+        self.stage == DecodeStage::Continued
     }
 
     pub(crate) fn resume(&mut self, has_invited_body: bool) {
-        self.stage = if has_invited_body { Stage::Continued } else { Stage::New };
+        self.stage = if has_invited_body { DecodeStage::Continued } else { DecodeStage::New };
     }
 
     /// Takes the next step from `input`.
@@ -172,14 +172,14 @@ impl HttpDecoder {
         if guard.admitted == hash.map_or(Admitted::Certified, Admitted::Field) {
             return None;
         }
-        if self.stage == Stage::OverQuota {
+        if self.stage == DecodeStage::OverQuota {
             return Some(self.refuse(head, OVER_QUOTA, context));
         }
-        let offered = head.authorization.filter(|_| self.stage != Stage::LoggingIn);
+        let offered = head.authorization.filter(|_| self.stage != DecodeStage::LoggingIn);
         let Some(credentials) = offered.and_then(|field| credentials(field, context)) else {
             return Some(self.without_login(head, input, context));
         };
-        (guard.offered, self.stage) = (hash, Stage::LoggingIn);
+        (guard.offered, self.stage) = (hash, DecodeStage::LoggingIn);
         let (command, consistency) = (MemcachedCommand::Noop, Consistency::Configured);
         let form = HttpForm::new(command, consistency, head.framing, context.limits);
         Some(Step::Admin {
@@ -265,7 +265,7 @@ impl HttpDecoder {
     /// Returns the `100 Continue` step, if the client still waits for it.
     fn invite_body<'b>(&mut self, head: &Head<'_>) -> Option<Step<'b>> {
         self.is_awaited(head).then(|| {
-            self.stage = Stage::Continued;
+            self.stage = DecodeStage::Continued;
             let reply = ImmediateReply::Bytes(b"HTTP/1.1 100 Continue\r\n\r\n");
             Step::Reply { consumed: 0, reply, skip: 0 }
         })
@@ -273,7 +273,7 @@ impl HttpDecoder {
 
     /// Whether the client waits for `100 Continue`.
     fn is_awaited(&self, head: &Head<'_>) -> bool {
-        head.expects_continue && self.stage != Stage::Continued
+        head.expects_continue && self.stage != DecodeStage::Continued
     }
 
     /// The step for a store whose value, of at least this many bytes, is too long. The store still
@@ -343,7 +343,7 @@ impl HttpDecoder {
 
     fn end_request(&mut self, framing: Framing) {
         let ends = framing.persistence == Persistence::Close;
-        self.stage = if ends { Stage::Ended } else { Stage::New };
+        self.stage = if ends { DecodeStage::Ended } else { DecodeStage::New };
     }
 }
 

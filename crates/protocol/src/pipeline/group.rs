@@ -11,7 +11,7 @@ use super::{Allowed, Order, Pipeline, Slot, State};
 impl Pipeline {
     /// Makes the next `parts` requests a group. They must all be added before this turn ends.
     /// `reply_bytes_max` limits their replies together.
-    pub fn begin_group(&mut self, parts: u16, reply_bytes_max: usize) {
+    pub fn begin_split(&mut self, parts: u16, reply_bytes_max: usize) {
         let begin = self.dropped + self.bytes.len();
         let state = State::Group { parts, complete: 0, reply_bytes_max };
         let (allowed, order) = (Allowed::default(), Order::default());

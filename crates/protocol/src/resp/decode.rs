@@ -49,7 +49,6 @@ mod keys;
 mod line;
 mod login;
 mod long_values;
-mod maintenance;
 mod multi_key;
 mod node;
 mod port_role;
@@ -60,11 +59,10 @@ mod strings;
 mod tracking;
 mod transaction;
 mod waiting;
-mod whole_values;
 
 pub use acl::dry_run;
+pub use cluster::maintenance::MovingEndpoint;
 pub use long_values::ValueOptions;
-pub use maintenance::MovingEndpoint;
 pub use port_role::PortRole;
 
 use arrival::{Arrival, Scanned, Words};

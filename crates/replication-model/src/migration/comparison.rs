@@ -3,7 +3,7 @@
 //! A reply that agrees counts until the key changes on the node that has asked. That includes all
 //! behaviours in which the replies must come from one round.
 
-use super::state::{Record, Stage, State};
+use super::state::{MigrationStage, Record, State};
 use super::{Migration, Rule};
 use crate::require;
 use crate::set::Set;
@@ -18,22 +18,22 @@ impl Migration {
         let it = &mut state.nodes[node];
         it.record = record;
         let is_tracked = match it.stage {
-            Stage::Scanning => self.has(Rule::TrackBeforeScan),
-            stage => matches!(stage, Stage::Compared | Stage::Equal),
+            MigrationStage::Scanning => self.has(Rule::TrackBeforeScan),
+            stage => matches!(stage, MigrationStage::Compared | MigrationStage::Equal),
         };
         if is_tracked && (it.awaited.count() == 0 || self.has(Rule::DiscardEarlierReplies)) {
             it.awaited = self.others(node);
             // A scan need not find a key that has changed meanwhile.
-            if it.stage == Stage::Scanning {
-                it.stage = Stage::Compared;
+            if it.stage == MigrationStage::Scanning {
+                it.stage = MigrationStage::Compared;
             }
         }
     }
 
     /// The scan reaches the key, and skips a tombstone.
     pub(super) fn scan(&self, state: &mut State, node: usize) -> Option<()> {
-        require(state.nodes[node].stage == Stage::Scanning)?;
-        state.nodes[node].stage = Stage::Compared;
+        require(state.nodes[node].stage == MigrationStage::Scanning)?;
+        state.nodes[node].stage = MigrationStage::Compared;
         if state.visible(state.nodes[node].record).is_some() && self.has(Rule::ScanLiveKeys) {
             state.nodes[node].awaited = self.others(node);
         }
@@ -43,7 +43,10 @@ impl Migration {
     /// Another replica replies about the pending key. If they differ, the newer record is sent.
     pub(super) fn compare(&self, state: &mut State, node: usize, other: usize) -> Option<()> {
         let (own, theirs) = (state.nodes[node], state.nodes[other]);
-        require(!matches!(theirs.stage, Stage::Unlisted | Stage::AtOrigin | Stage::Copying))?;
+        require(!matches!(
+            theirs.stage,
+            MigrationStage::Unlisted | MigrationStage::AtOrigin | MigrationStage::Copying
+        ))?;
         require(own.roster == theirs.roster || !self.has(Rule::ReplyWhileTracking))?;
         let is_left_out = self.evicts && own.record.and(theirs.record).is_none();
         if is_left_out || state.visible(own.record) == state.visible(theirs.record) {

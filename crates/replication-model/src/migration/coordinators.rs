@@ -1,6 +1,6 @@
 //! The coordinators' writes, and the other ways in which a record changes.
 
-use super::state::{Request, Stage, State};
+use super::state::{MigrationStage, Request, State};
 use super::{Migration, Rule};
 use crate::require;
 use crate::set::Set;
@@ -9,9 +9,9 @@ impl Migration {
     /// Whether a node does the coordinators' work that the rule forbids from Equal on.
     pub(super) fn is_open(&self, state: &State, node: usize, rule: Rule) -> bool {
         match state.nodes[node].stage {
-            Stage::Unaware | Stage::Scanning | Stage::Compared => true,
-            Stage::Equal => !self.has(rule),
-            Stage::Unlisted | Stage::AtOrigin | Stage::Copying => false,
+            MigrationStage::Unaware | MigrationStage::Scanning | MigrationStage::Compared => true,
+            MigrationStage::Equal => !self.has(rule),
+            MigrationStage::Unlisted | MigrationStage::AtOrigin | MigrationStage::Copying => false,
         }
     }
 
@@ -32,7 +32,8 @@ impl Migration {
     /// A record reaches a replica as a write, a hint or a repair, even after its request has ended.
     pub(super) fn deliver(&self, state: &mut State, node: usize, version: u8) -> Option<()> {
         let before = state.nodes[node];
-        let is_exposed = before.stage == Stage::AtOrigin && !self.has(Rule::LogIgnoresCoordinators);
+        let is_exposed =
+            before.stage == MigrationStage::AtOrigin && !self.has(Rule::LogIgnoresCoordinators);
         require(self.is_open(state, node, Rule::FenceWrites) || is_exposed)?;
         require(before.record < Some(version) && (version > 0 || state.live.has(0)))?;
         self.change(state, node, Some(version));

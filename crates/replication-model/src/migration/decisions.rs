@@ -1,6 +1,6 @@
 //! The reports, the roster's decisions, and what a node does when it hears of them.
 
-use super::state::{Node, Stage, State};
+use super::state::{MigrationStage, Node, State};
 use super::{Migration, Rule};
 use crate::require;
 use crate::set::Set;
@@ -9,9 +9,9 @@ impl Migration {
     /// A node pauses, lets its requests time out, and reports. The last report leads to the proposal.
     pub(super) fn report_equal(&self, state: &mut State, node: usize) -> Option<()> {
         let it = &mut state.nodes[node];
-        require(it.stage == Stage::Compared)?;
+        require(it.stage == MigrationStage::Compared)?;
         require(it.awaited.count() == 0 || !self.has(Rule::EqualAwaitsKeys))?;
-        it.stage = Stage::Equal;
+        it.stage = MigrationStage::Equal;
         if it.roster == state.roster || !self.has(Rule::ReportsNameRoster) {
             state.reports = state.reports.with(node);
         }
@@ -41,11 +41,15 @@ impl Migration {
         let before = state.nodes[node];
         let is_successor = roster == before.roster + 1;
         let stage = match before.stage {
-            _ if state.upgrade.is_none_or(|it| roster < it) => Stage::Scanning,
-            Stage::Equal if is_successor || self.has(Rule::InheritAcrossRosters) => Stage::AtOrigin,
-            Stage::Unlisted if !self.has(Rule::InheritOnlySameProcess) => Stage::AtOrigin,
-            Stage::AtOrigin => Stage::AtOrigin,
-            _ => Stage::Copying,
+            _ if state.upgrade.is_none_or(|it| roster < it) => MigrationStage::Scanning,
+            MigrationStage::Equal if is_successor || self.has(Rule::InheritAcrossRosters) => {
+                MigrationStage::AtOrigin
+            }
+            MigrationStage::Unlisted if !self.has(Rule::InheritOnlySameProcess) => {
+                MigrationStage::AtOrigin
+            }
+            MigrationStage::AtOrigin => MigrationStage::AtOrigin,
+            _ => MigrationStage::Copying,
         };
         state.nodes[node] = Node { roster, stage, awaited: Set(0), ..before };
     }
@@ -57,8 +61,8 @@ impl Migration {
         let it = &mut state.nodes[node];
         (it.record, it.awaited) = (it.record.filter(|_| keeps_data), Set(0));
         (it.roster, it.stage) = match self.has(Rule::RosterListsProcess) {
-            true => (state.roster, Stage::Unlisted),
-            false => (0, Stage::Unaware),
+            true => (state.roster, MigrationStage::Unlisted),
+            false => (0, MigrationStage::Unaware),
         };
     }
 }

@@ -2,7 +2,7 @@
 
 use stateright::Property;
 
-use super::state::{Record, Stage, State};
+use super::state::{MigrationStage, Record, State};
 use super::{Migration, Rule};
 
 pub(super) fn properties() -> Vec<Property<Migration>> {
@@ -23,7 +23,7 @@ pub(super) fn properties() -> Vec<Property<Migration>> {
         }),
         Property::sometimes("a late write blocks an attempt", |_, state: &State| {
             let [late, equal, _] = state.nodes;
-            (late.stage, equal.stage) == (Stage::Compared, Stage::Equal)
+            (late.stage, equal.stage) == (MigrationStage::Compared, MigrationStage::Equal)
                 && state.visible(equal.record).is_some()
                 && late.record > equal.record
         }),
@@ -31,7 +31,7 @@ pub(super) fn properties() -> Vec<Property<Migration>> {
             state.upgrade > Some(2)
         }),
         Property::sometimes("a restarted node copies", |_, state: &State| {
-            state.nodes.iter().any(|it| it.stage == Stage::Copying)
+            state.nodes.iter().any(|it| it.stage == MigrationStage::Copying)
         }),
         Property::sometimes("a replica lacks a live key", |_, state: &State| {
             at_origin(state).any(|it| it.is_none())
@@ -41,7 +41,7 @@ pub(super) fn properties() -> Vec<Property<Migration>> {
 }
 
 fn at_origin(state: &State) -> impl Iterator<Item = Record> {
-    state.nodes.iter().filter(|it| it.stage == Stage::AtOrigin).map(|it| it.record)
+    state.nodes.iter().filter(|it| it.stage == MigrationStage::AtOrigin).map(|it| it.record)
 }
 
 /// What a client would read from each replica at the origin, unless an eviction explains it.
@@ -72,6 +72,6 @@ fn has_exact_replicas(model: &Migration, state: &State) -> bool {
 
 /// W members keep their keys, less one for each restart.
 fn has_enough_copies(model: &Migration, state: &State) -> bool {
-    let holders = model.members().filter(|node| state.nodes[node].stage != Stage::Copying);
+    let holders = model.members().filter(|node| state.nodes[node].stage != MigrationStage::Copying);
     holders.count() + u32::from(model.bounds.restarts - state.left.restarts) >= model.quorums.write
 }

@@ -10,7 +10,7 @@ const VERSIONS_MAX: usize = 3;
 pub(super) type Record = Option<u8>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) enum Stage {
+pub(super) enum MigrationStage {
     /// It has heard of no migration.
     #[default]
     Unaware,
@@ -31,7 +31,7 @@ pub(super) struct Node {
     pub(super) record: Record,
     /// The latest roster of which it has heard.
     pub(super) roster: u8,
-    pub(super) stage: Stage,
+    pub(super) stage: MigrationStage,
     /// The replicas that have yet to agree. The key is pending while there is one.
     pub(super) awaited: Set,
     /// The versions that comparisons have sent to it.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ringlane_protocol::resp::RespCommand;
 use ringlane_types::call::Arguments;
 
-use super::{Callee, NO_FUNCTION, ScriptRun, Stage, checked};
+use super::{Callee, NO_FUNCTION, ScriptRun, ScriptStage, checked};
 use crate::code::{self, Code};
 use crate::exchange::Task;
 use crate::managing::{NO_SCRIPT, named_digest};
@@ -70,7 +70,7 @@ impl ScriptRun {
     ) -> Result<(), String> {
         let Some(library) = self.foreign.iter().find(|library| *library.code.text == *text) else {
             let code = Arc::new(Code::library(self.node.next_number(), checked(text)?)?);
-            let stage = Stage::Borrowing {
+            let stage = ScriptStage::Borrowing {
                 code: Arc::clone(&code),
                 name: name.to_vec(),
                 keys,

@@ -47,7 +47,7 @@ impl Shard {
     }
 
     /// Whether every replica hands out its dirty records, and not only a leader.
-    pub(super) fn has_coordinators(&self) -> bool {
+    pub(super) fn uses_quorums(&self) -> bool {
         self.versions.has_tombstones() && !self.items.wheel().is_held()
     }
 
@@ -67,12 +67,12 @@ impl Shard {
             return condition;
         }
         let states = condition.map_or(0, |it| it.states().len());
-        let has_coordinators = self.has_coordinators();
+        let uses_quorums = self.uses_quorums();
         let may_be_stored = self.queue().get(hash).is_none_or(|entry| {
             // Another replica hands out a version that has waited, or the last one that it has got.
             let is_likely = now.since(entry.written_at) >= PATIENCE / 2
                 || entry.mode == WriteMode::Behind && states < GUESSES_MAX;
-            entry.may_be_stored || has_coordinators && is_likely
+            entry.may_be_stored || uses_quorums && is_likely
         });
         if may_be_stored {
             let state = RowState { version: old.version, digest: digest_of(old, &self.items) };
@@ -201,7 +201,7 @@ impl Shard {
         match (is_known, RowCondition::decode(reason).filter(|_| !reason.is_empty())) {
             (Some(true), None) => self.queue().notify(hash, Audience::All),
             (Some(false), Some(condition)) if is_indexed => self.changing(|shard| {
-                if shard.has_coordinators() {
+                if shard.uses_quorums() {
                     shard.observers.journal_replica(
                         key,
                         hash,

@@ -8,8 +8,8 @@ use ringlane_types::ValueType;
 use ringlane_types::backing::{CONDITION, is_dirty};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
-use ringlane_types::placeholder::is_placeholder;
 use ringlane_types::request::Value;
+use ringlane_types::request::placeholder::is_placeholder;
 use ringlane_types::time::{Deadline, Instant};
 
 /// Marks that belong to the record. Whether an item was read here is not one of them.
@@ -45,7 +45,7 @@ pub struct LiveRecord<'s> {
 }
 
 impl LiveRecord<'_> {
-    /// Whether this is a lease's [placeholder](ringlane_types::placeholder).
+    /// Whether this is a lease's [placeholder](ringlane_types::request::placeholder).
     pub fn is_placeholder(&self) -> bool {
         is_placeholder(self.marks, self.flags, self.value.len())
     }

@@ -11,8 +11,9 @@ use ringlane_cluster::manager::{ManagerEffect, ManagerEvent};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::{NODE_CORE, Peer};
+use ringlane_core::NewLink;
 use ringlane_core::core_message::{CoreCommand, CoreEvent};
-use ringlane_core::{NewLink, members};
+use ringlane_core::node::members;
 
 use super::Simulation;
 use crate::control::Control;

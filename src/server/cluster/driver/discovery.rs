@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::ClusterDriver;
+use crate::server::control::tasks;
 use crate::server::etcd::{Discovered, Etcd, LocalView, NodeRecord};
-use crate::server::tasks;
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster_types::identity::Role;

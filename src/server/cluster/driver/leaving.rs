@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use futures_lite::future::or;
 
 use super::ClusterDriver;
-use crate::server::control_mesh::StatsRequest;
-use crate::server::tasks;
+use crate::server::control::control_mesh::StatsRequest;
+use crate::server::control::tasks;
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_config::ClusterConfig;
 use ringlane_shard::Gauges;

@@ -15,9 +15,9 @@ use futures_lite::future::or;
 use socket2::Socket;
 
 use super::ClusterDriver;
-use crate::server::control_mesh::ControlMesh;
+use crate::server::control::control_mesh::ControlMesh;
+use crate::server::control::tasks;
 use crate::server::node::Node;
-use crate::server::tasks;
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_config::ClusterConfig;
 use ringlane_config::node_address::NodeAddress;

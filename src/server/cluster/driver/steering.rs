@@ -8,14 +8,14 @@ use std::time::Duration;
 use futures_lite::future::or;
 
 use super::ClusterDriver;
-use crate::server::tasks;
+use crate::server::control::tasks;
 use ringlane_admin::steering::{STILL_COMPARING, SteeringCommand, SteeringRequest};
 use ringlane_cluster::manager::{ManagerEvent, SteeringRefusal};
 use ringlane_cluster::view::View;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::keys::{AuthKey, Keyring, RotationRound};
 use ringlane_cluster_types::quorum::Replication;
-use ringlane_core::members;
+use ringlane_core::node::members;
 use ringlane_ring::WEIGHT_MAX;
 use ringlane_shard::Eviction;
 use ringlane_sys::secret_file;

@@ -2,7 +2,7 @@
 //! peers.
 use std::net::SocketAddr;
 
-use crate::server::tasks::TcpListener;
+use crate::server::control::tasks::TcpListener;
 use futures_lite::future::zip;
 
 use super::*;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::server::node::Node;
 use ringlane_cluster_types::version::Version;
 use ringlane_coordinator::ListedKeys;
-use ringlane_core::shared_backups::Period;
+use ringlane_core::node::shared_backups::Period;
 use ringlane_snapshot::SavedRecord;
 use ringlane_types::key::is_intent;
 

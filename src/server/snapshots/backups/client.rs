@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::{Failure, LOOK_EVERY, Unsaved};
 use crate::server::node::Node;
 use ringlane_cluster_types::identity::NodeKey;
-use ringlane_core::shared_backups::{BackupQuery, ClientBackup, Ending, Question};
+use ringlane_core::node::shared_backups::{BackupQuery, ClientBackup, Ending, Question};
 
 /// The file is passed to the core in pieces of this size, of which so many may wait.
 const PIECE_BYTES: usize = 64 << 10;

@@ -12,7 +12,7 @@ use super::{Failure, LOOK_EVERY, Saved, Unsaved};
 use crate::server::node::Node;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_coordinator::Listers;
-use ringlane_core::shared_backups::{Period, Question, ShareReply, Step};
+use ringlane_core::node::shared_backups::{Period, Question, ShareReply, Step};
 use ringlane_snapshot::CoreSummary;
 use ringlane_sys::random::random_seed;
 

@@ -10,7 +10,7 @@ use super::balance::{self, Balance};
 use super::spool::{Spool, SpoolWriter};
 use super::{Collection, Cores, Failure, LOOK_EVERY, Order, Unsaved};
 use ringlane_coordinator::{ListedKeys, Listers};
-use ringlane_core::shared_backups::{Share, ShareReply, State, Step};
+use ringlane_core::node::shared_backups::{Share, ShareReply, State, Step};
 use ringlane_types::key::is_intent;
 
 /// The longest that requests are held back. The pause would end by itself after three seconds.

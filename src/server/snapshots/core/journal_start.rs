@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, mpsc};
 
-use ringlane_core::shared_journal::SharedJournal;
+use ringlane_core::node::shared_journal::SharedJournal;
 use ringlane_engine::Engine;
 use ringlane_journal::{JournalLane, JournalReplay};
 use ringlane_types::key::Databases;

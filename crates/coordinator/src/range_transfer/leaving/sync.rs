@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::RETRY_AFTER;
 use crate::not_stored::SYNC_TICKET;
 use crate::shared::Shared;
-use crate::store::ReplicaStore;
+use crate::store::Records;
 use crate::topology::Topology;
 use crate::unconfirmed_writes::UnconfirmedWrites;
 use crate::{Effects, Timer, Turn};
@@ -89,7 +89,7 @@ impl FinalSync {
     }
 
     /// Scans some records, and sends the messages that are due.
-    pub(super) fn advance<S: ReplicaStore, O: Effects>(
+    pub(super) fn advance<S: Records, O: Effects>(
         &mut self,
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
@@ -129,12 +129,7 @@ impl FinalSync {
         }
     }
 
-    fn scan<S: ReplicaStore, O>(
-        &mut self,
-        cursor: u64,
-        topology: &Topology,
-        turn: &mut Turn<'_, S, O>,
-    ) {
+    fn scan<S: Records, O>(&mut self, cursor: u64, topology: &Topology, turn: &mut Turn<'_, S, O>) {
         let (mut offers, mut nodes) = (BTreeMap::<Peer, Offer>::new(), Vec::new());
         self.cursor = turn.store.scan(cursor, SCAN_STEP, turn.now, &mut |scanned| {
             if is_intent(scanned.key.bytes) {
@@ -201,7 +196,7 @@ impl FinalSync {
 }
 
 /// The reply to an offer: for each entry, whether it is newer than this core's record.
-pub(super) fn needed_entries<S: ReplicaStore, O>(
+pub(super) fn needed_entries<S: Records, O>(
     entries: &[u8],
     attempts: &mut UnconfirmedWrites,
     turn: &mut Turn<'_, S, O>,

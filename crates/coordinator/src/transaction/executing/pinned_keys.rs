@@ -1,6 +1,6 @@
 //! Lets a script of a pinned database call KEYS and SCAN, which list the coordinator's own records.
 
-use crate::store::{ReplicaStore, Scanned};
+use crate::store::{Records, Scanned};
 use ringlane_types::ValueType;
 use ringlane_types::key::{Database, is_intent};
 use ringlane_types::program::{CoreView, is_staging};
@@ -9,7 +9,7 @@ use ringlane_types::time::Instant;
 /// A store as a script sees it at a time.
 pub(super) struct PinnedKeys<'s, S>(pub &'s mut S, pub Instant);
 
-impl<S: ReplicaStore> CoreView for PinnedKeys<'_, S> {
+impl<S: Records> CoreView for PinnedKeys<'_, S> {
     /// Reports every key as a string, because a script in a cluster cannot select by type.
     fn scan_keys(
         &mut self,

@@ -4,7 +4,7 @@
 
 use super::pinned_keys::PinnedKeys;
 use super::{
-    Effects, Refusal, ReplicaStore, StepRunner, Steps, Turn, Work, push_reply, refusal_for_loss,
+    Effects, Records, Refusal, StepRunner, Steps, Turn, Work, push_reply, refusal_for_loss,
 };
 use ringlane_programs::{CommandQueue, Executor, Finish, Keyspace, ProgramRequest};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
@@ -80,7 +80,7 @@ enum Halt {
     Refused(Refusal),
 }
 
-impl<S: ReplicaStore, O: Effects> TagKeys<'_, '_, '_, '_, S, O> {
+impl<S: Records, O: Effects> TagKeys<'_, '_, '_, '_, S, O> {
     /// Executes a request and writes its response to the empty `response`. The store only starts a
     /// long search or removal.
     fn begin(&mut self, request: &Request<'_>, response: &mut Vec<u8>) -> Result<(), Refusal> {
@@ -121,7 +121,7 @@ impl<S: ReplicaStore, O: Effects> TagKeys<'_, '_, '_, '_, S, O> {
     }
 }
 
-impl<S: ReplicaStore, O: Effects> Keyspace for TagKeys<'_, '_, '_, '_, S, O> {
+impl<S: Records, O: Effects> Keyspace for TagKeys<'_, '_, '_, '_, S, O> {
     type Stop = Halt;
 
     fn context(&self) -> ProgramContext {
@@ -193,7 +193,7 @@ impl StepRunner<'_> {
 
     /// Runs the single-key commands of `list` that are due, until another kind of step follows or
     /// the slice is over.
-    pub(super) fn run_commands<S: ReplicaStore, O: Effects>(
+    pub(super) fn run_commands<S: Records, O: Effects>(
         &mut self,
         steps: &mut Steps,
         work: &mut Work<'_>,
@@ -218,7 +218,7 @@ impl StepRunner<'_> {
 
     /// Starts or continues the program that `step` stands for. Returns true when the program has
     /// replied, and false when the slice is over.
-    pub(super) fn run_program<S: ReplicaStore, O: Effects>(
+    pub(super) fn run_program<S: Records, O: Effects>(
         &mut self,
         steps: &mut Steps,
         work: &mut Work<'_>,

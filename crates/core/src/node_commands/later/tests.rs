@@ -2,7 +2,7 @@
 //! connection.
 
 use super::LATER;
-use crate::group::tests::MemoryNode;
+use crate::thread_cores::tests::MemoryNode;
 
 #[test]
 fn a_late_reply_delays_only_the_replies_behind_it() {

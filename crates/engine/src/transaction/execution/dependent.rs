@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use super::super::plan::PlanStep;
 use super::super::{Planner, Transaction};
 use super::tour::Tour;
-use super::{Execution, Stage, inspection};
+use super::{ExecStage, Execution, inspection};
 use ringlane_protocol::resp::RespQuery;
 use ringlane_protocol::{AdminCommand, Context, Step};
 use ringlane_types::backing::BackingError;
@@ -48,7 +48,9 @@ pub(super) enum Dependent<'b> {
 impl Execution {
     /// Stops planning, and fails the transaction with this error.
     pub(super) fn refuse(&mut self, error: &str) {
-        let Stage::Planning(transaction) = &mut self.stage else { unreachable!("it has begun") };
+        let ExecStage::Planning(transaction) = &mut self.stage else {
+            unreachable!("it has begun")
+        };
         transaction.fail(format!("-{error}\r\n").as_bytes());
         self.position = self.commands.len();
     }

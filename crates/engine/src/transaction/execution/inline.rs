@@ -7,7 +7,7 @@
 
 use arrayvec::ArrayVec;
 
-use super::{CAPACITY_BYTES, Execution, Purpose, Stage, program_transaction, reply_bytes_max};
+use super::{CAPACITY_BYTES, ExecStage, Execution, Purpose, program_transaction, reply_bytes_max};
 use crate::transaction::keyspace::{Access, CoreKeys, Halt};
 use crate::transaction::rollback::reason_for_abort;
 use crate::transaction::{Phase, Transaction, place_of};
@@ -304,7 +304,7 @@ impl Engine {
                     Started { executor, cores, capacity: CAPACITY_BYTES, now, has_logged };
                 self.take_over(transaction, started, outbox);
                 let commands = call.arguments.0.to_vec();
-                Execution::begin(session, (Purpose::Program, form), commands, now, Stage::Away);
+                Execution::begin(session, (Purpose::Program, form), commands, now, ExecStage::Away);
                 return true;
             }
         }

@@ -7,7 +7,7 @@ use super::inline::{InlineCores, InlineKeys, Obstacle, Started, add_core};
 use super::scripting::{
     InlineScript, Need, Runner, ScriptCall, ScriptHost, ScriptLocks, ScriptProgram, further_need,
 };
-use super::{CAPACITY_BYTES_MIN, Stage, await_script, needs_of, program_transaction};
+use super::{CAPACITY_BYTES_MIN, ExecStage, await_script, needs_of, program_transaction};
 use crate::transaction::program::CLAIMS_AT_ONCE;
 use crate::transaction::publishing::deliver;
 use crate::{BoundedOutput, Engine, Outbox, Session};
@@ -182,7 +182,7 @@ impl Engine {
         let has_logged = self.logged_by(cores, outbox) > logged;
         let (cores, capacity, now) = (cores.take(), CAPACITY_BYTES_MIN, context.now);
         self.take_over(transaction, Started { executor, cores, capacity, now, has_logged }, outbox);
-        await_script(session, (form, call.command, call.arguments), context.now, Stage::Away);
+        await_script(session, (form, call.command, call.arguments), context.now, ExecStage::Away);
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::super::time::time_of;
 use super::super::{Transaction, Verdict};
 use super::dependent::{Dependent, check_write};
-use super::{Execution, Purpose, Stage, inspection, resp, take_word};
+use super::{ExecStage, Execution, Purpose, inspection, resp, take_word};
 use crate::transaction::Planner;
 use crate::{Session, quantum};
 use ringlane_protocol::resp::{ChannelCommand, RespDecoder, RespForm, TransactionCommand, Watched};
@@ -32,7 +32,7 @@ impl Planner<'_> {
         planned: &mut u64,
     ) -> bool {
         while !session.quantum.is_spent() {
-            let Stage::Planning(transaction) = &mut execution.stage else {
+            let ExecStage::Planning(transaction) = &mut execution.stage else {
                 unreachable!("it has begun")
             };
             if let claimed @ 1.. = self.claim_next_keys(transaction) {
@@ -55,7 +55,7 @@ impl Planner<'_> {
     /// Adds the next condition of a transaction. False if there are no more.
     fn plan_condition(&self, execution: &mut Execution, context: &Context<'_>) -> bool {
         let Execution { purpose, commands, watched, database, position, stage, .. } = execution;
-        let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
+        let ExecStage::Planning(transaction) = stage else { unreachable!("it has begun") };
         match purpose {
             Purpose::Watch | Purpose::MultiKey | Purpose::Program | Purpose::Script => {
                 return false;
@@ -105,7 +105,7 @@ impl Planner<'_> {
             });
         }
         let Execution { purpose, commands, database, position, stage, .. } = execution;
-        let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
+        let ExecStage::Planning(transaction) = stage else { unreachable!("it has begun") };
         let Some(key) = take_word(commands, position) else { return false };
         let mut request = inspection(key, *database, context);
         if *purpose == Purpose::DeleteAll {
@@ -127,7 +127,7 @@ impl Planner<'_> {
         context: &Context<'_>,
     ) -> Result<bool, String> {
         let Execution { form, commands, database, position, stage, has_looked, .. } = execution;
-        let Stage::Planning(transaction) = stage else { unreachable!("it has begun") };
+        let ExecStage::Planning(transaction) = stage else { unreachable!("it has begun") };
         let decoder = resp(&mut session.decoder);
         if transaction.verdict == Verdict::Failed {
             // Planning may have stopped in the middle of a multi-key command.

@@ -7,7 +7,7 @@ use super::super::rollback::LONG_REPLIES;
 use super::super::{OWN, Transaction, Verdict};
 use super::dependent::Dependent;
 use super::split_read;
-use super::{Execution, Purpose, ScriptReply, Stage, inspection, resp, take_word};
+use super::{ExecStage, Execution, Purpose, ScriptReply, inspection, resp, take_word};
 use crate::defer::write_reply;
 use crate::micro_clock::with_micros;
 use crate::{BoundedOutput, Engine, Outbox, Session, Stop, quantum};
@@ -41,7 +41,7 @@ impl Engine {
         out: &mut impl BoundedOutput,
     ) -> bool {
         let Execution { purpose, form, count, is_begun, stage, .. } = execution;
-        let Stage::Replying(transaction) = stage else { unreachable!("it is done") };
+        let ExecStage::Replying(transaction) = stage else { unreachable!("it is done") };
         let is_changed = transaction.verdict == Verdict::Changed;
         match transaction.verdict {
             Verdict::Executed | Verdict::Changed => {}
@@ -98,7 +98,7 @@ impl Engine {
             }
             return None;
         }
-        if let (Purpose::Script, Stage::Replying(transaction)) =
+        if let (Purpose::Script, ExecStage::Replying(transaction)) =
             (execution.purpose, &mut execution.stage)
         {
             let reply = ScriptReply::next_of(execution.form, transaction);
@@ -117,7 +117,7 @@ impl Engine {
                 }
             }
             let Execution { commands, database, position, stage, .. } = execution;
-            let Stage::Replying(transaction) = stage else { unreachable!("it is done") };
+            let ExecStage::Replying(transaction) = stage else { unreachable!("it is done") };
             let Some(key) = take_word(commands, position) else {
                 out.bytes(b"+OK\r\n");
                 return None;
@@ -158,7 +158,7 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> ControlFlow<Option<Stop<'b>>> {
         let Execution { purpose, form, commands, position, stage, micros, .. } = execution;
-        let Stage::Replying(transaction) = stage else { unreachable!("it is done") };
+        let ExecStage::Replying(transaction) = stage else { unreachable!("it is done") };
         let (rest, is_first) = (&commands[*position..], *position == 0);
         let (planned, now) = (context.now, transaction.times.of_execution().unwrap_or(context.now));
         let context = &Context { now, ..*context };

@@ -20,7 +20,7 @@ use super::scripting::{
     Need, ScriptCall, ScriptHost, ScriptLocks, ScriptProgram, published_and_reply,
 };
 use super::{
-    CAPACITY_BYTES_MIN, ScriptReply, Stage, await_script, needs_of, program_transaction, resp,
+    CAPACITY_BYTES_MIN, ExecStage, ScriptReply, await_script, needs_of, program_transaction, resp,
 };
 use crate::defer::write_reply;
 use crate::message_order::MESSAGES_KEY;
@@ -192,32 +192,32 @@ impl Planner<'_> {
         is_on_keys: bool,
         context: &Context<'_>,
         outbox: &mut impl Outbox,
-    ) -> Stage {
+    ) -> ExecStage {
         let mut transaction = program_transaction(context, outbox);
         transaction.is_script_on_keys = is_on_keys;
         let planned_bytes = super::PLANNED_TIMES * call.arguments.0.len();
         if planned_bytes > super::CAPACITY_BYTES && !outbox.admits(planned_bytes) {
             transaction.fail(super::NO_CONNECTION_MEMORY);
-            return Stage::Planning(transaction);
+            return ExecStage::Planning(transaction);
         }
         let is_clustered = self.coordinator.is_some();
         if is_clustered && self.script_keys(&call).next().is_some() {
             if let Err(error) = self.plan_script_step(&mut transaction, host, &call) {
                 transaction.fail(format!("-{}\r\n", error.replace(['\r', '\n'], " ")).as_bytes());
             }
-            return Stage::Planning(transaction);
+            return ExecStage::Planning(transaction);
         }
         let needs_locks = call.command.runs_script() && !is_clustered;
         self.plan_script_call(&mut transaction, Arc::clone(host), call, None);
         transaction.leave_program_alone();
         if needs_locks {
-            return Stage::Planning(transaction);
+            return ExecStage::Planning(transaction);
         }
         // The command uses no keys, locally or on replicas, so it skips locking.
         transaction.start(CAPACITY_BYTES_MIN);
         transaction.enter(Phase::Following);
         outbox.transact(self.router.core(), transaction);
-        Stage::Away
+        ExecStage::Away
     }
 }
 

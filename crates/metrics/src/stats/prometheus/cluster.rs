@@ -2,8 +2,8 @@
 //! node's view.
 
 use super::{Page, Seconds};
+use crate::stats::cluster::cluster_stats::STATS;
 use crate::stats::cluster::{arriving_share, breaker, health, replication_lag, sum};
-use crate::stats::cluster_stats::STATS;
 use crate::stats::kind::Kind;
 use crate::stats::{ClusterView, Snapshot};
 use ringlane_cluster_types::status::{Health, MemberStatus};

@@ -10,8 +10,8 @@ use std::time::Duration;
 use super::{Page, Seconds};
 use crate::latency::LatencyHistogram;
 use crate::stats::kind::Kind;
-use crate::stats::latency::by_command;
-use crate::stats::{CoreStats, Snapshot, loops};
+use crate::stats::latency::{by_command, loops};
+use crate::stats::{CoreStats, Snapshot};
 
 const NAME: &str = "ringlane_request_duration_seconds";
 /// The commands that are not counted as `other`.

@@ -95,7 +95,7 @@ pub(super) fn operation<'b>(
             (_, Some((version, end))) => return Ok(Operation::Store(Store::renewal(version, end))),
         },
         Opcode::MarkStale => {
-            // Token 0 lets the shard choose: see `ringlane_types::placeholder`.
+            // Token 0 lets the shard choose: see `ringlane_types::request::placeholder`.
             let (compare, cas) = (fields.version, Some(0));
             let mark = Delete { compare, invalidate: true, deadline, empty: None, cas };
             return Ok(Operation::Delete(mark));

@@ -1,7 +1,7 @@
 //! Handles HTTP bodies that must arrive completely before execution (JSON or chunked), and discards
 //! chunked bodies that are not needed.
 
-use super::{HttpDecoder, Stage};
+use super::{DecodeStage, HttpDecoder};
 use crate::http::batch::Batch;
 use crate::http::chunked::{Arrival, CHUNKED_BYTES_MAX, Expected, Scan};
 use crate::http::head::Head;
@@ -53,7 +53,7 @@ impl HttpDecoder {
                     )
                 }
                 Err(_) => {
-                    self.stage = Stage::Ended;
+                    self.stage = DecodeStage::Ended;
                     (Step::Close, true)
                 }
             },

@@ -12,6 +12,8 @@ use crate::resp::{ClusterQuery, RespCommand, RespQuery, Scan};
 use ringlane_types::call;
 use ringlane_types::scan_cursor::ClusterCursor;
 
+pub(crate) mod maintenance;
+
 /// Number of slots, numbered from 0.
 const SLOTS: i64 = 1 << 14;
 

@@ -51,7 +51,7 @@ impl<'b> Invocation<'b, '_> {
             self.arguments = Arguments(self.joined(parts));
         }
         if self.command == RespCommand::XGroupCreate && { self.arguments }.nth(1) == Some(b"-") {
-            return Err(ringlane_types::stream_id::INVALID_STREAM_ID.into());
+            return Err(ringlane_types::values::stream_id::INVALID_STREAM_ID.into());
         }
         let function = match self.command {
             RespCommand::XTrim => {

@@ -11,7 +11,9 @@ use crate::{AdminCommand, Step};
 use ringlane_types::call::Arguments;
 use ringlane_types::dump;
 use ringlane_types::program::{ProgramCall, ProgramKind, References};
-use ringlane_types::stream_id::StreamId;
+use ringlane_types::values::stream_id::StreamId;
+
+pub(crate) mod whole_values;
 
 macro_rules! same_names {
     ($command:expr, $($name:ident)*) => {

@@ -147,7 +147,7 @@ fn delete<'b>(mut tokens: Tokens<'b>, context: &Context<'b>) -> Decoded<'b> {
     let mut flags = Flags::none(key);
     flags.read(tokens, 2, context)?;
     refuse_long_opaque(&flags)?;
-    // See `ringlane_types::placeholder` for the deadline and the token.
+    // See `ringlane_types::request::placeholder` for the deadline and the token.
     let delete = Delete {
         compare: flags.compare,
         invalidate: flags.invalidate,
@@ -177,7 +177,7 @@ fn arithmetic<'b>(mut tokens: Tokens<'b>, context: &Context<'b>) -> Decoded<'b> 
     };
     refuse_long_opaque(&flags)?;
     let arithmetic = Arithmetic {
-        // 0 is no condition: see `ringlane_types::placeholder`.
+        // 0 is no condition: see `ringlane_types::request::placeholder`.
         compare: flags.compare.or(Some(0)),
         create: flags.vivify.map(|_| (flags.initial, flags.vivified_deadline)),
         touch: flags.deadline,

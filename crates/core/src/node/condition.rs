@@ -1,0 +1,121 @@
+//! Works out a node's [condition](NodeCondition) from what its cores have published, so that the
+//! status needs no request to them.
+
+use super::core_conditions::CoreCondition;
+use crate::node::SharedNode;
+use crate::shared_replication::SharedReplication;
+use copy_meter::{CopyMeter, Reading};
+use ringlane_cluster::manager::ClusterManager;
+use ringlane_cluster_types::node_condition::{CopyProgress, NodeCondition, Problem, RolePorts};
+use ringlane_metrics::stats::{distribution, status};
+use ringlane_ring::{Point, RING_LENGTH};
+
+mod copy_meter;
+
+/// Watches the condition of a cluster node.
+#[derive(Default)]
+pub struct ConditionWatch {
+    meter: CopyMeter,
+    /// The replicated log has copied keys since the node was last settled. It copies a few groups at a time.
+    is_copying_groups: bool,
+    /// At the first estimate of that copy, the node held more than its share, so its growth says nothing.
+    had_surplus: Option<bool>,
+}
+
+impl ConditionWatch {
+    /// The node's condition now. Call it about once a second.
+    pub fn review(&mut self, node: &SharedNode, manager: &ClusterManager) -> NodeCondition {
+        let cores = node.core_conditions.lock().clone();
+        let refuses_writes = status::MemoryPressure::refuses_writes(
+            cores.iter().map(|core| core.memory),
+            &node.settings(),
+        );
+        let mut condition = status::condition(refuses_writes, node.snapshot_status().as_ref())
+            .with(Problem::ProvisionalWrites, node.provisional_writes() > 0);
+        condition.ports = RolePorts {
+            sentinel: node.config.sentinel_port(),
+            replica: node.config.replica_port(),
+        };
+        condition.evictions = cores.iter().map(|core| core.evictions).sum();
+        condition.copy = match node.running_log() {
+            Some(log) => self.copy_of_groups(node, log, manager, &cores),
+            None => self.range_transfers(node, &cores),
+        };
+        condition
+    }
+
+    fn range_transfers(
+        &mut self,
+        node: &SharedNode,
+        cores: &[CoreCondition],
+    ) -> Option<CopyProgress> {
+        let received_bytes = cores.iter().map(|core| core.filled_bytes).sum();
+        let reading = Reading { uptime: node.clock.uptime(), received_bytes };
+        match cores.iter().filter_map(|core| core.transfer_bytes_left).reduce(u64::saturating_add) {
+            Some(bytes_left) => self.meter.progress(reading, bytes_left),
+            None => {
+                self.meter = CopyMeter::starting_at(reading);
+                None
+            }
+        }
+    }
+
+    /// Also publishes the bytes that are left.
+    fn copy_of_groups(
+        &mut self,
+        node: &SharedNode,
+        log: &SharedReplication,
+        manager: &ClusterManager,
+        cores: &[CoreCondition],
+    ) -> Option<CopyProgress> {
+        let status = log.status().clone();
+        let reading = Reading { uptime: node.clock.uptime(), received_bytes: status.copied_bytes };
+        self.is_copying_groups = manager.view().is_some()
+            && (status.is_copying || self.is_copying_groups && !manager.is_settled());
+        if !self.is_copying_groups {
+            (self.meter, self.had_surplus) = (CopyMeter::starting_at(reading), None);
+        }
+        let all_bytes = self.is_copying_groups.then(|| bytes_of_all_keys(manager)).flatten();
+        let bytes_left = all_bytes.map(|all_bytes| {
+            let held_bytes: u64 = cores.iter().map(|core| core.item_bytes).sum();
+            let missing_bytes =
+                ((all_bytes * own_share(node, manager)) as u64).saturating_sub(held_bytes);
+            if !*self.had_surplus.get_or_insert(missing_bytes == 0) {
+                return missing_bytes;
+            }
+            let copying_bytes = all_bytes * status.copying_points as f64 / RING_LENGTH as f64;
+            (copying_bytes as u64).saturating_sub(self.meter.received_bytes(reading))
+        });
+        log.status().copy_bytes_left = bytes_left.unwrap_or(0);
+        self.meter.progress(reading, bytes_left?)
+    }
+}
+
+/// Estimates the size of one copy of all keys, from the usage of the other members and the parts of
+/// the ring that they hold. `None` until any has reported its usage.
+fn bytes_of_all_keys(manager: &ClusterManager) -> Option<f64> {
+    let (groups, me) = (manager.roster()?.groups(), manager.identity().key);
+    let (mut bytes, mut points) = (0.0, 0);
+    for (member, usage) in manager.usage() {
+        let held = groups.iter().filter(|it| it.term.members.nodes().contains(&member.into()));
+        let held_points: u64 = held.map(|group| group.arcs.len()).sum();
+        if member != me && held_points > 0 && manager.condition(member).copy.is_none() {
+            (bytes, points) = (bytes + usage.bytes as f64, points + held_points);
+        }
+    }
+    (points > 0).then(|| bytes * RING_LENGTH as f64 / points as f64)
+}
+
+/// The share of all keys, from 0 to 1, that a node holds when its copy has ended.
+fn own_share(node: &SharedNode, manager: &ClusterManager) -> f64 {
+    if node.config.has_leader() {
+        return 1.0;
+    }
+    let me = manager.identity();
+    let share = manager.view().and_then(|view| {
+        let (ring, place) = (view.ring(), view.index_of(me.key, me.boot)?);
+        let replicas = ring.replicas(Point(0)).len();
+        Some(distribution::shares(ring)[usize::from(place.0)].copies * replicas as f64)
+    });
+    share.unwrap_or(0.0)
+}
