@@ -10,6 +10,7 @@ use super::scripts;
 use super::stored_data::StoredData;
 use super::stored_data::recovered::Recovered;
 use super::threads::consolidation::Consolidation;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_config::{Config, ShardLayout};
 use ringlane_core::shared_replication::LogLimits;
 use ringlane_core::{Checkpoint, NodeParts, SharedNode};
@@ -29,8 +30,11 @@ const BACKLOG_BYTES_MIN: u64 = 4 << 20;
 pub(super) fn may_run_log(config: &Config) -> bool {
     let keeps_coordinators =
         cfg!(debug_assertions) && std::env::var_os(GROUPS_VARIABLE).is_some_and(|it| it == "0");
-    let is_strict = config.cluster.as_ref().is_some_and(|cluster| cluster.replication.is_strict());
-    config.has_leader() || is_strict && !keeps_coordinators
+    match config.mode() {
+        Mode::Store => true,
+        Mode::ShardedStore => !keeps_coordinators,
+        Mode::Single | Mode::Cache | Mode::Legacy => false,
+    }
 }
 
 /// The backlog always fills up, so it gets at most a quarter of the memory that the items leave on the `host`.

@@ -380,7 +380,7 @@ impl SnapshotWriter {
 }
 
 fn is_one_moment(node: &Node) -> bool {
-    node.config.cluster.is_none() || node.config.has_leader()
+    !node.config.mode().spreads_keys()
 }
 
 fn shared(node: &Node) -> &SharedSnapshots {

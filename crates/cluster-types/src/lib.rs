@@ -13,6 +13,7 @@ pub mod flushed;
 pub mod identity;
 pub mod keys;
 pub mod link;
+pub mod mode;
 pub mod node_condition;
 pub mod node_usage;
 pub mod position;

@@ -19,12 +19,13 @@ use ringlane_cluster_types::fingerprint::ClusterFingerprint;
 pub use ringlane_cluster_types::identity::Role;
 use ringlane_cluster_types::keys::AuthKey;
 use ringlane_cluster_types::link::ClientEndpoint;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::quorum::Replication;
 use ringlane_cluster_types::record::RetentionTimes;
 use ringlane_cluster_types::settings::{
-    CoordinatorSettings, HintSettings, HotKeySettings, LEASE_MAX, LeaseSettings,
+    CoordinatorSettings, HealthCheckSettings, HintSettings, HotKeySettings, LEASE_MAX,
+    LeaseSettings, MembershipSettings,
 };
-use ringlane_cluster_types::settings::{HealthCheckSettings, MembershipSettings};
 use ringlane_ring::{
     NODE_ID_BYTES_MAX, NODES_MAX, POINTS_PER_WEIGHT, REPLICAS_MAX, RingHash, RingParameters,
     WEIGHT_MAX, ZONE_BYTES_MAX,
@@ -294,7 +295,19 @@ impl ClusterConfig {
     /// Whether one node executes all commands and replicates its log: the cluster is strict, and
     /// database 0 is pinned.
     pub fn has_leader(&self) -> bool {
-        self.replication.is_strict() && self.pinned_databases.contains(Database::FIRST)
+        self.mode() == Mode::Store
+    }
+
+    /// The set-up that these settings describe.
+    #[doc(hidden)]
+    pub fn mode(&self) -> Mode {
+        if !self.replication.is_strict() {
+            Mode::Cache
+        } else if self.pinned_databases.contains(Database::FIRST) {
+            Mode::Store
+        } else {
+            Mode::ShardedStore
+        }
     }
 
     /// Whether this node only forwards requests.
@@ -380,8 +393,12 @@ impl ClusterConfig {
     /// The settings that all nodes of the cluster must share.
     pub fn terms(&self) -> ClusterFingerprint {
         ClusterFingerprint::new(&self.name, self.ring(), self.replication)
-            .pinning(if self.has_leader() { Databases::ALL } else { self.pinned_databases })
-            .leading(self.has_leader())
+            .pinning(if self.mode() == Mode::Store {
+                Databases::ALL
+            } else {
+                self.pinned_databases
+            })
+            .leading(self.mode() == Mode::Store)
             .backing(&self.backed)
     }
 

@@ -55,6 +55,7 @@ pub use persistence::journal::{Fsync, JournalConfig};
 pub use persistence::snapshots::{SnapshotConfig, SnapshotSchedule};
 pub use persistence::warm::{MemoryPlace, WarmConfig};
 pub use pinning::Pinning;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_protocol::Limits;
 use ringlane_shard::{Eviction, LfuConfig, ShardConfig, Thresholds};
 #[doc(inline)]
@@ -478,14 +479,13 @@ impl Config {
             let consistency = Consistency::from_code(code as u8).expect("codes count from 0");
             (replication.reads_for(consistency), replication.writes_for(consistency))
         });
-        let strict =
-            self.cluster.as_ref().filter(|_| replication.is_strict() && !self.has_leader());
+        let strict = self.cluster.as_ref().filter(|_| self.mode() == Mode::ShardedStore);
         Limits {
             quorums,
             hosts: self.hosts_at(&self.listen),
             atomic_write_bytes_max: strict
                 .map_or(0, |it| it.transaction_bytes_max(self.value_bytes_max())),
-            isolates_multi_key: self.cluster.is_none() || self.has_leader(),
+            isolates_multi_key: !self.mode().spreads_keys(),
             item_bytes_max: self.item_bytes_max,
             redis_value_bytes_max: self.redis_limits.value_bytes_max,
             redis_command_bytes_max: self.redis_limits.command_bytes_max as usize,
@@ -502,12 +502,19 @@ impl Config {
 
     /// Whether the node belongs to a [cluster with a leader](ClusterConfig::has_leader).
     pub fn has_leader(&self) -> bool {
-        self.cluster.as_ref().is_some_and(ClusterConfig::has_leader)
+        self.mode() == Mode::Store
+    }
+
+    /// The set-up that these settings describe.
+    #[doc(hidden)]
+    #[inline]
+    pub fn mode(&self) -> Mode {
+        self.cluster.as_ref().map_or(Mode::Single, ClusterConfig::mode)
     }
 
     /// The databases whose keys all belong to one core. A leader spreads all keys over its cores.
     pub fn databases_on_one_core(&self) -> Databases {
-        if self.has_leader() { Databases::NONE } else { self.pinned_databases }
+        if self.mode() == Mode::Store { Databases::NONE } else { self.pinned_databases }
     }
 
     /// Bytes of the keys for whose elements clients of a core may wait. Beyond, a wait for many is refused.
@@ -610,7 +617,7 @@ impl Config {
             pinned == Databases::ALL || pinned.iter().all(|it| it.number() < self.databases),
             || format!("--pinned-databases: use numbers below {}, or all", self.databases),
         )?;
-        let has_slots = self.redis_cluster && self.cluster.is_some() && !self.has_leader();
+        let has_slots = self.redis_cluster && self.mode().spreads_keys();
         require(!(has_slots && pinned.contains(Database::FIRST)), || {
             "--pinned-databases cannot include 0 with --redis-cluster, whose clients expect each \
              slot on its own node, unless the cluster is strict"

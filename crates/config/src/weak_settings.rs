@@ -88,7 +88,7 @@ fn no_spare_replica(config: &Config) -> Option<String> {
 
 /// Whether the node holds keys of a strict cluster.
 fn is_strict_replica(config: &Config) -> bool {
-    config.cluster.as_ref().is_some_and(|it| it.replication.is_strict() && !it.is_router())
+    config.cluster.as_ref().is_some_and(|it| it.mode().runs_log() && !it.is_router())
 }
 
 fn eviction(config: &Config) -> Option<String> {

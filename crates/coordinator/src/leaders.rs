@@ -17,6 +17,7 @@ use crate::{CHECK_EVERY, Coordinator, Effects, Members, Timer, Turn};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{Forward, Route};
 use ringlane_cluster::roster::GroupTerm;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_types::key::Key;
 use ringlane_types::request::Consistency;
 use ringlane_types::time::Instant;
@@ -55,13 +56,19 @@ pub(crate) fn is_left_to_log(notice: &ManagerNotice) -> bool {
 }
 
 impl Coordinator {
-    /// Whether the replicated log copies the keys.
+    /// The mode in which this core runs now.
     #[inline]
-    pub fn has_groups(&self) -> bool {
-        self.settings.has_groups()
+    pub fn mode(&self) -> Mode {
+        if self.settings.has_groups() {
+            Mode::ShardedStore
+        } else if self.settings.replication.is_strict() {
+            Mode::Legacy
+        } else {
+            Mode::Cache
+        }
     }
 
-    /// Whether it does, or could after a migration.
+    /// Whether it belongs to a sharded store, or could after a migration.
     #[inline]
     pub fn may_have_groups(&self) -> bool {
         self.settings.may_have_groups
@@ -70,13 +77,13 @@ impl Coordinator {
     /// Whether this node is starting, and only its first view will show if the cluster has groups.
     #[inline]
     pub fn is_unsure_of_groups(&self) -> bool {
-        self.may_have_groups() && self.view().is_none() && !self.has_groups()
+        self.may_have_groups() && self.view().is_none() && !self.settings.has_groups()
     }
 
     /// Whether requests have to keep the order that groups give them.
     #[inline]
     pub fn expects_groups(&self) -> bool {
-        self.has_groups() || self.is_unsure_of_groups()
+        self.settings.has_groups() || self.is_unsure_of_groups()
     }
 
     /// Whether the roster has this node lead the group of `key`.

@@ -509,7 +509,7 @@ impl Coordinator {
             self.chains.enter(&mut operation.task, &mut self.operations);
         }
         // Requests from before the migration may still have a queue.
-        let needs_queue = may_be_overtaken && !self.has_groups();
+        let needs_queue = may_be_overtaken && !self.settings.has_groups();
         let mut may_start = self.clients.admit(requester, request.full_key(), id, needs_queue);
         if may_start && operation.task.is_batchable {
             let hash = self.settings.hash(request.full_key()).to_bits();

@@ -126,7 +126,7 @@ impl Coordinator {
     pub fn lacks_any(&self, mut points: impl Iterator<Item = Point>) -> bool {
         let Topology { me, boot, leading, placement, .. } = &self.topology;
         let Some(placement) = placement else { return false };
-        if !self.has_groups() {
+        if !self.settings.has_groups() {
             return !placement.transfers.is_empty()
                 && points.any(|point| self.topology.pending_transfer(point, 0).is_some());
         }

@@ -158,7 +158,7 @@ impl Coordinator {
     /// Leaves the keys to the replicated log for good, and routes all requests to their leaders.
     pub fn adopt_groups<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         assert!(
-            !self.has_groups() && self.settings.replication.is_strict(),
+            !self.settings.has_groups() && self.settings.replication.is_strict(),
             "only strict coordinators migrate"
         );
         self.resolve_tag_lock(turn);

@@ -26,6 +26,7 @@ use hot_key_reports::HotKeyReports;
 use ringlane_cluster::dialler::LinkId;
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster_types::link::{LinkEvent, Peer};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_coordinator::peers::BreakerChange;
 use ringlane_coordinator::store::Refusal;
 use ringlane_coordinator::{ClientRef, NotStored};
@@ -73,7 +74,7 @@ pub(crate) struct CoreCluster {
 impl CoreCluster {
     /// The cluster I/O of core `core`; `None` if it has no coordinator.
     pub(crate) fn new(core: u16, node: &Arc<SharedNode>) -> Option<Self> {
-        let links = links_of(core, node).filter(|_| !node.config.has_leader())?;
+        let links = links_of(core, node).filter(|_| node.config.mode() != Mode::Store)?;
         let (commands, never) = (VecDeque::new(), Instant::default());
         Some(Self {
             core,
@@ -189,7 +190,9 @@ impl CoreCluster {
             );
         }
         // With groups, only the replicator knows which keys have arrived.
-        if let Some(epoch) = settled.filter(|_| !cx.engine.has_groups()) {
+        if let Some(epoch) =
+            settled.filter(|_| cx.engine.coordinator_mode() != Some(Mode::ShardedStore))
+        {
             report(CoreEvent::Settled { core: self.core, epoch }, mesh);
         }
         true
@@ -245,7 +248,7 @@ impl CoreCluster {
         }
         self.report_at = now.after(Duration::from_secs(1));
         let coordinator = engine.coordinator().expect("the node is in a cluster");
-        if !engine.has_groups() {
+        if engine.coordinator_mode() != Some(Mode::ShardedStore) {
             let before = engine.shard().tombstone_horizon();
             if std::mem::replace(&mut self.horizon, before) != before {
                 report(CoreEvent::TombstonesLost(before), mesh);

@@ -22,6 +22,7 @@ use clock::Clock;
 use quota::Quotas;
 use ringlane_cluster_types::identity::Boot;
 use ringlane_cluster_types::link;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_config::{Config, ListenerKind, LogLevel, ShardLayout};
 use ringlane_coordinator::silences::Silences;
 use ringlane_io::Host;
@@ -629,9 +630,12 @@ impl SharedNode {
             || self.stopping_for() >= Duration::from_secs(2)
     }
 
-    /// Whether the node runs the replicated log with several groups.
-    pub(crate) fn has_groups(&self) -> bool {
-        self.running_log().is_some() && !self.config.has_leader()
+    /// The mode in which the node runs now.
+    pub(crate) fn mode(&self) -> Mode {
+        match self.config.mode() {
+            Mode::ShardedStore if self.running_log().is_none() => Mode::Legacy,
+            mode => mode,
+        }
     }
 
     /// The replicated log, unless coordinators still copy the keys.
@@ -653,7 +657,7 @@ impl SharedNode {
         // `is_filled` also waits for the copies of other nodes.
         let has_caught_up = view.is_filled || me.weight.is_some() && me.settled >= view.epoch;
         let Some(log) = self.running_log() else { return has_caught_up };
-        let is_replica = !self.config.has_leader() || *share > 0.0;
+        let is_replica = self.config.mode() != Mode::Store || *share > 0.0;
         has_caught_up && is_replica && log.status().outage.is_none()
     }
 
@@ -674,7 +678,7 @@ impl SharedNode {
 
     /// The highest link version of this node.
     pub(crate) fn link_version(&self) -> u16 {
-        if self.replication.is_some() && !self.config.has_leader() {
+        if self.replication.is_some() && self.config.mode() != Mode::Store {
             link::GROUPS_VERSION
         } else {
             link::VERSION

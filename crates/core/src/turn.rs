@@ -23,6 +23,7 @@ use crate::pubsub::{Publications, record_interests};
 use crate::sending::Sending;
 use crate::tracking::redirects::take_redirected;
 use crate::tracking::{KeyChanges, notify_flush, track_other_nodes};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_config::Config;
 use ringlane_engine::Engine;
 use ringlane_engine::cluster::NoPeers;
@@ -233,7 +234,7 @@ impl Core {
                     .iter_mut()
                     .for_each(|it| it.on_update(update, node, &mut self.mesh));
             });
-            if self.engine().has_groups() && !self.runs_log() {
+            if self.engine().coordinator_mode() == Some(Mode::ShardedStore) && !self.runs_log() {
                 self.end_migration();
             }
         }

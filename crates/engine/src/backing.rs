@@ -17,6 +17,7 @@ use crate::cluster::{PeerOutbox, ReplicaRequest};
 use crate::observers::response_hooks::count_prefix;
 use crate::storage::{CLUSTERED, STANDALONE};
 use crate::{Engine, Outbox, ParsedRequest, Session};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_coordinator::{ClientRef, Coordinator};
 use ringlane_protocol::compact::work::{RESPONSE_BYTES, WorkQuery, read_followed, write_entry};
@@ -165,7 +166,8 @@ impl Engine {
         let last = self.waiters().advanced_at.replace(now);
         let has_paused = last.is_some_and(|last| now.since(last) > PAUSE_MAX);
         if let Some(coordinator) = self.coordinator_mut()
-            && (coordinator.take_missed_writes() || has_paused && !coordinator.has_groups())
+            && (coordinator.take_missed_writes()
+                || has_paused && coordinator.mode() != Mode::ShardedStore)
         {
             self.storage.shard.drop_backed(now);
         }
@@ -322,7 +324,7 @@ impl Engine {
             });
             self.storage.coordinate(now, links, |coordinator, turn| {
                 // Without groups, a former replica keeps a dirty record until it has the report.
-                let is_for_all = is_awaited || !coordinator.has_groups();
+                let is_for_all = is_awaited || coordinator.mode() != Mode::ShardedStore;
                 for report in std::iter::once(*report).chain(rejection) {
                     let mut bytes = Vec::new();
                     report.write(&mut bytes);

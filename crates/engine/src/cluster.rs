@@ -18,6 +18,7 @@ use crate::observers::tracking::Invalidated;
 use ringlane_cluster::message::{Messages, WaitNote};
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::RetentionTimes;
 use ringlane_cluster_types::version::Version;
 use ringlane_coordinator::{AckCount, ClientRef, Coordinator, Effects, NotStored, Turn};
@@ -602,10 +603,10 @@ impl Engine {
         self.storage.coordinator()
     }
 
-    /// Whether the replicated log copies the keys of this core, in several groups.
+    /// The mode of this core's coordinator, if the cluster [spreads its keys](Mode::spreads_keys).
     #[inline]
-    pub fn has_groups(&self) -> bool {
-        self.coordinator().is_some_and(Coordinator::has_groups)
+    pub fn coordinator_mode(&self) -> Option<Mode> {
+        self.coordinator().map(Coordinator::mode)
     }
 
     /// The ring position of `key`, if there is a ring.

@@ -10,6 +10,7 @@ use super::replicated::Loaded;
 use super::verdict::{Cause, Omission};
 use crate::server::node::Node;
 use crate::server::scripts;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_core::Checkpoint;
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_snapshot::SnapshotManifest;
@@ -68,7 +69,8 @@ impl SnapshotWriter {
             let text = format!("a cluster node cannot use the stored data ({why})");
             omissions.push(Omission { cause: Cause::Unwanted, text });
         }
-        let is_alone = config.cluster.is_none() || config.has_leader() && self.is_adopting(loaded);
+        let is_alone =
+            config.cluster.is_none() || config.mode() == Mode::Store && self.is_adopting(loaded);
         omissions.iter().try_for_each(|omission| omission.check_as(is_alone, config))?;
         if !omissions.is_empty() {
             let texts: Vec<_> = omissions.into_iter().map(|omission| omission.text).collect();

@@ -49,7 +49,7 @@ impl Config {
     /// The number of parts of the memory, of which a value may take half of one. In a cluster without
     /// a leader, each link between two cores needs space for a value, so the limit stays that of a core's share.
     pub(crate) fn value_divisor(&self) -> u64 {
-        let is_whole = self.can_pool_memory() && (self.cluster.is_none() || self.has_leader());
+        let is_whole = self.can_pool_memory() && (!self.mode().spreads_keys());
         if is_whole { 1 } else { self.core_count() as u64 }
     }
 

@@ -1,6 +1,7 @@
 //! The Sentinel port and the replica port, for clients that look for a master and its replicas.
 
 use crate::{Config, ConfigError, require};
+use ringlane_cluster_types::mode::Mode;
 
 const SENTINEL_PORT: &str = "sentinel-port";
 const REPLICA_PORT: &str = "replica-port";
@@ -29,7 +30,7 @@ impl Config {
     /// Whether the replica port is for Redis Cluster clients instead of Sentinel's. A cluster with a
     /// leader shows those clients its replicas without that port.
     pub fn has_cluster_replicas(&self) -> bool {
-        self.redis_cluster && !self.has_leader()
+        self.redis_cluster && self.mode() != Mode::Store
     }
 
     pub(crate) fn check_sentinel_ports(&self) -> Result<(), ConfigError> {

@@ -6,6 +6,7 @@ use crate::node::SharedNode;
 use crate::shared_replication::SharedReplication;
 use copy_meter::{CopyMeter, Reading};
 use ringlane_cluster::manager::ClusterManager;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::node_condition::{CopyProgress, NodeCondition, Problem, RolePorts};
 use ringlane_metrics::stats::{distribution, status};
 use ringlane_ring::{Point, RING_LENGTH};
@@ -108,7 +109,7 @@ fn bytes_of_all_keys(manager: &ClusterManager) -> Option<f64> {
 
 /// The share of all keys, from 0 to 1, that a node holds when its copy has ended.
 fn own_share(node: &SharedNode, manager: &ClusterManager) -> f64 {
-    if node.config.has_leader() {
+    if node.config.mode() == Mode::Store {
         return 1.0;
     }
     let me = manager.identity();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use crate::context::CoreContext;
 use ringlane_cluster::view::View;
 use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_coordinator::{Listers, ReachableMember};
 use ringlane_ring::Arcs;
 use ringlane_types::scan_cursor::KeyCursor;
@@ -81,7 +82,7 @@ impl Route {
             route.nodes.extend(others.map(|(key, cores)| (Some(key), cores.into())));
             return Some(route);
         }
-        let has_groups = cx.node.has_groups();
+        let has_groups = cx.node.mode() == Mode::ShardedStore;
         let (mut members, holders, copies) = match has_groups {
             true => (
                 group_listers(view, scope, members)?,

@@ -13,6 +13,7 @@ use ringlane_config::Fsync;
 use ringlane_journal::{JournalLane, JournalRecord, JournalTurn};
 use ringlane_replication::Progress;
 
+use ringlane_cluster_types::mode::Mode;
 use ringlane_types::time::Instant;
 
 /// With several groups, the whole checkpoint is repeated after this many times its size in other records. What follows
@@ -98,7 +99,7 @@ impl Ledger {
         Self {
             checkpoint: Checkpoint {
                 write_quorum: configured.chain(checkpoint.write_quorum).min(),
-                points: (!node.config.has_leader()).then(|| key_points(&node.config)),
+                points: (node.config.mode() != Mode::Store).then(|| key_points(&node.config)),
                 ..checkpoint
             },
             revision: 0,

@@ -33,6 +33,7 @@ use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{Messages, is_of_log};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::{LinkEvent, Peer};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::term::NodeId;
 use ringlane_replication::Replica;
 use ringlane_replication::succession::{Grouping, Succession};
@@ -81,7 +82,7 @@ impl Replicator {
     /// The replicator of a node whose shards hold what it has loaded, if anything.
     pub(crate) fn new(node: &SharedNode, shared: &Arc<SharedReplication>, hash_seed: u64) -> Self {
         let cluster = node.config.cluster.as_ref().expect("only a cluster replicates");
-        let (me, has_leader) = (NodeKey::of(&cluster.node_id), cluster.has_leader());
+        let (me, has_leader) = (NodeKey::of(&cluster.node_id), cluster.mode() == Mode::Store);
         let grouping = if has_leader { Grouping::Single } else { Grouping::ByRing };
         let shards = Shards {
             core_count: node.config.core_count(),

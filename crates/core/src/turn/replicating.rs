@@ -15,6 +15,7 @@ use crate::node::SharedNode;
 use crate::outbound::{Neighbours, Outbound};
 use crate::replicated_log::{Cores, LogCore, Replicator, TunnelDriver, wake_stranded};
 use crate::shared_replication::{REPLICATOR_CORE, SharedReplication};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_engine::{Engine, Leadership, LoadingState};
 use ringlane_io::IoEvent;
@@ -55,7 +56,7 @@ impl Replicating {
     /// `None` unless the node runs the replicated log, and has loaded its data.
     pub(super) fn new(engine: &mut Engine, node: &SharedNode) -> Option<Self> {
         let shared = node.replication.clone()?;
-        if node.config.has_leader() {
+        if node.config.mode() == Mode::Store {
             engine.set_leadership(Leadership::Following);
         }
         if engine.service() != LoadingState::Full {
@@ -65,7 +66,7 @@ impl Replicating {
         let replicator = (config.core == REPLICATOR_CORE)
             .then(|| Replicator::new(node, &shared, config.hash_seed));
         let mut tunnels = None;
-        if node.config.has_leader() {
+        if node.config.mode() == Mode::Store {
             let (forwarder, hot_keys) = Default::default();
             tunnels = Some(TunnelLinks {
                 forwarder,

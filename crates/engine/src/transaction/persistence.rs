@@ -11,6 +11,7 @@ use crate::Engine;
 use crate::cluster::NoPeers;
 use crate::pipelined_writes::PipelinedWrites;
 use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster_types::version::Version;
 use ringlane_coordinator::ClientRef;
@@ -229,7 +230,7 @@ impl Engine {
     pub fn keep_recovery_metadata(&mut self) {
         if self.storage.shard.is_persistent()
             && self.storage.cluster.is_some()
-            && !self.has_groups()
+            && self.coordinator_mode() != Some(Mode::ShardedStore)
         {
             self.storage.shard.keep_recovery_metadata(&self.storage.recovery_metadata());
         }

@@ -10,6 +10,7 @@ use cluster_stats::{CoreClusterStats, STATS};
 use ringlane_cluster_types::breaker::BreakerState;
 use ringlane_cluster_types::identity::{Boot, NodeKey, Role};
 use ringlane_cluster_types::link::{self, ClientEndpoint, PeerFacts};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::node_usage::NodeUsage;
 use ringlane_cluster_types::quorum::Replication;
 use ringlane_cluster_types::status::{Departure, Health, KeyRates, MemberStatus};
@@ -136,7 +137,9 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         emit(format_args!("awaits"), format_args!("{}", printable(awaits)));
     }
     render_status(snapshot, emit);
-    if let Some(leader) = view.ring_nodes.iter().find(|it| it.rank > 0 && config.has_leader()) {
+    if let Some(leader) =
+        view.ring_nodes.iter().find(|it| it.rank > 0 && config.mode() == Mode::Store)
+    {
         emit(format_args!("leader"), format_args!("{}", leader.id));
     }
     if let Some(version) = view.link_version {

@@ -9,6 +9,7 @@ use super::dependent::{Dependent, check_write};
 use super::{ExecStage, Execution, Purpose, inspection, resp, take_word};
 use crate::transaction::Planner;
 use crate::{Session, quantum};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_protocol::resp::{ChannelCommand, RespDecoder, RespForm, TransactionCommand, Watched};
 use ringlane_protocol::{Context, ImmediateReply, ReplyContext, ReplyForm, Step};
 use ringlane_types::DatabaseMap;
@@ -228,7 +229,8 @@ impl Planner<'_> {
             {
                 return Err("TRYAGAIN this node has yet to join its cluster, not performed");
             }
-            _ if *has_subscribed || self.coordinator.is_some_and(|it| !it.has_groups()) => {}
+            _ if *has_subscribed
+                || self.coordinator.is_some_and(|it| it.mode() != Mode::ShardedStore) => {}
             ChannelCommand::Publish { kind, channel, message } => {
                 let publication = Publication::new(kind, channel, message);
                 let receivers =
