@@ -74,7 +74,7 @@ mod tests {
         assert_eq!(
             config.shard_capacity_bytes(crate::ShardLayout {
                 is_pooled: true,
-                has_overdraft: config.mode() == Mode::Store
+                has_overdraft: config.has_leader()
             }),
             320 * MIB
         );
