@@ -18,6 +18,8 @@ pub const EVENTUALLY: u64 = u64::MAX - 1;
 const STATES_MAX: usize = 50_000;
 /// The same for each of the many searches that shrink a history.
 const SHRINK_STATES_MAX: usize = 1000;
+/// The kind of a failure for which the search for an anomaly has given up.
+const UNEXPLAINED: &str = "no serial order, for an unknown reason";
 
 struct Anomaly {
     kind: &'static str,
@@ -160,19 +162,19 @@ fn classify(history: &History, states_max: usize) -> Option<Vec<&'static str>> {
             return Some(allowed.iter().map(|anomaly| anomaly.kind).collect());
         }
     }
-    Some(vec![if is_decided {
-        "no serial order"
-    } else {
-        "no serial order, for an unknown reason"
-    }])
+    Some(vec![if is_decided { "no serial order" } else { UNEXPLAINED }])
 }
 
 /// Reports the anomalies of a history.
 pub fn check(history: &History, report: &mut Report) {
     report.count("history");
-    let Some(kinds) = classify(history, STATES_MAX) else {
+    let Some(mut kinds) = classify(history, STATES_MAX) else {
         return report.count("undecided history");
     };
+    // That is rare enough for a much longer search.
+    if kinds == [UNEXPLAINED] {
+        kinds = classify(history, 40 * STATES_MAX).unwrap_or(kinds);
+    }
     let is_new = |kind| !report.failures.iter().any(|failure| failure.kind == kind);
     let evidence = match kinds.iter().copied().any(is_new) {
         true => evidence(history, &kinds),
