@@ -161,7 +161,9 @@ impl Breaker {
     fn count(&mut self, failure: u32, now: Instant) {
         let State::Closed { since, requests, failures } = &mut self.state else { return };
         if now.since(*since) >= self.settings.window {
-            (*since, *requests, *failures) = (now, 0, 0);
+            *since = now;
+            *requests = 0;
+            *failures = 0;
         }
         *requests += 1;
         *failures += failure;

@@ -28,7 +28,8 @@ pub struct ClusterFingerprint {
 impl ClusterFingerprint {
     /// The fingerprint of the cluster called `name`, with these ring and replication settings.
     pub fn new(name: &str, ring: RingParameters, replication: Replication) -> Self {
-        let (write, read) = (replication.write_quorum(), replication.read_quorum());
+        let write = replication.write_quorum();
+        let read = replication.read_quorum();
         let stand_ins = if replication.waives_strictness() { STAND_INS } else { 0 };
         Self {
             cluster: xxh3_64(name.as_bytes()),

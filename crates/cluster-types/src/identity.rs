@@ -101,8 +101,10 @@ impl Identity {
         if id.len() > ringlane_ring::NODE_ID_BYTES_MAX {
             return Err(CodecError::Unknown);
         }
-        let (boot, renewal) = (Boot(reader.u64()?), reader.u32()?);
-        let (gossip, link) = (reader.address()?, reader.address()?);
+        let boot = Boot(reader.u64()?);
+        let renewal = reader.u32()?;
+        let gossip = reader.address()?;
+        let link = reader.address()?;
         Ok(Self { renewal, ..Self::new(id, boot, gossip, link) })
     }
 }
@@ -262,7 +264,8 @@ fn write_message(message: &foca::Message<Identity>, out: &mut Vec<u8>) {
 
 fn read_message(reader: &mut Reader<'_>) -> Result<foca::Message<Identity>, CodecError> {
     use foca::Message::*;
-    let (tag, probe_number) = (reader.u8()?, reader.u8()?);
+    let tag = reader.u8()?;
+    let probe_number = reader.u8()?;
     Ok(match tag {
         0 => Ping(probe_number),
         1 => Ack(probe_number),

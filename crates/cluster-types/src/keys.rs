@@ -94,7 +94,8 @@ impl Keyring {
     /// The keys after a round of a rotation to `new`. A round may be repeated, even after later ones. `None` if the
     /// round before is missing, or another rotation is under way: some nodes may use its key already.
     pub fn after(&self, round: RotationRound, new: &AuthKey) -> Option<Self> {
-        let (is_used, is_other) = (self.used == *new, self.other.as_ref() == Some(new));
+        let is_used = self.used == *new;
+        let is_other = self.other.as_ref() == Some(new);
         let (used, other) = match round {
             RotationRound::Retire if is_used => (new, None),
             _ if is_used => (new, self.other.as_ref()),

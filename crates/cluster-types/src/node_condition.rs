@@ -75,7 +75,9 @@ impl NodeCondition {
 
     /// Reads what [`Self::write`] has appended.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let (problems, percent, seconds) = (reader.u32()?, reader.u8()?, reader.u32()?);
+        let problems = reader.u32()?;
+        let percent = reader.u8()?;
+        let seconds = reader.u32()?;
         let seconds_left = (seconds != u32::MAX).then_some(seconds);
         let [sentinel, replica] = [reader.u16()?, reader.u16()?].map(|it| (it > 0).then_some(it));
         Ok(Self {

@@ -86,14 +86,16 @@ impl Live<'_> {
 impl<'r> Record<'r> {
     /// A value in one piece, without flags or marks.
     pub fn live(version: Version, value: &'r [u8], deadline: Deadline) -> Self {
-        let (form, value) = (Form::STRING, Value::Whole(value));
+        let form = Form::STRING;
+        let value = Value::Whole(value);
         let live = Live { deadline, flags: 0, marks: 0, token: None, form, value };
         Self { version, content: Content::Live(live) }
     }
 
     /// A record that only announces `version`. Its receiver has to ask the sender for the value.
     pub fn placeholder(version: Version) -> Self {
-        let (form, value) = (Form::Large, Value::Whole(b""));
+        let form = Form::Large;
+        let value = Value::Whole(b"");
         let live = Live { deadline: Deadline::NEVER, flags: 0, marks: 0, token: None, form, value };
         Self { version, content: Content::Live(live) }
     }

@@ -152,7 +152,8 @@ impl RecoveryMetadata {
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         let lineage = reader.u64()?;
         let [current_until, horizon] = [reader.u64()?, reader.u64()?].map(Instant::from_millis);
-        let (newest, flushed) = (Version(reader.u64()?), Flushed::read(reader)?);
+        let newest = Version(reader.u64()?);
+        let flushed = Flushed::read(reader)?;
         let node = str::from_utf8(reader.short()?).map_err(|_| CodecError::Unknown)?.into();
         let members = (0..reader.u16()?).map(|_| reader.text().map(Arc::from));
         let members = members.collect::<Result<_, _>>()?;

@@ -132,11 +132,14 @@ pub(super) struct ClusterPart {
     pub(crate) held_publishers: BTreeSet<u32>,
 }
 
+/// Makes the program for the arguments of a script's step.
+type ScriptStarter = dyn Fn(Arguments<'_>, Database) -> Option<Box<dyn Program>> + Send;
+
 /// The settings of the programs that a coordinator runs.
 #[derive(Default)]
 pub(crate) struct ProgramSetup {
-    /// The script host and the number of this core, on a node that runs scripts.
-    pub(crate) scripts: Option<(std::sync::Arc<crate::ScriptHost>, u32)>,
+    /// `None` on a node that runs no scripts.
+    pub(crate) scripts: Option<Box<ScriptStarter>>,
     pub(crate) default_ttl: Option<Duration>,
 }
 
@@ -199,8 +202,7 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
     }
 
     fn script(&mut self, step: Arguments<'_>, database: Database) -> Option<Box<dyn Program>> {
-        let (host, core) = self.programs.scripts.as_ref()?;
-        host.program_of(*core, step, database)
+        self.programs.scripts.as_ref()?(step, database)
     }
 
     fn default_ttl(&self) -> Option<Duration> {

@@ -7,11 +7,12 @@
 use super::cluster::ReplicaRequest;
 use super::router::Router;
 use super::{BoundedOutput, Engine, Outbox, ParsedRequest, Session};
+use crate::output::write_reply;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::pipeline::{
     Allowed, Claim, Completion, Deferred, Order, Pipeline, REPLY_LIMIT_BYTES_MIN,
 };
-use ringlane_protocol::{Output, ReplyContext, ReplyForm, encode};
+use ringlane_protocol::{Output, ReplyContext, ReplyForm};
 use ringlane_ring::Point;
 use ringlane_types::codec;
 use ringlane_types::hash::KeyHash;
@@ -541,23 +542,5 @@ impl<O: Output> Output for Copied<'_, O> {
 
     fn value(&mut self, value: &Value<'_>, _item: Option<ItemRef>) {
         self.0.value(value, None);
-    }
-}
-
-/// Writes a reply to `out`, or queues it after the pending replies.
-#[inline]
-pub(super) fn write_reply(
-    reply_context: &ReplyContext<'_>,
-    response: &Response<'_>,
-    pipeline: &mut Pipeline,
-    now: Instant,
-    out: &mut impl Output,
-) {
-    if reply_context.form.is_part() {
-        pipeline.push_part(reply_context.form, response, out);
-    } else if pipeline.is_empty() || reply_context.form.may_overtake() {
-        encode(reply_context, response, now, out);
-    } else {
-        pipeline.push_ready(|bytes| encode(reply_context, response, now, bytes));
     }
 }

@@ -406,12 +406,6 @@ impl Engine {
         &self.traffic
     }
 
-    /// Mutable version of [`Engine::traffic`].
-    #[inline]
-    pub fn traffic_mut(&mut self) -> &mut Traffic {
-        &mut self.traffic
-    }
-
     /// The keys that this core's connections ask for most.
     #[inline]
     pub fn asked_keys(&self) -> &HotKeySampler {
@@ -490,7 +484,10 @@ impl Engine {
     /// Allows Lua scripts from now on.
     pub fn allow_scripts(&mut self, host: Arc<ScriptHost>) {
         if let Some(cluster) = &mut self.storage.cluster {
-            cluster.programs.scripts = Some((Arc::clone(&host), self.router.core()));
+            let host = Arc::clone(&host);
+            let core = self.router.core();
+            cluster.programs.scripts =
+                Some(Box::new(move |step, database| host.program_of(core, step, database)));
         }
         self.scripts = Some(host);
     }

@@ -7,9 +7,11 @@
 
 use arrayvec::ArrayVec;
 
-use crate::defer::{COPIED_BYTES_MAX, Copied, write_reply};
-use crate::{BATCH, Batch, BoundedOutput, Engine, LoadingState, Outbox, ParsedRequest};
-use crate::{WORK_WEIGHT, quantum};
+use crate::defer::{COPIED_BYTES_MAX, Copied};
+use crate::output::write_reply;
+use crate::{
+    BATCH, Batch, BoundedOutput, Engine, LoadingState, Outbox, ParsedRequest, WORK_WEIGHT, quantum,
+};
 use ringlane_protocol::pipeline::{Claim, Pipeline};
 use ringlane_protocol::{ReplyContext, encode};
 use ringlane_types::request::{Operation, ReplyLimit, Request, Response};

@@ -1,7 +1,10 @@
 //! The bounded output to which a connection's replies are written.
 
-use ringlane_protocol::Output;
+use ringlane_protocol::pipeline::Pipeline;
+use ringlane_protocol::{Output, ReplyContext, encode};
 use ringlane_shard::Shard;
+use ringlane_types::request::Response;
+use ringlane_types::time::Instant;
 
 /// An [`Output`] with a limit.
 pub trait BoundedOutput: Output {
@@ -13,4 +16,22 @@ pub trait BoundedOutput: Output {
     /// copies has none.
     #[inline]
     fn pin_values(&mut self, _shard: &mut Shard) {}
+}
+
+/// Writes a reply to `out`, or queues it after the pending replies.
+#[inline]
+pub(crate) fn write_reply(
+    reply_context: &ReplyContext<'_>,
+    response: &Response<'_>,
+    pipeline: &mut Pipeline,
+    now: Instant,
+    out: &mut impl Output,
+) {
+    if reply_context.form.is_part() {
+        pipeline.push_part(reply_context.form, response, out);
+    } else if pipeline.is_empty() || reply_context.form.may_overtake() {
+        encode(reply_context, response, now, out);
+    } else {
+        pipeline.push_ready(|bytes| encode(reply_context, response, now, bytes));
+    }
 }

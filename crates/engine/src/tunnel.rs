@@ -220,18 +220,20 @@ impl Engine {
         at: &mut usize,
         context: &Context<'b>,
     ) -> Next {
-        let (is_current, is_remote) =
-            (self.tunnels.leads_to_leader(connection), self.tunnels.is_remote(connection));
+        let is_current = self.tunnels.leads_to_leader(connection);
+        let is_remote = self.tunnels.is_remote(connection);
         let (tunnel, queue) = self.tunnels.tunnel(connection).expect("it is executing");
         let takes_commands = is_current && tunnel.has_user_of(session);
-        let (begun, window) =
-            (*at, if queue.len() < QUEUED_BYTES_MAX { tunnel.window() } else { 0 });
-        let (end, mut commands) = (input.len().min(begun + window), 0);
+        let begun = *at;
+        let window = if queue.len() < QUEUED_BYTES_MAX { tunnel.window() } else { 0 };
+        let end = input.len().min(begun + window);
+        let mut commands = 0;
         let next = loop {
             let bytes = tunnel.command.bytes_owed.min((end - *at) as u64);
-            (*at, tunnel.command.bytes_owed) =
-                (*at + bytes as usize, tunnel.command.bytes_owed - bytes);
-            let (rest, is_first) = (&input[*at..], !tunnel.command.has_steps);
+            *at = *at + bytes as usize;
+            tunnel.command.bytes_owed = tunnel.command.bytes_owed - bytes;
+            let rest = &input[*at..];
+            let is_first = !tunnel.command.has_steps;
             if tunnel.command.is_last && tunnel.command.bytes_owed == 0 {
                 break Next::Stop(Stop::Close);
             } else if rest.is_empty() {

@@ -304,7 +304,8 @@ impl EvictionView<'_> {
     #[cold]
     #[inline(never)]
     pub fn is_in_use(&self, item: ItemRef) -> bool {
-        let (memory, head) = (self.slab.memory(), Head::read(self.slab.memory(), item));
+        let memory = self.slab.memory();
+        let head = Head::read(self.slab.memory(), item);
         head.is_item() && self.keys_in_use.contains(head.hash(memory, self.hash_secret))
     }
 

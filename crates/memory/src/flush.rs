@@ -160,9 +160,12 @@ impl Flush {
     /// Restores the state from the words of [`Flush::roots`]. The sweep restarts.
     pub fn take_roots(&mut self, mut words: impl Iterator<Item = u64>) -> Option<()> {
         self.epoch = words.next().filter(|epoch| *epoch < EPOCHS as u64)? as u8;
-        (self.floor, self.sweeps) = (words.next()?, true);
+        self.floor = words.next()?;
+        self.sweeps = true;
         for (condemned, suspect) in self.condemned.iter_mut().zip(&mut self.suspect) {
-            (*condemned, *suspect) = words.next().map(|word| ((word >> 16) as u16, word as u16))?;
+            let word = words.next()?;
+            *condemned = (word >> 16) as u16;
+            *suspect = word as u16;
         }
         self.upto.iter_mut().try_for_each(|upto| words.next().map(|word| *upto = word))
     }
@@ -243,13 +246,16 @@ impl Flush {
         for gone in condemned.iter_mut().chain(condemned_at_moment).chain(suspect) {
             *gone &= !(1 << epoch);
         }
-        (self.epoch, self.floor) = (epoch, 0);
+        self.epoch = epoch;
+        self.floor = 0;
         self.restart_sweep();
     }
 
     /// Has the sweep for flushed items begin again.
     pub fn restart_sweep(&mut self) {
-        (self.sweeps, self.page, self.chunk) = (true, 0, 0);
+        self.sweeps = true;
+        self.page = 0;
+        self.chunk = 0;
     }
 
     /// The next page and chunk of the sweep.

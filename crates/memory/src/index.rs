@@ -361,7 +361,8 @@ impl Index {
             let bytes = bucket_bytes(memory, last);
             let moved = (0..ENTRIES).rev().find(|&entry| read_ref(bytes, entry) != 0);
             let moved = moved.expect("an overflow bucket is never empty");
-            let (tag, item) = (read_tag(bytes, moved), read_ref(bytes, moved));
+            let tag = read_tag(bytes, moved);
+            let item = read_ref(bytes, moved);
             write_tag(memory, hole, (entry.0 - hole - REFS_AT) / 4, tag);
             write_u32(memory, entry.0, item);
             write_u32(memory, last + REFS_AT + 4 * moved, 0);
@@ -489,7 +490,9 @@ impl Index {
         hash_of: impl Fn(ItemRef) -> KeyHash,
         mut visit: impl FnMut(ItemRef),
     ) {
-        let (mut items, mut overflow, mut longest) = (0, 0, 0);
+        let mut items = 0;
+        let mut overflow = 0;
+        let mut longest = 0;
         for number in 0..self.bucket_count {
             let mut bucket = Some(self.bucket_offset(number));
             let mut lines = 0;

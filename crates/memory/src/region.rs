@@ -65,7 +65,8 @@ impl Region {
     /// Splits off the first `length` bytes. `None` if the region is shorter.
     pub fn split_front(&mut self, length: usize) -> Option<Self> {
         let (front, rest) = self.split_at_mut_checked(length)?;
-        let (front, rest) = (front.into(), rest.into());
+        let front = front.into();
+        let rest = rest.into();
         self.bytes = rest;
         Some(Self { bytes: front, owner: Arc::clone(&self.owner) })
     }

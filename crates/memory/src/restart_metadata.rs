@@ -152,7 +152,8 @@ impl RestartMetadata {
 
     /// Whether the page metadata matches a memory of this length.
     pub fn describes(&self, memory_bytes: usize) -> bool {
-        let (shift, pages) = (self.get(Word::PageShift), self.get(Word::PageCount));
+        let shift = self.get(Word::PageShift);
+        let pages = self.get(Word::PageCount);
         (16..=20).contains(&shift)
             && pages == memory_bytes as u64 >> shift
             && self.get(Word::Touched) <= pages
@@ -287,7 +288,8 @@ impl RestartMetadata {
     }
 
     fn tombstone_bounds(&self) -> (usize, usize) {
-        let ((_, start), end) = (self.summary_bounds(), self.bytes.len());
+        let (_, start) = self.summary_bounds();
+        let end = self.bytes.len();
         (start, end - (end - start) / (TOMBSTONES_PER_TOKENS + 1))
     }
 

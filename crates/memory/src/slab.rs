@@ -301,7 +301,8 @@ impl Slab {
     pub fn chunk_around(&self, range: &Range<usize>) -> Option<ItemRef> {
         let page = range.start.checked_sub(self.base)? >> self.page_shift;
         let class = self.classes.get(*self.page_class.get(page)? as usize)?;
-        let (page, chunk_bytes) = (page as u32, class.chunk_bytes as usize);
+        let page = page as u32;
+        let chunk_bytes = class.chunk_bytes as usize;
         let number = (range.start - self.page_start(page)) / chunk_bytes;
         let start = self.page_start(page) + number * chunk_bytes;
         (number < self.page(page).fresh as usize && range.end <= start + chunk_bytes)
@@ -514,7 +515,8 @@ impl Slab {
     fn close(&mut self, number: u32, class: u8) {
         let page = &mut self.pages[number as usize];
         page.open = false;
-        let (previous, next) = (page.previous_open, page.next_open);
+        let previous = page.previous_open;
+        let next = page.next_open;
         if previous == NONE {
             self.classes[class as usize].open_head = next;
         } else {

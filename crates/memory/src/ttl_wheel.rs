@@ -179,7 +179,8 @@ impl TtlWheel {
         item: ItemRef,
         is_item: impl Fn(ItemRef) -> bool,
     ) -> bool {
-        let (previous, next) = (item::previous(memory, item), item::next(memory, item));
+        let previous = item::previous(memory, item);
+        let next = item::next(memory, item);
         let is_reached = match previous {
             0..FIRST_ITEM => self.heads.get((previous as usize).wrapping_sub(1)) == Some(&item.0),
             _ => is_item(ItemRef(previous)) && item::next(memory, ItemRef(previous)) == item.0,

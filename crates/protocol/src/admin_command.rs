@@ -91,7 +91,7 @@ pub enum AdminCommand<'b> {
     /// consumes no input and has no reply.
     BeginTracking,
     /// The compact protocol's WORK_TAKE: hand out this core's dirty records and loads.
-    TakeWork(crate::compact::work::WorkQuery),
+    TakeWork(WorkQuery),
     /// The compact protocol's WORK_FOLLOW, with its [prefixes](crate::compact::work::read_followed).
     Follow(&'b [u8]),
     /// The compact protocol's WORK_AUDIT, with its [query](crate::compact::audit::AuditQuery).
@@ -392,4 +392,15 @@ pub enum AdminReply {
     CannotMove,
     /// The command conflicts with `--backed`.
     Backing(BackingError),
+}
+
+/// The value of a WORK_TAKE.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WorkQuery {
+    /// The most entries to hand out.
+    pub entries_max: u32,
+    /// Whether write-behind records are left out.
+    pub is_urgent: bool,
+    /// Whether the sidecar checks the conditions of writes.
+    pub wants_conditions: bool,
 }

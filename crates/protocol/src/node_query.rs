@@ -43,7 +43,7 @@ pub enum RespQuery<'b> {
     /// SENTINEL.
     Sentinel(SentinelQuery<'b>),
     /// CLIENT TRACKING with REDIRECT, whose target connection must exist.
-    Redirect(crate::resp::Tracking<'b>),
+    Redirect(Tracking<'b>),
     /// CLIENT UNBLOCK: unblocks a blocked client.
     Unblock {
         /// The client's id.
@@ -314,4 +314,34 @@ pub enum ChannelQuery<'b> {
     Subscribers(ChannelKind, Arguments<'b>),
     /// The number of different patterns.
     PatternCount,
+}
+
+/// The changes for which a client receives invalidations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TrackingMode {
+    /// Tracking is off.
+    #[default]
+    Off,
+    /// Changes to keys that the client has read.
+    Reads,
+    /// Changes to keys that the client has read by a command that follows CLIENT CACHING YES.
+    OptIn,
+    /// Changes to keys that the client has read, except by a command that follows CLIENT CACHING
+    /// NO.
+    OptOut,
+    /// Changes to all keys with certain prefixes.
+    Broadcast,
+}
+
+/// The options of CLIENT TRACKING.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tracking<'b> {
+    /// Which changes the client is notified of.
+    pub mode: TrackingMode,
+    /// NOLOOP: the client is not notified of its own changes.
+    pub no_loop: bool,
+    /// Key prefixes to add, for [`TrackingMode::Broadcast`].
+    pub prefixes: Arguments<'b>,
+    /// The id of the connection that receives the invalidations instead; 0 for none.
+    pub redirect: i64,
 }

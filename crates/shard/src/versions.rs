@@ -11,7 +11,6 @@ use tokens::Tokens;
 use tombstone::Tombstones;
 
 pub(crate) mod records;
-mod restart;
 pub(crate) mod tokens;
 pub(crate) mod tombstone;
 

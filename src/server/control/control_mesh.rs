@@ -250,7 +250,8 @@ impl ControlMesh {
 
 /// Builds the query that lists a core's clients, starting at slot `from`.
 fn clients_from(from: usize) -> CoreQuery {
-    let (action, filter) = (ClientAction::List, Arc::default());
+    let action = ClientAction::List;
+    let filter = Arc::default();
     // No client has a negative number.
     CoreQuery::Clients(ClientsQuery { action, filter, asker: -1, from })
 }

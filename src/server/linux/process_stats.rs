@@ -27,7 +27,8 @@ fn resident() -> Option<Resident> {
         let line = status.lines().find_map(|line| line.strip_prefix(name))?;
         Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
     };
-    let (peak_bytes, swapped_bytes) = (bytes("VmHWM:"), bytes("VmSwap:").unwrap_or(0));
+    let peak_bytes = bytes("VmHWM:");
+    let swapped_bytes = bytes("VmSwap:").unwrap_or(0);
     let bytes = bytes("VmRSS:")?;
     Some(Resident { bytes, peak_bytes: peak_bytes.unwrap_or(bytes), swapped_bytes })
 }

@@ -15,7 +15,8 @@ const PORT: u16 = 11311;
 /// The commands that copy the data into the cluster. `flags` make a standalone node load it.
 pub(crate) fn remedy(config: &Config, flags: &str, limits: DataLimits) -> String {
     let DataLimits { memory_bytes, item_bytes, databases } = limits;
-    let (mebibytes, port) = (memory_bytes.div_ceil(1 << 20), PORT + u16::from(config.port == PORT));
+    let mebibytes = memory_bytes.div_ceil(1 << 20);
+    let port = PORT + u16::from(config.port == PORT);
     format!(
         "to distribute it, serve it with `ringlane --port {port} --memory {mebibytes}MiB \
          --max-item-size {item_bytes} --databases {databases}{flags}`, start this node with other, \

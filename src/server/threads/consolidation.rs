@@ -27,7 +27,8 @@ pub(crate) struct Consolidation {
 impl Consolidation {
     /// `None` if every core keeps its thread.
     pub(crate) fn of(config: &Config) -> Option<Self> {
-        let (core_count, mut loading) = (config.core_count(), CoreSet::default());
+        let core_count = config.core_count();
+        let mut loading = CoreSet::default();
         (0..core_count).for_each(|core| _ = loading.insert(core));
         (config.consolidate && core_count > 1).then(|| Self {
             state: Mutex::new((Balancer::new(core_count, config.cpu_count()), loading)),

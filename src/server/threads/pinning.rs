@@ -66,7 +66,9 @@ pub(crate) struct Affinity {
 impl Affinity {
     /// Pins the calling thread, the home of `core`, as `config` says.
     pub(crate) fn apply(config: &Config, core: usize) -> Box<Self> {
-        let (cpu, pinning, mut released) = (config.cpus[core], config.pinning, CpuSet::new());
+        let cpu = config.cpus[core];
+        let pinning = config.pinning;
+        let mut released = CpuSet::new();
         let cpus = if pinning == Pinning::On { config.cpus.clone() } else { host::allowed_cpus() };
         cpus.into_iter().for_each(|cpu| released.set(cpu));
         let run_queue = RunQueue::open();
@@ -98,7 +100,8 @@ impl Affinity {
 
     /// Releases or restores an automatic pin if a window has ended.
     pub(crate) fn review(&mut self) {
-        let (now, (began, before)) = (Instant::now(), self.window);
+        let now = Instant::now();
+        let (began, before) = self.window;
         if self.pinning != Pinning::Auto || now - began < WINDOW {
             return;
         }

@@ -51,7 +51,8 @@ impl WakeupCoalescing {
     /// Decides from the load since the last call whether the core may wait.
     pub(crate) fn review(&mut self, effort: Effort) {
         let last = std::mem::replace(&mut self.last, effort);
-        let (busy, elapsed) = (effort.busy.saturating_sub(last.busy), effort.at.since(last.at));
+        let busy = effort.busy.saturating_sub(last.busy);
+        let elapsed = effort.at.since(last.at);
         self.has_time = busy * 100 < elapsed * BUSY_PERCENT_MAX
             && effort.shared_requests == last.shared_requests;
     }

@@ -126,7 +126,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         }
         let new = time.saturating_mul(unit).saturating_add(base as i64);
         let new = (new <= DEADLINE_MAX).then_some(new as u64).ok_or(refusal)?;
-        let (rest, option) = (self.arguments, self.option());
+        let rest = self.arguments;
+        let option = self.option();
         let allows: fn(Option<u64>, u64) -> bool = match option.as_deref() {
             Some(b"NX") => |old, _| old.is_none(),
             Some(b"XX") => |old, _| old.is_some(),
@@ -199,7 +200,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// Removes a slice of the fields that have expired.
     pub(crate) fn sweep(&mut self) -> Outcome {
-        let (hash, mut names) = (&*self.collection, Vec::new());
+        let hash = &*self.collection;
+        let mut names = Vec::new();
         let expired = hash.count() - hash.live_count(self.now, self.memory);
         if hash.is_packed() {
             let all = hash.elements.packed_elements().filter(|element| !is_live(element, self.now));
@@ -219,11 +221,14 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     /// Stores fields in [dump form](Collection::visit_packed): a repeated name carries a deadline.
     pub(crate) fn load_fields(&mut self) -> Outcome {
         let added = self.for_arguments(|run| {
-            let (field, value) = (run.argument()?, run.argument()?);
-            let (mut rest, mut deadline) = (run.arguments, None);
+            let field = run.argument()?;
+            let value = run.argument()?;
+            let mut rest = run.arguments;
+            let mut deadline = None;
             if rest.next() == Some(field) {
                 let bytes = rest.next().ok_or(SYNTAX)?.try_into().map_err(|_| NOT_AN_INTEGER)?;
-                (run.arguments, deadline) = (rest, Some(read_deadline(bytes)));
+                run.arguments = rest;
+                deadline = Some(read_deadline(bytes));
             }
             run.put_field(field, value, deadline)
         })?;

@@ -30,7 +30,8 @@ fn require(condition: &mut Option<bool>, exists: bool) -> Outcome {
 impl<M: Memory> CommandContext<'_, '_, M> {
     /// Parses the options and `FIELDS COUNT`.
     fn read_field_options(&mut self, function: KeyCommand) -> Result<FieldOptions, Refusal> {
-        let (mut options, mut time) = (FieldOptions::default(), None);
+        let mut options = FieldOptions::default();
+        let mut time = None;
         let sets = function == KeyCommand::HSetEx;
         loop {
             let option = self.option().ok_or(SYNTAX)?;
@@ -80,7 +81,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let examine = |run: &mut Self| {
             run.check_arguments()?;
             let differing = run.for_arguments(|run| {
-                let (field, _) = (run.argument()?, run.argument()?);
+                let field = run.argument()?;
+                let _ = run.argument()?;
                 Ok(options.fields_exist.is_some_and(|it| it != run.live_field(field).is_some()))
             })?;
             run.reply.integer(0);
@@ -88,7 +90,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         };
         self.in_two_passes(examine, |run| {
             run.for_arguments(|run| {
-                let (field, value) = (run.argument()?, run.argument()?);
+                let field = run.argument()?;
+                let value = run.argument()?;
                 let kept = || run.live_field(field).and_then(deadline);
                 match if options.has_ttl_keyword { kept() } else { options.deadline } {
                     Some(at) if at <= run.now.as_millis() => run.expire_field_now(field),

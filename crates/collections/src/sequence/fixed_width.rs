@@ -49,7 +49,7 @@ impl Even {
 
     pub(crate) fn count(self, packed: &[u8]) -> usize {
         if self.first == 0 {
-            return super::narrow_scores::count_prefixed(self, packed);
+            return count_prefixed(self, packed);
         }
         (packed.len() - COUNT_BYTES) / (self.first + self.second)
     }
@@ -61,8 +61,11 @@ impl Even {
 
     /// Writes the plain form of `packed`.
     pub(crate) fn expand(self, layout: Layout, packed: &[u8], plain: &mut Vec<u8>) {
-        let (Self { first, second }, count) = (self, self.count(packed));
-        let (stride, mut from, mut to) = (self.stride(layout), COUNT_BYTES, COUNT_BYTES);
+        let Self { first, second } = self;
+        let count = self.count(packed);
+        let stride = self.stride(layout);
+        let mut from = COUNT_BYTES;
+        let mut to = COUNT_BYTES;
         plain.resize(COUNT_BYTES + count * stride + STEP, 0);
         plain[..COUNT_BYTES].copy_from_slice(&PackedForm::Plain.header(count));
         for _ in 0..count {
@@ -73,7 +76,8 @@ impl Even {
             if second > 0 {
                 copy(&packed[from + first..], &mut plain[to + first + 2..], second);
             }
-            (from, to) = (from + first + second, to + stride);
+            from = from + first + second;
+            to = to + stride;
         }
         plain.truncate(to);
     }
@@ -81,7 +85,8 @@ impl Even {
     /// Writes the fixed-width form of `plain`. Returns false if there is none.
     pub(crate) fn compact(layout: Layout, plain: &[u8], packed: &mut Vec<u8>) -> bool {
         let Some(even) = Self::lengths_of(layout, plain) else { return false };
-        let (Self { first, second }, mut to) = (even, COUNT_BYTES);
+        let Self { first, second } = even;
+        let mut to = COUNT_BYTES;
         packed.resize(plain.len() + STEP, 0);
         packed[..COUNT_BYTES].copy_from_slice(&even.header());
         for from in (COUNT_BYTES..plain.len()).step_by(even.stride(layout)) {
@@ -121,4 +126,11 @@ pub(crate) fn copy(from: &[u8], to: &mut [u8], bytes: usize) {
         Some(step) => to[..STEP].copy_from_slice(step),
         None => to[..bytes].copy_from_slice(&from[..bytes]),
     }
+}
+
+/// The number of members of a form in which each has a prefix.
+fn count_prefixed(widths: Even, packed: &[u8]) -> usize {
+    let next = |at: &usize| Some(at + widths.second + 1 + usize::from(packed[at + widths.second]));
+    let next = |at: &usize| next(at).filter(|end| *end < packed.len());
+    std::iter::successors(Some(COUNT_BYTES), next).count()
 }

@@ -21,9 +21,12 @@ const PREFIXED_BYTES_MAX: usize = 253;
 /// Chooses the widths for the elements of `plain`. `None` if they would save nothing.
 fn widths_of(elements: &[u8]) -> Option<Even> {
     let length = member(elements).len();
-    let (mut magnitudes, mut are_whole, mut are_even) = (0, true, (1..=STEP).contains(&length));
+    let mut magnitudes = 0;
+    let mut are_whole = true;
+    let mut are_even = (1..=STEP).contains(&length);
     for element in Layout::Ranked.elements(elements) {
-        let (score, bytes) = (score(element), element.len() - SCORE_BYTES - 1);
+        let score = score(element);
+        let bytes = element.len() - SCORE_BYTES - 1;
         let whole = score as i64;
         // The comparison of bits keeps a negative zero.
         are_whole &= (whole as f64).to_bits() == score.to_bits();
@@ -47,12 +50,14 @@ pub(crate) fn compact(plain: &[u8], packed: &mut Vec<u8>) -> bool {
     };
     packed.resize(plain.len() + STEP, 0);
     packed[..COUNT_BYTES].copy_from_slice(&widths.header());
-    let (mut from, mut to) = (0, COUNT_BYTES);
+    let mut from = 0;
+    let mut to = COUNT_BYTES;
     while from < elements.len() {
         let score = score(&elements[from..]);
         let bits = if widths.second == SCORE_BYTES { score.to_bits() } else { score as i64 as u64 };
         packed[to..to + SCORE_BYTES].copy_from_slice(&bits.to_le_bytes());
-        (from, to) = (from + SCORE_BYTES, to + widths.second);
+        from = from + SCORE_BYTES;
+        to = to + widths.second;
         let end = from + 1 + usize::from(elements[from]);
         if widths.first > 0 {
             copy(&elements[from + 1..], &mut packed[to..], widths.first);
@@ -71,7 +76,9 @@ pub(crate) fn compact(plain: &[u8], packed: &mut Vec<u8>) -> bool {
 pub(crate) fn expand(packed: &[u8], plain: &mut Vec<u8>) -> Option<()> {
     let Even { first, second } = Even::of(packed)?;
     ((1..=SCORE_BYTES).contains(&second) && first <= STEP).then_some(())?;
-    let (mut rest, mut count, unused_bits) = (&packed[COUNT_BYTES..], 0, 64 - 8 * second);
+    let mut rest = &packed[COUNT_BYTES..];
+    let mut count = 0;
+    let unused_bits = 64 - 8 * second;
     plain.clear();
     plain.extend_from_slice(&[0; COUNT_BYTES]);
     while !rest.is_empty() {
@@ -87,13 +94,6 @@ pub(crate) fn expand(packed: &[u8], plain: &mut Vec<u8>) -> Option<()> {
     (plain.len() <= WIDE_PACKED_BYTES_MAX).then_some(())?;
     plain[..COUNT_BYTES].copy_from_slice(&PackedForm::Plain.header(count));
     Some(())
-}
-
-/// The number of members of a form in which each has a prefix.
-pub(crate) fn count_prefixed(widths: Even, packed: &[u8]) -> usize {
-    let next = |at: &usize| Some(at + widths.second + 1 + usize::from(packed[at + widths.second]));
-    let next = |at: &usize| next(at).filter(|end| *end < packed.len());
-    std::iter::successors(Some(COUNT_BYTES), next).count()
 }
 
 #[cfg(test)]

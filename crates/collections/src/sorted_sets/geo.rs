@@ -27,7 +27,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     pub(crate) fn add_places(&mut self) -> Outcome {
         let conditions = self.conditions(false);
         if !self.is_resumed() {
-            let (mut rest, count) = (self.arguments, self.arguments.count());
+            let mut rest = self.arguments;
+            let count = self.arguments.count();
             if count == 0 || !count.is_multiple_of(3) || conditions.contradict() {
                 return Err(SYNTAX);
             }
@@ -38,7 +39,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         }
         self.check_arguments()?;
         let counted = self.for_arguments(|run| {
-            let (score, name) = (point(&mut run.arguments)?.score(), run.argument()?);
+            let score = point(&mut run.arguments)?.score();
+            let name = run.argument()?;
             Ok(conditions.count(run.put_score(name, score, conditions)?))
         })?;
         self.reply.integer(counted);
@@ -98,8 +100,9 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         // The tally counts the cells that have been searched.
         let cells = area.cells(centre);
         while let Some(cell) = cells.get(self.progress.tally) {
-            self.search_cell((cell.start, cell.end), (&query, area, centre))?;
-            (self.progress.tally, self.progress.position) = (self.progress.tally + 1, 0);
+            self.search_cell(cell.start, cell.end, &query, area, centre)?;
+            self.progress.tally = self.progress.tally + 1;
+            self.progress.position = 0;
             if self.progress.tally == cells.len() {
                 self.expect(self.progress.matches.len())?;
                 self.reply.list(self.progress.matches.len());
@@ -120,8 +123,11 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     /// Adds the members of one cell (a score range) that lie in the area, keeping the best matches.
     fn search_cell(
         &mut self,
-        (from, to): (f64, f64),
-        (query, area, centre): (&Query<'_>, &Area, Point),
+        from: f64,
+        to: f64,
+        query: &Query<'_>,
+        area: &Area,
+        centre: Point,
     ) -> Outcome {
         let most = self.context.reply_bytes_max * 4 / MATCH_BYTES;
         let wanted = query.count.unwrap_or(usize::MAX);
@@ -131,11 +137,15 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         }
         let rank =
             |score| Bound::Score(score, false).rank(&self.collection.elements, self.memory).0;
-        let (ranks, budget, mut spent) = (rank(from)..rank(to), self.time_left, 0);
+        let ranks = rank(from)..rank(to);
+        let budget = self.time_left;
+        let mut spent = 0;
         self.for_range(ranks.clone(), false, |rank, element, _, progress| {
             let point = Point::of_score(score(element));
-            let (cost, matches) = (area.cost(point), &mut progress.matches);
-            (spent, progress.searched) = (spent + cost, progress.searched + cost);
+            let cost = area.cost(point);
+            let matches = &mut progress.matches;
+            spent = spent + cost;
+            progress.searched = progress.searched + cost;
             if let Some(distance) = area.distance(centre, point) {
                 let order = match query.ascends {
                     Some(true) => distance.to_bits(),

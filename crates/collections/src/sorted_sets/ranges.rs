@@ -58,7 +58,8 @@ impl Bound<'_> {
     /// Like `rank`, by binary search. With differing scores, names are unordered and the result is
     /// arbitrary, as in Redis. But it must not depend on block boundaries, which a replay moves.
     fn bisect(&self, set: &Sequence, memory: &impl Memory) -> (usize, Cursor) {
-        let (mut low, mut high) = (0, set.count());
+        let mut low = 0;
+        let mut high = set.count();
         while low < high {
             let middle = low.midpoint(high);
             match self.is_behind(set.at_index(middle, memory)) {
@@ -124,7 +125,8 @@ pub(crate) fn between(
         By::Score => (score_bound(from, false)?, score_bound(to, true)?),
         By::Name => (name_bound(from, false)?, name_bound(to, true)?),
     };
-    let (from, to) = (from.rank(set, memory).0, to.rank(set, memory).0);
+    let from = from.rank(set, memory).0;
+    let to = to.rank(set, memory).0;
     Ok(from..to.max(from))
 }
 
@@ -168,7 +170,8 @@ impl Selection {
             _ => By::Rank,
         };
         let mut is_reversed = matches!(function, ZRevRange | ZRevRangeByScore | ZRevRangeByLex);
-        let (mut with_scores, mut limit) = (false, None);
+        let mut with_scores = false;
+        let mut limit = None;
         while let Some(option) = arguments.next() {
             match &option.to_ascii_uppercase()[..] {
                 b"WITHSCORES" => with_scores = true,

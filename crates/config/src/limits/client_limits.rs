@@ -23,7 +23,8 @@ impl Queues {
     }
 
     pub(crate) fn check_client_limits(&self) -> Result<(), ConfigError> {
-        let (least, most) = (Limits::WORDS_LEAST, Limits::WORDS_MOST);
+        let least = Limits::WORDS_LEAST;
+        let most = Limits::WORDS_MOST;
         require((least..=most).contains(&(self.words_max as usize)), || {
             format!("--max-arguments is out of range: use {least} to {most}")
         })?;
@@ -32,7 +33,8 @@ impl Queues {
             ("--output-buffer", self.output_bytes_max, 4 << 10, 16 << 20),
         ] {
             require((least..=most).contains(&u64::from(bytes)), || {
-                let (least, most) = (Size(least), Size(most));
+                let least = Size(least);
+                let most = Size(most);
                 format!("{flag} is out of range: use {least} to {most}; a plain number counts MiB")
             })?;
         }

@@ -102,7 +102,8 @@ impl Config {
             format!("--max-entries leaves a core no item: give at least {core_count}")
         })?;
         require(item <= self.memory_bytes / self.value_divisor() / 2, || {
-            let (item, least) = (Size(item), Size(item * 2 * self.value_divisor()));
+            let least = Size(item * 2 * self.value_divisor());
+            let item = Size(item);
             match self.value_divisor() {
                 1 => format!(
                     "an item size limit of {item} needs twice that memory: give at least {least}"

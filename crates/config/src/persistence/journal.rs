@@ -68,7 +68,8 @@ impl JournalConfig {
 
     /// In words.
     pub(crate) fn describe(&self) -> String {
-        let (directory, fsync) = (self.directory.display(), self.fsync.name());
+        let directory = self.directory.display();
+        let fsync = self.fsync.name();
         format!(
             "in {directory}, fsync {fsync}, rewritten after {} at least",
             Size(self.rewrite_bytes)

@@ -82,7 +82,8 @@ impl<'s> ShardRecords<'s> {
 
     #[inline]
     fn put(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged {
-        let (hash, version) = (self.hash(key), record.version.0);
+        let hash = self.hash(key);
+        let version = record.version.0;
         let item = match record.content {
             Content::Deleted => None,
             Content::Live(live) if live.form == Form::STRING => Some(kept_of(&live)),
@@ -94,8 +95,9 @@ impl<'s> ShardRecords<'s> {
     #[inline(never)]
     fn put_collection(&mut self, key: Key<'_>, record: &Record<'_>, now: Instant) -> Merged {
         let Content::Live(live) = record.content else { return self.put(key, record, now) };
-        let (place, version, kept) =
-            ((key.bytes, self.hash(key)), record.version.0, kept_of(&live));
+        let place = (key.bytes, self.hash(key));
+        let version = record.version.0;
+        let kept = kept_of(&live);
         if let Form::Whole(value_type) = live.form {
             return merged(self.shard.put_packed(place, (version, value_type), &kept, now));
         }
@@ -103,7 +105,8 @@ impl<'s> ShardRecords<'s> {
         let Some(delta) = SentDelta::of(record).filter(|it| it.fits(held.as_ref())) else {
             return Merged::Behind;
         };
-        let (made, calls) = ((version, delta.is_fresh), delta.calls());
+        let made = (version, delta.is_fresh);
+        let calls = delta.calls();
         match self.shard.amend_record(place, made, calls, &kept, now) {
             Ok(()) => Merged::Stored,
             Err(AmendError::Refused) => Merged::Behind,
@@ -209,7 +212,8 @@ impl Records for ShardRecords<'_> {
         now: Instant,
         response: &mut Vec<u8>,
     ) -> bool {
-        let (key, start) = (request.full_key(), response.len());
+        let key = request.full_key();
+        let start = response.len();
         if self.keeps_out(key, &record.get(), now).is_some() {
             *record = self.read(key, now).map(|it| RecordBuf::copied(&it)).unwrap_or_default();
         }
@@ -415,7 +419,8 @@ impl Records for ShardRecords<'_> {
         record: &Record<'_>,
         now: Instant,
     ) -> Merged {
-        let (record, place) = (record.at(now), (key.bytes, self.hash(key)));
+        let record = record.at(now);
+        let place = (key.bytes, self.hash(key));
         let outcome = self.keeps_out(key, &record, now).unwrap_or_else(|| match &record.content {
             Content::Deleted => self.put(key, &record, now),
             Content::Live(live) => {

@@ -282,8 +282,8 @@ impl Participant<'_> {
             let mut transaction = taken.expect("what is ready is there");
             if transaction.fans_out() || transaction.is_continuation {
                 let halt = match transaction.is_continuation {
-                    true => self.ask_for_continuation((number, &transaction), now, budget, links),
-                    false => self.fan_out((number, &mut transaction), now, budget, links),
+                    true => self.ask_for_continuation(number, &transaction, now, budget, links),
+                    false => self.fan_out(number, &mut transaction, now, budget, links),
                 };
                 match halt {
                     Halt::Core(core) => pass_on(core, transaction),

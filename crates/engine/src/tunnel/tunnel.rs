@@ -210,9 +210,11 @@ impl Tunnel {
         ToLeader::Begin(last).write(self.id, link);
         state.clear();
         state.shrink_to(PIECE_BYTES);
-        (self.inputs, self.has_new_state) = (self.inputs + 1, false);
+        self.inputs = self.inputs + 1;
+        self.has_new_state = false;
         self.kept.clear();
-        (self.retry, self.needs_leader) = (Retry::IfLost, false);
+        self.retry = Retry::IfLost;
+        self.needs_leader = false;
         self.take_place(session);
     }
 
@@ -258,7 +260,8 @@ impl Tunnel {
                 self.is_amid_output = false;
                 if self.is_executing && inputs == self.inputs && self.command.is_whole() {
                     session.decoder.adopt(outcome, session.subscriber.is_some())?;
-                    (self.is_executing, self.needs_outcome) = (false, false);
+                    self.is_executing = false;
+                    self.needs_outcome = false;
                     session.tunnel = TunnelUse::Open;
                 }
             }

@@ -137,7 +137,8 @@ impl Tunnels {
     /// Records the term for which another node has opened a remote client.
     pub fn record_origin(&mut self, connection: u32, term: u64) {
         let client = self.client(connection);
-        (client.is_remote, client.term_min) = (true, term.saturating_add(1));
+        client.is_remote = true;
+        client.term_min = term.saturating_add(1);
     }
 
     /// Takes the command that a remote client returns, which has to precede its next `Idle`.
@@ -271,7 +272,8 @@ impl Tunnels {
     ) -> Verdict {
         let Some(tunnel) = &mut self.client(connection).tunnel else { return Verdict::Keep };
         tunnel.advance(session, now, out);
-        let (is_busy, is_lost) = (tunnel.is_busy(), tunnel.is_lost);
+        let is_busy = tunnel.is_busy();
+        let is_lost = tunnel.is_lost;
         let is_returned = tunnel.returned_for().is_some();
         let may_retry = is_returned || is_busy && tunnel.has_only_reads();
         let tunnel = self.clients[connection as usize].tunnel.as_ref().expect("it is open");
@@ -345,8 +347,10 @@ impl Tunnels {
             let id = TunnelId { connection, serial: self.last_serial };
             ToLeader::Open { term, client_id: client.id }
                 .write(id, self.queues.entry(peer).or_default());
-            (client.tunnel, client.waits_since) = (Some(Box::new(Tunnel::new(id, peer))), None);
-            (session.tunnel, self.count) = (TunnelUse::Open, self.count + 1);
+            client.tunnel = Some(Box::new(Tunnel::new(id, peer)));
+            client.waits_since = None;
+            session.tunnel = TunnelUse::Open;
+            self.count = self.count + 1;
             session.decoder.lose_watches();
         }
         session.has_tunnel()
@@ -365,7 +369,8 @@ impl Tunnels {
         if !tunnel.is_lost {
             ToLeader::Close.write(tunnel.id, self.queues.entry(tunnel.peer).or_default());
         }
-        (session.tunnel, self.count) = (TunnelUse::None, self.count - 1);
+        session.tunnel = TunnelUse::None;
+        self.count = self.count - 1;
         session.decoder.lose_watches();
         Some(tunnel)
     }

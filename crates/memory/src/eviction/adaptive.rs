@@ -186,7 +186,8 @@ impl Adaptive {
     }
 
     fn abandoned_age(&self, view: &EvictionView<'_>, head: &Head) -> Option<u64> {
-        let (idle, horizon) = (u64::from(view.age(head)), self.horizons[0].max(self.horizons[1]));
+        let idle = u64::from(view.age(head));
+        let horizon = self.horizons[0].max(self.horizons[1]);
         (idle > ABANDONED_RATIO * u64::from(horizon) + ABANDONED_AGE_MIN)
             .then(|| idle.min(1 << 20) << ABANDONED_SHIFT)
     }
@@ -255,11 +256,12 @@ impl Search<'_> {
     /// and returns their number.
     #[inline(always)]
     fn pass(&mut self, chunks: &Chunks<'_>, epoch: u8) -> u32 {
-        let (mut passed, mut cutoff) = (0, self.cutoff);
+        let mut passed = 0;
+        let mut cutoff = self.cutoff;
         // High bits: worth. Low bits: position.
         let mut least = i64::MAX;
-        let (start, count) =
-            (item::offset(chunks.first), (chunks.count as usize).min(self.left as usize));
+        let start = item::offset(chunks.first);
+        let count = (chunks.count as usize).min(self.left as usize);
         for header in chunks.memory.chunk_headers(start, chunks.chunk_bytes, count) {
             let Some(accessed) = item::accessed_in(header, epoch) else { break };
             let worth = self.worth.of(accessed, self.stamp);

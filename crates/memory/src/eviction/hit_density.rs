@@ -57,7 +57,8 @@ impl Worth {
     /// Starts by assuming that frequently and recently used items are worth more.
     pub(super) fn new() -> Self {
         let assumed = |sort: usize| {
-            let (lacking, age) = (sort as u32 & USES_MASK, sort as u32 >> USES_BITS);
+            let lacking = sort as u32 & USES_MASK;
+            let age = sort as u32 >> USES_BITS;
             -DOUBLING as i32 * (lacking.count_ones() + age) as i32
         };
         Self {
@@ -151,7 +152,8 @@ pub(super) const POWER_MAX: u64 = 1 << 45;
 /// The number with this logarithm in units of 2^-20, at most 2^25.
 pub(super) fn power(logarithm: i64) -> u64 {
     let logarithm = (logarithm + 20 * DOUBLING).clamp(0, 45 * DOUBLING - 1) as u64;
-    let (doublings, rest) = (logarithm / DOUBLING as u64, logarithm % DOUBLING as u64);
+    let doublings = logarithm / DOUBLING as u64;
+    let rest = logarithm % DOUBLING as u64;
     ((DOUBLING as u64 + rest) << doublings) / DOUBLING as u64
 }
 

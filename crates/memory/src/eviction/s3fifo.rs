@@ -154,7 +154,8 @@ impl S3Fifo {
         let hand = &mut self.classes[class as usize].hand;
         let mut coolest: Option<Head> = None;
         let mut seen = 0;
-        let (mut round, mut owners) = (hand.round(view, class), Owners::default());
+        let mut round = hand.round(view, class);
+        let mut owners = Owners::default();
         while let Some(chunk) = round.next() {
             let head = match view.chunk_state(chunk) {
                 ChunkState::Unevictable => continue,

@@ -91,7 +91,8 @@ impl<O: Order> Sweep<O> {
         // Free chunks and held items count too, so that a victim is found in bounded time unless
         // there is none: then the whole class is visited once.
         let mut seen = 0;
-        let (mut round, mut owners) = (state.hand.round(view, class), Owners::default());
+        let mut round = state.hand.round(view, class);
+        let mut owners = Owners::default();
         while let Some(chunk) = round.next() {
             match view.chunk_state(chunk) {
                 ChunkState::Unevictable => continue,
@@ -250,7 +251,8 @@ impl<'a> Round<'a> {
     #[inline]
     pub(super) fn rest_of_page(&mut self) -> Option<Chunks<'a>> {
         self.find_chunk()?;
-        let (first, chunk_bytes) = (ItemRef(self.next), self.class.chunk_bytes as usize);
+        let first = ItemRef(self.next);
+        let chunk_bytes = self.class.chunk_bytes as usize;
         Some(Chunks { memory: self.slab.memory(), first, chunk_bytes, count: self.left })
     }
 

@@ -30,17 +30,21 @@ impl Index {
     /// Appends the index's counts.
     pub fn summarize(&self, summary: &mut Vec<u64>) {
         summary.extend([self.items, self.overflow_used]);
-        let (fresh, free) = (self.overflow_fresh, self.overflow_free);
+        let fresh = self.overflow_fresh;
+        let free = self.overflow_free;
         summary.extend([fresh, free, self.overflow_free_count, self.longest_chains].map(u64::from));
         summary.push(self.overflow_pages.last().map_or(0, |start| *start as u64));
     }
 
     /// Takes the counts of [`Index::summarize`].
     pub fn resume(&mut self, summary: &mut impl Iterator<Item = u64>) -> Option<()> {
-        (self.items, self.overflow_used) = (summary.next()?, summary.next()?);
+        self.items = summary.next()?;
+        self.overflow_used = summary.next()?;
         let mut next = || summary.next()?.try_into().ok();
-        (self.overflow_fresh, self.overflow_free) = (next()?, next()?);
-        (self.overflow_free_count, self.longest_chains) = (next()?, next()?);
+        self.overflow_fresh = next()?;
+        self.overflow_free = next()?;
+        self.overflow_free_count = next()?;
+        self.longest_chains = next()?;
         // Fresh lines come from the last page.
         let last = summary.next()? as usize;
         self.overflow_pages.sort_by_key(|start| *start == last);
@@ -54,13 +58,15 @@ impl Index {
         memory: &Memory,
         mut visit: impl FnMut(ItemRef) -> Option<()>,
     ) -> Option<Vec<usize>> {
-        let (page_shift, per_page) =
-            (self.segment_shift + BUCKET_BYTES.ilog2(), 1 << self.segment_shift);
+        let page_shift = self.segment_shift + BUCKET_BYTES.ilog2();
+        let per_page = 1 << self.segment_shift;
         let mut unused: Vec<Vec<bool>> = vec![Vec::new(); memory.len() >> page_shift];
         self.overflow_pages
             .iter()
             .for_each(|start| unused[start >> page_shift] = vec![true; per_page]);
-        let (mut items, mut overflow, mut longest) = (0, 0, 0);
+        let mut items = 0;
+        let mut overflow = 0;
+        let mut longest = 0;
         for number in 0..self.bucket_count {
             let take = |line: usize| {
                 let is_unused = unused.get_mut(line >> page_shift)?;
@@ -73,7 +79,9 @@ impl Index {
             overflow += u64::from(lines - 1);
             longest += u32::from(lines == CHAIN_BUCKETS_MAX);
         }
-        (self.items, self.overflow_used, self.longest_chains) = (items, overflow, longest);
+        self.items = items;
+        self.overflow_used = overflow;
+        self.longest_chains = longest;
         let lines_of = |&start: &usize| {
             let lines = unused[start >> page_shift].iter().zip((start..).step_by(BUCKET_BYTES));
             lines.filter(|(is_unused, _)| **is_unused).map(|(_, line)| line)

@@ -53,7 +53,8 @@ impl Index {
         if last < BUCKETS_MIN || self.items > u64::from(last) * MERGED_LOAD || self.is_retiring() {
             return false;
         }
-        let (into, mut count) = (bucket_among(last, last), 0);
+        let into = bucket_among(last, last);
+        let mut count = 0;
         [into, last]
             .into_iter()
             .for_each(|bucket| self.visit_bucket(memory, bucket, |_| count += 1));
@@ -61,7 +62,8 @@ impl Index {
             return false;
         }
         let mut entries = ArrayVec::<_, CHAIN_ENTRIES_MAX>::new();
-        let (mut line, mut lines) = (Some(self.bucket_offset(last)), 0);
+        let mut line = Some(self.bucket_offset(last));
+        let mut lines = 0;
         while let Some(at) = line {
             let bytes = *bucket_bytes(memory, at);
             let used = (0..ENTRIES).filter(|&entry| read_ref(&bytes, entry) != 0);
@@ -70,7 +72,8 @@ impl Index {
                 self.free_overflow(memory, at);
                 self.overflow_used -= 1;
             }
-            (line, lines) = (self.overflow_of(&bytes), lines + 1);
+            line = self.overflow_of(&bytes);
+            lines = lines + 1;
         }
         self.longest_chains -= u32::from(lines == CHAIN_BUCKETS_MAX);
         for (tag, item) in entries {
@@ -115,7 +118,9 @@ impl Index {
         self.shrinking.retired = std::mem::take(&mut self.overflow_pages);
         self.shrinking.retired.sort_unstable();
         self.shrinking.cleared = if self.overflow_used == 0 { u32::MAX } else { 0 };
-        (self.overflow_fresh, self.overflow_free, self.overflow_free_count) = (0, 0, 0);
+        self.overflow_fresh = 0;
+        self.overflow_free = 0;
+        self.overflow_free_count = 0;
     }
 
     /// Whether there are retired pages.

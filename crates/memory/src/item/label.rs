@@ -15,7 +15,8 @@ use ringlane_types::request::ItemRef;
 pub fn write_label(memory: &mut Memory, piece: ItemRef, label: BlockLabel) {
     let BlockLabel { place, count, bytes, is_scores } = label;
     debug_assert!(place < 1 << 48 && count < 1 << 19 && bytes < 1 << 20);
-    let (at, low) = (offset(piece), place | u64::from(count) << 48);
+    let at = offset(piece);
+    let low = place | u64::from(count) << 48;
     memory[at + 4..at + KEY_LEN_AT].copy_from_slice(&low.to_le_bytes());
     let high = count >> 16 | bytes << 3 | u32::from(is_scores) << 23;
     let kind = u32::from(memory[at + KEY_LEN_AT]);

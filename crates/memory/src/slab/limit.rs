@@ -70,7 +70,9 @@ impl Slab {
     /// Sets the pages that are kept free, and lets `spare` freed pages be reused while over the
     /// limit. Otherwise a class that needs a page would force the slab down to the limit at once.
     pub fn set_reserve(&mut self, pages: u32, spare: u32) {
-        (self.reserve_pages, self.spare, self.spare_max) = (pages, spare, spare);
+        self.reserve_pages = pages;
+        self.spare = spare;
+        self.spare_max = spare;
     }
 
     /// Whether pages beyond the reserve are free.

@@ -94,7 +94,8 @@ impl Slab {
 
     /// Records in the restart metadata that a chunk is a piece.
     pub fn record_piece(&mut self, piece: ItemRef) {
-        let (number, bytes) = (self.page_of(piece), self.chunk_bytes_of(piece) as u32);
+        let number = self.page_of(piece);
+        let bytes = self.chunk_bytes_of(piece) as u32;
         let role = PageRole::Chunks { bytes, piece_bound: self.page(number).fresh };
         self.restart_metadata
             .iter_mut()

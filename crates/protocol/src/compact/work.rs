@@ -8,6 +8,7 @@
 //! prefix   mode u8 | lag u32 | generation u64 | confirmed u64 | retained u64 | length u8 | prefix
 //! ```
 
+pub use crate::admin_command::WorkQuery;
 use ringlane_types::backing::{
     BackingMode, FollowedPrefix, PREFIX_BYTES_MAX, RowCondition, WorkEntry, WorkKind,
 };
@@ -24,17 +25,6 @@ const HAS_CONDITION: u8 = 0x80;
 const IS_REPEATED: u8 = 0x40;
 /// A response takes no further entry once it is this long.
 pub const RESPONSE_BYTES: usize = 4 << 20;
-
-/// The value of a WORK_TAKE.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WorkQuery {
-    /// The most entries to hand out.
-    pub entries_max: u32,
-    /// Whether write-behind records are left out.
-    pub is_urgent: bool,
-    /// Whether the sidecar checks the conditions of writes.
-    pub wants_conditions: bool,
-}
 
 impl WorkQuery {
     /// Encodes the query.

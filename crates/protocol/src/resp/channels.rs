@@ -4,7 +4,7 @@
 use super::encode::number;
 use super::{RespCommand, RespForm};
 use crate::Output;
-use ringlane_types::call::Arguments;
+use crate::node_query::Tracking;
 use ringlane_types::channel::ChannelKind;
 
 /// A Pub/Sub command. The connection's core executes the command directly, after the pending
@@ -30,36 +30,6 @@ pub enum ChannelCommand<'b> {
         /// The message.
         message: &'b [u8],
     },
-}
-
-/// The changes for which a client receives invalidations.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum TrackingMode {
-    /// Tracking is off.
-    #[default]
-    Off,
-    /// Changes to keys that the client has read.
-    Reads,
-    /// Changes to keys that the client has read by a command that follows CLIENT CACHING YES.
-    OptIn,
-    /// Changes to keys that the client has read, except by a command that follows CLIENT CACHING
-    /// NO.
-    OptOut,
-    /// Changes to all keys with certain prefixes.
-    Broadcast,
-}
-
-/// The options of CLIENT TRACKING.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Tracking<'b> {
-    /// Which changes the client is notified of.
-    pub mode: TrackingMode,
-    /// NOLOOP: the client is not notified of its own changes.
-    pub no_loop: bool,
-    /// Key prefixes to add, for [`TrackingMode::Broadcast`].
-    pub prefixes: Arguments<'b>,
-    /// The id of the connection that receives the invalidations instead; 0 for none.
-    pub redirect: i64,
 }
 
 /// Writes a subscribe or unsubscribe confirmation. `name` is `None` if there was no subscription to

@@ -28,11 +28,10 @@ mod written_keys;
 
 pub use crate::node_query::{
     AclQuery, ChannelQuery, ClientAction, ClusterQuery, PopQuery, ProgramQuery, RespQuery,
-    SLOW_LOG_ENTRIES_MAX, SaveQuery, Scan, SentinelQuery, SlowLogQuery, StallQuery, UsersFileQuery,
+    SLOW_LOG_ENTRIES_MAX, SaveQuery, Scan, SentinelQuery, SlowLogQuery, StallQuery, Tracking,
+    TrackingMode, UsersFileQuery,
 };
-pub use channels::{
-    ChannelCommand, Tracking, TrackingMode, encode_confirmation, encode_push, encode_receivers,
-};
+pub use channels::{ChannelCommand, encode_confirmation, encode_push, encode_receivers};
 pub use clients::{ClientFilter, ClientKind};
 pub use command::{RESP_COMMANDS, RespCommand, RespCommandSpec};
 pub use decode::{

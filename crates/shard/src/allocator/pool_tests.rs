@@ -1,3 +1,5 @@
+//! Tests of several shards that share one pool of pages.
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;

@@ -51,7 +51,8 @@ impl Shard {
     /// Executes a command, and rolls it back if memory runs out.
     #[cold]
     pub(crate) fn call_with_undo(&mut self, request: &Request<'_>, now: Instant) -> Response<'_> {
-        let (mut log, budget) = (UndoLog::default(), &mut { Budget::UNLIMITED });
+        let mut log = UndoLog::default();
+        let budget = &mut { Budget::UNLIMITED };
         let mut checkpoints = Checkpoints::default();
         if !self.versions.has_tombstones() {
             self.save_for_undo(&mut log, request, now);

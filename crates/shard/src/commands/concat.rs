@@ -47,7 +47,8 @@ impl Shard {
         let deadline = self.items.deadline_of(old);
         let database = request.database();
         let put = Put { database, flags, deadline, marks, version, content: Content::Bytes(b"") };
-        let (key_bytes, extended) = (request.key.len(), old.marks & EXTENDED);
+        let key_bytes = request.key.len();
+        let extended = old.marks & EXTENDED;
         let shape =
             self.allocator.shape(key_bytes, extended, value_bytes, flags, deadline, &self.items);
         if let Content::Staged(staged) = content

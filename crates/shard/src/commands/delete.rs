@@ -39,7 +39,7 @@ impl Shard {
                 keyspace!(self).remove_or_bury(request, Some((entry, head)), now);
                 Response::OutOfMemory
             }
-            Some(flags) => self.empty(request, delete, flags, (entry, head), now),
+            Some(flags) => self.empty(request, delete, flags, entry, head, now),
             None if delete.invalidate => self.invalidate(request, delete, entry, &head, now),
             None => {
                 keyspace!(self).remove_or_bury(request, Some((entry, head)), now);
@@ -89,7 +89,8 @@ impl Shard {
         request: &Request<'_>,
         delete: &Delete,
         flags: u32,
-        (entry, head): (Entry, Head),
+        entry: Entry,
+        head: Head,
         now: Instant,
     ) -> Response<'static> {
         let deadline = delete.deadline.unwrap_or(Deadline::NEVER);

@@ -94,8 +94,8 @@ impl Shard {
             && !store.renews_lease()
         {
             // The bytes become the value, which must not inherit the placeholder's client flags.
-            let (deadline, compare) =
-                (self.items.deadline_of(&head), store.compare.filter(|&it| it != 0));
+            let deadline = self.items.deadline_of(&head);
+            let compare = store.compare.filter(|&it| it != 0);
             store = Store {
                 mode: StoreMode::Set,
                 flags: 0,
@@ -184,7 +184,8 @@ impl Shard {
         head: &Head,
         now: Instant,
     ) -> Response<'static> {
-        let (mut item, value_bytes) = (head.item, head.value_bytes(self.items.memory()) as u32);
+        let mut item = head.item;
+        let value_bytes = head.value_bytes(self.items.memory()) as u32;
         if head.is_placeholder(self.items.memory()) && !store.deadline.is_past(now) {
             let keys = &mut keyspace!(self);
             item = self.allocator.set_deadline(request.hash, head, store.deadline, now, keys).item;

@@ -86,7 +86,8 @@ impl BigKeysReport {
         delimiter: u8,
     ) {
         let &SizedItem { key, value_type, bytes, elements } = item;
-        let (key, usage) = (key.bytes, Usage { items: 1, bytes });
+        let key = key.bytes;
+        let usage = Usage { items: 1, bytes };
         self.all.add(&usage);
         match memchr::memchr(delimiter, &key[..key.len().min(PREFIX_BYTES_MAX + 1)]) {
             // The scan is unordered, so prefixes with many keys tend to be found first.

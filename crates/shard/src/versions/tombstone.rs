@@ -12,9 +12,9 @@
 use std::time::Duration;
 
 use super::Versions;
-use super::restart::{clear_records, record_tombstone};
 use crate::counters::Counters;
 use crate::items::Items;
+use restart::{clear_records, record_tombstone};
 use ringlane_memory::item::Head;
 use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
@@ -22,6 +22,7 @@ use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 use table::Table;
 
+pub(crate) mod restart;
 mod table;
 
 pub(crate) use table::{BYTES_RANGE as TABLE_BYTES_RANGE, Tombstone};

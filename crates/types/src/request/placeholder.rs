@@ -82,7 +82,8 @@ impl Store<'_> {
     /// Renews the lease of the item that has `version`. The item gets a new version and keeps its
     /// marks. Only a placeholder gets the `deadline`.
     pub const fn renewal(version: u64, deadline: Deadline) -> Self {
-        let (mode, compare) = (StoreMode::Append, Some(version));
+        let mode = StoreMode::Append;
+        let compare = Some(version);
         Self { mode, flags: FLAGS, deadline, compare, refusal_removes: false, ..Self::set(b"") }
     }
 

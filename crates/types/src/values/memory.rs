@@ -68,7 +68,8 @@ impl Memory {
     /// If either range is outside the memory.
     #[inline]
     pub fn copy_within(&mut self, from: Range<usize>, to: usize) {
-        let (source, bytes) = (self.start_of(&from), from.len());
+        let source = self.start_of(&from);
+        let bytes = from.len();
         let target = self.start_of(&(to..to.wrapping_add(bytes)));
         // SAFETY: both ranges are in bounds, and `self` is borrowed exclusively.
         unsafe { source.copy_to(target, bytes) }

@@ -42,7 +42,8 @@ impl Point {
 
     /// The standard geohash, whose latitudes reach the poles. Its last character is always `0`.
     pub(super) fn geohash(self) -> [u8; 11] {
-        let (bits, letters) = (self.bits(90.0), b"0123456789bcdefghjkmnpqrstuvwxyz");
+        let bits = self.bits(90.0);
+        let letters = b"0123456789bcdefghjkmnpqrstuvwxyz";
         std::array::from_fn(|at| match at {
             10 => b'0',
             _ => letters[(bits >> (47 - 5 * at)) as usize % 32],
@@ -56,7 +57,8 @@ impl Point {
 
     /// The great-circle distance to `other`, in metres.
     pub(super) fn distance(self, other: Self) -> f64 {
-        let (here, there) = (self.latitude.to_radians(), other.latitude.to_radians());
+        let here = self.latitude.to_radians();
+        let there = other.latitude.to_radians();
         let across = ((other.longitude.to_radians() - self.longitude.to_radians()) / 2.0).sin();
         if across == 0.0 {
             return EARTH_RADIUS * (there - here).abs();
@@ -71,7 +73,8 @@ impl Point {
 /// latitude from `centre`, starting with the centre's cell.
 pub(super) fn cells_around(centre: Point, (across, up): (f64, f64)) -> Vec<Range<f64>> {
     const ROUNDING: f64 = 1e-9;
-    let (across, up) = (across + ROUNDING, up + ROUNDING);
+    let across = across + ROUNDING;
+    let up = up + ROUNDING;
     // The finest grid in which the area ends within the neighbours of its centre's cell.
     let covers = |bits: &u32| {
         let cells = f64::from(1 << bits);
@@ -80,7 +83,8 @@ pub(super) fn cells_around(centre: Point, (across, up): (f64, f64)) -> Vec<Range
     let bits = (1..=BITS).rfind(covers).unwrap_or(1);
     let column = step_of(centre.longitude, LONGITUDE_MAX, bits) as i64;
     let row = step_of(centre.latitude, LATITUDE_MAX, bits) as i64;
-    let (last, shift) = ((1 << bits) - 1, 2 * (BITS - bits));
+    let last = (1 << bits) - 1;
+    let shift = 2 * (BITS - bits);
     let is_reached = |step: i64, (middle, reach, max): (f64, f64, f64)| {
         let edge = |step: i64| -max + step as f64 / f64::from(1 << bits) * (2.0 * max);
         edge(step) <= middle + reach && edge(step + 1) >= middle - reach

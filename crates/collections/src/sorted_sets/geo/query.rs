@@ -47,7 +47,8 @@ impl<'b> Query<'b> {
         let is_search = matches!(function, GeoSearch | GeoSearchScored);
         let is_scored =
             matches!(function, GeoSearchScored | GeoRadiusScored | GeoRadiusByMemberScored);
-        let (mut query, rest) = (Self { is_scored, ..Self::default() }, &mut arguments);
+        let mut query = Self { is_scored, ..Self::default() };
+        let rest = &mut arguments;
         if !is_search {
             query.centre = Some(match function {
                 GeoRadius | GeoRadiusScored => Centre::Point(point(rest)?),
@@ -56,7 +57,8 @@ impl<'b> Query<'b> {
             query.read_circle(rest)?;
         }
         while let Some(option) = rest.next() {
-            let (lacks_centre, lacks_area) = (query.centre.is_none(), query.area.is_none());
+            let lacks_centre = query.centre.is_none();
+            let lacks_area = query.area.is_none();
             match &option.to_ascii_uppercase()[..] {
                 b"WITHDIST" => query.with_distance = true,
                 b"WITHHASH" => query.with_hash = true,
@@ -149,7 +151,8 @@ impl<'b> Query<'b> {
             return Err(limit_errors::MANY_VERTICES);
         }
         let polygon = Polygon::new((0..count).map(|_| point(rest)).collect::<Result<_, _>>()?);
-        (self.centre, self.unit) = (Some(Centre::Point(polygon.centre())), 1.0);
+        self.centre = Some(Centre::Point(polygon.centre()));
+        self.unit = 1.0;
         self.area = Some(Area::Polygon(polygon));
         Ok(())
     }

@@ -105,7 +105,8 @@ impl Monitor {
         for (tap, has_capacity) in self.taps.iter_mut().zip(has_capacity) {
             tap.has_capacity = has_capacity;
             if has_capacity && tap.unreported > 0 {
-                let (line, count) = (&mut self.line, mem::take(&mut tap.unreported));
+                let line = &mut self.line;
+                let count = mem::take(&mut tap.unreported);
                 match tap.filter.has(Stream::Commands) {
                     true => line.skipped_commands(micros, count),
                     false => line.skipped_events(count),
@@ -117,7 +118,8 @@ impl Monitor {
 
     /// Attributes subsequent requests to the connection in `slot`, or to none.
     pub(crate) fn attribute_to(&mut self, slot: Option<u32>, databases: DatabaseMap) {
-        (self.current, self.databases) = (slot, databases);
+        self.current = slot;
+        self.databases = databases;
     }
 
     /// The taps, in the order of their watchers.

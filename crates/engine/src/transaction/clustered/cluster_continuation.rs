@@ -56,7 +56,8 @@ impl Participant<'_> {
     /// response.
     pub(crate) fn ask_for_continuation(
         &mut self,
-        (number, transaction): (u32, &Transaction),
+        number: u32,
+        transaction: &Transaction,
         now: Instant,
         budget: &mut Budget,
         links: &mut (impl PeerOutbox + ?Sized),
@@ -65,8 +66,8 @@ impl Participant<'_> {
             return Halt::Core(transaction.client.core);
         }
         let ClusterContinuation { consistency, later } = transaction.in_cluster;
-        let (mut request, ticket) =
-            (transaction.continuation_request(), later.map(NextPart::arguments));
+        let mut request = transaction.continuation_request();
+        let ticket = later.map(NextPart::arguments);
         if let Some(ticket) = &ticket {
             request.operation =
                 Operation::Call(Call::new(KeyCommand::ContinueReply, Arguments(ticket)));

@@ -59,8 +59,8 @@ impl ClusterMessages {
 impl Transaction {
     /// Adds a message after all commands so far.
     pub(crate) fn push_message(&mut self, message: &StepMessage) {
-        let (messages, channel) =
-            (self.messages.get_or_insert_default(), message.publication.channel());
+        let messages = self.messages.get_or_insert_default();
+        let channel = message.publication.channel();
         if messages.planned.is_empty() && has_hash_tag(channel) {
             messages.channel = Some(channel.into());
         }

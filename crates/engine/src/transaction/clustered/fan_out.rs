@@ -94,8 +94,8 @@ impl Planner<'_> {
             return None;
         }
         let mut transaction = Box::new(Transaction::new(refused.client));
-        (transaction.capacity_max, transaction.consistency) =
-            (refused.capacity_max, refused.consistency);
+        transaction.capacity_max = refused.capacity_max;
+        transaction.consistency = refused.consistency;
         self.plan_travelling(&mut transaction, call, database);
         transaction.leave_program_alone();
         Some(transaction)
@@ -106,12 +106,14 @@ impl Participant<'_> {
     /// Runs the program of the transaction with this `number` as far as it gets.
     pub(crate) fn fan_out(
         &mut self,
-        (number, transaction): (u32, &mut Transaction),
+        number: u32,
+        transaction: &mut Transaction,
         now: Instant,
         budget: &mut Budget,
         links: &mut (impl PeerOutbox + ?Sized),
     ) -> Halt {
-        let (context, consistency) = (self.context_in(transaction, now), transaction.consistency);
+        let context = self.context_in(transaction, now);
+        let consistency = transaction.consistency;
         let requester =
             ClientRef { core: FOR_TRANSACTION, connection: number, generation: 0, sequence: 0 };
         let keys = &mut ReplicaKeys {

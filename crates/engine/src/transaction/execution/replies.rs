@@ -6,10 +6,9 @@ use super::super::messages::encoded;
 use super::super::rollback::LONG_REPLIES;
 use super::super::{OWN, Transaction, Verdict};
 use super::dependent::Dependent;
-use super::split_read;
-use super::{ExecStage, Execution, Purpose, ScriptReply, inspection, resp, take_word};
-use crate::defer::write_reply;
+use super::{ExecStage, Execution, Purpose, ScriptReply, inspection, resp, split_read, take_word};
 use crate::micro_clock::with_micros;
+use crate::output::write_reply;
 use crate::{BoundedOutput, Engine, Outbox, Session, Stop, quantum};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{
@@ -17,9 +16,9 @@ use ringlane_protocol::resp::{
     encode_no_list, encode_receivers,
 };
 use ringlane_protocol::{
-    AdminCommand, Context, ImmediateReply, ReplyContext, ReplyForm, Step, encode,
+    AdminCommand, AdminReply, Context, ImmediateReply, ReplyContext, ReplyForm, Step, encode,
+    encode_admin,
 };
-use ringlane_protocol::{AdminReply, encode_admin};
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::key::Database;

@@ -22,8 +22,8 @@ use super::scripting::{
 use super::{
     CAPACITY_BYTES_MIN, ExecStage, ScriptReply, await_script, needs_of, program_transaction, resp,
 };
-use crate::defer::write_reply;
 use crate::message_order::MESSAGES_KEY;
+use crate::output::write_reply;
 use crate::transaction::libraries::changes_libraries;
 use crate::transaction::{Phase, Planner, Transaction};
 use crate::{BoundedOutput, Engine, Outbox, Session, quantum};

@@ -99,7 +99,8 @@ impl Monitor {
                 }
                 ReplyForm::Resp(form) => {
                     input = if is_amid { RawCommand::behind(input) } else { input };
-                    let (database, command) = (request.database(), Some(form.command));
+                    let database = request.database();
+                    let command = Some(form.command);
                     self.monitor_raw_command(database, input, command, Caller::Client);
                 }
                 form => self.monitor_other(&form, request.full_key()),

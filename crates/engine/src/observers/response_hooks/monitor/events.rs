@@ -69,7 +69,8 @@ impl AwaitedReplies {
 
 impl Asking {
     fn of(operation: &Operation<'_>, database: Database) -> Self {
-        let (mut deadline, mut value_bytes) = (Deadline::NEVER, 0);
+        let mut deadline = Deadline::NEVER;
+        let mut value_bytes = 0;
         let (stream, name) = match operation {
             Operation::Get(_) => (Stream::Fetchers, Name::Get),
             Operation::Store(store) => {
@@ -161,7 +162,8 @@ impl Monitor {
     fn await_reply(&mut self, sequence: u32, request: &Request<'_>) {
         let Some(slot) = self.current else { return };
         let asking = Asking::of(&request.operation, self.databases.shown(request.database()));
-        let (client, passes) = (Some(client(&self.clients, slot)), has_key(request.key));
+        let client = Some(client(&self.clients, slot));
+        let passes = has_key(request.key);
         let wants = |tap: &super::Tap| tap.wants(asking.stream, client) && passes(&tap.filter);
         // Only the response shows whether a deletion produces a line at all.
         let is_deletion = asking.stream == Stream::Deletions;
@@ -201,7 +203,8 @@ impl Monitor {
             Response::Stored { value_bytes, .. } => (0, u64::from(*value_bytes)),
             _ => (0, asking.value_bytes),
         };
-        let (line, client) = (&mut self.line, client(&self.clients, slot));
+        let line = &mut self.line;
+        let client = client(&self.clients, slot);
         match asking.stream {
             Stream::Fetchers => {
                 line.event(self.micros, "item_get").encoded("key", key);
@@ -238,7 +241,8 @@ impl Monitor {
         }
         known.is_closed = reason.is_some();
         let chosen = self.choose(Stream::Connections, Some(slot), |_| true);
-        let (line, client) = (&mut self.line, client(&self.clients, slot));
+        let line = &mut self.line;
+        let client = client(&self.clients, slot);
         match reason {
             None => line.event(self.micros, "conn_new").place(client),
             Some(reason) => {

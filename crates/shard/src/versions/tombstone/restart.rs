@@ -5,9 +5,9 @@
 //! is overwritten, and the next process [reports the loss to its
 //! cluster](crate::Shard::take_unloaded_tombstones).
 
-use super::Versions;
-use super::tombstone::Tombstone;
+use super::Tombstone;
 use crate::items::Items;
+use crate::versions::Versions;
 use ringlane_memory::restart_metadata::{RestartMetadata, Word};
 use ringlane_types::key::{Database, Key};
 use ringlane_types::time::Instant;
@@ -18,7 +18,7 @@ const ENTRY_BYTES: usize = 8 + 8 + 1 + 4;
 
 /// Appends a key's tombstone, or its removal.
 #[cold]
-pub(super) fn record_tombstone(
+pub(crate) fn record_tombstone(
     metadata: &mut RestartMetadata,
     key: Key<'_>,
     tombstone: Option<Tombstone>,
@@ -52,7 +52,7 @@ pub(super) fn record_tombstone(
 }
 
 /// Clears all tombstones and the recovery metadata.
-pub(super) fn clear_records(metadata: &mut RestartMetadata) {
+pub(crate) fn clear_records(metadata: &mut RestartMetadata) {
     metadata.set_recovery_metadata(&[]);
     (0..2).for_each(|half| metadata.set_nth(Word::TombstoneBytes, half, 0));
 }
