@@ -141,7 +141,7 @@ pub struct CoordinatorSettings {
     pub pinned: Databases,
     /// `Some` on a router: its zone, or empty for none.
     pub router_zone: Option<Box<str>>,
-    /// The copies and quorums of the replicated log, if that copies the keys. `replication` then names one copy.
+    /// The copies and quorums of the replicated log, if that copies the keys. They replace `replication`.
     pub log_replication: Option<Replication>,
     /// Whether the node can run that log, at once or after a migration.
     pub may_have_groups: bool,
@@ -184,10 +184,9 @@ impl CoordinatorSettings {
     /// These settings for a cluster whose keys the replicated log copies.
     #[must_use]
     pub fn with_groups(self) -> Self {
-        let replication = Replication::new(1, 1, 1).expect("one copy is valid");
         let leases =
             LeaseSettings { duration: self.leases.duration.min(GROUP_LEASE_MAX), ..self.leases };
-        Self { replication, log_replication: Some(self.replication), leases, ..self }
+        Self { log_replication: Some(self.replication), leases, ..self }
     }
 
     /// The copies and quorums that clients get, whatever copies the keys.

@@ -141,7 +141,7 @@ impl AntiEntropy {
     }
 
     fn set_timer(&self, shared: &mut Shared<'_>) {
-        if shared.settings.replication.replicas() > 1 {
+        if shared.settings.copies().replicas() > 1 {
             shared.timers.set(Timer::AntiEntropy, Some(self.next_deadline()));
         }
     }
@@ -168,7 +168,7 @@ impl AntiEntropy {
             return;
         }
         assert!(
-            shared.settings.replication.replicas() > 1,
+            shared.settings.copies().replicas() > 1,
             "a sole replica has nobody to compare with"
         );
         self.step_at = turn.now.after(STEP_EVERY);

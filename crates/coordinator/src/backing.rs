@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use crate::{Coordinator, Effects};
 use ringlane_cluster::message::NodeMessage;
 use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::backing::LINK_VERSION;
 use ringlane_types::key::Key;
@@ -35,21 +36,22 @@ impl Partings {
 impl Coordinator {
     /// Whether this core may have missed writes since the last call. A replicated log misses none.
     pub fn take_missed_writes(&mut self) -> bool {
-        std::mem::take(&mut self.partings.has_reunion) && !self.settings.has_groups()
+        std::mem::take(&mut self.partings.has_reunion) && self.settings.mode() != Mode::ShardedStore
     }
 
     /// The consistency of a write that every later read must see.
     pub fn consistency_of_invalidations(&self) -> Consistency {
-        match self.settings.has_groups() || self.settings.quorums().is_strict() {
-            true => Consistency::Configured,
-            false => Consistency::All,
+        match self.mode() {
+            Mode::ShardedStore | Mode::Legacy => Consistency::Configured,
+            Mode::Cache => Consistency::All,
+            Mode::Single | Mode::Store => unreachable!("such a node has no coordinator"),
         }
     }
 
     /// Whether a read can return this node's record of `key`. A quorum of coordinators hides a
     /// replica that has missed a write, so none of its records counts.
     pub fn serves_own_record(&self, key: Key<'_>) -> bool {
-        let needs_quorum = !self.settings.has_groups() && self.settings.quorums().is_strict();
+        let needs_quorum = self.mode() == Mode::Legacy;
         let is_me = |member: &(NodeKey, _)| member.0 == self.topology.me;
         !needs_quorum
             && self.view().is_some()
@@ -63,7 +65,7 @@ impl Coordinator {
 
     /// Whether the record of `key` with `version` can no longer be undone, and is complete.
     pub fn is_decided(&self, key: Key<'_>, version: Version) -> bool {
-        if self.settings.has_groups() {
+        if self.settings.mode() == Mode::ShardedStore {
             let point = self.point_of(key);
             let group = self.topology.leading.at(point);
             return group.is_some_and(|it| !it.has_uncommitted(point))
@@ -95,7 +97,7 @@ impl Coordinator {
         };
         match is_for_all {
             true => self.topology.linked().for_each(|(node, _)| send(node)),
-            false if self.settings.has_groups() => {
+            false if self.settings.mode() == Mode::ShardedStore => {
                 self.topology.present_in_group(self.point_of(key)).iter().for_each(|it| send(it.0))
             }
             false => self.topology.members(self.point_of(key)).iter().for_each(|it| send(it.0)),

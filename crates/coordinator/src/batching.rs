@@ -94,7 +94,7 @@ impl Coordinator {
             && bytes <= REQUEST_BYTES_MAX
             && consistency.is_configured()
             && !self.clients.batches().is_disabled
-            && self.settings.replication.replicas() > 1
+            && self.settings.copies().replicas() > 1
             && self.topology.has_link_version(LINK_VERSION)
     }
 

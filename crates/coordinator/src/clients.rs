@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use crate::ack_count::LatestWrites;
 use crate::operation::Task;
+use crate::settings::Settings;
 use crate::store::Records;
 use crate::{ClientRef, Effects, Turn};
 use batches::Batches;
 use key_queue::KeyQueues;
 pub(crate) use key_queue::QueueKey;
 use ringlane_cluster::message::OperationId;
-use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::codec;
 use ringlane_types::hash::{HashSecret, KeyHash};
@@ -179,13 +179,8 @@ impl Clients {
 
     /// Records that a client's request has been executed under `version`.
     #[inline]
-    pub(crate) fn record_executed(
-        &mut self,
-        task: &Task,
-        version: Version,
-        settings: &CoordinatorSettings,
-    ) {
-        if task.asked.kind.may_change() && !settings.replication.writes_meet() {
+    pub(crate) fn record_executed(&mut self, task: &Task, version: Version, settings: &Settings) {
+        if task.asked.kind.may_change() && !settings.copies().writes_meet() {
             for key in task.keys() {
                 self.latest_writes.record(self.hash(key).to_bits(), version);
             }

@@ -8,6 +8,7 @@ use crate::{ClientRef, Coordinator, Effects, Turn};
 use ringlane_cluster::message::NodeMessage;
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::key::Key;
@@ -95,7 +96,7 @@ impl Coordinator {
 
     /// With several groups, holds requests back for a flush of `origin`, or with `None` of this node.
     pub fn begin_flush_pause(&mut self, origin: Option<Peer>, now: Instant) {
-        if self.settings.has_groups() {
+        if self.settings.mode() == Mode::ShardedStore {
             self.barriers.pause(origin, now);
         }
     }
@@ -116,7 +117,7 @@ impl Coordinator {
 
     /// Lets the other nodes go on after a first barrier that no second one follows.
     pub fn cancel_flush(&mut self) {
-        if self.settings.has_groups() {
+        if self.settings.mode() == Mode::ShardedStore {
             self.barriers.cancel(&mut self.timers);
         }
     }

@@ -14,11 +14,11 @@ use std::time::Duration;
 use crate::handoff::HintedHandoff;
 use crate::operation::Task;
 use crate::replicas::{Replica, Replicas, State};
+use crate::settings::Settings;
 use crate::shared::Shared;
 use crate::store::Records;
 use crate::{Effects, Turn};
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_types::key::Key;
 use ringlane_types::request::{Operation as Command, ReplyLimit, Request};
 use ringlane_types::time::Instant;
@@ -46,7 +46,7 @@ pub(crate) enum Sent {
 pub(crate) fn reply_must_wait<S: Records, O: Effects>(
     peer: Peer,
     request: &Request<'_>,
-    settings: &CoordinatorSettings,
+    settings: &Settings,
     turn: &mut Turn<'_, S, O>,
 ) -> bool {
     let reply_limit = match &request.operation {
@@ -67,7 +67,7 @@ pub(crate) fn reply_must_wait<S: Records, O: Effects>(
 
 pub(crate) fn is_long_here<S: Records, O: Effects>(
     key: Key<'_>,
-    settings: &CoordinatorSettings,
+    settings: &Settings,
     turn: &mut Turn<'_, S, O>,
 ) -> bool {
     let held = turn.held(key);
@@ -75,7 +75,7 @@ pub(crate) fn is_long_here<S: Records, O: Effects>(
 }
 
 /// How long a peer may be silent before that counts as a failure.
-pub(crate) fn silent_after(settings: &CoordinatorSettings) -> Duration {
+pub(crate) fn silent_after(settings: &Settings) -> Duration {
     SILENT_AFTER.max(settings.retention.operation / SILENT_PART)
 }
 

@@ -9,6 +9,7 @@ use crate::operation::Task;
 use crate::shared::shared;
 use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::Content;
 
 impl Coordinator {
@@ -19,7 +20,7 @@ impl Coordinator {
         task: &Task,
         turn: &mut Turn<'_, S, O>,
     ) {
-        if self.settings.has_groups() {
+        if self.settings.mode() == Mode::ShardedStore {
             return;
         }
         let holders = self.transfers.former_holders(task.asked.point, &self.topology);

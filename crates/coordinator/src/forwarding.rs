@@ -25,6 +25,7 @@ use crate::store::Records;
 use crate::{CHECK_EVERY, Coordinator, Effects, Members, Turn};
 use ringlane_cluster::message::{Forward, ForwardOutcome, Message, OperationId};
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
@@ -72,7 +73,7 @@ impl Coordinator {
         }
         let mut members = members;
         let spread;
-        if self.settings.replication.replicas() > 1 {
+        if self.settings.copies().replicas() > 1 {
             if task.asked.kind.may_change() {
                 self.prepare_write(task, turn.now);
             } else if task.asked.kind != Kind::Scan {
@@ -81,7 +82,7 @@ impl Coordinator {
             }
         }
         let recipient = self.send_forward(task, members, None, turn);
-        if self.settings.has_groups() && matches!(recipient, Recipient::Nobody) {
+        if self.settings.mode() == Mode::ShardedStore && matches!(recipient, Recipient::Nobody) {
             // The link is about to return, or another member to lead.
             task.declined_by = None;
             return Step::Wait;
@@ -93,7 +94,7 @@ impl Coordinator {
     /// How long a node has to be stalled before `task` passes over it.
     #[inline]
     pub(crate) fn patience_of(&self, task: &Task) -> Duration {
-        let has_one_writer = task.asked.kind.may_change() && self.settings.replication.is_strict();
+        let has_one_writer = task.asked.kind.may_change() && self.settings.mode() == Mode::Legacy;
         // A short timeout must leave time for the second coordinator.
         if has_one_writer {
             WRITER_PATIENCE.min(self.settings.retention.operation / 3)
@@ -104,7 +105,7 @@ impl Coordinator {
 
     /// Prepares to forward a write of a replicated key. A short set or delete gets its version.
     fn prepare_write(&mut self, task: &mut Task, now: Instant) {
-        if !self.settings.replication.is_strict() {
+        if self.settings.mode() != Mode::Legacy {
             self.replica_selector.record_write(task.asked.point, now);
         }
         // Only a member has versions that no other node has, and only a short write stays in order on its link.
@@ -254,7 +255,7 @@ impl Coordinator {
             forwarded.hedge = Some(hedge);
             return true;
         }
-        self.settings.replication.larger_quorum() > 1 || !self.topology.is_among(&members)
+        self.settings.copies().larger_quorum() > 1 || !self.topology.is_among(&members)
     }
 
     /// Returns the ending of a delete if the stored record is not older than its version bound.
@@ -376,7 +377,7 @@ impl Coordinator {
         if !task.asked.kind.may_change() || version == Version::NONE {
             return;
         }
-        if task.asked.kind == Kind::Overwrite && self.settings.replication.is_strict() {
+        if task.asked.kind == Kind::Overwrite && self.settings.mode() == Mode::Legacy {
             // The write has left a record there, which may have been read.
             task.versioning = Versioning::Repeated(version);
         } else if outcome == ForwardOutcome::NotBegun {
@@ -416,7 +417,7 @@ impl Coordinator {
                     && !forwarded.is_hedged
                     && task.declined_by.is_none()
                     && task.asked.kind != Kind::ContinueReply
-                    && self.settings.replication.replicas() > 1 =>
+                    && self.settings.copies().replicas() > 1 =>
             {
                 task.declined_by = Some(from.node);
                 task.begin_round();

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::operations::Operations;
+use crate::settings::Settings;
 use crate::store::Records;
 use crate::transaction_keys::Decision;
 use crate::undo::UndoRecord;
@@ -17,7 +18,6 @@ use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::record::Record;
-use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::{Point, RingHash};
 use ringlane_types::key::{Databases, Key, KeyBuf};
@@ -201,7 +201,7 @@ pub(crate) struct Intents {
 }
 
 impl Intents {
-    pub(crate) fn new(me: NodeKey, settings: &CoordinatorSettings) -> Self {
+    pub(crate) fn new(me: NodeKey, settings: &Settings) -> Self {
         Self {
             tags: BTreeMap::new(),
             woken: Vec::new(),

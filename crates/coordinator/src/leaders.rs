@@ -59,13 +59,7 @@ impl Coordinator {
     /// The mode in which this core runs now.
     #[inline]
     pub fn mode(&self) -> Mode {
-        if self.settings.has_groups() {
-            Mode::ShardedStore
-        } else if self.settings.replication.is_strict() {
-            Mode::Legacy
-        } else {
-            Mode::Cache
-        }
+        self.settings.mode()
     }
 
     /// Whether it belongs to a sharded store, or could after a migration.
@@ -77,13 +71,15 @@ impl Coordinator {
     /// Whether this node is starting, and only its first view will show if the cluster has groups.
     #[inline]
     pub fn is_unsure_of_groups(&self) -> bool {
-        self.may_have_groups() && self.view().is_none() && !self.settings.has_groups()
+        self.may_have_groups()
+            && self.view().is_none()
+            && self.settings.mode() != Mode::ShardedStore
     }
 
     /// Whether requests have to keep the order that groups give them.
     #[inline]
     pub fn expects_groups(&self) -> bool {
-        self.settings.has_groups() || self.is_unsure_of_groups()
+        self.settings.mode() == Mode::ShardedStore || self.is_unsure_of_groups()
     }
 
     /// Whether the roster has this node lead the group of `key`.
@@ -297,7 +293,9 @@ impl Coordinator {
     #[inline]
     pub(crate) fn route_of(&self, task: &Task) -> Route {
         match task.chain.predecessor.and_then(|id| self.operations.get(id)) {
-            _ if !self.settings.has_groups() => Route::Coordinator { stamp: self.topology.stamp() },
+            _ if self.settings.mode() != Mode::ShardedStore => {
+                Route::Coordinator { stamp: self.topology.stamp() }
+            }
             _ if task.reads_any_replica || task.asked.kind == Kind::ContinueReply => Route::Replica,
             Some(predecessor) => Route::LeaderAfter(predecessor.task.round_id()),
             None => Route::Leader { term: task.dispatch.map_or(0, |it| it.term) },

@@ -164,6 +164,7 @@ mod resuming;
 mod routing;
 mod scheduler;
 mod serving;
+mod settings;
 mod shared;
 pub mod silences;
 mod stale;
@@ -183,6 +184,7 @@ mod undo;
 mod write_back;
 mod writing;
 
+use crate::settings::Settings;
 pub use ack_count::AckCount;
 pub use client_ref::ClientRef;
 pub use committing::CountRequest;
@@ -194,8 +196,8 @@ pub use not_stored::NotStored;
 pub use queries::{PeerTicket, ReachableMember};
 pub use repeating::ServiceStart;
 use ringlane_cluster_types::counters::CoordinatorCounters;
-use ringlane_cluster_types::settings::CoordinatorSettings;
-use ringlane_cluster_types::settings::LEASE_MAX;
+use ringlane_cluster_types::mode::Mode;
+use ringlane_cluster_types::settings::{CoordinatorSettings, LEASE_MAX};
 
 /// How often an operation in progress is checked.
 pub const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -296,7 +298,7 @@ pub struct Turn<'t, S, O> {
 /// The replication logic of one core.
 #[derive(Debug)]
 pub struct Coordinator {
-    settings: CoordinatorSettings,
+    settings: Settings,
     topology: Topology,
     clock: VersionClock,
     timers: Timers,
@@ -341,10 +343,11 @@ impl Coordinator {
         assert!(settings.hints.age_max <= settings.retention.hint, "a hint outlives its tombstone");
         assert!(settings.operations_max > 0 && settings.fill_bytes_per_second > 0);
         assert!(settings.leases.duration <= LEASE_MAX, "no replica would grant it");
+        let settings = Settings::new(settings);
         let hasher = || settings.hash_secret.table_hasher();
         let peers = Peers::new(settings.breaker, hasher());
         let mut timers = Timers::default();
-        if settings.replication.replicas() > 1 {
+        if settings.copies().replicas() > 1 {
             timers.set(Timer::AntiEntropy, Some(Instant::default()));
         }
         Self {
@@ -503,13 +506,13 @@ impl Coordinator {
         let is_chained = self.expects_groups();
         operation.task.is_batchable = !is_chained && self.is_batchable(request, bytes, consistency);
         // Half, so that the message around the request need not be measured.
-        let may_be_overtaken = self.settings.replication.replicas() > 1
+        let may_be_overtaken = self.settings.copies().replicas() > 1
             || bytes > ringlane_cluster_types::link::LONG_BYTES / 2;
         if is_chained {
             self.chains.enter(&mut operation.task, &mut self.operations);
         }
         // Requests from before the migration may still have a queue.
-        let needs_queue = may_be_overtaken && !self.settings.has_groups();
+        let needs_queue = may_be_overtaken && self.settings.mode() != Mode::ShardedStore;
         let mut may_start = self.clients.admit(requester, request.full_key(), id, needs_queue);
         if may_start && operation.task.is_batchable {
             let hash = self.settings.hash(request.full_key()).to_bits();

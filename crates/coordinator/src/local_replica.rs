@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::delta_log::DeltaLog;
 use crate::operation::Task;
 use crate::promises::Promises;
+use crate::settings::Settings;
 use crate::store::Records;
 use crate::topology::Topology;
 use crate::unconfirmed_writes::UnconfirmedWrites;
@@ -15,7 +16,6 @@ use old_data::FreshnessWatermark;
 use ringlane_cluster::message::{Entry, NodeMessage, ReadOutcome, WriteOutcome};
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::record::Record;
-use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_cluster_types::version::{Version, VersionClock};
 use ringlane_types::MemoryPressure;
 use ringlane_types::hash::{HashSecret, KeyHash};
@@ -137,7 +137,7 @@ impl LocalReplica {
         &mut self,
         key: Key<'_>,
         record: &Record<'_>,
-        settings: &CoordinatorSettings,
+        settings: &Settings,
         now: Instant,
     ) {
         let part = if self.needs_history(now) { 1 } else { HISTORY_PART };

@@ -15,6 +15,7 @@ use ringlane_cluster::message::{
     TransactionMessage,
 };
 use ringlane_cluster_types::link::Peer;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
@@ -87,7 +88,8 @@ impl Coordinator {
     /// Whether a message would change the records behind the back of a comparison that has ended, or of the log.
     #[inline]
     pub(crate) fn is_obsolete(&self, message: &[u8]) -> bool {
-        (self.settings.has_groups() || self.migration.as_ref().is_some_and(|it| it.is_closed))
+        (self.settings.mode() == Mode::ShardedStore
+            || self.migration.as_ref().is_some_and(|it| it.is_closed))
             && !Message::is_forwarding(message)
             && is_about_records(message)
     }
@@ -157,15 +159,12 @@ impl Coordinator {
 
     /// Leaves the keys to the replicated log for good, and routes all requests to their leaders.
     pub fn adopt_groups<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
-        assert!(
-            !self.settings.has_groups() && self.settings.replication.is_strict(),
-            "only strict coordinators migrate"
-        );
+        assert!(self.mode() == Mode::Legacy, "only strict coordinators migrate");
         self.resolve_tag_lock(turn);
         self.intents.drop_all(&mut self.operations, turn);
         self.anti_entropy.stop(&mut shared!(self));
-        self.settings = self.settings.clone().with_groups();
-        self.topology.adopt_groups(self.settings.replication);
+        self.settings.adopt_groups();
+        self.topology.adopt_groups(&self.settings);
         self.handoff = HintedHandoff::new(self.settings.hints);
         self.transfers = RangeTransfers::new(self.settings.hash_secret.clone());
         self.replica.forget_writes();

@@ -1,9 +1,10 @@
 //! Reports records from other nodes, and restored records, that this core could not store.
 
+use crate::settings::Settings;
 use crate::store::{Merged, Records, Refusal};
 use crate::{Effects, Turn};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::{Record, RecordBuf};
-use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::key::Key;
 
@@ -43,10 +44,10 @@ impl<S: Records, O: Effects> Turn<'_, S, O> {
         &mut self,
         key: Key<'_>,
         record: &Record<'_>,
-        settings: &CoordinatorSettings,
+        settings: &Settings,
     ) -> Merged {
         let may_lose = !self.store.evicts_any_key()
-            && settings.replication.is_strict()
+            && settings.mode() == Mode::Legacy
             && record.value_bytes() > 0
             && !self.store.has_space_for(record.value_bytes());
         let held = if may_lose { self.store.read(key, self.now) } else { None };

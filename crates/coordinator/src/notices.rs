@@ -19,6 +19,7 @@ use ringlane_cluster::timescale::LEAD_MILLIS_MAX;
 use ringlane_cluster::view::View;
 use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_cluster_types::link::{LinkEvent, Peer};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_cluster_types::version::TieBreaker;
@@ -32,7 +33,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         match notice {
-            _ if self.settings.has_groups() && is_left_to_log(&notice) => {}
+            _ if self.settings.mode() == Mode::ShardedStore && is_left_to_log(&notice) => {}
             ManagerNotice::ViewChanged(view) => self.view_changed(view, turn),
             ManagerNotice::Liveness { node, boot, alive } => self.liveness(node, boot, alive, turn),
             ManagerNotice::Excluded { node, is_excluded } => {
@@ -66,7 +67,10 @@ impl Coordinator {
             ManagerNotice::Shortfall(shortfall) => {
                 self.topology.minority.update(shortfall, self.settings.quorums(), turn.now);
                 turn.store.hold_tombstones(
-                    self.topology.minority.since.filter(|_| !self.settings.has_groups()),
+                    self.topology
+                        .minority
+                        .since
+                        .filter(|_| self.settings.mode() != Mode::ShardedStore),
                 );
             }
             ManagerNotice::Redundant => {
@@ -93,10 +97,11 @@ impl Coordinator {
     ) {
         assert!(view.ring().parameters().hash == self.settings.ring_hash, "one ring for all");
         self.migration = None;
-        match self.settings.has_groups() {
-            true => {}
-            false if view.roster().spreads_log() => self.adopt_groups(turn),
-            false => self.resolve_tag_lock(turn),
+        match self.mode() {
+            Mode::ShardedStore => {}
+            Mode::Cache | Mode::Legacy if view.roster().spreads_log() => self.adopt_groups(turn),
+            Mode::Cache | Mode::Legacy => self.resolve_tag_lock(turn),
+            Mode::Single | Mode::Store => unreachable!("such a node has no coordinator"),
         }
         self.read_cache.lose_track(&mut self.operations, turn.effects);
         let topology = &mut self.topology;
@@ -105,8 +110,8 @@ impl Coordinator {
             self.clock.set_tie_breaker(TieBreaker::of_slot(member.slot));
         }
         self.replica_selector.on_view(&view, self.settings.router_zone.as_deref());
-        if let Some(quorums) = &mut self.settings.log_replication {
-            *quorums = quorums.as_agreed(view.roster().quorums);
+        self.settings.agree_on(view.roster().quorums);
+        if self.settings.mode() == Mode::ShardedStore {
             let mut restored = view
                 .roster()
                 .members()
@@ -127,10 +132,9 @@ impl Coordinator {
         turn.store.hold_tombstones(topology.minority.since.or(Some(turn.now)));
         // Without strict quorums, a key that is not found may be on an unreachable node.
         let may_return = view.roster().members().iter().any(|it| it.data != MemberData::Volatile);
-        if may_return && !self.settings.replication.is_strict() {
+        if may_return && self.settings.mode() == Mode::Cache {
             turn.store.bury_missing_keys();
         }
-        self.settings.replication = self.settings.replication.as_agreed(view.roster().quorums);
         self.read_cache.on_view();
         self.replica.on_view();
         topology.set_view(view);
@@ -236,7 +240,7 @@ impl Coordinator {
         if kept.is_none() {
             self.tag_lock.abandon(&mut self.operations);
         }
-        if kept.is_none() && !self.settings.has_groups() {
+        if kept.is_none() && self.settings.mode() != Mode::ShardedStore {
             turn.store.clear();
         }
         for id in self.operations.ids(|_| true) {
@@ -244,7 +248,7 @@ impl Coordinator {
         }
         assert!(self.operations.len() == 0, "nothing in progress survives");
         assert!(self.operations.held_bytes() == 0 && self.operations.forwarded_bytes() == 0);
-        let new = Self::new(self.topology.me, boot, self.settings.clone());
+        let new = Self::new(self.topology.me, boot, CoordinatorSettings::clone(&self.settings));
         let former = std::mem::replace(self, new);
         self.topology = former.topology.restarted(boot);
         self.clock = former.clock;
@@ -258,7 +262,8 @@ impl Coordinator {
         self.counters = former.counters;
         self.operations = former.operations;
         assert!(self.view().is_none(), "a new boot is a member of nothing yet");
-        if let Some(recovery_metadata) = kept.filter(|_| !self.settings.has_groups()) {
+        if let Some(recovery_metadata) = kept.filter(|_| self.settings.mode() != Mode::ShardedStore)
+        {
             self.restore(recovery_metadata, turn);
         }
     }
@@ -267,8 +272,9 @@ impl Coordinator {
     /// settings.
     pub fn reconfigure(&mut self, settings: &CoordinatorSettings) {
         assert!(settings.fill_bytes_per_second > 0, "a transfer ends");
-        self.settings.fill_bytes_per_second = settings.fill_bytes_per_second;
-        if std::mem::replace(&mut self.settings.hot_keys, settings.hot_keys) != settings.hot_keys {
+        let values = &mut self.settings.values;
+        values.fill_bytes_per_second = settings.fill_bytes_per_second;
+        if std::mem::replace(&mut values.hot_keys, settings.hot_keys) != settings.hot_keys {
             self.read_cache.reconfigure(&self.settings);
         }
     }

@@ -20,6 +20,7 @@ use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::Message;
 use ringlane_cluster::view::Source;
 use ringlane_cluster_types::link::Peer;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
@@ -82,7 +83,7 @@ impl Coordinator {
         else {
             return self.end_fetch(task);
         };
-        let holders = transfer.holders(task.asked.point, self.settings.replication);
+        let holders = transfer.holders(task.asked.point, self.settings.copies());
         assert!(holders.copied < holders.needed, "a pending transfer lacks something");
         assert!(transfer.epoch() > task.fetched_epoch, "transfers are handled in their order");
         let member = |node: &ringlane_ring::NodeIndex| {
@@ -115,7 +116,7 @@ impl Coordinator {
             // The range has been copied meanwhile. These holders know nothing of the next one.
             return Step::Fetch;
         }
-        let holders = transfer.map(|it| it.holders(task.asked.point, self.settings.replication));
+        let holders = transfer.map(|it| it.holders(task.asked.point, self.settings.copies()));
         if holders.is_some_and(|holders| holders.needed < fetch.needed.into()) {
             // A holder is gone. The replies so far may predate its final sync.
             return Step::Fetch;
@@ -150,7 +151,7 @@ impl Coordinator {
         };
         let is_awaited =
             transfer.is_some_and(|it| it.is_exchange) && fetch.holders.iter().any(lives);
-        if !fetch.is_complete(is_awaited || self.settings.replication.is_strict()) {
+        if !fetch.is_complete(is_awaited || self.settings.mode() == Mode::Legacy) {
             return Step::Wait;
         }
         assert!(fetch.epoch > task.fetched_epoch, "transfers are handled in their order");

@@ -6,12 +6,12 @@
 
 use crate::ClientRef;
 use crate::phase::Phase;
+use crate::settings::Settings;
 use crate::transaction_keys::{Decision, Transaction};
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::record::RecordBuf;
-use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::Point;
 use ringlane_types::call::KeyCommand;
@@ -63,8 +63,8 @@ impl Kind {
     /// Whether such a request is computed from the current record, and must not be applied over
     /// another one.
     #[inline]
-    pub(crate) fn is_guarded(self, settings: &CoordinatorSettings) -> bool {
-        self == Kind::Change && settings.replication.replicas() > 1
+    pub(crate) fn is_guarded(self, settings: &Settings) -> bool {
+        self == Kind::Change && settings.copies().replicas() > 1
     }
 
     pub(crate) fn of(command: &Command<'_>) -> Self {

@@ -13,9 +13,9 @@
 
 use crate::operation::{BYTES_KEPT, Operation, Origin, Progress, RequestInfo};
 use crate::phase::Phase;
+use crate::settings::Settings;
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::Boot;
-use ringlane_cluster_types::settings::CoordinatorSettings;
 
 /// Ended operations kept for the next ones, with up to four times
 /// [`BYTES_KEPT`] each. More than this are rarely in progress.
@@ -95,12 +95,7 @@ impl Operations {
     /// that holds `bytes`. Short operations are bounded by the number of operations. Requests
     /// forwarded by other nodes wait on those nodes while this core has no capacity; see
     /// `Coordinator::forward_capacity`.
-    pub(crate) fn holds_too_much(
-        &self,
-        origin: Origin,
-        bytes: usize,
-        settings: &CoordinatorSettings,
-    ) -> bool {
+    pub(crate) fn holds_too_much(&self, origin: Origin, bytes: usize, settings: &Settings) -> bool {
         let forwarded = self.forwarded_bytes();
         assert!(forwarded <= self.held_bytes(), "what others forwarded is held, too");
         let held = match origin {

@@ -13,6 +13,7 @@ use crate::{Coordinator, Effects, Members, Timer, Turn};
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::time::Instant;
 
@@ -94,7 +95,7 @@ impl Coordinator {
         let writes = matches!(operation.phase, Phase::Writing(_));
         let goes_on = progress == Progress::Waits && operation.task.replied;
         assert!(writes || !goes_on, "only a write outlives its answer");
-        if self.settings.replication.replicas() > 1 {
+        if self.settings.copies().replicas() > 1 {
             let awaited = operation.awaited().filter(|_| progress == Progress::Waits);
             self.replica_selector.recount(&mut operation.task.counted, awaited);
         }
@@ -218,7 +219,7 @@ impl Coordinator {
         let Operation { task, phase } = operation;
         match phase {
             Phase::Queued | Phase::Waiting => Step::Route,
-            Phase::Forwarded(forwarded) if self.settings.has_groups() => {
+            Phase::Forwarded(forwarded) if self.settings.mode() == Mode::ShardedStore => {
                 self.check_leader(task, forwarded, turn.now)
             }
             Phase::Forwarded(_) => self.check_forwarded(operation, turn),

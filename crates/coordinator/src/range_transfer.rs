@@ -26,6 +26,7 @@ use ringlane_cluster::roster::RosterMember;
 use ringlane_cluster::view::{RangeTransfer, Source};
 use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_cluster_types::link::Peer;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::Record;
 use ringlane_ring::{NodeIndex, Point};
 use ringlane_types::hash::{HashSecret, KeyHash};
@@ -260,7 +261,7 @@ impl RangeTransfers {
             return false;
         }
         let mut transfers = topology.placement.iter().flat_map(|it| &it.transfers);
-        topology.replication.is_strict()
+        topology.mode == Mode::Legacy
             || turn.held(key).is_none()
             || transfers.any(|transfer| transfer.is_exchange)
     }
@@ -359,9 +360,10 @@ impl RangeTransfers {
         }
         let Some(placement) = &mut shared.topology.placement else { return };
         let roster = placement.view.roster().clone();
-        let patience = match shared.settings.replication.is_strict() {
-            true => shared.settings.forget_after,
-            false => Duration::ZERO,
+        let patience = if shared.settings.mode() == Mode::Legacy {
+            shared.settings.forget_after
+        } else {
+            Duration::ZERO
         };
         for transfer in &mut placement.transfers {
             let before = transfer.before.clone();
@@ -394,7 +396,7 @@ impl RangeTransfers {
         turn: &mut Turn<'_, S, O>,
     ) {
         let (me, boot, replication) =
-            (shared.topology.me, shared.topology.boot, shared.settings.replication);
+            (shared.topology.me, shared.topology.boot, shared.settings.copies());
         let Some(placement) = &mut shared.topology.placement else { return };
         placement.transfers.retain(|transfer| !transfer.is_complete(me, boot, replication));
         let settled = match placement.transfers.first() {

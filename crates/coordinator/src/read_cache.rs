@@ -9,12 +9,13 @@ use crate::hot_keys::HotKeys;
 use crate::operation::{Kind, Task};
 use crate::operations::Operations;
 use crate::phase::Forwarded;
+use crate::settings::Settings;
 use crate::store::Records;
 use crate::topology::Topology;
 use crate::{ClientRef, Effects, Turn};
 use grants::Grants;
 use leases::Leases;
-use ringlane_cluster_types::settings::CoordinatorSettings;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::status::HotKey;
 use ringlane_types::codec;
 use ringlane_types::key::Key;
@@ -36,7 +37,7 @@ pub(crate) struct ReadCache {
 }
 
 impl ReadCache {
-    pub(crate) fn new(settings: &CoordinatorSettings) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         let hasher = || settings.hash_secret.table_hasher();
         Self {
             hot_keys: HotKeys::new(settings.hot_keys, hasher()),
@@ -47,7 +48,7 @@ impl ReadCache {
     }
 
     /// Applies changed settings for hot keys.
-    pub(crate) fn reconfigure(&mut self, settings: &CoordinatorSettings) {
+    pub(crate) fn reconfigure(&mut self, settings: &Settings) {
         self.hot_keys.configure(settings.hot_keys);
         // A holder may drop its leases at any time.
         self.leases =
@@ -69,7 +70,7 @@ impl ReadCache {
     pub(crate) fn count_hot(
         &mut self,
         task: &Task,
-        settings: &CoordinatorSettings,
+        settings: &Settings,
         topology: &Topology,
         now: Instant,
     ) -> bool {
@@ -85,14 +86,14 @@ impl ReadCache {
         &mut self,
         requester: ClientRef,
         task: &mut Task,
-        settings: &CoordinatorSettings,
+        settings: &Settings,
         clients: &mut Clients,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
         if !may_be_copied(task, settings) {
             return false;
         }
-        assert!(!settings.replication.is_strict(), "strict clusters never use copies");
+        assert!(settings.mode() != Mode::Legacy, "strict clusters never use copies");
         let reply_limit = task.reply_limit();
         let Some(copy) = self.hot_keys.copy(task.key.get(), turn.now) else { return false };
         if requester.core == ClientRef::FOR_BACKING && turn.store.forbids_copies(task.key.get()) {
@@ -118,7 +119,7 @@ impl ReadCache {
         task: &Task,
         read: &Forwarded,
         reply: &[u8],
-        settings: &CoordinatorSettings,
+        settings: &Settings,
         now: Instant,
     ) {
         assert!(task.replied, "the requester comes first");
@@ -144,16 +145,16 @@ impl ReadCache {
 
 /// Whether a cached copy may serve the request: the request uses the configured consistency,
 /// and that level guarantees no more than a copy can provide.
-fn may_be_copied(task: &Task, settings: &CoordinatorSettings) -> bool {
+fn may_be_copied(task: &Task, settings: &Settings) -> bool {
     task.asked.kind == Kind::PlainGet
         && task.asked.consistency.is_configured()
-        && !settings.quorums().is_strict()
+        && settings.mode() == Mode::Cache
 }
 
 /// Whether a lease may serve this request.
 #[inline]
-fn may_be_leased(task: &Task, settings: &CoordinatorSettings, topology: &Topology) -> bool {
-    settings.quorums().is_strict() && matches!(task.asked.kind, Kind::PlainGet | Kind::LeaseRead)
+fn may_be_leased(task: &Task, settings: &Settings, topology: &Topology) -> bool {
+    settings.mode() != Mode::Cache && matches!(task.asked.kind, Kind::PlainGet | Kind::LeaseRead)
         && task.asked.consistency.is_configured()
         && !settings.leases.duration.is_zero()
         // The clock of a joining node may run much slower than those of the members. A router

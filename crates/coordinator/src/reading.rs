@@ -181,7 +181,7 @@ impl Coordinator {
         if read.is_write_back {
             return self.end_write_back(task, turn);
         }
-        let promised = self.settings.replication.reads_for(task.asked.consistency);
+        let promised = self.settings.copies().reads_for(task.asked.consistency);
         assert!(read.replicas.replied() >= promised as usize, "answered by a read quorum");
         let held = turn.held_version(task.key.get());
         let guarded = read.promise != Version::NONE;
@@ -204,7 +204,7 @@ impl Coordinator {
             None => held == Version::NONE,
             Some(_) => task.keys().any(|key| turn.held(key).is_none()),
         };
-        if matters && self.settings.replication.may_miss_writes(read.needed) && lacks_record() {
+        if matters && self.settings.copies().may_miss_writes(read.needed) && lacks_record() {
             let Some(since) = read.searches_since else {
                 read.searches_since = Some(turn.now);
                 return self.read(operation, REPLICAS_MAX, turn);
@@ -392,7 +392,7 @@ impl Coordinator {
             return self.read(operation, REPLICAS_MAX, turn);
         };
         let asked = AckCount::asked_by(task);
-        let has_met = !self.settings.replication.may_miss_writes(read.replicas.replied() as u8);
+        let has_met = !self.settings.copies().may_miss_writes(read.replicas.replied() as u8);
         // The remembered version may be newer than all records: the request changed nothing, or its
         // item is gone.
         let floor = match (asked.floor, has_met) {

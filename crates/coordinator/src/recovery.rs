@@ -116,7 +116,7 @@ impl Recovery<'_> {
     }
 
     fn tally<'r>(&self, point: Point, inquiry: &'r Inquiry) -> Tally<'r> {
-        let (topology, replication) = (&*self.shared.topology, self.shared.settings.replication);
+        let (topology, replication) = (&*self.shared.topology, self.shared.settings.copies());
         let roster = topology.view().expect("recovery waits for a view").roster();
         let tag = self.shared.intents.tag(point).expect("the tag has intents");
         let members = topology.members(point);

@@ -19,6 +19,7 @@ use ringlane_cluster::message::{
 };
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::link::Peer;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::Record;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::channel::{ChannelKind, Publication};
@@ -464,7 +465,7 @@ impl Coordinator {
         match ticket {
             Some(_) if *flushed == Flushed::NOTHING => self.begin_flush_pause(Some(from), turn.now),
             None if *flushed == Flushed::NOTHING => _ = self.end_flush_pause(Some(from), turn.now),
-            Some(ticket) if self.settings.has_groups() => {
+            Some(ticket) if self.settings.mode() == Mode::ShardedStore => {
                 if self.end_flush_pause(Some(from), turn.now) {
                     self.barriers.reply_after_commit(
                         PeerTicket { peer: from, ticket },

@@ -5,6 +5,7 @@ use crate::phase::Phase;
 use crate::shared::shared;
 use crate::store::Records;
 use crate::{Coordinator, Effects, Members, Turn};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 
 impl Coordinator {
@@ -18,7 +19,7 @@ impl Coordinator {
         let task = &mut operation.task;
         task.is_hot =
             self.read_cache.count_leasable(task, &self.settings, &self.topology, turn.now);
-        if task.is_hot && !self.settings.has_groups() && !self.is_migrating() {
+        if task.is_hot && self.settings.mode() != Mode::ShardedStore && !self.is_migrating() {
             let is_locked = self.tag_lock.holds(task.asked.point);
             let shared = &mut shared!(self);
             if self.read_cache.reply_by_lease(task, is_locked, &mut self.clients, shared, turn) {
@@ -51,9 +52,20 @@ impl Coordinator {
             // Promises of an earlier view may be lost, so its bound may no longer be older than all later writes.
             return Step::End(Ending::NotBegun);
         }
-        if self.settings.has_groups() {
-            return self.route_to_leader(operation, turn);
+        match self.mode() {
+            Mode::ShardedStore => self.route_to_leader(operation, turn),
+            Mode::Cache | Mode::Legacy => self.route_to_replicas(operation, turn),
+            Mode::Single | Mode::Store => unreachable!("such a node has no coordinator"),
         }
+    }
+
+    /// Coordinates an operation if this node is a replica that has its key. Otherwise forwards or delays it.
+    #[inline]
+    pub(crate) fn route_to_replicas<S: Records, O: Effects>(
+        &mut self,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Step {
         let members = self.topology.members(operation.task.asked.point);
         if !self.topology.is_among(&members) || operation.task.declined_by == Some(self.topology.me)
         {
@@ -119,10 +131,10 @@ impl Coordinator {
         debug_assert!(
             self.topology.pending_transfer(task.asked.point, task.fetched_epoch).is_none()
                 || self.transfers.has_fetched(task.key.get())
-                || !self.settings.replication.is_strict(),
+                || self.settings.mode() != Mode::Legacy,
             "a key is whole before it is acted on"
         );
-        let replication = self.settings.replication;
+        let replication = self.settings.copies();
         let (kind, consistency) = (task.asked.kind, task.asked.consistency);
         let reads = replication.reads_for(consistency);
         if !kind.may_change() {
@@ -141,7 +153,8 @@ impl Coordinator {
             && !matches!(task.versioning, Versioning::Repeated(_));
         // Writes from one coordinator do not refuse each other. That matters for blind writes too,
         // since a strict cluster cannot repeat one that has been read.
-        let has_one_coordinator = kind.is_guarded(&self.settings) || replication.is_strict();
+        let has_one_coordinator =
+            kind.is_guarded(&self.settings) || self.settings.mode() == Mode::Legacy;
         if has_one_coordinator
             && may_forward
             && self.topology.is_writer_elsewhere(members, task, self.patience_of(task), turn.now)
@@ -165,7 +178,7 @@ impl Coordinator {
             if self.topology.is_atomic(task) {
                 // A commit quorum must have the records that the transaction replaces.
                 needed = needed.max(replication.commit_quorum());
-            } else if task.version != Version::NONE && !replication.is_strict() {
+            } else if task.version != Version::NONE && self.settings.mode() != Mode::Legacy {
                 // The attempt before may have been refused for a record that a stand-in has written.
                 needed = needed.max(writes);
             }

@@ -7,6 +7,7 @@ use crate::transaction_keys::Transaction;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::{Forward, ForwardOutcome, Message, OperationId, Route};
 use ringlane_cluster_types::link::Peer;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::call::KeyCommand;
 use ringlane_types::codec;
@@ -23,7 +24,7 @@ impl Coordinator {
     ) {
         let asked = forward.operation;
         // A leader knows whether it serves a key, whatever the view of the sender.
-        let has_groups = self.settings.has_groups();
+        let has_groups = self.settings.mode() == Mode::ShardedStore;
         let term = match forward.route {
             Route::Leader { term } => Some(term),
             Route::LeaderAfter(predecessor) => self.chains.executed_in(from, predecessor),
@@ -121,7 +122,7 @@ impl Coordinator {
     ) {
         let attempts = self.replica.attempts();
         assert!(attempts.is_empty(), "without other replicas nothing awaits their consent");
-        assert!(self.settings.replication.replicas() == 1, "others would have to hear of it");
+        assert!(self.settings.copies().replicas() == 1, "others would have to hear of it");
         debug_assert!(self.operations.lent() == 0, "it is answered without an operation");
         self.counters.served += 1;
         let version = match request.operation.may_change() {

@@ -5,19 +5,19 @@
 use crate::intents::Intents;
 use crate::local_replica::LocalReplica;
 use crate::provisional_records::ProvisionalRecords;
+use crate::settings::Settings;
 use crate::store::Records;
 use crate::topology::Topology;
 use crate::{Effects, Timers, Turn};
 use ringlane_cluster::message::Message;
 use ringlane_cluster_types::counters::CoordinatorCounters;
 use ringlane_cluster_types::identity::NodeKey;
-use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_cluster_types::version::VersionClock;
 use ringlane_types::key::Key;
 
 /// The coordinator's fields that are lent to a submodule that exchanges records with other nodes.
 pub(crate) struct Shared<'c> {
-    pub settings: &'c CoordinatorSettings,
+    pub settings: &'c Settings,
     pub topology: &'c mut Topology,
     pub clock: &'c mut VersionClock,
     pub timers: &'c mut Timers,

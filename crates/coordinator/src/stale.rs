@@ -6,12 +6,13 @@ use std::time::Duration;
 use crate::congested::reply_must_wait;
 use crate::operation::{Kind, Origin, Task};
 use crate::phase::Forwarded;
+use crate::settings::Settings;
 use crate::shared::Shared;
 use crate::store::Records;
 use crate::tag_lock::TagLock;
 use crate::topology::Topology;
 use crate::{CHECK_EVERY, Effects, Turn};
-use ringlane_cluster_types::settings::CoordinatorSettings;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::codec;
 use ringlane_types::request::{Consistency, Marks, Operation as Command, Response};
@@ -21,7 +22,7 @@ use ringlane_types::time::Instant;
 const PATIENCE: Duration = Duration::from_millis(250);
 
 /// Whether a read that accepts a stale value has waited long enough for its quorum.
-pub(crate) fn is_impatient(task: &Task, settings: &CoordinatorSettings, now: Instant) -> bool {
+pub(crate) fn is_impatient(task: &Task, settings: &Settings, now: Instant) -> bool {
     let arrived = task.asked.until.before(settings.retention.operation);
     accepts_stale(task, settings) && now.since(arrived) >= PATIENCE
 }
@@ -31,7 +32,7 @@ pub(crate) fn is_impatient(task: &Task, settings: &CoordinatorSettings, now: Ins
 pub(crate) fn looks_further(
     forwarded: &Forwarded,
     task: &Task,
-    settings: &CoordinatorSettings,
+    settings: &Settings,
     topology: &mut Topology,
     now: Instant,
 ) -> bool {
@@ -52,9 +53,10 @@ pub(crate) fn read_stale<S: Records, O: Effects>(
     turn: &mut Turn<'_, S, O>,
 ) -> bool {
     let (topology, point) = (&shared.topology, task.asked.point);
-    let is_replica = || match shared.settings.has_groups() {
-        true => topology.leading.readable.find(point).is_some(),
-        false => topology.is_among(&topology.members(point)),
+    let is_replica = || match shared.settings.mode() {
+        Mode::ShardedStore => topology.leading.readable.find(point).is_some(),
+        Mode::Cache | Mode::Legacy => topology.is_among(&topology.members(point)),
+        Mode::Single | Mode::Store => unreachable!("such a node has no coordinator"),
     };
     if !accepts_stale(task, shared.settings) || !is_replica() || tag_lock.holds(point) {
         return false;
@@ -96,9 +98,10 @@ pub(crate) fn read_stale<S: Records, O: Effects>(
 
 /// Whether any replica may serve `task` in the end. With several groups, even a read of one replica tries the leader first.
 #[inline]
-pub(crate) fn accepts_stale(task: &Task, settings: &CoordinatorSettings) -> bool {
+pub(crate) fn accepts_stale(task: &Task, settings: &Settings) -> bool {
     let (kind, consistency) = (task.asked.kind, task.asked.consistency);
-    (consistency == Consistency::Stale || consistency == Consistency::One && settings.has_groups())
+    (consistency == Consistency::Stale
+        || consistency == Consistency::One && settings.mode() == Mode::ShardedStore)
         && !kind.may_change()
         && !matches!(kind, Kind::ContinueReply | Kind::AckCount)
 }

@@ -20,6 +20,7 @@ use std::collections::VecDeque;
 use crate::operation::{Operation, Step, Task};
 use crate::operations::Operations;
 use crate::phase::Phase;
+use crate::settings::Settings;
 use crate::store::Records;
 use crate::topology::Topology;
 use crate::transaction::{ReplicaWork, Run};
@@ -31,7 +32,6 @@ use ringlane_cluster::message::{
 use ringlane_cluster_types::counters::CoordinatorCounters;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_ring::Point;
 use ringlane_types::time::Instant;
 
@@ -280,7 +280,7 @@ impl TagLock {
         &mut self,
         from: Peer,
         bytes: &[u8],
-        settings: &CoordinatorSettings,
+        settings: &Settings,
         timers: &mut Timers,
     ) {
         if self.deferred_bytes < settings.operation_bytes_max {

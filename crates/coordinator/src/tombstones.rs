@@ -6,16 +6,16 @@
 //! begins once the cluster has been fully replicated for a whole tombstone lifetime.
 
 use crate::anti_entropy::AntiEntropy;
+use crate::settings::Settings;
 use crate::store::Records;
 use crate::{Effects, Turn};
 use ringlane_cluster::manager_notice::Replicated;
-use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_cluster_types::version::Version;
 
 /// Drops tombstones early, given that all writes from `since` to `until` reached all replicas.
 pub(crate) fn release_tombstones<S: Records, O: Effects>(
     Replicated { since, until }: Replicated,
-    settings: &CoordinatorSettings,
+    settings: &Settings,
     anti_entropy: &mut AntiEntropy,
     turn: &mut Turn<'_, S, O>,
 ) {

@@ -9,11 +9,13 @@ use crate::leading::LedGroups;
 use crate::minority::Minority;
 use crate::operation::Task;
 use crate::peers::Peers;
+use crate::settings::Settings;
 use crate::{HISTORY_MAX, Members};
 use ringlane_cluster::roster::MemberData;
 use ringlane_cluster::view::{Placement, RangeTransfer, View};
 use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_cluster_types::link::{Peer, PeerFacts};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::quorum::Replication;
 use ringlane_ring::{KeyPoints, Point};
 use ringlane_types::key::Key;
@@ -32,14 +34,14 @@ pub(crate) struct Reach {
 pub(crate) struct Topology {
     pub me: NodeKey,
     pub boot: Boot,
-    /// The copies and quorums of the view in effect. With groups, that is one copy: the leader's.
-    pub replication: Replication,
+    /// The [mode](Settings::mode) and the [copies](Settings::copies) of the settings in effect.
+    pub mode: Mode,
+    pub copies: Replication,
     pub points: KeyPoints,
     pub placement: Option<Placement>,
     /// Whether this boot is on the roster in effect.
     pub is_member: bool,
     pub minority: Minority,
-    has_groups: bool,
     pub leading: LedGroups,
     /// The latest views; the last one is in effect.
     history: VecDeque<Arc<View>>,
@@ -63,19 +65,19 @@ impl Topology {
     pub(crate) fn new(
         me: NodeKey,
         boot: Boot,
-        settings: &ringlane_cluster_types::settings::CoordinatorSettings,
+        settings: &Settings,
         peers: Peers,
         hasher: ahash::RandomState,
     ) -> Self {
         Self {
             me,
             boot,
-            replication: settings.replication,
+            mode: settings.mode(),
+            copies: settings.copies(),
             points: KeyPoints { hash: settings.ring_hash, pinned: settings.pinned },
             placement: None,
             is_member: false,
             minority: Minority::default(),
-            has_groups: settings.has_groups(),
             leading: LedGroups::default(),
             history: VecDeque::new(),
             peers,
@@ -91,10 +93,10 @@ impl Topology {
         Self { boot, placement: None, is_member: false, history, minority, ..self }
     }
 
-    /// Places each key on its leader alone, which has this `replication`.
-    pub(crate) fn adopt_groups(&mut self, replication: Replication) {
-        self.has_groups = true;
-        self.replication = replication;
+    /// Places each key on its leader alone, as the `settings` now say.
+    pub(crate) fn adopt_groups(&mut self, settings: &Settings) {
+        self.mode = settings.mode();
+        self.copies = settings.copies();
         self.placement.iter_mut().for_each(|placement| placement.transfers.clear());
     }
 
@@ -115,16 +117,15 @@ impl Topology {
             assert!(view.epoch() > former.epoch(), "views come in order");
         }
         self.is_member = view.roster().has(self.me, self.boot);
-        self.replication = self.replication.as_agreed(view.roster().quorums);
+        self.copies = self.copies.as_agreed(view.roster().quorums);
         self.history.push_back(view.clone());
         if self.history.len() > HISTORY_MAX {
             self.history.pop_front();
         }
         let (before, transfers) = self.placement.take().map(|it| (it.view, it.transfers)).unzip();
         let mut transfers = transfers.unwrap_or_default();
-        if !self.has_groups {
-            let transfer =
-                RangeTransfer::between(before, &view, (self.me, self.boot), self.replication);
+        if self.mode != Mode::ShardedStore {
+            let transfer = RangeTransfer::between(before, &view, (self.me, self.boot), self.copies);
             transfers.extend(transfer.map(Arc::new));
         }
         assert!(transfers.is_sorted_by_key(|transfer| transfer.epoch()), "the oldest comes first");
@@ -174,7 +175,10 @@ impl Topology {
     #[inline]
     pub(crate) fn is_sole_replica(&self, point: Point) -> bool {
         let Some(placement) = &self.placement else { return false };
-        if self.replication.replicas() != 1 || !placement.transfers.is_empty() || self.has_groups {
+        if self.copies.replicas() != 1
+            || !placement.transfers.is_empty()
+            || self.mode == Mode::ShardedStore
+        {
             return false;
         }
         let view = &placement.view;
@@ -187,7 +191,7 @@ impl Topology {
     pub(crate) fn members(&self, point: Point) -> Members {
         let Some(placement) = &self.placement else { return Members::new() };
         let view = &placement.view;
-        if self.has_groups {
+        if self.mode == Mode::ShardedStore {
             let me = self.leading.serves(point).then_some((self.me, self.boot));
             return Members::from_iter(me.or_else(|| view.leader_at(point)));
         }
@@ -197,14 +201,14 @@ impl Topology {
         };
         let replicas = view.ring().replicas(point);
         let listed: Members = replicas.iter().map(|node| named(*node)).collect();
-        debug_assert!(!listed.is_empty() && listed.len() <= self.replication.replicas() as usize);
+        debug_assert!(!listed.is_empty() && listed.len() <= self.copies.replicas() as usize);
         let here = |(node, boot): &(NodeKey, Boot)| {
             (*node, *boot) == (self.me, self.boot) || self.peers.is_alive(*node, *boot)
         };
-        if self.replication.is_strict() || listed.iter().all(here) {
+        if self.mode == Mode::Legacy || listed.iter().all(here) {
             return listed;
         }
-        assert!(!self.replication.is_strict(), "strict clusters have no stand-ins");
+        assert!(self.mode == Mode::Cache, "strict clusters have no stand-ins");
         let standing: Members =
             view.ring().walk(point).map(named).filter(here).take(replicas.len()).collect();
         if standing.is_empty() { listed } else { standing }
@@ -265,7 +269,7 @@ impl Topology {
 
     /// The oldest transfer after `epoch` that `point` waits for.
     pub(crate) fn pending_transfer(&self, point: Point, epoch: u64) -> Option<&Arc<RangeTransfer>> {
-        let replication = self.replication;
+        let replication = self.copies;
         self.placement.as_ref()?.pending_transfer(self.me, self.boot, point, epoch, replication)
     }
 

@@ -20,6 +20,7 @@ use crate::operations::Operations;
 use crate::phase::Phase;
 use crate::read_cache::ReadCache;
 use crate::replicas::State;
+use crate::settings::Settings;
 use crate::shared::shared;
 use crate::store::{Merged, Records, SliceMark};
 use crate::topology::Topology;
@@ -32,7 +33,6 @@ use ringlane_cluster::message::{
 use ringlane_cluster_types::counters::CoordinatorCounters;
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::record::Record;
-use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_cluster_types::version::{Version, VersionClock};
 use ringlane_ring::REPLICAS_MAX;
 use stages::SliceEnd;
@@ -52,7 +52,7 @@ const REPAIRS_MAX: u8 = 4;
 
 /// The coordinator's fields that the steps of a transaction read and change.
 struct StepRunner<'c> {
-    settings: &'c CoordinatorSettings,
+    settings: &'c Settings,
     topology: &'c Topology,
     operations: &'c Operations,
     clock: &'c mut VersionClock,

@@ -22,6 +22,7 @@ use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::{Entry, ReadOutcome};
 use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::Content;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::REPLICAS_MAX;
@@ -34,12 +35,17 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        if self.settings.has_groups() {
-            return self.await_commit(operation, turn);
-        } else if operation.task.have_replicas_differed || self.read_cache.has_leases(turn.now) {
-            return self.begin_write_back(operation, turn);
+        match self.mode() {
+            Mode::ShardedStore => self.await_commit(operation, turn),
+            Mode::Legacy
+                if operation.task.have_replicas_differed
+                    || self.read_cache.has_leases(turn.now) =>
+            {
+                self.begin_write_back(operation, turn)
+            }
+            Mode::Legacy | Mode::Cache => Step::End(Ending::Executed),
+            Mode::Single | Mode::Store => unreachable!("such a node has no coordinator"),
         }
-        Step::End(Ending::Executed)
     }
 
     #[cold]
@@ -48,10 +54,9 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let (task, replication) = (&mut operation.task, self.settings.replication);
+        let (task, replication) = (&mut operation.task, self.settings.copies());
         let needed = replication.commit_quorum();
-        if !replication.is_strict()
-            || task.asked.kind == Kind::Overwrite
+        if task.asked.kind == Kind::Overwrite
             || replication.reads_for(task.asked.consistency) < needed
         {
             return Step::End(Ending::Executed);

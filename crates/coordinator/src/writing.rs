@@ -27,6 +27,7 @@ use arrayvec::ArrayVec;
 use ringlane_cluster::message::{Message, OperationId, WriteOutcome};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::{Record, RecordBuf};
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::REPLICAS_MAX;
@@ -126,7 +127,7 @@ impl Coordinator {
             "a write is newer than all before"
         );
         assert!(version >= task.version, "a repeated write has a newer version");
-        let is_blind = !guarded && self.settings.replication.is_strict();
+        let is_blind = !guarded && self.settings.mode() == Mode::Legacy;
         let is_undoable = !is_blind || self.keep_overwritten(task, turn);
         if base.is_some_and(|base| self.intents.is_undecided(task.asked.point, base)) {
             if !self.chain_write(task, members, turn) {
@@ -170,7 +171,7 @@ impl Coordinator {
         let version = task.version;
         task.begin_round();
         task.attempts += 1;
-        if self.settings.has_groups() {
+        if self.settings.mode() == Mode::ShardedStore {
             return self.await_commit(operation, turn);
         }
         let is_guarded = task.asked.kind.is_guarded(&self.settings);
@@ -181,7 +182,7 @@ impl Coordinator {
             stamp: self.topology.stamp(),
             version,
             base,
-            needed: self.settings.replication.writes_for(task.asked.consistency),
+            needed: self.settings.copies().writes_for(task.asked.consistency),
             replicas: Replicas::new(members.iter().copied(), state),
             sent_again: false,
         });
@@ -348,7 +349,7 @@ impl Coordinator {
         assert!(write.needed >= 1 && write.version == task.version);
         match task.decision() {
             Decision::Pending
-                if write.applied() >= self.settings.replication.commit_quorum().into() =>
+                if write.applied() >= self.settings.copies().commit_quorum().into() =>
             {
                 self.intents.commit_own(task, &self.topology, &mut self.operations, turn);
             }
@@ -362,7 +363,7 @@ impl Coordinator {
             }
             // The promise to clients: an acknowledged write is on a write quorum, this node included.
             assert!(write.replicas.reply_of(self.topology.me) == Some(Ack::Applied));
-            let promised = self.settings.replication.writes_for(task.asked.consistency);
+            let promised = self.settings.copies().writes_for(task.asked.consistency);
             assert!(write.applied() >= promised as usize, "acknowledged by a write quorum");
             self.replica.end_attempt(task, write);
             if self.transfers.has_former_holders(&self.topology) {
@@ -511,7 +512,7 @@ impl Coordinator {
             };
         }
         write.stamp = self.topology.stamp();
-        write.needed = self.settings.replication.writes_for(task.asked.consistency);
+        write.needed = self.settings.copies().writes_for(task.asked.consistency);
         task.begin_round();
         write.sent_again = true;
         assert!(self.topology.is_among(&members), "this node still holds the key");

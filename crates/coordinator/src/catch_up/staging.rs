@@ -5,13 +5,13 @@
 //! transaction's other keys. A rollback stages the records that it restores in the same way.
 
 use super::{CatchUp, CatchUpTarget, CatchUps, PATIENCE, StagedCopy, Staging};
+use crate::settings::Settings;
 use crate::store::{Merged, Records};
 use crate::topology::Topology;
 use crate::{Effects, Timers, Turn};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::record::{Record, RecordBuf};
-use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::Point;
 use ringlane_types::key::{Key, KeyBuf};
@@ -70,7 +70,7 @@ impl CatchUps {
         &mut self,
         catch_up: &mut CatchUp,
         record: &Record<'_>,
-        settings: &CoordinatorSettings,
+        settings: &Settings,
         turn: &mut Turn<'_, S, O>,
     ) {
         let copy = StagedCopy {

@@ -17,6 +17,7 @@ use crate::operation::{Kind, Step, Task};
 use crate::operations::Operations;
 use crate::phase::{Ack, Write};
 
+use crate::settings::Settings;
 use crate::store::Records;
 use crate::topology::Topology;
 use crate::transaction_keys::{Decision, Transaction};
@@ -24,7 +25,7 @@ use crate::{Effects, Members, NotStored, Timers, Turn};
 use ringlane_cluster::message::{Entry, IntentMessage, WriteOutcome};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::settings::CoordinatorSettings;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::Point;
 use ringlane_types::key::Key;
@@ -42,15 +43,15 @@ pub(crate) enum Clearance {
 impl Topology {
     /// Whether multi-key writes become intents in this cluster.
     pub(crate) fn has_atomic_commit(&self) -> bool {
-        self.replication.is_strict()
-            && self.replication.commit_quorum() > 1
+        self.mode == Mode::Legacy
+            && self.copies.commit_quorum() > 1
             && self.has_link_version(INTENT_LINK_VERSION)
     }
 
     /// Whether the write of `task` can be an intent: it is not acknowledged before it commits, and
     /// it can be executed again if it aborts.
     pub(crate) fn can_be_intent(&self, task: &Task) -> bool {
-        let replication = self.replication;
+        let replication = self.copies;
         task.asked.kind == Kind::Change
             && task.versioning.fixed().is_none()
             && replication.writes_for(task.asked.consistency) >= replication.commit_quorum()
@@ -65,7 +66,7 @@ impl Topology {
 
     /// Whether a replica that applies a transaction cannot conclude that it has committed.
     pub(crate) fn do_replicas_keep_intents(&self) -> bool {
-        self.replication.commit_quorum() > 2
+        self.copies.commit_quorum() > 2
     }
 }
 
@@ -104,7 +105,7 @@ impl Intents {
         from: Peer,
         bytes: &[u8],
         keys: impl IntoIterator<Item = (Key<'k>, Version)>,
-        settings: &CoordinatorSettings,
+        settings: &Settings,
         turn: &mut Turn<'_, S, O>,
     ) -> Clearance {
         let mut keys = keys.into_iter().peekable();
@@ -130,7 +131,7 @@ impl Intents {
     }
 
     /// Whether intents and their waiters have reached the limit of `--operation-memory`.
-    pub(crate) fn is_full(&self, settings: &CoordinatorSettings) -> bool {
+    pub(crate) fn is_full(&self, settings: &Settings) -> bool {
         self.bytes() > settings.operation_bytes_max
     }
 

@@ -5,11 +5,11 @@ use super::LocalReplica;
 use crate::delta::Draft;
 use crate::operation::{Ending, Origin, Task, Versioning};
 use crate::phase::Write;
+use crate::settings::Settings;
 use crate::store::Records;
 use crate::topology::Topology;
 use crate::{Effects, Turn};
 use ringlane_cluster_types::record::Record;
-use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_cluster_types::version::{Version, VersionClock};
 use ringlane_types::key::Key;
 use ringlane_types::request::{Operation as Command, Request, Response};
@@ -25,7 +25,7 @@ impl LocalReplica {
         task: &mut Task,
         base: Option<Version>,
         version: Version,
-        settings: &CoordinatorSettings,
+        settings: &Settings,
         topology: &Topology,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
@@ -88,7 +88,7 @@ impl LocalReplica {
     fn remember_own<S: Records, O: Effects>(
         &mut self,
         task: &Task,
-        settings: &CoordinatorSettings,
+        settings: &Settings,
         turn: &mut Turn<'_, S, O>,
     ) {
         let request = codec::decode_request(&task.request).expect("checked at first");

@@ -72,7 +72,7 @@ impl RangeTransfers {
         let node_synced_since = (0..facts.core_count).try_fold(0, |since: u64, core| {
             Some(since.max(*self.synced_cores.get(&Peer { core, ..from })?))
         });
-        let Topology { me, boot, replication, ref peers, ref mut placement, .. } = *shared.topology;
+        let Topology { me, boot, copies, ref peers, ref mut placement, .. } = *shared.topology;
         let Some(Placement { view, transfers }) = placement else { return false };
         let is_available = |member: &RosterMember| {
             view.is_on_ring(member) && peers.is_alive(member.key, member.boot)
@@ -92,7 +92,7 @@ impl RangeTransfers {
             let remains = |node: &NodeIndex| is_available(before.member(*node));
             if node_synced_since.is_some_and(|epoch| epoch <= before.epoch())
                 && !transfer.is_optional(source)
-                && (transfer.incomplete_ranges(me, boot, replication))
+                && (transfer.incomplete_ranges(me, boot, copies))
                     .all(|it| !it.nodes.contains(&source) || it.nodes.iter().any(remains))
             {
                 Arc::make_mut(transfer).accept_sync(source, view);
@@ -103,7 +103,7 @@ impl RangeTransfers {
             }
             // Without a sync the other sources do not suffice: one of them may yet stop or crash.
             let is_spare = |it| transfer.is_optional(source) && transfer.can_finish(&it, remains);
-            is_released &= (transfer.incomplete_ranges(me, boot, replication))
+            is_released &= (transfer.incomplete_ranges(me, boot, copies))
                 .all(|it| !it.nodes.contains(&source) || is_spare(it));
         }
         if has_restarted {

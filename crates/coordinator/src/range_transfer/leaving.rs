@@ -213,12 +213,12 @@ fn live_cores(topology: &Topology) -> Vec<Peer> {
 /// Whether all nodes of the ring are alive, and no write can reach them only through a transfer
 /// that this core has not finished.
 fn can_sync(topology: &Topology) -> bool {
-    let Topology { me, boot, replication, placement: Some(ref placement), .. } = *topology else {
+    let Topology { me, boot, copies, placement: Some(ref placement), .. } = *topology else {
         return false;
     };
     let mut members = placement.view.roster().members().iter();
     members.all(|it| it.is_replaced() || topology.peers.is_alive(it.key, it.boot))
-        && placement.transfers.iter().all(|it| it.can_be_abandoned(me, boot, replication))
+        && placement.transfers.iter().all(|it| it.can_be_abandoned(me, boot, copies))
 }
 
 fn send(to: Peer, message: LeaveMessage<'_>, effects: &mut impl Effects) {

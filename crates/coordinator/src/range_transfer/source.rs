@@ -7,6 +7,7 @@ use crate::store::{Records, Scanned};
 use crate::{Effects, Turn};
 use ringlane_cluster::message::{Message, NodeMessage};
 use ringlane_cluster_types::link::Peer;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_types::key::{Key, is_intent};
 use ringlane_types::time::Instant;
 
@@ -42,7 +43,7 @@ impl RangeTransfers {
             return;
         }
         let is_exchange = shared.topology.restored_with(epoch, shared.topology.me).is_some()
-            && !shared.settings.replication.is_strict();
+            && shared.settings.mode() != Mode::Legacy;
         let change = shared.topology.change_of(epoch);
         if let Some((before, after)) = change {
             assert!(before.epoch() < after.epoch() && after.epoch() == epoch);

@@ -22,6 +22,7 @@ use ringlane_cluster::message::{LeaseMessage, OperationId};
 use ringlane_cluster::timescale::stretched;
 use ringlane_cluster_types::counters::CoordinatorCounters;
 use ringlane_cluster_types::link::{LONG_BYTES, Peer};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::Record;
 use ringlane_cluster_types::settings::LEASE_MAX;
 use ringlane_cluster_types::version::{Version, VersionClock};
@@ -213,7 +214,8 @@ impl ReadCache {
         turn: &mut Turn<'_, S, O>,
     ) {
         let LeaseMessage::Lease { ticket, stamp, duration, known, key } = *request else { return };
-        let (point, has_groups) = (shared.topology.point_of(key), shared.settings.has_groups());
+        let (point, has_groups) =
+            (shared.topology.point_of(key), shared.settings.mode() == Mode::ShardedStore);
         if stamp != shared.topology.stamp()
             || has_groups && !shared.topology.leading.serves(point)
             || duration > LEASE_MAX

@@ -24,6 +24,7 @@ use crate::clients::Clients;
 use crate::hot_keys::COUNTED_MAX;
 use crate::key_map::KeyMap;
 use crate::operation::{Kind, Origin, Task};
+use crate::settings::Settings;
 use crate::shared::Shared;
 use crate::store::Records;
 use crate::topology::Topology;
@@ -33,7 +34,6 @@ use ringlane_cluster::message::LeaseMessage;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::record::{Record, RecordBuf};
-use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::codec;
@@ -123,7 +123,7 @@ impl ReadCache {
     pub(crate) fn count_leasable(
         &mut self,
         task: &Task,
-        settings: &CoordinatorSettings,
+        settings: &Settings,
         topology: &Topology,
         now: Instant,
     ) -> bool {
@@ -191,7 +191,7 @@ impl ReadCache {
         let members = shared.topology.members(point);
         let is_replica = shared.topology.is_among(&members);
         let others = members.iter().filter(|(node, _)| *node != shared.topology.me);
-        if shared.topology.present(&members) < shared.settings.replication.replicas().into()
+        if shared.topology.present(&members) < shared.settings.copies().replicas().into()
             || others.clone().count() + usize::from(is_replica) < members.len()
             || shared.topology.pending_transfer(point, 0).is_some()
             || shared.intents.tag(point).is_some()

@@ -51,7 +51,7 @@ impl ReadCache {
         now: Instant,
         effects: &mut impl Effects,
     ) {
-        let copies = usize::from(topology.replication.replicas());
+        let copies = usize::from(topology.copies.replicas());
         let has_all = topology.view().is_some_and(|view| view.roster().members().len() <= copies);
         if now < self.trackers.ask_at || has_all && topology.is_member {
             return;

@@ -50,7 +50,7 @@ pub(crate) fn send_report<S: Records, O: Effects>(
 /// Adds the former holders from which this core still has to copy the keys at `point`.
 fn add_sources(point: Point, report: &mut ReplicaReport, shared: &Shared<'_>) {
     let Some(transfer) = shared.topology.pending_transfer(point, 0) else { return };
-    let holders = transfer.holders(point, shared.settings.replication);
+    let holders = transfer.holders(point, shared.settings.copies());
     report.sources_needed = holders.needed.saturating_sub(holders.copied) as u8;
     for node in holders.nodes {
         if transfer.sources[node.0 as usize] == Source::Missing {

@@ -20,10 +20,10 @@ use super::Scheduler;
 use crate::operation::{Kind, Operation, Origin, Task};
 use crate::phase::{Phase, Read};
 use crate::replicas::State;
+use crate::settings::Settings;
 use crate::topology::Topology;
 use ringlane_cluster_types::counters::CoordinatorCounters;
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_types::time::Instant;
 
 /// One hedge is allowed for this many requests.
@@ -66,9 +66,9 @@ impl Scheduler {
 }
 
 /// Whether a waiting operation gets a hedge check before its first regular check.
-pub(crate) fn may_be_hedged(task: &Task, settings: &CoordinatorSettings) -> bool {
+pub(crate) fn may_be_hedged(task: &Task, settings: &Settings) -> bool {
     let asked = task.asked;
-    settings.replication.replicas() > 1
+    settings.copies().replicas() > 1
         && !asked.kind.may_change()
         && !matches!(asked.kind, Kind::Scan | Kind::ContinueReply)
         && !matches!(asked.origin, Origin::Message(_))

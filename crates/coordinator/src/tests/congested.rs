@@ -117,7 +117,7 @@ fn long_keys_count_as_often_as_they_are_held() {
     let (mut bench, peer) = congested(alone());
     let first = bench.key_of(peer.node);
     bench.full = true;
-    bench.coordinator.settings.operation_bytes_max = 1 << 20;
+    bench.coordinator.settings.values.operation_bytes_max = 1 << 20;
     // The tag in braces keeps them on the other node.
     let long = |number: u32| format!("{{{first}}}{number:065000}");
     let mut reported = Vec::new();
@@ -138,7 +138,7 @@ fn long_keys_count_as_often_as_they_are_held() {
 fn what_other_nodes_hand_on_has_room_of_its_own() {
     let mut bench = Bench::with_replication(2, Replication::new(2, 2, 1).expect("valid"));
     let limit = 2 << 20;
-    bench.coordinator.settings.operation_bytes_max = limit;
+    bench.coordinator.settings.values.operation_bytes_max = limit;
     let value = vec![7; 1 << 20];
     let key = bench.own_key();
     let asked: Vec<String> = (0..3)
@@ -162,7 +162,7 @@ fn a_touch_of_a_long_value_is_refused_where_it_would_hold_too_much() {
     let said = bench.ask(0, 0, &key, set(&vec![7; 1 << 20]));
     let Message::Write { operation, .. } = said.first() else { panic!("{:?}", said.first()) };
     bench.hear(&Message::WriteReply { operation, outcome: WriteOutcome::Applied });
-    bench.coordinator.settings.operation_bytes_max = 3 << 20;
+    bench.coordinator.settings.values.operation_bytes_max = 3 << 20;
     for connection in 1..10 {
         let deadline = Deadline::at(NOW.after(Duration::from_secs(60 + u64::from(connection))));
         let touch = Get { touch: Some(deadline), ..Get::default() };
@@ -284,7 +284,7 @@ fn writes_of_replicas_that_wait_for_a_fetch_hold_bounded_memory() {
     };
     let key = (0..).map(|number| format!("key{number}")).find(gained).expect("one of them");
     let limit = 4 << 20;
-    bench.coordinator.settings.operation_bytes_max = limit;
+    bench.coordinator.settings.values.operation_bytes_max = limit;
     let value = vec![7; 1 << 20];
     let mut refused = 0;
     for number in 1..=10 {

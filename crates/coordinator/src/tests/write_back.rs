@@ -93,7 +93,7 @@ fn a_request_starts_again_if_its_record_goes_before_another_replica_has_it() {
 #[test]
 fn a_reply_that_exceeds_the_operation_memory_is_computed_again() {
     let (mut bench, key) = amid_a_write(&[b'x'; 10_000]);
-    bench.coordinator.settings.operation_bytes_max = 1000;
+    bench.coordinator.settings.values.operation_bytes_max = 1000;
     let held = bench.coordinator.operation_bytes();
     begin(&mut bench, &key, get());
     assert!(bench.coordinator.operation_bytes() < held + 1000);

@@ -16,6 +16,7 @@ use crate::store::{Records, SliceMark};
 use crate::transaction_keys::{KeyState, Transaction};
 use crate::{Effects, Members, Turn};
 use ringlane_cluster::message::Entry;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
@@ -190,7 +191,7 @@ impl StepRunner<'_> {
                 return SliceEnd::Unchanged(Step::Route);
             }
             Ok(()) => {
-                if self.settings.has_groups() {
+                if self.settings.mode() == Mode::ShardedStore {
                     transaction.messages.unsent = std::mem::take(&mut run.steps.messages);
                 }
                 Some(TransactionOutcome::Executed(&run.steps.replies).to_data())

@@ -1,0 +1,66 @@
+//! The settings in effect on a core, and the mode that follows from them.
+
+use std::ops::Deref;
+
+use ringlane_cluster_types::mode::Mode;
+use ringlane_cluster_types::quorum::{AgreedQuorums, Replication};
+use ringlane_cluster_types::settings::CoordinatorSettings;
+
+/// The configured settings, as changed by the roster and the operator since.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub values: CoordinatorSettings,
+    /// `Cache`, `ShardedStore` or `Legacy`. It changes at most once, from `Legacy` to `ShardedStore`.
+    mode: Mode,
+}
+
+impl Settings {
+    pub(crate) fn new(mut values: CoordinatorSettings) -> Self {
+        values.replication = values.quorums();
+        let mode = if values.has_groups() {
+            Mode::ShardedStore
+        } else if values.replication.is_strict() {
+            Mode::Legacy
+        } else {
+            Mode::Cache
+        };
+        Self { values, mode }
+    }
+
+    #[inline]
+    pub(crate) fn mode(&self) -> Mode {
+        self.mode
+    }
+
+    /// The copies and quorums that clients get, whatever copies the keys.
+    #[inline]
+    pub(crate) fn quorums(&self) -> Replication {
+        self.values.replication
+    }
+
+    /// The copies that the coordinator makes itself. Where the log copies the keys, that is one: the leader's.
+    #[inline]
+    pub(crate) fn copies(&self) -> Replication {
+        if self.mode.runs_log() { Replication::default() } else { self.quorums() }
+    }
+
+    /// Applies the quorums of a new roster.
+    pub(crate) fn agree_on(&mut self, quorums: AgreedQuorums) {
+        self.values.replication = self.values.replication.as_agreed(quorums);
+        self.values.log_replication = self.values.log_replication.and(Some(self.quorums()));
+    }
+
+    /// Leaves the keys to the replicated log for good.
+    pub(crate) fn adopt_groups(&mut self) {
+        *self = Self::new(self.values.clone().with_groups());
+    }
+}
+
+impl Deref for Settings {
+    type Target = CoordinatorSettings;
+
+    #[inline]
+    fn deref(&self) -> &CoordinatorSettings {
+        &self.values
+    }
+}
