@@ -263,7 +263,8 @@ impl AntiEntropy {
                         let mut bytes = Vec::with_capacity(SEGMENTS * 8);
                         segments.iter().for_each(|digest| bytes.put_u64(*digest));
                         let Scope { stamp, cutoff, horizon, .. } = scope;
-                        let (round, segments) = (round.number, &bytes[..]);
+                        let round = round.number;
+                        let segments = &bytes[..];
                         NodeMessage::Compare { round, stamp, cutoff, horizon, segments }.write(out);
                         let until = turn.now.after(ROUND_FOR);
                         let phase = Phase::Waiting;
@@ -300,7 +301,8 @@ impl AntiEntropy {
                 placement.view.stamp() == stamp && placement.transfers.is_empty()
             });
         let Some(facts) = shared.topology.facts(from.node) else { return };
-        let (mut theirs, mut reader) = ([0; SEGMENTS], Reader::new(segments));
+        let mut theirs = [0; SEGMENTS];
+        let mut reader = Reader::new(segments);
         let whole = theirs.iter_mut().all(|digest| reader.u64().map(|n| *digest = n).is_ok());
         self.replies.retain(|reply| reply.scope.with != from);
         if !agrees || !whole || self.replies.len() >= REPLIES_MAX {
@@ -369,10 +371,12 @@ impl ReplyRound {
                 }
                 return true;
             }
-            (self.differing, self.cursor) = (Some(differing), 0);
+            self.differing = Some(differing);
+            self.cursor = 0;
             return false;
         };
-        let (now, entries) = (turn.now, &mut self.entries);
+        let now = turn.now;
+        let entries = &mut self.entries;
         let next = turn.store.scan(self.cursor, STEP_RECORDS, now, &mut |scanned| {
             if let Some(point) = common_point(&scope, scanned.key, shared.topology)
                 && differing >> segment(point) & 1 == 1
@@ -386,7 +390,8 @@ impl ReplyRound {
             // Too much for one round: half of the segments now, the rest in a later one.
             let kept = lower_half(differing);
             assert!(kept.count_ones() < differing.count_ones(), "it ends with one segment");
-            (self.differing, self.cursor) = (Some(kept), 0);
+            self.differing = Some(kept);
+            self.cursor = 0;
             self.entries.clear();
             return false;
         }
@@ -396,7 +401,8 @@ impl ReplyRound {
         }
         if let Some(out) = turn.effects.buffer_for(scope.with) {
             let segments = differing.to_le_bytes();
-            let (round, complete) = (self.number, next.is_none());
+            let round = self.number;
+            let complete = next.is_none();
             let entries = &self.entries[..];
             NodeMessage::Listing { round, segments: &segments, complete, entries }.write(out);
         }
@@ -513,7 +519,8 @@ fn is_compared(scope: &Scope, scanned: &Scanned<'_>, now: Instant) -> bool {
 
 /// The lower half of the set bits.
 fn lower_half(bits: u64) -> u64 {
-    let (mut left, mut kept) = (bits, 0);
+    let mut left = bits;
+    let mut kept = 0;
     for _ in 0..bits.count_ones().div_ceil(2) {
         let lowest = left & left.wrapping_neg();
         kept |= lowest;

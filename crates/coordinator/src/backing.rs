@@ -97,10 +97,14 @@ impl Coordinator {
         };
         match is_for_all {
             true => self.topology.linked().for_each(|(node, _)| send(node)),
-            false if self.settings.mode() == Mode::ShardedStore => {
-                self.topology.present_in_group(self.point_of(key)).iter().for_each(|it| send(it.0))
+            false if self.settings.mode() == Mode::ShardedStore => self
+                .topology
+                .present_in_group(self.point_of(key))
+                .iter()
+                .for_each(|(node, _)| send(*node)),
+            false => {
+                self.topology.members(self.point_of(key)).iter().for_each(|(node, _)| send(*node))
             }
-            false => self.topology.members(self.point_of(key)).iter().for_each(|it| send(it.0)),
         }
     }
 

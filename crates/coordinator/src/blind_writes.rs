@@ -68,7 +68,9 @@ impl BlindWrites {
         let writes = self.by_hash.entry(hash).or_default();
         writes.open += u32::from(is_first);
         if version > writes.newest {
-            (writes.newest, writes.last, writes.is_exposed) = (version, version, false);
+            writes.newest = version;
+            writes.last = version;
+            writes.is_exposed = false;
             writes.has_failed = false;
         }
     }
@@ -87,7 +89,8 @@ impl BlindWrites {
     /// Records that the write `version` was computed here from `base`.
     pub(crate) fn record_computed(&mut self, hash: u64, base: Version, version: Version) {
         if let Some(writes) = self.by_hash.get_mut(&hash).filter(|writes| writes.last == base) {
-            (writes.last, writes.has_failed) = (version, false);
+            writes.last = version;
+            writes.has_failed = false;
         }
     }
 

@@ -39,6 +39,8 @@ mod exports;
 mod pulling;
 mod staging;
 
+pub(crate) use exports::Requester;
+
 /// Maximum number of concurrent catch-ups, whose replies may all arrive in one turn. The second
 /// limit includes urgent catch-ups, which a request is waiting for.
 const RUNNING_MAX: usize = 3;
@@ -136,13 +138,12 @@ pub(crate) struct CatchUps {
 
 impl CatchUps {
     pub(crate) fn new(hasher: ahash::RandomState) -> Self {
-        let (waiting, order) = (KeyMap::new(hasher), VecDeque::new());
         Self {
             running: Vec::new(),
             staged: Vec::new(),
             bases: BTreeMap::new(),
-            waiting,
-            order,
+            waiting: KeyMap::new(hasher),
+            order: VecDeque::new(),
             resting: VecDeque::new(),
             lacks_memory_until: Instant::default(),
             exports: Vec::new(),

@@ -56,13 +56,15 @@ impl Chains {
         progress: Progress,
         operations: &mut Operations,
     ) {
-        let (task, ChainLink { predecessor, successor, .. }) =
-            (&operation.task, operation.task.chain);
+        let task = &operation.task;
+        let ChainLink { predecessor, successor, .. } = operation.task.chain;
         if progress == Progress::Ended
             || matches!(operation.phase, Phase::Forwarded(_) | Phase::Committing(_))
         {
             let waits = |id: &OperationId| {
-                operations.get(*id).is_some_and(|it| matches!(it.phase, Phase::Waiting))
+                operations
+                    .get(*id)
+                    .is_some_and(|operation| matches!(operation.phase, Phase::Waiting))
             };
             self.woken.extend(successor.filter(waits));
         }
@@ -72,12 +74,13 @@ impl Chains {
             (Some(predecessor), None) => _ = self.last.insert(chain, predecessor),
             (None, None) => _ = self.last.remove(&chain),
         }
-        predecessor.into_iter().for_each(|it| link_of(it, operations).successor = successor);
+        predecessor.into_iter().for_each(|id| link_of(id, operations).successor = successor);
         let mut earlier = predecessor;
         while let Some(link) =
-            earlier.map(|it| link_of(it, operations)).filter(|it| !it.is_overtaken)
+            earlier.map(|id| link_of(id, operations)).filter(|link| !link.is_overtaken)
         {
-            (link.is_overtaken, earlier) = (true, link.predecessor);
+            link.is_overtaken = true;
+            earlier = link.predecessor;
         }
     }
 

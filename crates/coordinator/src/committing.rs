@@ -100,7 +100,8 @@ impl Coordinator {
     /// Whether a transaction or a lease on a hot key still depends on this leader of a `group`.
     pub fn is_using(&self, group: Point, uptime: Duration) -> bool {
         let group = self.topology.leading.at(group).expect("the node leads it");
-        uptime < group.granted_until || self.held_point().is_some_and(|it| group.arcs.contains(it))
+        uptime < group.granted_until
+            || self.held_point().is_some_and(|point| group.arcs.contains(point))
     }
 
     /// Ends the transaction of a `group` that is between two slices. If that undoes it, it goes to the next leader.
@@ -240,7 +241,8 @@ impl Coordinator {
             return Step::End(Ending::Executed);
         }
         let task = &mut operation.task;
-        let (asked, is_read) = (task.asked, task.is_read_only());
+        let asked = task.asked;
+        let is_read = task.is_read_only();
         let group = self.topology.leading.at_mut(asked.point);
         let is_confirmed = is_read && group.confirms_reads(|| turn.effects.uptime());
         if is_read
@@ -248,7 +250,8 @@ impl Coordinator {
             && self.operations.holds_too_much(asked.origin, task.response.len(), &self.settings)
         {
             // The next check executes the request again.
-            (task.response, operation.phase) = (Vec::new(), Phase::Waiting);
+            task.response = Vec::new();
+            operation.phase = Phase::Waiting;
             return Step::Wait;
         }
         if let Origin::Node(from, id) = asked.origin {
@@ -260,7 +263,8 @@ impl Coordinator {
             return self.await_count(operation, turn);
         }
         if let Some(messages) = task.unsent_messages() {
-            (messages.term, group.needs_entry) = (group.start.term, true);
+            messages.term = group.start.term;
+            group.needs_entry = true;
         }
         let waiter = if is_read { Waiter::Read } else { Waiter::Write };
         group.push(Some(asked.point), waiter(task.round_id()));
@@ -271,14 +275,15 @@ impl Coordinator {
     /// The replicas that an executed `task` needs, if a commit does not show that it has them.
     #[inline]
     fn needs_count(&self, task: &Task) -> Option<u8> {
-        let (replication, consistency) = (self.settings.quorums(), task.asked.consistency);
+        let replication = self.settings.quorums();
+        let consistency = task.asked.consistency;
         match task.asked.kind {
             _ if consistency.is_configured() => None,
             Kind::AckCount => Some(AckCount::asked_by(task).replicas),
             _ if codec::reply_too_large(&task.response).is_some() => None,
             // A write quorum that has just been raised applies only from the group's next term.
             _ => Some(replication.writes_for(consistency))
-                .filter(|it| usize::from(*it) > replication.copies_at_least()),
+                .filter(|needed| usize::from(*needed) > replication.copies_at_least()),
         }
     }
 
@@ -292,11 +297,13 @@ impl Coordinator {
             return self.await_holders(operation, turn);
         };
         // The reply has to arrive before the client's node gives up. `WAIT` asks again.
-        let (point, mut until) = (task.asked.point, task.asked.until.before(CHECK_EVERY));
+        let point = task.asked.point;
+        let mut until = task.asked.until.before(CHECK_EVERY);
         if task.asked.kind == Kind::AckCount {
             let storing =
                 self.topology.leading.at_mut(point).quorums.map_or(replicas, |it| it.storing);
-            (replicas, until) = (replicas.min(storing), turn.now.after(CHECK_EVERY));
+            replicas = replicas.min(storing);
+            until = turn.now.after(CHECK_EVERY);
         }
         self.count_requests.push(CountRequest {
             operation: task.round_id(),

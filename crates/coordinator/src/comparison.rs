@@ -143,9 +143,11 @@ impl Comparison {
             std::mem::take(&mut self.differing).into_iter().for_each(|key| self.add(key));
         }
         if let Some(Round { keys, awaited, .. }) =
-            self.round.take_if(|it| it.awaited.is_empty() || it.until <= now)
+            self.round.take_if(|round| round.awaited.is_empty() || round.until <= now)
         {
-            for compared in keys.into_iter().filter(|it| it.differs || !awaited.is_empty()) {
+            for compared in
+                keys.into_iter().filter(|compared| compared.differs || !awaited.is_empty())
+            {
                 self.bytes += size_of_key(&compared.key);
                 self.differing.push(compared.key);
             }
@@ -158,12 +160,13 @@ impl Comparison {
             self.progressed_at = now;
         }
         if !self.has_scanned {
-            let next = turn.store.scan(self.cursor, SCANNED_MAX, now, &mut |it| {
-                if it.record.visible(now).is_some() && !is_intent(it.key.bytes) {
-                    self.add(it.key.into());
+            let next = turn.store.scan(self.cursor, SCANNED_MAX, now, &mut |scanned| {
+                if scanned.record.visible(now).is_some() && !is_intent(scanned.key.bytes) {
+                    self.add(scanned.key.into());
                 }
             });
-            (self.cursor, self.has_scanned) = (next.unwrap_or(0), next.is_none());
+            self.cursor = next.unwrap_or(0);
+            self.has_scanned = next.is_none();
         }
         if !self.pending.is_empty() {
             self.round = Some(self.begin_round(shared, turn));
@@ -175,7 +178,8 @@ impl Comparison {
         shared: &Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) -> Round {
-        let (topology, rest) = (&shared.topology, self.bytes.saturating_sub(ROUND_BYTES));
+        let topology = &shared.topology;
+        let rest = self.bytes.saturating_sub(ROUND_BYTES);
         let mut round = Round {
             keys: Vec::new(),
             awaited: BTreeMap::new(),
@@ -190,7 +194,8 @@ impl Comparison {
             if !topology.is_among(&members) {
                 continue;
             }
-            let (own, mut differs) = (KeyState::of(key.get(), turn), false);
+            let own = KeyState::of(key.get(), turn);
+            let mut differs = false;
             for &(node, boot) in members.iter().filter(|(node, _)| *node != topology.me) {
                 match topology.peer(node, key.get()).filter(|_| topology.is_present(node, boot)) {
                     Some(peer) => round.awaited.entry(peer).or_default().push(round.keys.len()),
@@ -236,7 +241,7 @@ impl Comparison {
         for &at in round.awaited.get(&from).into_iter().flatten() {
             let theirs = KeyState::read(&mut reader)?;
             let ComparedKey { key, own, agreed, differs } = &mut round.keys[at];
-            if theirs.visible().is_some_and(|it| *agreed.get_or_insert(it) != it) {
+            if theirs.visible().is_some_and(|version| *agreed.get_or_insert(version) != version) {
                 *differs = true;
                 if own.version > theirs.version {
                     shared.send_record(from.node, key.get(), turn);
@@ -256,9 +261,11 @@ pub(crate) fn reply_to_round<S: Records, O: Effects>(
     shared: &mut Shared<'_>,
     turn: &mut Turn<'_, S, O>,
 ) -> Result<(), CodecError> {
-    let (mut reader, mut states) = (Reader::new(entries), Vec::new());
+    let mut reader = Reader::new(entries);
+    let mut states = Vec::new();
     while reader.left() > 0 {
-        let (key, theirs) = (reader.key()?, KeyState::read(&mut reader)?);
+        let key = reader.key()?;
+        let theirs = KeyState::read(&mut reader)?;
         let own = KeyState::of(key, turn);
         own.write(&mut states);
         if own.version > theirs.version && !theirs.may_be_evicted {

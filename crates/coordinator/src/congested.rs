@@ -133,7 +133,8 @@ fn check_silent<A: Copy, S: Records, O: Effects>(
     shared: &mut Shared<'_>,
     turn: &mut Turn<'_, S, O>,
 ) -> Option<State<A>> {
-    let (node, now) = (replica.node, turn.now);
+    let node = replica.node;
+    let now = turn.now;
     let to = shared.topology.peer(node, task.key.get())?;
     if shared.topology.peers.is_silent(to, since) {
         shared.topology.peers.failed(node, now);

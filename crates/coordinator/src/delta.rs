@@ -40,7 +40,8 @@ impl<'b> SentDelta<'b> {
             return None;
         };
         let mut reader = Reader::new(bytes);
-        let (base, is_fresh) = (Version(reader.u64().ok()?), reader.u8().ok()? == 1);
+        let base = Version(reader.u64().ok()?);
+        let is_fresh = reader.u8().ok()? == 1;
         Some(Self { base, is_fresh, calls: reader.rest() })
     }
 
@@ -117,7 +118,8 @@ impl Draft {
     /// `had_collection` is whether the key held a collection before.
     pub(crate) fn add(
         &mut self,
-        (operation, response): (&Operation<'_>, &[u8]),
+        operation: &Operation<'_>,
+        response: &[u8],
         had_collection: bool,
         store: &mut impl Records,
     ) {
@@ -130,7 +132,8 @@ impl Draft {
         } else if let Ok(Response::Data(_)) = response {
             if !had_collection || store.has_started_over() {
                 self.bytes.truncate(HEAD_BYTES);
-                (self.bytes[HEAD_BYTES - 1], self.is_spoilt) = (1, false);
+                self.bytes[HEAD_BYTES - 1] = 1;
+                self.is_spoilt = false;
             }
             self.is_spoilt = self.is_spoilt || !store.add_effect(call, &mut self.bytes);
         }
@@ -141,7 +144,8 @@ impl Draft {
     pub(crate) fn limit(&mut self, bytes_max: usize, fresh_bytes_max: usize) {
         let is_fresh = self.bytes[HEAD_BYTES - 1] == 1;
         if self.bytes.len() > if is_fresh { fresh_bytes_max } else { bytes_max } {
-            (self.bytes, self.is_spoilt) = (self.bytes[..HEAD_BYTES].to_vec(), true);
+            self.bytes = self.bytes[..HEAD_BYTES].to_vec();
+            self.is_spoilt = true;
         }
     }
 

@@ -97,11 +97,6 @@ impl DeltaLog {
         let first = chain.binary_search_by_key(&from, base_of).ok()?;
         (chain.back()?.version() == held).then(|| chain.range(first..).map(RecordBuf::get))
     }
-
-    /// The size of the log in bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
 }
 
 #[cfg(test)]
@@ -140,7 +135,7 @@ mod tests {
         let mut history = DeltaLog::new(ahash::RandomState::new());
         add(&mut history, b"other", (1, 2), 1000);
         (1..100).for_each(|base| add(&mut history, b"k", (base, base + 1), 1000));
-        assert!(history.bytes() < 1200 && history.chains.len() == 1);
+        assert!(history.bytes < 1200 && history.chains.len() == 1);
         assert_eq!(versions(&history, 98, 100), Some(vec![99, 100]));
         assert_eq!(versions(&history, 50, 100), None);
     }

@@ -97,7 +97,7 @@ impl Barrier {
         let has_replied = |node: NodeKey| {
             node == topology.me
                 && (self.version == Version::NONE || has_committed_flushes(topology))
-                || self.asked.contains(&node) && self.awaited.iter().all(|it| it.node != node)
+                || self.asked.contains(&node) && self.awaited.iter().all(|peer| peer.node != node)
         };
         let groups = topology.view().map_or(&[][..], |view| view.roster().groups());
         !groups.is_empty() && groups.iter().all(|group| has_replied(group.term.leader.into()))
@@ -128,7 +128,7 @@ fn has_committed_flushes(topology: &Topology) -> bool {
     let groups = topology.view().map_or(&[][..], |view| view.roster().groups());
     let mut own = groups.iter().filter(|group| group.term.leader == topology.me.into());
     own.all(|group| {
-        topology.leading.at(group.arcs.first()).is_some_and(|it| it.has_committed_flushes())
+        topology.leading.at(group.arcs.first()).is_some_and(|led| led.has_committed_flushes())
     })
 }
 
@@ -239,7 +239,8 @@ impl Barriers {
             self.send(command, flushed, shared.topology, now, effects);
         }
         self.send_held(shared, now, effects);
-        let (settings, soon) = (shared.settings, now.after(CHECK_EVERY));
+        let settings = shared.settings;
+        let soon = now.after(CHECK_EVERY);
         let mut next = (!self.uncommitted.is_empty()).then_some(soon);
         let Self { by_ticket, ended, failed, .. } = self;
         by_ticket.retain(|_, barrier| {

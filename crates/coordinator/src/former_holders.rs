@@ -25,7 +25,7 @@ impl Coordinator {
         }
         let holders = self.transfers.former_holders(task.asked.point, &self.topology);
         for (key, &node) in
-            task.written_keys().flat_map(|key| holders.iter().map(move |it| (key, it)))
+            task.written_keys().flat_map(|key| holders.iter().map(move |node| (key, node)))
         {
             let ends_key = turn.store.read(key, turn.now).is_some_and(|record| {
                 record.version == task.version

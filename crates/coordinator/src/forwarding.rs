@@ -128,7 +128,8 @@ impl Coordinator {
         first: Option<Peer>,
         turn: &mut Turn<'_, S, O>,
     ) -> Recipient {
-        let (key, patience) = (task.key.get(), self.patience_of(task));
+        let key = task.key.get();
+        let patience = self.patience_of(task);
         for stalled in [false, true] {
             for &(node, boot) in members {
                 if node == self.topology.me
@@ -142,7 +143,7 @@ impl Coordinator {
                     self.topology
                         .peer(node, key)
                         .into_iter()
-                        .for_each(|it| self.topology.peers.review_stall(it, turn.now));
+                        .for_each(|peer| self.topology.peers.review_stall(peer, turn.now));
                     return Recipient::Late;
                 } else if !self.topology.peers.admits(node, turn.now) {
                     continue;
@@ -166,7 +167,7 @@ impl Coordinator {
                     point: task.asked.point,
                     after: task
                         .dispatch
-                        .map(|it| it.version)
+                        .map(|dispatch| dispatch.version)
                         .or(task.versioning.fixed())
                         .unwrap_or(task.version),
                     is_fixed: task.versioning.fixed().is_some() || task.is_repeated(),
@@ -469,7 +470,8 @@ impl Coordinator {
             && self.scheduler.may_hedge(&self.counters, turn.now)
             && let Recipient::Sent(hedge) = self.send_forward(task, &members, Some(first), turn)
         {
-            (forwarded.hedge, forwarded.is_hedged) = (Some(hedge), true);
+            forwarded.hedge = Some(hedge);
+            forwarded.is_hedged = true;
             self.scheduler.count_hedge(&mut self.counters);
         }
     }

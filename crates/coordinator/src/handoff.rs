@@ -222,5 +222,5 @@ pub(crate) fn is_outdated_hint(
     };
     let sender = view.roster().member(from.node).filter(|member| !member.is_replaced());
     !matches!(record.content, Content::Deleted)
-        && sender.is_some_and(|it| !view.holds(it.key, it.boot, topology.point_of(key)))
+        && sender.is_some_and(|sender| !view.holds(sender.key, sender.boot, topology.point_of(key)))
 }

@@ -63,7 +63,8 @@ impl HotKeys {
     /// Applies new settings, drops the cached copies and begins a new window.
     pub(crate) fn configure(&mut self, settings: HotKeySettings) {
         self.forget_all();
-        (self.settings, self.window_ends) = (settings, Instant::default());
+        self.settings = settings;
+        self.window_ends = Instant::default();
     }
 
     /// Counts a request for `key`. Returns whether it is hot.

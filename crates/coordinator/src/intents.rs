@@ -151,7 +151,7 @@ impl TagIntents {
         !self.is_in_doubt
             && self.waiters.is_empty()
             && self.bytes < TAG_BYTES_MAX
-            && self.intents.iter().all(|it| it.operation.is_some() && !it.needs_staging)
+            && self.intents.iter().all(|intent| intent.operation.is_some() && !intent.needs_staging)
     }
 
     /// The newest decided version that each key had before the intents replaced it.
@@ -336,7 +336,7 @@ impl Intents {
     /// Drops the waiting messages of `node`, whose next process must not get their replies.
     pub(crate) fn drop_messages_of(&mut self, node: NodeKey) {
         let is_from =
-            |it: &mut _| matches!(it, IntentWaiter::Message(from, _) if from.node == node);
+            |waiter: &mut _| matches!(waiter, IntentWaiter::Message(from, _) if from.node == node);
         for waiters in self.tags.values_mut().map(|tag| &mut tag.waiters).chain([&mut self.woken]) {
             self.bytes -= waiters.extract_if(.., is_from).map(|it| it.bytes()).sum::<usize>();
         }

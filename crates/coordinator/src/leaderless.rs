@@ -98,8 +98,10 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Option<Step> {
-        let (task, topology) = (&mut operation.task, &self.topology);
-        let (point, mut members) = (task.asked.point, topology.present_in_group(task.asked.point));
+        let task = &mut operation.task;
+        let topology = &self.topology;
+        let point = task.asked.point;
+        let mut members = topology.present_in_group(task.asked.point);
         members.retain(|(node, _)| !topology.is_stalled(*node, task.key.get(), turn.now));
         // A node that has begun to lead, or has yet to stop, may have changes that are in no entry.
         if members.len() < self.settings.quorums().read_quorum().into()
@@ -161,7 +163,8 @@ impl Coordinator {
         let leaves = self.topology.peers.is_stalled(forwarded.to, now)
             && successor.is_none_or(|it| matches!(it.phase, Phase::Waiting));
         if leaves {
-            (task.departures, task.inquiries) = (task.departures.saturating_add(1), 0);
+            task.departures = task.departures.saturating_add(1);
+            task.inquiries = 0;
             self.counters.hedged += 1;
         }
         leaves
@@ -173,8 +176,8 @@ impl Coordinator {
             self.topology.leading.at(task.asked.point).filter(|_| self.is_strict_read(task));
         // Otherwise further members have to confirm the term.
         self.settings.quorums().read_quorum() == 1
-            && group.is_some_and(|it| {
-                it.has_committed_flushes() && !it.has_uncommitted(task.asked.point)
+            && group.is_some_and(|group| {
+                group.has_committed_flushes() && !group.has_uncommitted(task.asked.point)
             })
     }
 }

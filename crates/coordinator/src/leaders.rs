@@ -29,7 +29,8 @@ impl GroupQuorums {
     /// The error of a `task` for which too few members take part.
     #[inline]
     fn shortfall(self, task: &Task) -> Option<Ending> {
-        let (replication, consistency) = (self.replication, task.asked.consistency);
+        let replication = self.replication;
+        let consistency = task.asked.consistency;
         let stored = match task.is_read_only() {
             true if replication.reads_for(consistency) <= replication.read_quorum() => 0,
             true => replication.reads_for(consistency),
@@ -90,7 +91,9 @@ impl Coordinator {
 
     /// Has the next tick route all operations that wait.
     pub(crate) fn wake_waiting(&mut self) {
-        self.chains.woken.extend(self.operations.ids(|it| matches!(it.phase, Phase::Waiting)));
+        self.chains
+            .woken
+            .extend(self.operations.ids(|operation| matches!(operation.phase, Phase::Waiting)));
         self.timers.bring_forward(Timer::Barriers, Instant::default());
     }
 
@@ -115,7 +118,8 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let (task, me) = (&mut operation.task, (self.topology.me, self.topology.boot));
+        let task = &mut operation.task;
+        let me = (self.topology.me, self.topology.boot);
         let asked = task.asked;
         // A strict read returns to the leader as soon as there is one.
         task.reads_any_replica = task.reads_any_replica && accepts_stale(task, &self.settings);
@@ -172,10 +176,11 @@ impl Coordinator {
     /// that have joined. The cluster already reports those as its members.
     #[cold]
     fn awaits_growth(&self, task: &Task, now: Instant) -> bool {
-        let (point, needed) = (task.asked.point, self.settings.quorums().write_quorum().into());
+        let point = task.asked.point;
+        let needed = self.settings.quorums().write_quorum().into();
         let Some(view) = self.view() else { return false };
         let is_short = |GroupTerm { term, .. }: &GroupTerm| {
-            term.former.iter().chain([&term.members]).any(|it| it.nodes().len() < needed)
+            term.former.iter().chain([&term.members]).any(|members| members.nodes().len() < needed)
         };
         // A refusal at the deadline would reach the client's node too late.
         now.after(self.settings.retention.operation / 2) < task.asked.until
@@ -199,10 +204,8 @@ impl Coordinator {
     ) -> Step {
         let task = &operation.task;
         let group = self.view().and_then(|view| view.group_at(task.asked.point));
-        let (leader, term) = (
-            group.map(|it| (it.term.leader.into(), it.leader_boot)),
-            group.map_or(0, |it| it.term.number),
-        );
+        let leader = group.map(|it| (it.term.leader.into(), it.leader_boot));
+        let term = group.map_or(0, |it| it.term.number);
         let leader = leader.filter(|(node, boot)| self.topology.is_present(*node, *boot));
         if self.tries_without(leader.map(|(node, _)| node), task, turn.now)
             && let Some(step) = self.read_without_leader(operation, turn)
@@ -246,7 +249,8 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let (task, replication) = (&operation.task, self.settings.quorums());
+        let task = &operation.task;
+        let replication = self.settings.quorums();
         let present = self.topology.present_in_group(task.asked.point).len() as u8;
         let is_grouped = self.view().is_some_and(|view| !view.roster().groups().is_empty());
         let quorums = GroupQuorums { replication, reachable: present, storing: present };
@@ -298,7 +302,7 @@ impl Coordinator {
             }
             _ if task.reads_any_replica || task.asked.kind == Kind::ContinueReply => Route::Replica,
             Some(predecessor) => Route::LeaderAfter(predecessor.task.round_id()),
-            None => Route::Leader { term: task.dispatch.map_or(0, |it| it.term) },
+            None => Route::Leader { term: task.dispatch.map_or(0, |dispatch| dispatch.term) },
         }
     }
 
@@ -309,7 +313,8 @@ impl Coordinator {
         forwarded: &Forwarded,
         now: Instant,
     ) -> Step {
-        let (Forwarded { to, sent_at, .. }, topology) = (*forwarded, &mut self.topology);
+        let Forwarded { to, sent_at, .. } = *forwarded;
+        let topology = &mut self.topology;
         let is_replaced =
             topology.members(task.asked.point).iter().all(|(node, _)| *node != to.node);
         let is_gone = !topology.peers.is_present(to.node);

@@ -96,29 +96,29 @@ impl LedGroup {
 
     /// Whether the keys at `point` may have changes that are not committed.
     pub(crate) fn has_uncommitted(&self, point: Point) -> bool {
-        self.waiting.iter().any(|it| {
-            it.point == Some(point)
-                && matches!(it.waiter, Waiter::Write(_) | Waiter::Provisional { .. })
+        self.waiting.iter().any(|waiting| {
+            waiting.point == Some(point)
+                && matches!(waiting.waiter, Waiter::Write(_) | Waiter::Provisional { .. })
         })
     }
 
     pub(crate) fn has_committed_flushes(&self) -> bool {
-        self.waiting.iter().all(|it| it.point.is_some())
+        self.waiting.iter().all(|waiting| waiting.point.is_some())
     }
 
     /// Ends the turn, and returns its number if it `has_changes` or waiters. Those at the `held` point move on to the
     /// next turn, because the changes of a tag reach the log only when its transaction has ended.
     pub(crate) fn end_turn(&mut self, has_changes: bool, held: Option<Point>) -> Option<u64> {
         let turn = self.turn;
-        let mut recent = self.waiting.iter().rev().take_while(|it| it.turn == turn);
-        if !has_changes && recent.all(|it| held.is_some() && it.point == held) {
+        let mut recent = self.waiting.iter().rev().take_while(|waiting| waiting.turn == turn);
+        if !has_changes && recent.all(|waiting| held.is_some() && waiting.point == held) {
             return None;
         }
         if held.is_some() {
-            let from = self.waiting.partition_point(|it| it.turn < turn);
+            let from = self.waiting.partition_point(|waiting| waiting.turn < turn);
             let recent = &mut self.waiting.make_contiguous()[from..];
-            recent.iter_mut().for_each(|it| it.turn += u64::from(it.point == held));
-            recent.sort_by_key(|it| it.turn);
+            recent.iter_mut().for_each(|waiting| waiting.turn += u64::from(waiting.point == held));
+            recent.sort_by_key(|waiting| waiting.turn);
         }
         self.turn += 1;
         Some(turn)
@@ -128,9 +128,9 @@ impl LedGroup {
     /// nothing is before it.
     pub(crate) fn take_committed(&mut self, committed: u64, uptime: Duration) -> Option<Waiter> {
         let is_leased = uptime < self.lease_until;
-        let is_due = |it: &&Waiting| {
-            it.turn <= committed
-                || is_leased && matches!(it.waiter, Waiter::Read(_) | Waiter::Listing(_))
+        let is_due = |waiting: &&Waiting| {
+            waiting.turn <= committed
+                || is_leased && matches!(waiting.waiter, Waiter::Read(_) | Waiter::Listing(_))
         };
         self.waiting.front().filter(is_due)?;
         self.waiting.pop_front().map(|it| it.waiter)
@@ -156,16 +156,15 @@ impl LedGroups {
             self.groups.iter().all(|it| it.arcs.intersection(&arcs).is_empty()),
             "a key has one log"
         );
-        let (quorums, lease_until, granted_until, waiting) = Default::default();
         self.groups.push(LedGroup {
             arcs,
             start,
-            quorums,
-            lease_until,
-            granted_until,
+            quorums: None,
+            lease_until: Duration::ZERO,
+            granted_until: Duration::ZERO,
             needs_entry: false,
             turn: 1,
-            waiting,
+            waiting: VecDeque::new(),
         });
         self.index = ArcIndex::new(self.groups.iter().map(|group| &group.arcs));
         self.groups.last_mut().expect("it has been added")

@@ -497,12 +497,14 @@ impl Coordinator {
         let kind = Kind::of(&request.operation);
         let is_stale = self.settings.stale_reads && consistency == Consistency::Configured;
         let consistency = if is_stale { Consistency::Stale } else { consistency };
-        let (origin, until) = (Origin::Client(requester), self.until(turn.now));
+        let origin = Origin::Client(requester);
+        let until = self.until(turn.now);
         let asked = RequestInfo { origin, kind, consistency, point, until };
         let Some(mut operation) = self.open_operation(requester, asked, request, turn) else {
             return;
         };
-        let (id, bytes) = (operation.task.id, operation.task.request.len());
+        let id = operation.task.id;
+        let bytes = operation.task.request.len();
         let is_chained = self.expects_groups();
         operation.task.is_batchable = !is_chained && self.is_batchable(request, bytes, consistency);
         // Half, so that the message around the request need not be measured.

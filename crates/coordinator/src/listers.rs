@@ -30,15 +30,16 @@ pub struct Listers {
 impl Listers {
     /// The one that lists a `group`: its leader or, if each member has every acknowledged write, another member.
     pub fn of_group(&self, group: &GroupTerm, view: &View) -> Option<NodeIndex> {
-        let (nodes, members) = (self.nodes.iter().copied(), &group.term.members);
+        let nodes = self.nodes.iter().copied();
+        let members = &group.term.members;
         let leader = view.index_of(group.term.leader.into(), group.leader_boot);
-        let can_list = |it: &NodeIndex| {
-            members.read_quorum() == 1 && members.nodes().contains(&view.member(*it).key.into())
+        let can_list = |node: &NodeIndex| {
+            members.read_quorum() == 1 && members.nodes().contains(&view.member(*node).key.into())
         };
         // A leader that has restarted may be empty.
-        let has_restarted = |it: &NodeIndex| view.member(*it).key == group.term.leader.into();
+        let has_restarted = |node: &NodeIndex| view.member(*node).key == group.term.leader.into();
         leader
-            .filter(|it| self.nodes.contains(it))
+            .filter(|node| self.nodes.contains(node))
             .or_else(|| nodes.filter(can_list).min_by_key(has_restarted))
     }
 
@@ -46,7 +47,7 @@ impl Listers {
     fn assign(&self, point: Point, node: NodeKey, view: &View) -> bool {
         let first = match view.group_at(point) {
             Some(group) => self.of_group(group, view),
-            None => view.ring().walk(point).find(|it| self.nodes.binary_search(it).is_ok()),
+            None => view.ring().walk(point).find(|index| self.nodes.binary_search(index).is_ok()),
         };
         first.is_some_and(|first| view.member(first).key == node)
     }
@@ -72,7 +73,7 @@ impl ListedKeys {
     pub fn weigh(&self, key: Key<'_>, version: Version) -> (u64, i32) {
         let point = self.points.of(key);
         let replicas = self.view.ring().replicas(point);
-        let is_replica = replicas.iter().any(|it| self.view.member(*it).key == self.node);
+        let is_replica = replicas.iter().any(|index| self.view.member(*index).key == self.node);
         let is_lister = self.listers.assign(point, self.node, &self.view);
         let weight = i32::from(is_lister) * replicas.len() as i32 - i32::from(is_replica);
         (crate::anti_entropy::digest(key, version), weight)
@@ -142,9 +143,10 @@ impl Coordinator {
     pub fn listed_keys(&self, listers: Arc<Listers>) -> Option<ListedKeys> {
         let view = self.view().filter(|_| self.can_list(&listers))?.clone();
         let mut points = view.roster().groups().iter().map(|group| group.arcs.first());
-        let leads_all =
-            points.all(|it| !self.lists_at(&listers, it) || self.topology.leading.serves(it));
-        let (node, points) = (self.topology.me, self.key_points());
+        let leads_all = points
+            .all(|point| !self.lists_at(&listers, point) || self.topology.leading.serves(point));
+        let node = self.topology.me;
+        let points = self.key_points();
         leads_all.then_some(ListedKeys { listers, view, node, points })
     }
 

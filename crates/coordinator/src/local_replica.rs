@@ -63,7 +63,8 @@ impl LocalReplica {
 
     /// Forgets all that it knows of single writes.
     pub(crate) fn forget_writes(&mut self) {
-        let (flushed, watermark) = (self.flushed, std::mem::take(&mut self.watermark));
+        let flushed = self.flushed;
+        let watermark = std::mem::take(&mut self.watermark);
         *self = Self { flushed, watermark, ..Self::new(self.secret.clone()) };
     }
 
@@ -128,7 +129,8 @@ impl LocalReplica {
                 None => WriteOutcome::Superseded(promised),
             });
         }
-        let (base, held) = (guard?, turn.held_version(key));
+        let base = guard?;
+        let held = turn.held_version(key);
         (held > base && held < version).then_some(WriteOutcome::Conflict(held))
     }
 

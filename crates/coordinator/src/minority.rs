@@ -25,10 +25,12 @@ impl Minority {
         now: Instant,
     ) {
         // Exactly half of the members may write, since the other half cannot remove them.
-        let outvoted = shortfall.filter(|it| replication.is_strict() && 2 * it.alive < it.members);
-        self.write_refusal = outvoted.map(|it| Ending::Short {
-            needed: it.members.div_ceil(2).min(255) as u8,
-            reached: it.alive.min(254) as u8,
+        let outvoted = shortfall.filter(|attendance| {
+            replication.is_strict() && 2 * attendance.alive < attendance.members
+        });
+        self.write_refusal = outvoted.map(|attendance| Ending::Short {
+            needed: attendance.members.div_ceil(2).min(255) as u8,
+            reached: attendance.alive.min(254) as u8,
         });
         self.since.get_or_insert(now);
     }

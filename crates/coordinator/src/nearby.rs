@@ -16,7 +16,8 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Option<Step> {
-        let (task, topology) = (&mut operation.task, &self.topology);
+        let task = &mut operation.task;
+        let topology = &self.topology;
         let asked = task.asked;
         let is_relaxed = asked.consistency == Consistency::One;
         if !matches!(
@@ -49,7 +50,8 @@ impl Coordinator {
             .present_in_group(asked.point)
             .into_iter()
             .find(|(node, _)| is_usable(*node))?;
-        (task.nearby, task.reads_any_replica) = (Nearby::Asked, true);
+        task.nearby = Nearby::Asked;
+        task.reads_any_replica = true;
         Some(self.forward(operation, &Members::from_iter([near]), turn))
     }
 }

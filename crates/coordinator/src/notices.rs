@@ -116,10 +116,10 @@ impl Coordinator {
                 .roster()
                 .members()
                 .iter()
-                .filter(|it| matches!(it.data, MemberData::Restored(_)));
-            if restored
-                .any(|it| topology.view().is_none_or(|old| !old.roster().has(it.key, it.boot)))
-            {
+                .filter(|member| matches!(member.data, MemberData::Restored(_)));
+            if restored.any(|member| {
+                topology.view().is_none_or(|old| !old.roster().has(member.key, member.boot))
+            }) {
                 topology.leading.doubtful_until =
                     turn.now.after(2 * self.settings.retention.operation);
             }
@@ -131,7 +131,8 @@ impl Coordinator {
         // time. The same applies to the data that a member has restored.
         turn.store.hold_tombstones(topology.minority.since.or(Some(turn.now)));
         // Without strict quorums, a key that is not found may be on an unreachable node.
-        let may_return = view.roster().members().iter().any(|it| it.data != MemberData::Volatile);
+        let may_return =
+            view.roster().members().iter().any(|member| member.data != MemberData::Volatile);
         if may_return && self.settings.mode() == Mode::Cache {
             turn.store.bury_missing_keys();
         }
@@ -202,7 +203,8 @@ impl Coordinator {
                 if meeting == Meeting::Restarted {
                     self.intents.drop_messages_of(peer.node);
                     self.tag_lock.forget(peer.node);
-                    self.scheduler.on_links_gone(|it| it.node == peer.node, &mut self.operations);
+                    self.scheduler
+                        .on_links_gone(|linked| linked.node == peer.node, &mut self.operations);
                     self.topology.peers.link(peer.node, false, turn.now);
                     self.node_went(peer.node, turn);
                     self.begin_queued(turn);
@@ -216,7 +218,7 @@ impl Coordinator {
                 if !self.topology.is_outsider(peer.node) {
                     self.partings.link_down(peer.node);
                 }
-                self.scheduler.on_links_gone(|it| it == peer, &mut self.operations);
+                self.scheduler.on_links_gone(|linked| linked == peer, &mut self.operations);
                 if left == 0 {
                     self.intents.drop_messages_of(peer.node);
                     self.tag_lock.forget(peer.node);
@@ -287,8 +289,9 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         assert!(self.view().is_none(), "data is loaded before the node is a member");
-        let (mut parts, now) = (IntentParts::default(), turn.now);
-        self.replica.restore(recovery_metadata, &mut self.clock, turn, |it| parts.add(it, now));
+        let mut parts = IntentParts::default();
+        let now = turn.now;
+        self.replica.restore(recovery_metadata, &mut self.clock, turn, |part| parts.add(part, now));
         self.intents.restore(parts, &mut self.timers, turn.store);
     }
 

@@ -43,7 +43,8 @@ impl Coordinator {
             },
             _ => u64::MAX,
         };
-        let (point, after) = (task.asked.point, task.fetched_epoch);
+        let point = task.asked.point;
+        let after = task.fetched_epoch;
         let Self { transfers, topology, .. } = self;
         topology.pending_transfer(point, after).is_some()
             && task
@@ -147,7 +148,7 @@ impl Coordinator {
         let transfer = self.topology.pending_transfer(task.asked.point, task.fetched_epoch);
         let lives = |holder: &Replica<Version>| {
             !matches!(holder.state, State::Replied(_))
-                && !self.transfers.is_dead((holder.node, holder.boot), &self.topology, now)
+                && !self.transfers.is_dead(holder.node, holder.boot, &self.topology, now)
         };
         let is_awaited =
             transfer.is_some_and(|it| it.is_exchange) && fetch.holders.iter().any(lives);

@@ -199,7 +199,8 @@ impl Peers {
         if (peer.alive, peer.boot) != (alive, boot) {
             peer.since = now;
         }
-        (peer.alive, peer.boot) = (alive, boot);
+        peer.alive = alive;
+        peer.boot = boot;
         assert!(peer.since <= now, "what gossip reports has happened");
         if closes {
             self.changed(node, false);
@@ -211,7 +212,8 @@ impl Peers {
     pub fn link(&mut self, node: NodeKey, connected: bool, now: Instant) {
         let peer = self.peer(node, now);
         let closes = connected && peer.breaker.reset(now);
-        (peer.is_linked, peer.connected) = (connected, connected && !peer.is_excluded);
+        peer.is_linked = connected;
+        peer.connected = connected && !peer.is_excluded;
         if closes {
             self.changed(node, false);
         }
@@ -220,7 +222,8 @@ impl Peers {
     /// Treats a node that fails its health checks like one without a link, or ends that.
     pub(crate) fn set_excluded(&mut self, node: NodeKey, is_excluded: bool, now: Instant) {
         let peer = self.peer(node, now);
-        (peer.is_excluded, peer.connected) = (is_excluded, peer.is_linked && !is_excluded);
+        peer.is_excluded = is_excluded;
+        peer.connected = peer.is_linked && !is_excluded;
         if !is_excluded && peer.breaker.reset(now) {
             self.changed(node, false);
         }

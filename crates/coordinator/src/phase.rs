@@ -258,7 +258,8 @@ impl Write {
     /// Returns the verdict from the replies so far. `replied` means that the requester is no longer
     /// waiting.
     pub(crate) fn verdict(&self, replied: bool) -> Verdict {
-        let (applied, needed) = (self.applied(), self.needed as usize);
+        let applied = self.applied();
+        let needed = self.needed as usize;
         let open = self.open();
         if open > 0 && (replied || applied + open >= needed) {
             return Verdict::Wait;

@@ -29,7 +29,8 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
         first: impl FnOnce(&mut Self, &mut Operation, &mut Turn<'_, S, O>) -> Step,
     ) {
-        let (id, hedges) = (operation.task.id, may_be_hedged(&operation.task, &self.settings));
+        let id = operation.task.id;
+        let hedges = may_be_hedged(&operation.task, &self.settings);
         if self.run(operation, turn, first) == Progress::Waits {
             self.look_again(id, hedges, turn.now);
         }
@@ -130,8 +131,8 @@ impl Coordinator {
             } else if let Some((hash, firsts)) = self.clients.batches().take_due() {
                 self.begin_batches(hash, &firsts, turn);
             } else if let Some(id) = self.chains.woken.pop_front() {
-                if self.operations.get(id).is_some_and(|it| {
-                    matches!(it.phase, Phase::Waiting | Phase::Committing(Commit::Messages))
+                if self.operations.get(id).is_some_and(|operation| {
+                    matches!(operation.phase, Phase::Waiting | Phase::Committing(Commit::Messages))
                 }) {
                     self.with(id, turn, Self::check);
                 }
@@ -235,7 +236,8 @@ impl Coordinator {
                 if may_wait && *its_stamp == stamp { Step::Wait } else { Step::Route }
             }
             Phase::Reading(read) if is_impatient(task, &self.settings, turn.now) => {
-                let (needed, reached) = (read.needed(), read.replicas.replied() as u8);
+                let needed = read.needed();
+                let reached = read.replicas.replied() as u8;
                 Step::End(Ending::Short { needed, reached })
             }
             Phase::Fetching(fetch) if fetch.stamp == stamp => {

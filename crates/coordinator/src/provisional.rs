@@ -50,7 +50,8 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) -> Option<Step> {
         let task = &mut operation.task;
-        let (point, is_read) = (task.asked.point, task.is_read_only());
+        let point = task.asked.point;
+        let is_read = task.is_read_only();
         if is_read
             && (task.asked.consistency != Consistency::One || !accepts_stale(task, &self.settings))
         {
@@ -83,7 +84,8 @@ impl Coordinator {
         } else if task.chain.predecessor.is_some() {
             Some(Step::Wait)
         } else if holder.0 != self.topology.me {
-            (task.reads_any_replica, task.dispatch) = (true, None);
+            task.reads_any_replica = true;
+            task.dispatch = None;
             Some(self.forward(operation, &Members::from_iter([holder]), turn))
         } else if is_read {
             Some(self.read_any_replica(operation, turn))
@@ -114,14 +116,13 @@ impl Coordinator {
         task: &mut Task,
         turn: &mut Turn<'_, S, O>,
     ) -> Option<Ending> {
-        let (key, point) = (task.key.get(), task.asked.point);
+        let key = task.key.get();
+        let point = task.asked.point;
         let mut request = codec::decode_request(&task.request).expect("checked at first");
         request.hash = self.settings.hash(key);
         self.clock.pass(turn.held_version(key));
-        let (version, mut record) = (
-            self.clock.next(turn.now),
-            self.provisional.record_of(key).cloned().unwrap_or_default(),
-        );
+        let version = self.clock.next(turn.now);
+        let mut record = self.provisional.record_of(key).cloned().unwrap_or_default();
         task.response.clear();
         if self.tag_lock.holds(point)
             || !turn.store.execute_detached(
@@ -166,14 +167,17 @@ impl Coordinator {
         ticket: u64,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let Some(held) =
-            self.provisional.due(ticket, turn.now).filter(|it| !self.lacks_write_quorum(it.point))
+        let Some(held) = self
+            .provisional
+            .due(ticket, turn.now)
+            .filter(|held| !self.lacks_write_quorum(held.point))
         else {
             return;
         };
         let Some(&(leader, _)) = self.topology.members(held.point).first() else { return };
         if leader == self.topology.me {
-            let (key, record) = (held.key.clone(), RecordBuf::clone(&held.record));
+            let key = held.key.clone();
+            let record = RecordBuf::clone(&held.record);
             self.adopt_provisional(
                 Peer { node: leader, core: self.settings.core },
                 ticket,
@@ -230,7 +234,7 @@ impl Coordinator {
             // A deletion can pass a record that has to wait.
             turn.store.bury_missing_keys();
         }
-        if quorums.is_none_or(|it| it.storing < it.replication.write_quorum())
+        if quorums.is_none_or(|quorums| quorums.storing < quorums.replication.write_quorum())
             || self.tag_lock.is_active()
             || self.barriers.pauses_requests(turn.now)
             || turn.store.is_busy(key)

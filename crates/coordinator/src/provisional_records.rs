@@ -84,10 +84,8 @@ impl ProvisionalRecords {
     /// Replaces the record of `key`. False if it does not fit, which changes nothing.
     #[must_use = "the record may not have been stored"]
     pub(crate) fn keep(&mut self, key: Key<'_>, point: Point, record: RecordBuf) -> bool {
-        let (held, former) = (
-            HeldRecord { key: key.into(), point, record, due_at: Instant::default() },
-            self.ticket_of(key),
-        );
+        let held = HeldRecord { key: key.into(), point, record, due_at: Instant::default() };
+        let former = self.ticket_of(key);
         let bytes =
             self.bytes + held.bytes() - former.map_or(0, |ticket| self.held[&ticket].bytes());
         if bytes > self.bytes_max {
@@ -96,7 +94,8 @@ impl ProvisionalRecords {
         former.and_then(|ticket| self.held.remove(&ticket));
         self.tickets.insert(key, self.next_ticket);
         self.held.insert(self.next_ticket, held);
-        (self.bytes, self.next_ticket) = (bytes, self.next_ticket + 1);
+        self.bytes = bytes;
+        self.next_ticket = self.next_ticket + 1;
         true
     }
 
@@ -110,7 +109,8 @@ impl ProvisionalRecords {
 
     /// The tickets for one tick. Successive calls go round all records, so that no group delays another.
     pub(crate) fn next_tickets(&mut self) -> Vec<u64> {
-        let (mut tickets, mut bytes) = (Vec::new(), 0);
+        let mut tickets = Vec::new();
+        let mut bytes = 0;
         for (&ticket, held) in self.held.range(std::mem::take(&mut self.cursor)..) {
             if bytes >= BYTES_PER_TICK {
                 self.cursor = ticket;

@@ -83,7 +83,8 @@ impl Coordinator {
         operation.phase = Phase::Committing(Commit::Messages);
         // The reply has to arrive before the client's node gives up.
         let is_late = turn.now.after(self.settings.retention.operation / 4) >= task.asked.until;
-        let (is_sent, is_delivered) = (unsent.is_empty(), *awaited == 0 || is_late);
+        let is_sent = unsent.is_empty();
+        let is_delivered = *awaited == 0 || is_late;
         self.publishing.due.retain(|(_, id)| *id == task.id || self.operations.get(*id).is_some());
         let is_next = self.publishing.next_at(task.asked.point) == Some(task.id);
         if is_next && is_sent && (is_delivered || !is_last_long) {
@@ -112,7 +113,8 @@ impl Coordinator {
         let peers = Vec::from_iter(others.chain([own]));
         let messages = &mut task.transaction.as_mut().expect("it has messages").messages;
         let origin = MessageOrigin { point: task.asked.point, term: messages.term };
-        let long = messages.unsent.iter().position(|it| it.publication.bytes() > LONG_BYTES / 2);
+        let long =
+            messages.unsent.iter().position(|message| message.publication.bytes() > LONG_BYTES / 2);
         let unsent = Vec::from_iter(
             messages.unsent.drain(..long.map_or(messages.unsent.len(), |at| at + 1)),
         );
@@ -146,8 +148,10 @@ impl Coordinator {
         if to.node == self.topology.me {
             let is_admitted = self.publishing.admit(origin);
             if is_admitted {
-                let ticket = requester
-                    .map(|it| PeerTicket { peer: to, ticket: self.open_query(it, to, turn.now) });
+                let ticket = requester.map(|requester| PeerTicket {
+                    peer: to,
+                    ticket: self.open_query(requester, to, turn.now),
+                });
                 turn.effects.publish(publication.clone(), ticket);
             }
             self.counters.messages_dropped += u64::from(!is_admitted);
@@ -159,8 +163,10 @@ impl Coordinator {
             || !matches!(turn.effects.request_buffer(to, publication.bytes()), PeerBuffer::Full);
         self.counters.messages_dropped += u64::from(!has_capacity);
         let Some(out) = turn.effects.buffer_for(to).filter(|_| has_capacity) else { return false };
-        let ticket = requester.filter(|_| replies).map(|it| self.open_query(it, to, turn.now));
-        let (channel, message) = (publication.channel(), publication.message());
+        let ticket =
+            requester.filter(|_| replies).map(|requester| self.open_query(requester, to, turn.now));
+        let channel = publication.channel();
+        let message = publication.message();
         let is_shard = publication.kind == ChannelKind::Shard;
         NodeMessage::OrderedPublish { origin, ticket, is_shard, channel, message }.write(out);
         self.counters.messages_published += 1;
@@ -189,8 +195,8 @@ fn append_counts(counts: &[u32], response: &mut Vec<u8>) {
     let Some(TransactionOutcome::Executed(replies)) = outcome else {
         unreachable!("it has messages")
     };
-    let (mut replies, counts) =
-        (replies.to_vec(), Vec::from_iter(counts.iter().flat_map(|it| it.to_le_bytes())));
+    let mut replies = replies.to_vec();
+    let counts = Vec::from_iter(counts.iter().flat_map(|it| it.to_le_bytes()));
     push_reply(&mut replies, &Response::Data(EncodedResp(&counts)));
     response.clear();
     codec::append_response(

@@ -150,7 +150,9 @@ impl Coordinator {
             match (effects.request_buffer(to, channel.len() + message.len()), requester.flatten()) {
                 (PeerBuffer::Open(out), requester) => {
                     self.counters.messages_published += 1;
-                    match requester.map(|it| self.open_query(Requester::Client(it), to, now)) {
+                    match requester
+                        .map(|client| self.open_query(Requester::Client(client), to, now))
+                    {
                         Some(ticket) => {
                             NodeMessage::CountedPublish { ticket, is_shard, channel, message }
                         }
@@ -160,7 +162,7 @@ impl Coordinator {
                 }
                 (buffer, requester) => {
                     self.counters.messages_dropped += u64::from(matches!(buffer, PeerBuffer::Full));
-                    requester.into_iter().for_each(|it| effects.end_query(it, None));
+                    requester.into_iter().for_each(|client| effects.end_query(client, None));
                 }
             }
         }
@@ -215,11 +217,12 @@ impl Coordinator {
             Requester::Transaction { operation, count } => (operation, count),
         };
         let Some(transaction) =
-            self.operations.get_mut(id).and_then(|it| it.task.transaction.as_mut())
+            self.operations.get_mut(id).and_then(|operation| operation.task.transaction.as_mut())
         else {
             return;
         };
-        let receivers = reply.and_then(<[u8]>::first_chunk).map_or(0, |it| u32::from_le_bytes(*it));
+        let receivers =
+            reply.and_then(<[u8]>::first_chunk).map_or(0, |bytes| u32::from_le_bytes(*bytes));
         if let Some((counts, at)) = transaction.messages.counts.as_mut().zip(count) {
             counts[at] = counts[at].saturating_add(receivers);
         }

@@ -215,7 +215,8 @@ impl RangeTransfers {
     /// The live nodes that may still hand on records at `point`, although they are no longer its
     /// replicas.
     pub(crate) fn former_holders(&self, point: Point, topology: &Topology) -> Vec<NodeKey> {
-        let (members, mut holders) = (topology.members(point), Vec::new());
+        let members = topology.members(point);
+        let mut holders = Vec::new();
         for view in topology.views().filter(|view| view.epoch() >= self.rebalanced) {
             for RosterMember { key, boot, .. } in
                 view.ring().replicas(point).iter().map(|node| view.member(*node))
@@ -234,7 +235,8 @@ impl RangeTransfers {
     /// Whether gossip reports this boot of a node as dead, or should have reported it alive by now.
     pub(crate) fn is_dead(
         &self,
-        (node, boot): (NodeKey, Boot),
+        node: NodeKey,
+        boot: Boot,
         topology: &Topology,
         now: Instant,
     ) -> bool {
@@ -317,8 +319,10 @@ impl RangeTransfers {
         if own.is_some_and(RosterMember::is_replaced) {
             return;
         }
-        let is_dead = |it: &&RosterMember| !shared.topology.peers.is_alive(it.key, it.boot);
-        self.unsettled = view.roster().members().iter().filter(is_dead).map(|it| it.key).collect();
+        let is_dead =
+            |member: &&RosterMember| !shared.topology.peers.is_alive(member.key, member.boot);
+        self.unsettled =
+            view.roster().members().iter().filter(is_dead).map(|member| member.key).collect();
         self.sweep = Some(0);
         // The sweep continues in every tick, so its timer is always due.
         shared.timers.set(Timer::Sweep, Some(Instant::default()));
@@ -395,8 +399,9 @@ impl RangeTransfers {
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let (me, boot, replication) =
-            (shared.topology.me, shared.topology.boot, shared.settings.copies());
+        let me = shared.topology.me;
+        let boot = shared.topology.boot;
+        let replication = shared.settings.copies();
         let Some(placement) = &mut shared.topology.placement else { return };
         placement.transfers.retain(|transfer| !transfer.is_complete(me, boot, replication));
         let settled = match placement.transfers.first() {
@@ -434,20 +439,19 @@ impl RangeTransfers {
             if *source == Source::Missing && !known && node != me {
                 let boot = member.boot;
                 assert!(epoch > self.settled, "what is settled is not copied again");
-                let (core, cursor, due, under_way, bytes_left) = (0, 0, now, false, 0);
                 self.pulls.push(Pull {
                     epoch,
                     pass: transfer.pass,
                     node,
                     boot,
-                    core,
-                    cursor,
-                    due,
-                    under_way,
+                    core: 0,
+                    cursor: 0,
+                    due: now,
+                    under_way: false,
                     patience: PULL_AGAIN_AFTER,
                     is_repeated: false,
                     is_stalled: false,
-                    bytes_left,
+                    bytes_left: 0,
                     awaited: Vec::new(),
                     next: None,
                 });
@@ -473,7 +477,8 @@ impl RangeTransfers {
             assert!(pull.node != shared.topology.me, "nothing is copied from here to here");
             let to = Peer { node: pull.node, core: pull.core };
             let Some(out) = turn.effects.request_buffer(to, 0).open() else { continue };
-            let (epoch, cursor) = (pull.tag(), pull.cursor);
+            let epoch = pull.tag();
+            let cursor = pull.cursor;
             NodeMessage::Pull { epoch, cursor, bytes_max: PULL_BYTES }.write(out);
             if std::mem::replace(&mut pull.under_way, true) {
                 pull.back_off(now);
@@ -533,7 +538,9 @@ impl RangeTransfers {
         if shared.topology.has_outlived(epoch, from.node, turn.store.tombstone_horizon()) {
             return;
         }
-        let (mut awaited, mut not_stored, mut records) = (Vec::new(), None, 0);
+        let mut awaited = Vec::new();
+        let mut not_stored = None;
+        let mut records = 0;
         for message in Messages::new(merges) {
             let Ok(Ok(Message::Merge { key, record, .. })) = message.map(Message::read) else {
                 shared.counters.malformed += 1;
@@ -566,7 +573,8 @@ impl RangeTransfers {
             pull.bytes_left = expected_bytes.saturating_mul(cores.saturating_sub(pull.core).into());
         }
         pull.bytes_left = pull.bytes_left.saturating_sub(merges.len() as u64);
-        (pull.next, pull.awaited) = (next, awaited);
+        pull.next = next;
+        pull.awaited = awaited;
         if pull.awaited.is_empty() {
             self.advance(at, shared, turn);
         } else {
@@ -583,7 +591,8 @@ impl RangeTransfers {
         turn: &mut Turn<'_, S, O>,
     ) {
         let pull = &mut self.pulls[at];
-        (pull.cursor, pull.is_stalled) = (pull.next.unwrap_or(0), false);
+        pull.cursor = pull.next.unwrap_or(0);
+        pull.is_stalled = false;
         if pull.next.is_none() {
             pull.core += 1;
             if pull.core >= shared.topology.facts(pull.node).map_or(0, |facts| facts.core_count) {

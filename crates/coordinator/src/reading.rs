@@ -113,7 +113,8 @@ impl Coordinator {
         let Phase::Reading(read) = &operation.phase else {
             unreachable!("only a read is repeated")
         };
-        let (members, needed) = (read.replicas.members().collect(), read.needed);
+        let members = read.replicas.members().collect();
+        let needed = read.needed;
         self.begin_read(operation, &members, needed, turn)
     }
 

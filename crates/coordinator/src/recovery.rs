@@ -54,7 +54,8 @@ impl Recovery<'_> {
         &mut self,
         turn: &mut Turn<'_, S, O>,
     ) -> Vec<OperationId> {
-        let (now, Shared { intents, topology, timers, .. }) = (turn.now, &mut self.shared);
+        let now = turn.now;
+        let Shared { intents, topology, timers, .. } = &mut self.shared;
         intents.doubt_all(|intent| intent.deadline.is_some_and(|deadline| deadline <= now), timers);
         let in_doubt = intents.tags().filter(|(_, it)| it.is_in_doubt && topology.view().is_some());
         let mut operations = Vec::new();
@@ -116,7 +117,8 @@ impl Recovery<'_> {
     }
 
     fn tally<'r>(&self, point: Point, inquiry: &'r Inquiry) -> Tally<'r> {
-        let (topology, replication) = (&*self.shared.topology, self.shared.settings.copies());
+        let topology = &*self.shared.topology;
+        let replication = self.shared.settings.copies();
         let roster = topology.view().expect("recovery waits for a view").roster();
         let tag = self.shared.intents.tag(point).expect("the tag has intents");
         let members = topology.members(point);
@@ -130,7 +132,7 @@ impl Recovery<'_> {
             report: inquiry.reports.get(&node).map(|(boot, report)| (*boot, report)),
         };
         let own = self.shared.intents.sightings_of(&inquiry.entries);
-        let others = nodes.into_iter().filter(|it| *it != topology.me);
+        let others = nodes.into_iter().filter(|node| *node != topology.me);
         let reported = inquiry.reports.values().flat_map(|(_, report)| &report.sightings);
         Tally {
             me: (topology.me, topology.boot),
@@ -152,12 +154,16 @@ impl Recovery<'_> {
         inquiry: &Inquiry,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let (intents, mut tally) =
-            (self.shared.intents.outlines(point), self.tally(point, inquiry));
+        let intents = self.shared.intents.outlines(point);
+        let mut tally = self.tally(point, inquiry);
         for (at, intent) in intents.iter().enumerate() {
             let Shared { intents: table, topology, .. } = &mut self.shared;
-            let is_viable = intent.predecessors.iter().all(|it| !table.is_undecided(point, *it))
-                && intent.keys.iter().all(|it| turn.held_version(it.0.get()) >= intent.version);
+            let is_viable =
+                intent.predecessors.iter().all(|earlier| !table.is_undecided(point, *earlier))
+                    && intent
+                        .keys
+                        .iter()
+                        .all(|(key, _)| turn.held_version(key.get()) >= intent.version);
             if tally.rule(intent, &intents[at + 1..], is_viable) == Ruling::Commit {
                 table.commit(point, intent.version, topology, self.operations, turn);
                 let Some(tag) = self.shared.intents.tag(point) else { break };
@@ -197,11 +203,13 @@ impl Recovery<'_> {
         if self.shared.intents.tag(point).is_none() {
             return false;
         }
-        let (intents, tally) = (self.shared.intents.outlines(point), self.tally(point, inquiry));
+        let intents = self.shared.intents.outlines(point);
+        let tally = self.tally(point, inquiry);
         let is_open = |intent: &&Intent| tally.rule(intent, &[], false) != Ruling::Discard;
         if intents.iter().any(|intent| is_open(&intent)) {
             // Two coordinators that hold each other's intents would wait for each other's rollback.
-            let own = || intents.iter().filter(|it| it.coordinator == self.shared.topology.me);
+            let own =
+                || intents.iter().filter(|intent| intent.coordinator == self.shared.topology.me);
             if own().find(is_open).is_none() {
                 for version in own().map(|intent| intent.version) {
                     let intent = self.shared.intents.get_mut(point, version).expect("it is open");
@@ -210,8 +218,10 @@ impl Recovery<'_> {
             }
             return false;
         }
-        let written =
-            intents.iter().rev().flat_map(|it| it.keys.iter().map(|(key, _)| (key, it.version)));
+        let written = intents
+            .iter()
+            .rev()
+            .flat_map(|intent| intent.keys.iter().map(|(key, _)| (key, intent.version)));
         let rounds = if tally.is_complete() { inquiry.complete_rounds } else { 0 };
         let mut plan = Vec::new();
         for (key, oldest) in BTreeMap::from_iter(written) {
@@ -280,7 +290,7 @@ impl Recovery<'_> {
             // A flush removes the evidence.
             let has_aborted = intent.version > self.shared.replica.newest_flush()
                 && tally.has_aborted(intent)
-                || intent.predecessors.iter().any(|it| aborted.contains(it));
+                || intent.predecessors.iter().any(|earlier| aborted.contains(earlier));
             aborted.extend(has_aborted.then_some(intent.version));
             let decision = if has_aborted { Decision::Aborted } else { Decision::Unknown };
             intent.record_decision(decision, self.operations);

@@ -28,7 +28,8 @@ impl Task {
         let Some(dispatch) = self.dispatch.as_mut().filter(|it| !it.is_repeated) else {
             return false;
         };
-        (dispatch.is_repeated, self.attempts) = (true, 0);
+        dispatch.is_repeated = true;
+        self.attempts = 0;
         true
     }
 }

@@ -1,7 +1,7 @@
 //! Replica side of replication: handles other nodes' reads and writes of this core's records, and
 //! dispatches all other messages from those nodes to the coordinator's submodules.
 
-use crate::catch_up::CatchUpTarget;
+use crate::catch_up::{CatchUpTarget, Requester};
 use crate::congested::is_long_here;
 use crate::handoff::is_outdated_hint;
 use crate::intents::Clearance;
@@ -138,7 +138,8 @@ impl Coordinator {
             NodeMessage::Wait(ref note) => {
                 let mut note = note.clone();
                 if let Some(waiter) = note.sender_mut() {
-                    (waiter.node, waiter.core) = (Some(from.node), from.core);
+                    waiter.node = Some(from.node);
+                    waiter.core = from.core;
                 }
                 turn.effects.record_wait(note);
             }
@@ -360,7 +361,8 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         let digest = self.topology.stamp();
-        let (read, write) = (ReadOutcome::OtherView(digest), WriteOutcome::OtherView(digest));
+        let read = ReadOutcome::OtherView(digest);
+        let write = WriteOutcome::OtherView(digest);
         refuse(to, message, read, write, turn);
     }
 
@@ -386,7 +388,8 @@ impl Coordinator {
             }
             Ok(IntentMessage::Stage { ticket, piece, version, key }) => {
                 let shared = &mut shared!(self);
-                self.catch_ups.send_staged((from, ticket), piece, key, version, shared, turn);
+                let requester = Requester { peer: from, ticket };
+                self.catch_ups.send_staged(requester, piece, key, version, shared, turn);
             }
             Err(_) => self.counters.malformed += 1,
         }

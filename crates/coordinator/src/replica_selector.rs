@@ -51,7 +51,8 @@ impl ReplicaSelector {
         let own = view.roster().member(self.me).map_or("", |member| &member.zone);
         let own = router_zone.unwrap_or(own);
         let members = view.roster().members().iter();
-        let near = members.filter(|it| !own.is_empty() && *it.zone == *own && it.key != self.me);
+        let near = members
+            .filter(|member| !own.is_empty() && *member.zone == *own && member.key != self.me);
         self.has_zone = !own.is_empty();
         self.near.clear();
         self.near.extend(near.map(|member| member.key));

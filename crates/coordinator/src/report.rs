@@ -40,12 +40,6 @@ impl Coordinator {
         self.handoff.hints().oldest()
     }
 
-    /// Returns the number of large collections that this core is catching up on, and the bytes of
-    /// retained deltas.
-    pub fn catch_up_stats(&self) -> (usize, usize) {
-        (self.catch_ups.len(), self.replica.history().bytes())
-    }
-
     /// Whether [`Coordinator::tick`] is due in the next turn, for a transaction that runs in
     /// slices.
     #[inline]

@@ -135,7 +135,8 @@ impl Coordinator {
             "a key is whole before it is acted on"
         );
         let replication = self.settings.copies();
-        let (kind, consistency) = (task.asked.kind, task.asked.consistency);
+        let kind = task.asked.kind;
+        let consistency = task.asked.consistency;
         let reads = replication.reads_for(consistency);
         if !kind.may_change() {
             let is_own = matches!(task.asked.origin, Origin::Client(_));

@@ -62,8 +62,13 @@ impl DelayQueue {
 
 impl Scheduler {
     pub(crate) fn new(hasher: ahash::RandomState) -> Self {
-        let (checks, hedges, hedge_budget, busy_keys) = Default::default();
-        Self { checks, hedges, hedge_budget, congested: HashMap::with_hasher(hasher), busy_keys }
+        Self {
+            checks: Default::default(),
+            hedges: Default::default(),
+            hedge_budget: Default::default(),
+            congested: HashMap::with_hasher(hasher),
+            busy_keys: Default::default(),
+        }
     }
 
     /// Schedules a check of an operation after [`CHECK_EVERY`].

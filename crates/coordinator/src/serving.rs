@@ -101,7 +101,7 @@ impl Coordinator {
         }
         // Only a single write may carry a version from the forwarding node.
         let transaction = Transaction::of(request, self.settings.pinned);
-        let is_whole = transaction.as_ref().is_ok_and(|it| !is_fixed || it.is_none());
+        let is_whole = transaction.as_ref().is_ok_and(|keys| !is_fixed || keys.is_none());
         operation.task.set_keys(request, transaction.unwrap_or_default());
         operation.task.request.extend_from_slice(forward.request);
         self.start(operation, turn, |this, operation, turn| match waits {
@@ -174,7 +174,9 @@ fn is_sendable(command: &Command<'_>) -> bool {
         // The blocks of a copy are trusted without validation.
         Command::Call(call) if call.function == KeyCommand::CopyIn => false,
         _ => steps_of(command).is_none_or(|steps| {
-            TransactionStep::read_all(steps).flatten().all(|it| is_sendable(&it.request.operation))
+            TransactionStep::read_all(steps)
+                .flatten()
+                .all(|step| is_sendable(&step.request.operation))
         }),
     }
 }

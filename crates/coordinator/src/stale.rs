@@ -52,7 +52,8 @@ pub(crate) fn read_stale<S: Records, O: Effects>(
     shared: &mut Shared<'_>,
     turn: &mut Turn<'_, S, O>,
 ) -> bool {
-    let (topology, point) = (&shared.topology, task.asked.point);
+    let topology = &shared.topology;
+    let point = task.asked.point;
     let is_replica = || match shared.settings.mode() {
         Mode::ShardedStore => topology.leading.readable.find(point).is_some(),
         Mode::Cache | Mode::Legacy => topology.is_among(&topology.members(point)),
@@ -61,8 +62,9 @@ pub(crate) fn read_stale<S: Records, O: Effects>(
     if !accepts_stale(task, shared.settings) || !is_replica() || tag_lock.holds(point) {
         return false;
     }
-    let (key, tag) = (task.key.get(), shared.intents.tag(task.asked.point));
-    if turn.store.is_busy(key) || tag.is_some_and(|it| it.hides(turn.held_version(key))) {
+    let key = task.key.get();
+    let tag = shared.intents.tag(task.asked.point);
+    if turn.store.is_busy(key) || tag.is_some_and(|tag| tag.hides(turn.held_version(key))) {
         return false;
     }
     let mut request = codec::decode_request(&task.request).expect("checked at first");
@@ -99,7 +101,8 @@ pub(crate) fn read_stale<S: Records, O: Effects>(
 /// Whether any replica may serve `task` in the end. With several groups, even a read of one replica tries the leader first.
 #[inline]
 pub(crate) fn accepts_stale(task: &Task, settings: &Settings) -> bool {
-    let (kind, consistency) = (task.asked.kind, task.asked.consistency);
+    let kind = task.asked.kind;
+    let consistency = task.asked.consistency;
     (consistency == Consistency::Stale
         || consistency == Consistency::One && settings.mode() == Mode::ShardedStore)
         && !kind.may_change()

@@ -172,7 +172,8 @@ impl TagLock {
         assert!(self.job.is_none(), "one at a time");
         assert!(self.point.is_none_or(|held| held == point), "a job keeps its tag");
         counters.sliced += u64::from(!self.is_active());
-        (self.point, self.job) = (Some(point), Some(job));
+        self.point = Some(point);
+        self.job = Some(job);
         timers.set(Timer::Slices, Some(Instant::default()));
     }
 

@@ -88,9 +88,15 @@ impl Topology {
     /// The same links and peers, seen by the next `boot` of this node, which has no view.
     pub(crate) fn restarted(mut self, boot: Boot) -> Self {
         assert!(boot > self.boot, "boots only grow");
-        let (history, minority) = Default::default();
         self.leading.iter_mut().for_each(|group| group.quorums = None);
-        Self { boot, placement: None, is_member: false, history, minority, ..self }
+        Self {
+            boot,
+            placement: None,
+            is_member: false,
+            history: VecDeque::new(),
+            minority: Minority::default(),
+            ..self
+        }
     }
 
     /// Places each key on its leader alone, as the `settings` now say.
@@ -122,7 +128,8 @@ impl Topology {
         if self.history.len() > HISTORY_MAX {
             self.history.pop_front();
         }
-        let (before, transfers) = self.placement.take().map(|it| (it.view, it.transfers)).unzip();
+        let (before, transfers) =
+            self.placement.take().map(|former| (former.view, former.transfers)).unzip();
         let mut transfers = transfers.unwrap_or_default();
         if self.mode != Mode::ShardedStore {
             let transfer = RangeTransfer::between(before, &view, (self.me, self.boot), self.copies);
@@ -217,13 +224,16 @@ impl Topology {
     /// The members of the group of `point` that can be asked, this node included.
     pub(crate) fn present_in_group(&self, point: Point) -> Members {
         let group = self.view().and_then(|view| view.group_at(point));
-        let nodes =
-            group.iter().flat_map(|it| it.term.members.nodes()).map(|it| NodeKey::from(*it));
+        let nodes = group
+            .iter()
+            .flat_map(|group| group.term.members.nodes())
+            .map(|node| NodeKey::from(*node));
         let present = |node| match node == self.me {
             true => Some((node, self.boot)),
-            false => {
-                self.facts(node).filter(|_| self.peers.is_present(node)).map(|it| (node, it.boot))
-            }
+            false => self
+                .facts(node)
+                .filter(|_| self.peers.is_present(node))
+                .map(|facts| (node, facts.boot)),
         };
         nodes.filter_map(present).take(ringlane_ring::REPLICAS_MAX).collect()
     }

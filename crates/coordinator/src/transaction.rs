@@ -101,7 +101,9 @@ impl Coordinator {
                 (true, false) => return Step::Route,
                 (false, _) => task.have_replicas_differed |= !entries.is_empty(),
             }
-            let (mut is_behind, mut is_stale, mut is_refused) = (false, false, false);
+            let mut is_behind = false;
+            let mut is_stale = false;
+            let mut is_refused = false;
             let is_patient = transaction.repairs < REPAIRS_MAX;
             let are_taken = Entry::all(entries).all(|Entry { key, known, record }| {
                 let Some(state) = transaction.state_of(key) else { return false };

@@ -104,13 +104,12 @@ pub(crate) struct KeyState {
 
 impl KeyState {
     pub(crate) fn new(key: KeyBuf) -> Self {
-        let (known, prior, draft) = (Version::NONE, None, None);
         Self {
             key,
-            known,
-            prior,
+            known: Version::NONE,
+            prior: None,
             undo: None,
-            draft,
+            draft: None,
             is_written: false,
             is_discovered: false,
             is_used: false,
@@ -159,13 +158,14 @@ impl Transaction {
         steps: &[u8],
         pinned: Databases,
     ) -> Result<Box<Self>, &'static [u8]> {
-        let (mut keys, mut mentions) = (vec![KeyBuf::from(request.full_key())], 0);
+        let mut keys = vec![KeyBuf::from(request.full_key())];
+        let mut mentions = 0;
         let mut is_read_only = true;
         for step in TransactionStep::read_all(steps) {
             let step = step.map_err(|_| MALFORMED)?.request;
             is_read_only &= !step.operation.may_change();
             let call = ProgramCall::of_step(&step.operation);
-            let named = call.into_iter().flat_map(|it| it.keys_in(step.database()));
+            let named = call.into_iter().flat_map(|call| call.keys_in(step.database()));
             for key in named.filter(|key| *key != step.full_key()).chain([step.full_key()]) {
                 mentions += 1;
                 if key.bytes.len() > KEY_BYTES_MAX {
@@ -198,7 +198,8 @@ impl Transaction {
     /// The transaction for a single-key command that has replaced `prior` by `record` in the view
     /// `stamp`.
     pub(crate) fn of_write(key: Key<'_>, prior: RecordBuf, record: Record<'_>, stamp: u64) -> Self {
-        let (known, mut entries) = (prior.version(), Vec::new());
+        let known = prior.version();
+        let mut entries = Vec::new();
         Entry { key, known, record: Some(record) }.write(&mut entries);
         let state =
             KeyState { known, prior: Some(prior), is_written: true, ..KeyState::new(key.into()) };
@@ -233,7 +234,9 @@ impl Transaction {
     pub(crate) fn reset(&mut self, at: usize) {
         let state = &mut self.keys[at];
         self.undo_bytes -= state.undo_bytes();
-        (state.prior, state.draft, state.is_written) = (None, None, false);
+        state.prior = None;
+        state.draft = None;
+        state.is_written = false;
     }
 
     /// Ends a run that has changed nothing. If it `has_executed` steps, drops the keys that only
@@ -324,7 +327,7 @@ impl Transaction {
         let state = match self.decision {
             Decision::Unneeded => CommitState::Untracked,
             Decision::Pending => CommitState::Undecided(
-                self.keys.iter().map(|it| it.known).filter(is_undecided).min(),
+                self.keys.iter().map(|state| state.known).filter(is_undecided).min(),
             ),
             Decision::Committed => CommitState::Committed,
             Decision::Aborted | Decision::Unknown => unreachable!("a discarded intent is not sent"),
@@ -352,7 +355,10 @@ impl Transaction {
 
     /// Frees the rollback data once the reply has been sent and the transaction will not be undone.
     pub(crate) fn release(&mut self) {
-        self.keys.iter_mut().for_each(|state| (state.prior, state.draft) = (None, None));
+        for state in &mut self.keys {
+            state.prior = None;
+            state.draft = None;
+        }
         self.undo_bytes = 0;
     }
 }

@@ -56,8 +56,8 @@ impl UndoRecord {
         match has_more.and_then(|_| store.import(key, self.import, &piece, now)) {
             None => self.release(store),
             import => {
-                (self.import, self.export) =
-                    (import, self.export.filter(|_| has_more == Some(true)))
+                self.import = import;
+                self.export = self.export.filter(|_| has_more == Some(true));
             }
         }
         true
@@ -82,6 +82,10 @@ impl UndoRecord {
 
     /// Frees the export and the import in the store.
     pub(crate) fn release(&mut self, store: &mut impl Records) {
-        self.export.take().into_iter().chain(self.import.take()).for_each(|it| store.abandon(it));
+        self.export
+            .take()
+            .into_iter()
+            .chain(self.import.take())
+            .for_each(|handle| store.abandon(handle));
     }
 }

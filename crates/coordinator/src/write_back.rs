@@ -54,7 +54,8 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let (task, replication) = (&mut operation.task, self.settings.copies());
+        let task = &mut operation.task;
+        let replication = self.settings.copies();
         let needed = replication.commit_quorum();
         if task.asked.kind == Kind::Overwrite
             || replication.reads_for(task.asked.consistency) < needed
@@ -72,10 +73,12 @@ impl Coordinator {
         }
         if self.operations.holds_too_much(task.asked.origin, task.response.len(), &self.settings) {
             // The next check executes the request again.
-            (task.response, operation.phase) = (Vec::new(), Phase::Waiting);
+            task.response = Vec::new();
+            operation.phase = Phase::Waiting;
             return Step::Wait;
         }
-        let (stamp, known) = (self.topology.stamp(), turn.held_version(task.key.get()));
+        let stamp = self.topology.stamp();
+        let known = turn.held_version(task.key.get());
         let (members, repaired) = match &operation.phase {
             Phase::Reading(read) => (read.replicas.members().collect(), read.repaired),
             _ => (self.topology.members(task.asked.point), 0),
@@ -144,14 +147,17 @@ impl Coordinator {
             unreachable!("the caller has seen its phase");
         };
         let bit = read.replicas.bit_of(node);
-        let (was_repaired, mut is_behind, mut is_sent) = (read.repaired & bit != 0, false, true);
-        for Entry { key, known: stored, .. } in Entry::all(entries).filter(|it| it.record.is_none())
+        let was_repaired = read.repaired & bit != 0;
+        let mut is_behind = false;
+        let mut is_sent = true;
+        for Entry { key, known: stored, .. } in
+            Entry::all(entries).filter(|entry| entry.record.is_none())
         {
             let seen = match &mut task.transaction {
-                Some(transaction) => transaction.state_of(key).map_or(stored, |it| it.known),
+                Some(transaction) => transaction.state_of(key).map_or(stored, |state| state.known),
                 None => read.known,
             };
-            let Some(own) = turn.store.read(key, turn.now).filter(|it| it.version >= seen) else {
+            let Some(own) = turn.store.read(key, turn.now).filter(|own| own.version >= seen) else {
                 // The record has been evicted, flushed or rolled back since.
                 return Step::Route;
             };

@@ -321,7 +321,8 @@ impl Coordinator {
         let record = match *payload {
             Payload::Record(record) => record,
             Payload::Transaction(transaction) => {
-                let is_undecided = |it: &Version| self.intents.is_undecided(task.asked.point, *it);
+                let is_undecided =
+                    |version: &Version| self.intents.is_undecided(task.asked.point, *version);
                 transaction.write_message(task.round_id(), write, is_undecided).write(out);
                 return Sent::Yes;
             }
@@ -409,7 +410,8 @@ impl Coordinator {
             }
             Verdict::Short => {
                 self.handoff.hint_refusers(task, write, &mut shared!(self), turn);
-                let (needed, reached) = (write.needed, write.applied() as u8);
+                let needed = write.needed;
+                let reached = write.applied() as u8;
                 Step::End(Ending::Short { needed, reached })
             }
         }
@@ -540,7 +542,8 @@ impl Coordinator {
                 self.handoff.hint_write(replica.node, task, &mut shared!(self), turn);
             }
         }
-        let (needed, reached) = (write.needed, write.applied() as u8);
+        let needed = write.needed;
+        let reached = write.applied() as u8;
         if !task.replied && reached >= needed {
             // The write was made just before the deadline, and a lease holder may still serve the
             // old value.
@@ -564,11 +567,13 @@ impl Coordinator {
             turn.store.record_slice(SliceMark::Begins);
         }
         let mut undo = UndoRecord::keep(task.key.get(), turn.store, turn.now);
-        let (base, version) = (Some(task.prior.version()), task.version);
+        let base = Some(task.prior.version());
+        let version = task.version;
         let is_written =
             self.replica.apply(task, base, version, &self.settings, &self.topology, turn);
         if is_written {
-            let (key, prior) = (task.key.get(), std::mem::take(&mut task.prior));
+            let key = task.key.get();
+            let prior = std::mem::take(&mut task.prior);
             let written = self.replica.attempts().replicate(key, turn.store, turn.now);
             let record =
                 self.replica.history().get(key, task.version).or(written).expect("it was written");

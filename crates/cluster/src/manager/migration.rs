@@ -90,7 +90,8 @@ impl ClusterManager {
     /// Sends this node's stage to the others. Called every round, since a message can be lost.
     pub(super) fn report_migration(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let Some((migration, roster)) = self.migration.as_ref().zip(self.roster()) else { return };
-        let (stamp, stage) = (roster.digest(), common(&migration.cores, self.settings.core_count));
+        let stamp = roster.digest();
+        let stage = common(&migration.cores, self.settings.core_count);
         self.send_to_all(
             &NodeMessage::Migration { stamp, message: MigrationMessage::Reached(stage) },
             effects,
@@ -147,8 +148,9 @@ impl ClusterManager {
         self.migration = None;
         if roster.spreads_log() {
             // The log needs no tombstones, so stored data is never too old for it.
-            (self.has_groups, self.tombstone_horizon, self.freshness.horizon) =
-                (true, Instant::default(), Instant::default());
+            self.has_groups = true;
+            self.tombstone_horizon = Instant::default();
+            self.freshness.horizon = Instant::default();
             self.freshness
                 .recovery_metadata
                 .iter_mut()

@@ -22,7 +22,11 @@ const DELTAS_MAX: usize = 256;
 const QUEUED_BYTES_MAX: usize = 1 << 20;
 
 /// The requesting peer and its ticket.
-type Requester = (Peer, u64);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Requester {
+    pub peer: Peer,
+    pub ticket: u64,
+}
 
 /// A collection that is being sent.
 #[derive(Debug)]
@@ -49,12 +53,14 @@ impl CatchUps {
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        let is_replaced = |it: &mut Export| {
-            it.requester.0 == requester.0 && it.requester.1 < requester.1 && it.key.get() == key
+        let is_replaced = |export: &mut Export| {
+            export.requester.peer == requester.peer
+                && export.requester.ticket < requester.ticket
+                && export.key.get() == key
         };
         let replaced = self.exports.extract_if(.., is_replaced);
         replaced.for_each(|export| turn.store.abandon(export.number));
-        match self.exports.iter().position(|it| it.requester == requester) {
+        match self.exports.iter().position(|export| export.requester == requester) {
             Some(at) => self.send_piece(at, piece, shared, turn),
             None if piece > 0 => send_records(requester, true, b"", turn),
             None => return false,
@@ -95,13 +101,15 @@ impl CatchUps {
         turn: &mut Turn<'_, S, O>,
     ) {
         // The deltas that precede an intent are sent at once: the intent may need them to commit.
-        let (point, stored) = (shared.topology.point_of(key), turn.held_version(key));
+        let point = shared.topology.point_of(key);
+        let stored = turn.held_version(key);
         let has_decided_part = held != Version::NONE
             && turn.held(key).is_some_and(|it| it.is_large)
             && shared.intents.is_undecided(point, stored)
             && (shared.replica.history().between(key, held, stored).and_then(|mut all| all.next()))
                 .is_some_and(|first| !shared.intents.is_undecided(point, first.version));
-        let (from, settings) = (requester.0, shared.settings);
+        let from = requester.peer;
+        let settings = shared.settings;
         if !has_decided_part
             && shared.intents.clear_message(from, message, [(key, held)], settings, turn)
                 != Clearance::Proceed
@@ -109,7 +117,8 @@ impl CatchUps {
             return;
         }
         let record = shared.replica.attempts().disclose(key, turn.store, turn.now);
-        let (mut records, mut has_more) = (Vec::new(), false);
+        let mut records = Vec::new();
+        let mut has_more = false;
         match record.filter(|record| record.version > held) {
             None => {}
             Some(record) if !record.is_large() => {
@@ -154,17 +163,15 @@ impl CatchUps {
         if running.len() < EXPORTS_MAX
             && let Some(number) = turn.store.begin_export(key, turn.now)
         {
-            let (key, content, asked_at) = (key.into(), Vec::new(), turn.now);
-            let (pieces, is_last) = (0, false);
             running.push(Export {
                 requester,
-                key,
+                key: key.into(),
                 number,
                 record,
-                pieces,
-                content,
-                is_last,
-                asked_at,
+                pieces: 0,
+                content: Vec::new(),
+                is_last: false,
+                asked_at: turn.now,
             });
             shared.timers.bring_forward(Timer::CatchUps, turn.now.after(PATIENCE));
             self.send_piece(self.exports.len() - 1, 0, shared, turn);
@@ -180,16 +187,17 @@ impl CatchUps {
         turn: &mut Turn<'_, S, O>,
     ) {
         let export = &mut self.exports[at];
-        let (to, ticket) = export.requester;
+        let Requester { peer: to, ticket } = export.requester;
         if piece == export.pieces {
             export.content.clear();
             let bytes = 2 * shared.settings.long_bytes;
             let Some(has_more) = turn.store.export(export.number, bytes, &mut export.content)
             else {
                 self.exports.swap_remove(at);
-                return send_records((to, ticket), true, b"", turn);
+                return send_records(Requester { peer: to, ticket }, true, b"", turn);
             };
-            (export.pieces, export.is_last) = (piece + 1, !has_more);
+            export.pieces = piece + 1;
+            export.is_last = !has_more;
         } else if piece != export.pieces - 1 {
             return;
         }
@@ -197,7 +205,8 @@ impl CatchUps {
         shared.replica.keep_history(turn.now.after(PATIENCE));
         let is_last = export.is_last;
         if let Some(out) = buffer_for_reply(to, export.content.len(), turn.effects) {
-            let (content, record) = (&export.content[..], export.record.get());
+            let content = &export.content[..];
+            let record = export.record.get();
             CollectionMessage::Piece { ticket, piece, is_last, content, record }.write(out);
         }
         if is_last {
@@ -210,7 +219,8 @@ impl CatchUps {
         &mut self,
         turn: &mut Turn<'_, S, O>,
     ) -> Option<Instant> {
-        let (running, now) = (&mut self.exports, turn.now);
+        let running = &mut self.exports;
+        let now = turn.now;
         let idle = running.extract_if(.., |export| export.asked_at.after(PATIENCE) <= now);
         idle.for_each(|export| turn.store.abandon(export.number));
         running.iter().map(|export| export.asked_at.after(PATIENCE)).min()
@@ -218,7 +228,7 @@ impl CatchUps {
 }
 
 fn send_records<S, O: Effects>(
-    (to, ticket): Requester,
+    Requester { peer: to, ticket }: Requester,
     has_more: bool,
     records: &[u8],
     turn: &mut Turn<'_, S, O>,

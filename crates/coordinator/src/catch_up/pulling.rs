@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use super::exports::Requester;
 use super::{
     ASK_AGAIN_AFTER, CatchUp, CatchUpTarget, CatchUps, PATIENCE, RUNNING_MAX, Staging, URGENT_MAX,
 };
@@ -56,8 +57,9 @@ impl CatchUps {
     ) -> Option<Received> {
         let message = match CollectionMessage::read(bytes) {
             Ok(CollectionMessage::Want { ticket, piece, held, key }) => {
-                if !self.continue_export((from, ticket), piece, key, shared, turn) {
-                    self.send_wanted((from, ticket), key, held, bytes, shared, turn);
+                let requester = Requester { peer: from, ticket };
+                if !self.continue_export(requester, piece, key, shared, turn) {
+                    self.send_wanted(requester, key, held, bytes, shared, turn);
                 }
                 return None;
             }
@@ -67,13 +69,13 @@ impl CatchUps {
                 return None;
             }
         };
-        let has_reply = |it: &CatchUp| {
-            it.lead.source == from
+        let has_reply = |catch_up: &CatchUp| {
+            catch_up.lead.source == from
                 && match message {
                     CollectionMessage::Piece { ticket, piece, .. } => {
-                        (ticket, piece) == (it.ticket, it.piece)
+                        (ticket, piece) == (catch_up.ticket, catch_up.piece)
                     }
-                    CollectionMessage::Records { ticket, .. } => ticket == it.ticket,
+                    CollectionMessage::Records { ticket, .. } => ticket == catch_up.ticket,
                     CollectionMessage::Want { .. } => false,
                 }
         };
@@ -107,7 +109,8 @@ impl CatchUps {
             return Next::Rest;
         }
         if turn.held_version(key) >= record.version && catch_up.stages != Some(Staging::Base) {
-            (catch_up.needs_whole, catch_up.stages) = (false, None);
+            catch_up.needs_whole = false;
+            catch_up.stages = None;
             return Next::StartOver;
         }
         let source = catch_up.lead.source;
@@ -146,7 +149,8 @@ impl CatchUps {
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) -> Next {
-        let (key, source) = (catch_up.key.get(), catch_up.lead.source);
+        let key = catch_up.key.get();
+        let source = catch_up.lead.source;
         for record in CollectionMessage::records(records) {
             if shared.clock.observe(record.version, turn.now).is_err() {
                 return Next::Rest;
@@ -181,12 +185,14 @@ impl CatchUps {
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) -> Received {
-        let (key, lead) = (catch_up.key.clone(), catch_up.lead);
+        let key = catch_up.key.clone();
+        let lead = catch_up.lead;
         if let Next::Piece = next {
             catch_up.piece += 1;
         } else {
             catch_up.import.take().into_iter().for_each(|import| turn.store.abandon(import));
-            (catch_up.ticket, catch_up.piece) = (0, 0);
+            catch_up.ticket = 0;
+            catch_up.piece = 0;
         }
         let is_over = matches!(next, Next::Done | Next::Rest);
         // A staged copy is not stored yet, so it completes no hint and no range transfer.
@@ -231,12 +237,13 @@ impl CatchUps {
             return;
         }
         let now = turn.now;
-        let is_lost = |it: &mut CatchUp| {
-            let patience = if it.piece == 0 { FIRST_PATIENCE } else { PATIENCE };
+        let is_lost = |catch_up: &mut CatchUp| {
+            let patience = if catch_up.piece == 0 { FIRST_PATIENCE } else { PATIENCE };
             let peers = &shared.topology.peers;
-            let is_moving = peers.is_moving(it.lead.source, now.before(patience));
-            !peers.is_present(it.lead.source.node)
-                || now.since(it.heard_at) > if is_moving { TRANSFER_PATIENCE } else { patience }
+            let is_moving = peers.is_moving(catch_up.lead.source, now.before(patience));
+            !peers.is_present(catch_up.lead.source.node)
+                || now.since(catch_up.heard_at)
+                    > if is_moving { TRANSFER_PATIENCE } else { patience }
         };
         let lost = self.running.extract_if(.., is_lost);
         lost.filter_map(|it| it.import).for_each(|import| turn.store.abandon(import));
@@ -263,14 +270,17 @@ fn ask_source<S: Records, O: Effects>(
     turn: &mut Turn<'_, S, O>,
 ) {
     if catch_up.ticket == 0 {
-        (catch_up.ticket, catch_up.asked_for) = (clock.next(turn.now).0, catch_up.lead.version);
+        catch_up.ticket = clock.next(turn.now).0;
+        catch_up.asked_for = catch_up.lead.version;
     }
     catch_up.due = turn.now.after(ASK_AGAIN_AFTER);
-    let (key, CatchUp { ticket, piece, .. }) = (catch_up.key.get(), &*catch_up);
+    let key = catch_up.key.get();
+    let CatchUp { ticket, piece, .. } = &*catch_up;
     let needs_whole = catch_up.needs_whole || catch_up.stages == Some(Staging::Base);
     let held = if needs_whole { Version::NONE } else { turn.held_version(key) };
     if let Some(out) = turn.effects.buffer_for(catch_up.lead.source) {
-        let (ticket, piece) = (*ticket, *piece);
+        let ticket = *ticket;
+        let piece = *piece;
         match catch_up.stages {
             None | Some(Staging::Base) => {
                 CollectionMessage::Want { ticket, piece, held, key }.write(out)

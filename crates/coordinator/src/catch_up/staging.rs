@@ -20,7 +20,8 @@ use ringlane_types::time::Instant;
 impl StagedCopy {
     /// Stores the copy if it is newer than the stored record.
     fn merge<S: Records, O>(self, turn: &mut Turn<'_, S, O>) -> Merged {
-        let (key, record) = (self.key.get(), &self.record.get());
+        let key = self.key.get();
+        let record = &self.record.get();
         match self.import {
             Some(import) => turn.store.merge_imported(key, import, record, turn.now),
             None => turn.store.merge_beyond_limit(key, record, turn.now),
@@ -56,7 +57,8 @@ impl CatchUps {
         turn: &mut Turn<'_, S, O>,
     ) {
         // An ordinary catch-up of the key would wait for the decision, which waits for this copy.
-        let is_other = |it: &mut CatchUp| it.key.get() == key && it.stages != Some(staging);
+        let is_other =
+            |catch_up: &mut CatchUp| catch_up.key.get() == key && catch_up.stages != Some(staging);
         let replaced = self.running.extract_if(.., is_other);
         replaced.filter_map(|it| it.import).for_each(|import| turn.store.abandon(import));
         self.request(key, lead, timers, turn.now);
@@ -162,7 +164,10 @@ impl CatchUps {
         let Self { staged, bases, .. } = self;
         let mut stays = |copy: &StagedCopy| {
             let has_expired = copy.until <= turn.now;
-            copy.import.filter(|_| has_expired).into_iter().for_each(|it| turn.store.abandon(it));
+            copy.import
+                .filter(|_| has_expired)
+                .into_iter()
+                .for_each(|import| turn.store.abandon(import));
             !has_expired
         };
         staged.retain(&mut stays);

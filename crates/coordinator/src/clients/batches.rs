@@ -46,9 +46,15 @@ pub(crate) struct Batches {
 
 impl Batches {
     pub(super) fn new(hasher: ahash::RandomState) -> Self {
-        let (is_disabled, due, next_number, ended) = Default::default();
         let running = HashMap::with_hasher(hasher.clone());
-        Self { is_disabled, keys: HashMap::with_hasher(hasher), due, running, next_number, ended }
+        Self {
+            is_disabled: false,
+            keys: HashMap::with_hasher(hasher),
+            due: Vec::new(),
+            running,
+            next_number: 0,
+            ended: VecDeque::new(),
+        }
     }
 
     /// Whether any key has a short write.

@@ -68,7 +68,10 @@ impl KeyQueues {
             }
             Entry::Occupied(mut queue) => {
                 let waiting = &mut queue.get_mut().waiting;
-                debug_assert!(waiting.iter().all(|it| it.1 != id), "a request waits in one place");
+                debug_assert!(
+                    waiting.iter().all(|(_, other)| *other != id),
+                    "a request waits in one place"
+                );
                 waiting.push_back((sequence, id));
                 false
             }

@@ -100,7 +100,8 @@ impl Sketch {
     pub(super) fn add(&mut self, tag: u32, key: Key<'_>) {
         let index = self.counters.len();
         assert!(index < COUNTED_MAX, "the caller has looked: there is a free place");
-        (self.tags[index], self.busiest[index]) = (tag, 1);
+        self.tags[index] = tag;
+        self.busiest[index] = 1;
         self.counters.push(Counter { key: key.into(), now: 1, ..Counter::default() });
     }
 
@@ -115,9 +116,12 @@ impl Sketch {
     pub(super) fn take_over(&mut self, index: usize, tag: u32, key: Key<'_>) {
         let counter = &mut self.counters[index];
         counter.key.set(key);
-        (counter.inherited, counter.before, counter.copied) = (counter.now, 0, 0);
+        counter.inherited = counter.now;
+        counter.before = 0;
+        counter.copied = 0;
         counter.now = counter.now.saturating_add(1);
-        (self.tags[index], self.busiest[index]) = (tag, counter.now);
+        self.tags[index] = tag;
+        self.busiest[index] = counter.now;
     }
 
     /// Begins a window. Keys without a request in the previous window lose their slots.
@@ -126,7 +130,8 @@ impl Sketch {
         for index in 0..self.counters.len() {
             let counter = &mut self.counters[index];
             counter.before = counter.now - counter.inherited;
-            (counter.now, counter.inherited) = (0, 0);
+            counter.now = 0;
+            counter.inherited = 0;
             self.busiest[index] = counter.before;
             self.tags[index] = self.tag(self.counters[index].key.get());
         }

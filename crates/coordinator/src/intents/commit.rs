@@ -110,7 +110,8 @@ impl Intents {
     ) -> Clearance {
         let mut keys = keys.into_iter().peekable();
         let point = keys.peek().map(|(key, _)| self.point_of(*key));
-        let Some((point, tag)) = point.and_then(|it| Some((it, self.tags.get(&it)?))) else {
+        let Some((point, tag)) = point.and_then(|point| Some((point, self.tags.get(&point)?)))
+        else {
             return Clearance::Proceed;
         };
         let is_hidden = keys.any(|(key, known)| {
@@ -154,7 +155,7 @@ impl Intents {
         read: impl Iterator<Item = Version>,
     ) -> Vec<Version> {
         let Some(tag) = self.tag(point) else { return Vec::new() };
-        let mut versions = Vec::from_iter(read.filter(|it| tag.hides(*it)));
+        let mut versions = Vec::from_iter(read.filter(|version| tag.hides(*version)));
         versions.sort_unstable();
         versions.dedup();
         versions
@@ -249,7 +250,8 @@ impl Intents {
         operations: &mut Operations,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let (mut next, mut further) = (Some(version), Vec::new());
+        let mut next = Some(version);
+        let mut further = Vec::new();
         while let Some(version) = next.take().or_else(|| further.pop()) {
             if !self.is_undecided(point, version) {
                 continue;
@@ -265,7 +267,9 @@ impl Intents {
                     send_commit(*node, intent.first_key(), version, topology, turn.effects);
                 }
             }
-            further.extend(intent.predecessors.iter().filter(|it| self.is_undecided(point, **it)));
+            further.extend(
+                intent.predecessors.iter().filter(|earlier| self.is_undecided(point, **earlier)),
+            );
         }
     }
 

@@ -45,10 +45,18 @@ impl Evidence {
 
     /// The sightings of the keys of an inquiry, each up to its version.
     pub(super) fn about(&self, entries: &[u8]) -> Vec<Sighting> {
-        let keys = BTreeMap::from_iter(Entry::all(entries).map(|it| (self.hash(it.key), it.known)));
+        let keys = BTreeMap::from_iter(
+            Entry::all(entries).map(|entry| (self.hash(entry.key), entry.known)),
+        );
         let is_wanted = |(hash, sighting): &&(u64, Sighting)| {
             keys.get(hash).is_some_and(|newest| sighting.version <= *newest)
         };
-        self.sightings.iter().rev().filter(is_wanted).map(|it| it.1).take(REPORTED_MAX).collect()
+        self.sightings
+            .iter()
+            .rev()
+            .filter(is_wanted)
+            .map(|(_, sighting)| *sighting)
+            .take(REPORTED_MAX)
+            .collect()
     }
 }

@@ -36,8 +36,10 @@ pub(crate) struct Inquiry {
 
 impl Inquiry {
     pub(crate) fn new(ticket: u64, tag: &TagIntents) -> Self {
-        let written = tag.iter().flat_map(|it| it.keys.iter().map(|(key, _)| (key, it.version)));
-        let (mut newest, mut entries) = (BTreeMap::new(), Vec::new());
+        let written =
+            tag.iter().flat_map(|intent| intent.keys.iter().map(|(key, _)| (key, intent.version)));
+        let mut newest = BTreeMap::new();
+        let mut entries = Vec::new();
         newest.extend(written);
         for (key, version) in &newest {
             Entry { key: key.get(), known: *version, record: None }.write(&mut entries);
@@ -72,8 +74,10 @@ impl Intents {
     pub(crate) fn next_recovery(&self, now: Instant) -> Option<Instant> {
         let calm = self.tags().filter(|(_, tag)| !tag.is_in_doubt);
         let deadlines = calm.flat_map(|(_, tag)| tag.iter()).filter_map(|intent| intent.deadline);
-        let rounds =
-            self.inquiries.values().map(|it| if it.has_news { now } else { it.next_round });
+        let rounds = self
+            .inquiries
+            .values()
+            .map(|inquiry| if inquiry.has_news { now } else { inquiry.next_round });
         deadlines.chain(rounds).min()
     }
 
@@ -151,7 +155,7 @@ impl Intents {
         }
         let point = self.point_of(key);
         let held = turn.held_version(key);
-        if self.get_mut(point, held).is_none_or(|it| it.coordinator == from.node) {
+        if self.get_mut(point, held).is_none_or(|intent| intent.coordinator == from.node) {
             return false;
         }
         if base == held {

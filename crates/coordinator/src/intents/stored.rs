@@ -54,7 +54,7 @@ impl IntentParts {
             let (first, (version, _)) = &parts[0];
             let bytes: Vec<u8> = parts.iter().flat_map(|(_, (_, value))| value).copied().collect();
             let intent = Intent::decode(*version, &bytes);
-            match intent.filter(|it| it.part_key(0, pinned).as_ref() == Some(first)) {
+            match intent.filter(|intent| intent.part_key(0, pinned).as_ref() == Some(first)) {
                 Some(intent) => intents.push(Intent { stored_parts: parts.len() as u32, ..intent }),
                 None => parts.iter().for_each(|(key, _)| store.forget(key.get(), *version)),
             }
@@ -66,7 +66,8 @@ impl IntentParts {
 impl Intent {
     /// Returns the key of a part, or `None` if the tag leaves no space for the rest of the key.
     fn part_key(&self, part: u32, pinned: Databases) -> Option<KeyBuf> {
-        let (first, version) = (self.first_key(), self.version.0.to_be_bytes());
+        let first = self.first_key();
+        let version = self.version.0.to_be_bytes();
         let tag = first.tag(pinned);
         let bytes = [b"{", tag, b"}", &version, &part.to_be_bytes(), INTENT_SUFFIX].concat();
         let key = KeyBuf { database: first.database, bytes };
@@ -119,16 +120,16 @@ impl Intent {
     fn decode(version: Version, bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         let format =
-            reader.u8().ok().filter(|it| (FORMAT_PLAIN..=FORMAT_WITH_UNDO).contains(it))?;
+            reader.u8().ok().filter(|format| (FORMAT_PLAIN..=FORMAT_WITH_UNDO).contains(format))?;
         let coordinator = NodeKey(reader.u64().ok()?);
         let witnesses = read_rows(&mut reader, |[node, boot]| (NodeKey(node), Boot(boot))).ok()?;
         let predecessors = read_rows(&mut reader, |[version]| Version(version)).ok()?;
         let keys: Vec<_> = (0..reader.u32().ok().filter(|count| *count > 0)?)
             .map(|_| Some((reader.key().ok()?.into(), Version(reader.u64().ok()?))))
             .collect::<Option<_>>()?;
-        let undo = reader
-            .longs()
-            .map(|it| Some(UndoRecord::loaded(&read_record(&mut Reader::new(it.ok()?)).ok()?)));
+        let undo = reader.longs().map(|bytes| {
+            Some(UndoRecord::loaded(&read_record(&mut Reader::new(bytes.ok()?)).ok()?))
+        });
         let undo: Vec<_> = undo.collect::<Option<_>>()?;
         (undo.len() == if format == FORMAT_WITH_UNDO { keys.len() } else { 0 }).then_some(())?;
         Some(Self {

@@ -92,9 +92,10 @@ impl LocalReplica {
         turn: &mut Turn<'_, S, O>,
     ) {
         let request = codec::decode_request(&task.request).expect("checked at first");
-        let (key, prior) = (task.key.get(), task.prior.get());
+        let key = task.key.get();
+        let prior = task.prior.get();
         let mut draft = Draft::new(prior.version);
-        draft.add((&request.operation, &task.response), prior.is_collection(), turn.store);
+        draft.add(&request.operation, &task.response, prior.is_collection(), turn.store);
         if let Some(written) = self.attempts.replicate(key, turn.store, turn.now) {
             self.remember(key, &draft.in_place_of(written), settings, turn.now);
         }

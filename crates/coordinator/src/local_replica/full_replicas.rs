@@ -71,12 +71,16 @@ impl FullReplicas {
         now: Instant,
     ) -> MemoryPressure {
         let notice_of = |(node, _)| self.peers.get(&topology.peer(node, key)?);
-        let (point, has_groups) =
-            (topology.point_of(key), topology.view().is_some_and(|it| it.roster().spreads_log()));
+        let point = topology.point_of(key);
+        let has_groups = topology.view().is_some_and(|it| it.roster().spreads_log());
         let members =
             if has_groups { topology.present_in_group(point) } else { topology.members(point) };
         let notices = members.into_iter().filter_map(notice_of);
-        notices.filter(|(_, until)| *until > now).map(|it| it.0).max().unwrap_or_default()
+        notices
+            .filter(|(_, until)| *until > now)
+            .map(|(pressure, _)| *pressure)
+            .max()
+            .unwrap_or_default()
     }
 }
 

@@ -42,7 +42,8 @@ impl LocalReplica {
         self.set_recovery_metadata(Arc::new(recovery_metadata.clone()));
         // The write-ahead log may hold versions from a faster clock that arrived after the recovery
         // metadata was last saved.
-        let (mut cursor, mut newest) = (Some(0), recovery_metadata.version_bound());
+        let mut cursor = Some(0);
+        let mut newest = recovery_metadata.version_bound();
         while let Some(from) = cursor {
             cursor = turn.store.scan(from, SCAN_STEP, turn.now, &mut |scanned| {
                 newest = newest.max(scanned.record.version);

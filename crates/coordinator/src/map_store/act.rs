@@ -205,8 +205,8 @@ impl Act<'_> {
                     StoreMode::Append => [&value[..], body].concat(),
                     _ => [body, &value[..]].concat(),
                 };
-                (new.deadline, new.flags) =
-                    (old.deadline, if old.is_placeholder() { 0 } else { old.flags });
+                new.deadline = old.deadline;
+                new.flags = if old.is_placeholder() { 0 } else { old.flags };
             } else if older {
                 new.deadline = old.deadline;
                 new.marks |= Marks::STALE_BIT | old.marks & Marks::WON_BIT;

@@ -77,7 +77,8 @@ impl RangeTransfers {
         let is_available = |member: &RosterMember| {
             view.is_on_ring(member) && peers.is_alive(member.key, member.boot)
         };
-        let (mut is_released, mut has_restarted) = (true, false);
+        let mut is_released = true;
+        let mut has_restarted = false;
         for transfer in transfers {
             let source = transfer.before.index_of(from.node, facts.boot);
             let Some(source) = source.filter(|it| transfer.source(*it) == Source::Missing) else {
@@ -92,8 +93,9 @@ impl RangeTransfers {
             let remains = |node: &NodeIndex| is_available(before.member(*node));
             if node_synced_since.is_some_and(|epoch| epoch <= before.epoch())
                 && !transfer.is_optional(source)
-                && (transfer.incomplete_ranges(me, boot, copies))
-                    .all(|it| !it.nodes.contains(&source) || it.nodes.iter().any(remains))
+                && (transfer.incomplete_ranges(me, boot, copies)).all(|holders| {
+                    !holders.nodes.contains(&source) || holders.nodes.iter().any(remains)
+                })
             {
                 Arc::make_mut(transfer).accept_sync(source, view);
                 self.pulls.retain(|pull| {
@@ -102,9 +104,10 @@ impl RangeTransfers {
                 has_restarted = true;
             }
             // Without a sync the other sources do not suffice: one of them may yet stop or crash.
-            let is_spare = |it| transfer.is_optional(source) && transfer.can_finish(&it, remains);
+            let is_spare =
+                |holders| transfer.is_optional(source) && transfer.can_finish(&holders, remains);
             is_released &= (transfer.incomplete_ranges(me, boot, copies))
-                .all(|it| !it.nodes.contains(&source) || is_spare(it));
+                .all(|holders| !holders.nodes.contains(&source) || is_spare(holders));
         }
         if has_restarted {
             self.on_liveness(shared, turn);

@@ -60,7 +60,8 @@ impl RangeTransfers {
         turn: &mut Turn<'_, S, O>,
     ) {
         let now = turn.now;
-        for pull in self.pulls.iter_mut().filter(|it| it.due <= now && !it.awaited.is_empty()) {
+        for pull in self.pulls.iter_mut().filter(|pull| pull.due <= now && !pull.awaited.is_empty())
+        {
             pull.due = now.after(super::ASK_AGAIN_AFTER);
             for (key, version) in &pull.awaited {
                 let lead = CatchUpTarget::of(pull.source(), *version);
@@ -106,7 +107,7 @@ impl RangeTransfers {
         }
         // A pull that ends may remove other pulls.
         for named in ready {
-            if let Some(at) = self.pulls.iter().position(|it| (it.epoch, it.node) == named) {
+            if let Some(at) = self.pulls.iter().position(|pull| (pull.epoch, pull.node) == named) {
                 self.advance(at, shared, turn);
             }
         }

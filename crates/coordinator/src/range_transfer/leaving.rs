@@ -53,7 +53,8 @@ struct Reply {
 impl RangeTransfers {
     /// The current epoch, if this node is stopping and no live node depends on this core.
     pub(crate) fn released_epoch(&self, topology: &Topology) -> Option<u64> {
-        let (leaving, view) = (self.leaving.as_ref()?, topology.view()?);
+        let leaving = self.leaving.as_ref()?;
+        let view = topology.view()?;
         // A member may have returned since the last step.
         let is_released = leaving.is_released && leaving.is_released_by(&live_cores(topology));
         (is_released && leaving.stamp == view.stamp()).then(|| view.epoch())
@@ -129,7 +130,8 @@ impl RangeTransfers {
             }
             LeaveMessage::Release { stamp, synced_since } => {
                 let is_released = self.release(from, synced_since, shared, turn);
-                let (settled, is_synced) = (self.settled, synced_since.is_some());
+                let settled = self.settled;
+                let is_synced = synced_since.is_some();
                 let reply = LeaveMessage::ReleaseReply { stamp, settled, is_synced, is_released };
                 send(from, reply, turn.effects);
             }
@@ -217,8 +219,8 @@ fn can_sync(topology: &Topology) -> bool {
         return false;
     };
     let mut members = placement.view.roster().members().iter();
-    members.all(|it| it.is_replaced() || topology.peers.is_alive(it.key, it.boot))
-        && placement.transfers.iter().all(|it| it.can_be_abandoned(me, boot, copies))
+    members.all(|member| member.is_replaced() || topology.peers.is_alive(member.key, member.boot))
+        && placement.transfers.iter().all(|transfer| transfer.can_be_abandoned(me, boot, copies))
 }
 
 fn send(to: Peer, message: LeaveMessage<'_>, effects: &mut impl Effects) {

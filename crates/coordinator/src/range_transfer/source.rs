@@ -64,7 +64,8 @@ impl RangeTransfers {
             }
         };
         let Some(out) = turn.effects.buffer_for(from) else { return };
-        let (store, now) = (&mut *turn.store, turn.now);
+        let store = &mut *turn.store;
+        let now = turn.now;
         let position = self.divisions.position(epoch, cursor, now, || {
             let mut used = Vec::with_capacity(SAMPLE);
             store.scan(0, SAMPLE, now, &mut |scanned: Scanned<'_>| used.push(scanned.used));
@@ -98,7 +99,8 @@ impl RangeTransfers {
 /// Estimates from a sample the bytes on a link of the records that another node `wants`.
 fn estimate(store: &mut impl Records, now: Instant, wants: impl Fn(Key<'_>) -> bool) -> u64 {
     const AROUND_BYTES: usize = 24;
-    let (mut seen, mut bytes) = (0, 0);
+    let mut seen = 0;
+    let mut bytes = 0;
     store.scan(0, SAMPLE, now, &mut |Scanned { key, record, .. }: Scanned<'_>| {
         seen += 1;
         if wants(key) {

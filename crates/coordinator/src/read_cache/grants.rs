@@ -135,9 +135,9 @@ impl ReadCache {
     #[inline]
     pub(crate) fn delays_reply(&mut self, task: &Task, now: Instant) -> bool {
         now < self.grants.until
-            && task
-                .keys()
-                .any(|key| self.grants.live(key, now).is_some_and(|it| it.revocation.is_some()))
+            && task.keys().any(|key| {
+                self.grants.live(key, now).is_some_and(|grant| grant.revocation.is_some())
+            })
     }
 
     /// Like `delays_reply`, and has the end of each revocation resume `task`.
@@ -214,8 +214,8 @@ impl ReadCache {
         turn: &mut Turn<'_, S, O>,
     ) {
         let LeaseMessage::Lease { ticket, stamp, duration, known, key } = *request else { return };
-        let (point, has_groups) =
-            (shared.topology.point_of(key), shared.settings.mode() == Mode::ShardedStore);
+        let point = shared.topology.point_of(key);
+        let has_groups = shared.settings.mode() == Mode::ShardedStore;
         if stamp != shared.topology.stamp()
             || has_groups && !shared.topology.leading.serves(point)
             || duration > LEASE_MAX
@@ -224,7 +224,8 @@ impl ReadCache {
         {
             return;
         }
-        let (length, uptime) = (stretched(duration) + MARGIN, turn.effects.uptime());
+        let length = stretched(duration) + MARGIN;
+        let uptime = turn.effects.uptime();
         let until = turn.effects.present_time(turn.now).after(length);
         let record = shared.replica.attempts().disclose(key, turn.store, turn.now);
         let record = record.unwrap_or(Record::deleted(Version::NONE));

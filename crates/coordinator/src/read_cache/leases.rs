@@ -143,7 +143,9 @@ impl ReadCache {
         let Origin::Client(requester) = task.asked.origin else {
             unreachable!("only clients queue")
         };
-        let (key, now, settings) = (task.key.get(), turn.now, shared.settings.leases);
+        let key = task.key.get();
+        let now = turn.now;
+        let settings = shared.settings.leases;
         let idle_since = now.before(2 * settings.duration);
         let Some(lease) = self.leases.of(key, idle_since) else { return false };
         lease.reads = lease.reads.saturating_add(1);
@@ -151,7 +153,9 @@ impl ReadCache {
         let period = settings.duration / if lease.request.is_some() { 1 } else { 2 };
         if now.since(lease.since) >= period {
             let is_worth_it = lease.reads >= settings.reads_min && lease.since >= idle_since;
-            (lease.reads, lease.since, lease.request) = (0, now, None);
+            lease.reads = 0;
+            lease.since = now;
+            lease.request = None;
             if is_worth_it {
                 if !is_locked {
                     self.ask_for_lease(task, shared, turn);
@@ -187,7 +191,8 @@ impl ReadCache {
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let (key, point) = (task.key.get(), task.asked.point);
+        let key = task.key.get();
+        let point = task.asked.point;
         let members = shared.topology.members(point);
         let is_replica = shared.topology.is_among(&members);
         let others = members.iter().filter(|(node, _)| *node != shared.topology.me);
@@ -209,8 +214,10 @@ impl ReadCache {
             newest.set(&own);
         }
         let lease = self.leases.by_key.get_mut(key).expect("it is being read");
-        let (ticket, stamp) = (shared.clock.next(turn.now).0, shared.topology.stamp());
-        let (duration, known) = (shared.settings.leases.duration, lease.record.version());
+        let ticket = shared.clock.next(turn.now).0;
+        let stamp = shared.topology.stamp();
+        let duration = shared.settings.leases.duration;
+        let known = lease.record.version();
         for (node, _) in others.clone() {
             let to = shared.topology.peer(*node, key).expect("it is present");
             let Some(out) = turn.effects.request_buffer(to, 0).open() else { return };

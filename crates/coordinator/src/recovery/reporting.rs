@@ -27,14 +27,14 @@ pub(crate) fn send_report<S: Records, O: Effects>(
     let point = shared.topology.point_of(first);
     let mut report = ReplicaReport { stamp: shared.topology.stamp(), ..ReplicaReport::default() };
     let is_lacking = |key| transfers.must_fetch_key(key, point, 0..u64::MAX, shared.topology, turn);
-    if Entry::all(entries).map(|it| it.key).all(is_lacking) {
+    if Entry::all(entries).map(|entry| entry.key).all(is_lacking) {
         add_sources(point, &mut report, shared);
     }
     report.sightings = shared.intents.sightings_of(entries);
     let tag = shared.intents.tag(point);
     let bases = tag.map(|tag| tag.bases()).unwrap_or_default();
-    let held = tag.iter().flat_map(|tag| tag.iter()).filter(|it| !it.is_discarded);
-    report.intents.extend(held.map(|it| it.version));
+    let held = tag.iter().flat_map(|tag| tag.iter()).filter(|intent| !intent.is_discarded);
+    report.intents.extend(held.map(|intent| intent.version));
     for Entry { key, .. } in Entry::all(entries) {
         // The asking node may restore its record from this one, so it must not be undone.
         shared.replica.attempts().expose(key);

@@ -69,7 +69,9 @@ impl Tally<'_> {
     }
 
     fn states(&self, key: &KeyBuf) -> impl Iterator<Item = (NodeKey, KeyReport)> {
-        self.respondents.iter().filter_map(|it| Some((it.node, self.state(it.report?.1, key))))
+        self.respondents
+            .iter()
+            .filter_map(|respondent| Some((respondent.node, self.state(respondent.report?.1, key))))
     }
 
     /// The witnesses of `intent`, each with the incarnation that was sent the write.
@@ -92,11 +94,12 @@ impl Tally<'_> {
 
     /// Whether a node has committed `intent`, or has a record of it without being a witness.
     fn was_seen_committed(&self, intent: &Intent) -> bool {
-        let is_outsider =
-            |node| node != self.me.0 && intent.witnesses.iter().all(|it| it.0 != node);
+        let is_outsider = |node| {
+            node != self.me.0 && intent.witnesses.iter().all(|(witness, _)| *witness != node)
+        };
         let from = self.sightings.range(Sighting { version: intent.version, holder: None }..);
-        from.take_while(|it| it.version == intent.version)
-            .any(|it| it.holder.is_none_or(is_outsider))
+        from.take_while(|sighting| sighting.version == intent.version)
+            .any(|sighting| sighting.holder.is_none_or(is_outsider))
     }
 
     /// Whether every node that can still report has done so.
@@ -142,8 +145,10 @@ impl Tally<'_> {
             return if coordinator.holds(intent) { Ruling::Wait } else { Ruling::Discard };
         }
         // A witness may have applied the transaction, and then lost it or handed it on.
-        let has_other_view = |it: &Respondent<'_>| {
-            it.report.is_some_and(|(boot, its)| it.replica == Some(boot) && its.stamp != self.stamp)
+        let has_other_view = |respondent: &Respondent<'_>| {
+            respondent.report.is_some_and(|(boot, its)| {
+                respondent.replica == Some(boot) && its.stamp != self.stamp
+            })
         };
         if !self.is_complete() || self.respondents.iter().any(has_other_view) {
             return Ruling::Wait;
@@ -160,11 +165,11 @@ impl Tally<'_> {
     /// could not be rolled back alone.
     fn has_conflict_in_chain(&self, intent: &Intent, later: &[Intent]) -> bool {
         let mut chain = BTreeSet::from([intent.version]);
-        let mut successors = later.iter().filter(|it| {
-            it.predecessors.iter().any(|version| chain.contains(version))
-                && chain.insert(it.version)
+        let mut successors = later.iter().filter(|successor| {
+            successor.predecessors.iter().any(|version| chain.contains(version))
+                && chain.insert(successor.version)
         });
-        self.has_conflict(intent) || successors.any(|it| self.has_conflict(it))
+        self.has_conflict(intent) || successors.any(|successor| self.has_conflict(successor))
     }
 
     /// Whether a replica without `intent` has a write of its keys that the intent has not seen, or
@@ -186,11 +191,11 @@ impl Tally<'_> {
             holders.chain([self.me]).any(|holder| holder == *source)
         };
         // A restarted node is no replica until it has been admitted and has copied the keys.
-        let can_miss_it = |it: &&Respondent<'_>| {
-            it.report.is_some_and(|(boot, report)| {
+        let can_miss_it = |respondent: &&Respondent<'_>| {
+            respondent.report.is_some_and(|(boot, report)| {
                 let others = report.sources.iter().filter(|source| !is_holder(source)).count();
-                it.replica == Some(boot)
-                    && !it.holds(intent)
+                respondent.replica == Some(boot)
+                    && !respondent.holds(intent)
                     && others >= report.sources_needed.into()
             })
         };
@@ -200,13 +205,15 @@ impl Tally<'_> {
     /// Whether a discarded intent provably had no effect, so that its request can be executed again.
     /// Otherwise it may have committed before later writes replaced all of its records.
     pub(super) fn has_aborted(&self, intent: &Intent) -> bool {
-        let never_applied = |it: &Respondent<'_>, boot| {
-            let Some((_, report)) = it.report.filter(|(sender, _)| *sender == boot) else {
+        let never_applied = |respondent: &Respondent<'_>, boot| {
+            let Some((_, report)) = respondent.report.filter(|(sender, _)| *sender == boot) else {
                 return false;
             };
             intent.keys.iter().any(|(key, _)| match self.state(report, key).decided {
                 // A record can also be missing because it was evicted or handed on.
-                Version::NONE => self.bases[key] == Version::NONE && it.replica == Some(boot),
+                Version::NONE => {
+                    self.bases[key] == Version::NONE && respondent.replica == Some(boot)
+                }
                 decided => decided < intent.version,
             })
         };
@@ -234,7 +241,8 @@ impl Tally<'_> {
         rounds: u32,
     ) -> Option<Replacement> {
         let reported = self.states(key).map(|(_, it)| it.decided).max().unwrap_or(Version::NONE);
-        let (undo, (node, available)) = (self.undo.get(key), self.source(key));
+        let undo = self.undo.get(key);
+        let (node, available) = self.source(key);
         // A newer write may have replaced a committed intent, whose quorum includes this core.
         // Outdated undo data must not get a new version, or it would hide the newer record.
         let may_be_outdated =

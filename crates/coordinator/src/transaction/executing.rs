@@ -93,7 +93,9 @@ impl StepRunner<'_> {
         turn: &mut Turn<'_, S, O>,
     ) -> Result<(), Refusal> {
         let bytes_max = self.settings.transaction_bytes_max;
-        let (mut expected, mut bytes, mut found) = (ReplySizeEstimate::default(), 0, Vec::new());
+        let mut expected = ReplySizeEstimate::default();
+        let mut bytes = 0;
+        let mut found = Vec::new();
         for TransactionStep { role, request } in TransactionStep::read_all(list).flatten() {
             let key = request.full_key();
             self.replica.attempts().expose(key);
@@ -197,13 +199,14 @@ impl StepRunner<'_> {
         let key = request.full_key();
         let at = match work.transaction.place_of(key) {
             Ok(at) => at,
-            Err(rank) => self.discover(is_trial, work, (rank, key), turn)?,
+            Err(rank) => self.discover(is_trial, work, rank, key, turn)?,
         };
         let state = &mut work.transaction.keys[at];
         if !std::mem::replace(&mut state.is_used, true) {
             self.replica.attempts().expose(key);
         }
-        let (start, bytes_before) = (responses.len(), state.undo_bytes());
+        let start = responses.len();
+        let bytes_before = state.undo_bytes();
         let mut is_put_off = false;
         if request.operation.may_change() {
             let frees_first =
@@ -228,7 +231,7 @@ impl StepRunner<'_> {
             turn.store.allow_overdraft(false);
             is_put_off = self.growth.end_write(self.writer, self.topology, turn.store);
             let draft = state.draft.get_or_insert_with(|| Draft::new(state.known));
-            draft.add((&request.operation, &responses[start..]), had_collection, turn.store);
+            draft.add(&request.operation, &responses[start..], had_collection, turn.store);
             let bytes_max = self.settings.transaction_bytes_max;
             draft.limit(bytes_max, bytes_max / FRESH_PART);
             state.is_written |= turn.held_version(key) == work.version;
@@ -262,10 +265,12 @@ impl StepRunner<'_> {
         &mut self,
         is_trial: &mut bool,
         work: &mut Work<'_>,
-        (rank, key): (usize, Key<'_>),
+        rank: usize,
+        key: Key<'_>,
         turn: &mut Turn<'_, S, O>,
     ) -> Result<usize, Refusal> {
-        let (transaction, pinned) = (&mut *work.transaction, self.settings.pinned);
+        let transaction = &mut *work.transaction;
+        let pinned = self.settings.pinned;
         if key.tag(pinned) != transaction.keys[0].key.get().tag(pinned) {
             return Err(Refusal::OtherTag);
         }

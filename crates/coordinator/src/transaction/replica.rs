@@ -157,7 +157,7 @@ impl Participant<'_> {
             return intents.clear_message(from, bytes, keys, settings, turn);
         };
         let mut written = Entry::all(entries).filter(|entry| entry.record.is_some());
-        if written.any(|it| intents.would_bury(from, it.key, it.known, timers, turn)) {
+        if written.any(|entry| intents.would_bury(from, entry.key, entry.known, timers, turn)) {
             return Clearance::Refuse;
         }
         let tag = Entry::all(entries).next().and_then(|first| intents.tag_of(first.key));
@@ -251,7 +251,8 @@ impl Participant<'_> {
         entries: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        let (to, Shared { settings, topology, intents, .. }) = (pass.from, &mut self.shared);
+        let to = pass.from;
+        let Shared { settings, topology, intents, .. } = &mut self.shared;
         match (&pass.stage, pass.operation) {
             (&PassStage::Judging { is_behind: false, state, .. }, _) => {
                 match state {
@@ -296,9 +297,11 @@ impl Participant<'_> {
     ) {
         let Shared { settings, topology, timers, replica, intents, .. } = &mut self.shared;
         let written = Entry::all(entries).filter(|entry| entry.record.is_some());
-        let base_of = |it: Entry<'_>| (it.key.into(), it.known.max(turn.held_version(it.key)));
+        let base_of =
+            |entry: Entry<'_>| (entry.key.into(), entry.known.max(turn.held_version(entry.key)));
         let keys: Vec<(KeyBuf, _)> = written.map(base_of).collect();
-        let Some(point) = Entry::all(entries).next().map(|it| topology.point_of(it.key)) else {
+        let Some(point) = Entry::all(entries).next().map(|first| topology.point_of(first.key))
+        else {
             return;
         };
         let is_repeated = keys.iter().any(|(_, base)| *base == version);
@@ -317,7 +320,8 @@ impl Participant<'_> {
                 .map(|(key, _)| UndoRecord::keep(key.get(), turn.store, turn.now))
                 .collect(),
             keys,
-            predecessors: intents.undecided_among(point, Entry::all(entries).map(|it| it.known)),
+            predecessors: intents
+                .undecided_among(point, Entry::all(entries).map(|entry| entry.known)),
             needs_staging,
             deadline: Some(turn.now.after(timeout)),
             stored_parts: 0,
@@ -372,7 +376,8 @@ impl Participant<'_> {
     ) -> bool {
         let Some(record) = record.map(|record| record.at(turn.now)) else { return false };
         let held = turn.store.read(key, turn.now);
-        let lacks = SentDelta::of(&record).map_or(record.is_large(), |it| !it.fits(held.as_ref()));
+        let lacks =
+            SentDelta::of(&record).map_or(record.is_large(), |delta| !delta.fits(held.as_ref()));
         let newest = held.map_or(Version::NONE, |held| held.version);
         let is_behind =
             lacks && record.version > newest.max(self.shared.replica.flushes().upto(key.database));
@@ -397,7 +402,8 @@ impl Participant<'_> {
         slice: &mut Slice,
         turn: &mut Turn<'_, S, O>,
     ) -> Option<WriteOutcome> {
-        let (is_first, mut bytes) = (*repeated == 0, Vec::new());
+        let is_first = *repeated == 0;
+        let mut bytes = Vec::new();
         // A slice has several parts, since a short command may take long.
         let part_bytes = self.shared.settings.slice_work * ARGUMENT_BYTES_PER_WORK / 8;
         let (part, next) = SentDelta::part_of(record, *repeated, part_bytes, &mut bytes);

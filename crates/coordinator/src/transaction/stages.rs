@@ -87,7 +87,8 @@ impl Run {
     }
 
     fn enter(&mut self, stage: RunStage) {
-        (self.stage, self.at) = (stage, 0);
+        self.stage = stage;
+        self.at = 0;
     }
 
     /// Prepares a further slice. The run is undone if the store must be consistent at once, if it
@@ -116,7 +117,8 @@ impl Run {
         match self.stage {
             // Skip the keys: any changes that they record from an earlier run are already undone.
             RunStage::Preparing => {
-                (self.stage, self.at) = (RunStage::Restoring(refusal), usize::MAX)
+                self.stage = RunStage::Restoring(refusal);
+                self.at = usize::MAX;
             }
             RunStage::Executing | RunStage::Collecting => {
                 turn.store.end_checkpoints(true, turn.now);
@@ -292,7 +294,8 @@ impl StepRunner<'_> {
                 || self.replica.promise_against(key.get(), work.version).is_some());
         run.has_newer_records |= version != *known;
         run.value_bytes += held.map_or(0, |held| held.value_bytes);
-        (*known, *is_used) = (version, false);
+        *known = version;
+        *is_used = false;
     }
 
     fn end_preparation<S: Records, O: Effects>(
@@ -344,7 +347,9 @@ impl StepRunner<'_> {
     ) -> Result<(), Refusal> {
         let Transaction { keys, entries, .. } = &mut *work.transaction;
         let KeyState { key, known, is_written, draft, .. } = &keys[at];
-        let (key, known, before) = (key.get(), *known, entries.len());
+        let key = key.get();
+        let known = *known;
+        let before = entries.len();
         let mut record = None;
         if *is_written {
             // The record may have been evicted since it was written.

@@ -42,7 +42,8 @@ impl Coordinator {
     /// Lets the replicas that have applied a write count for the earlier blind writes that it
     /// includes.
     pub(super) fn share_acks(&mut self, task: &Task, write: &mut Write) {
-        let (version, is_blind) = (write.version, task.is_blind_write);
+        let version = write.version;
+        let is_blind = task.is_blind_write;
         let blind_writes = &mut self.replica.attempts().blind_writes;
         if blind_writes.is_empty()
             || !matches!(task.decision(), Decision::Unneeded | Decision::Committed)
@@ -58,9 +59,16 @@ impl Coordinator {
                     replica.state = State::Replied(Ack::Applied);
                 }
             }
-            let appliers =
-                write.replicas.iter().filter(|it| it.state == State::Replied(Ack::Applied));
-            blind_writes.record_applied(hash, version, is_blind, appliers.map(|it| it.node));
+            let appliers = write
+                .replicas
+                .iter()
+                .filter(|replica| replica.state == State::Replied(Ack::Applied));
+            blind_writes.record_applied(
+                hash,
+                version,
+                is_blind,
+                appliers.map(|replica| replica.node),
+            );
         }
     }
 

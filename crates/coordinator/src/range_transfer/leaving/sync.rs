@@ -85,7 +85,7 @@ impl FinalSync {
     }
 
     fn pending_keys(&self) -> usize {
-        self.records.len() + self.offers.values().map(|it| it.content.count).sum::<usize>()
+        self.records.len() + self.offers.values().map(|offer| offer.content.count).sum::<usize>()
     }
 
     /// Scans some records, and sends the messages that are due.
@@ -94,7 +94,8 @@ impl FinalSync {
         shared: &mut Shared<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let (now, stamp) = (turn.now, shared.topology.stamp());
+        let now = turn.now;
+        let stamp = shared.topology.stamp();
         if let Some(cursor) = self.cursor.filter(|_| self.pending_keys() < PENDING_KEYS_MAX) {
             self.scan(cursor, shared.topology, turn);
             shared.timers.bring_forward(Timer::Leaving, now);
@@ -106,7 +107,8 @@ impl FinalSync {
                 offer.due = now.after(RETRY_AFTER);
             }
         }
-        let (mut evicted, mut sent_bytes) = (Vec::new(), 0);
+        let mut evicted = Vec::new();
+        let mut sent_bytes = 0;
         for (&ticket, pending) in self.records.iter_mut().take(RECORDS_IN_FLIGHT_MAX) {
             if pending.due > now || sent_bytes >= SEND_BYTES {
                 continue;
@@ -130,7 +132,8 @@ impl FinalSync {
     }
 
     fn scan<S: Records, O>(&mut self, cursor: u64, topology: &Topology, turn: &mut Turn<'_, S, O>) {
-        let (mut offers, mut nodes) = (BTreeMap::<Peer, Offer>::new(), Vec::new());
+        let mut offers = BTreeMap::<Peer, Offer>::new();
+        let mut nodes = Vec::new();
         self.cursor = turn.store.scan(cursor, SCAN_STEP, turn.now, &mut |scanned| {
             if is_intent(scanned.key.bytes) {
                 return;
@@ -154,10 +157,11 @@ impl FinalSync {
     /// one replica that is still on the ring, if there is one. Replicas that are still copying the
     /// range lack most of it, so they are chosen only if no other remains.
     fn find_receivers(&self, key: Key<'_>, topology: &Topology, nodes: &mut Vec<NodeKey>) {
-        let (oldest, current) = (&self.views[0], &self.views[self.views.len() - 1]);
+        let oldest = &self.views[0];
+        let current = &self.views[self.views.len() - 1];
         let point = current.ring().point_of(topology.placed_as(key));
         let is_complete = |member: &RosterMember| oldest.holds(member.key, member.boot, point);
-        for view in self.views.iter().filter(|it| it.holds(topology.me, topology.boot, point)) {
+        for view in self.views.iter().filter(|view| view.holds(topology.me, topology.boot, point)) {
             let replicas = view.ring().replicas(point);
             let members = replicas.iter().map(|node| view.member(*node));
             let remaining = members.filter(|member| current.is_on_ring(member));
@@ -172,7 +176,8 @@ impl FinalSync {
 
     /// Queues the records of an offer that its receiver needs.
     pub(super) fn on_reply(&mut self, from: Peer, ticket: u64, needed: &[u8]) {
-        let matches = |it: &Pending<Offer>| it.to == from && it.content.count == needed.len();
+        let matches =
+            |offer: &Pending<Offer>| offer.to == from && offer.content.count == needed.len();
         if !self.offers.get(&ticket).is_some_and(matches) {
             return;
         }
@@ -201,7 +206,8 @@ pub(super) fn needed_entries<S: Records, O>(
     attempts: &mut UnconfirmedWrites,
     turn: &mut Turn<'_, S, O>,
 ) -> Result<Vec<u8>, CodecError> {
-    let (mut reader, mut needed) = (Reader::new(entries), Vec::new());
+    let mut reader = Reader::new(entries);
+    let mut needed = Vec::new();
     while reader.left() > 0 {
         let (key, version) = read_entry(&mut reader)?;
         // A newer record takes the place of the offered one, so it must not be rolled back.
