@@ -17,10 +17,10 @@
 use std::time::Duration;
 
 use crate::key_map::KeyMap;
-use crate::shared::Shared;
+use crate::local_replica::digest;
 use crate::store::{Records, Scanned};
 use crate::topology::Topology;
-use crate::{Effects, Timer, Turn};
+use crate::{Effects, Shared, Timer, Turn};
 use ringlane_cluster::message::NodeMessage;
 use ringlane_cluster_types::identity::Boot;
 use ringlane_cluster_types::link::Peer;
@@ -29,7 +29,6 @@ use ringlane_ring::Point;
 use ringlane_types::key::{Key, KeyBuf, is_intent};
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{Reader, Writer};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Segments of the hash ring.
 const SEGMENTS: usize = 64;
@@ -117,13 +116,6 @@ pub(crate) struct AntiEntropy {
     step_at: Instant,
     /// Tombstones before this version are on all replicas, which are about to drop them.
     released: Version,
-}
-
-/// What a record adds to the digest of its segment.
-pub(crate) fn digest(key: Key<'_>, version: Version) -> u64 {
-    // The top bits of a version are free: they are set only in the far future.
-    let database = u64::from(key.database.number()) << 60;
-    xxh3_64_with_seed(key.bytes, version.0 ^ database)
 }
 
 fn segment(point: Point) -> usize {

@@ -24,9 +24,8 @@ use std::time::Duration;
 
 use crate::key_map::KeyMap;
 use crate::replicas::{Replicas, State};
-use crate::shared::Shared;
 use crate::store::{Merged, Records};
-use crate::{Effects, Timer, Timers, Turn};
+use crate::{Effects, Shared, Timer, Timers, Turn};
 use exports::Export;
 use ringlane_cluster::message::WriteOutcome;
 use ringlane_cluster_types::link::Peer;

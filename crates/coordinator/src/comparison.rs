@@ -6,9 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::shared::Shared;
 use crate::store::Records;
-use crate::{Effects, Turn};
+use crate::{Effects, Shared, Turn};
 use ringlane_cluster::message::{MigrationMessage, NodeMessage};
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::version::Version;

@@ -6,8 +6,6 @@ use crate::operation::{Ending, Operation, Origin, Step, Task, Versioning};
 use crate::phase::{Commit, Congested, Phase};
 use crate::replica::reply_not_ready;
 use crate::serving::reply_forward;
-use crate::shared::shared;
-use crate::stale::read_stale;
 use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::ForwardOutcome;
@@ -89,9 +87,7 @@ impl Coordinator {
                 let needed = self.needed(task.asked.kind, task.asked.consistency);
                 Ending::Short { needed, reached: 0 }
             }
-            Ending::Short { .. } if read_stale(task, &self.tag_lock, &mut shared!(self), turn) => {
-                Ending::Executed
-            }
+            Ending::Short { .. } if self.read_stale(task, turn) => Ending::Executed,
             // The coordinator that was given up on may have executed it.
             Ending::Busy if matches!(task.versioning, Versioning::Repeated(_)) => Ending::Uncertain,
             Ending::Short { .. } | Ending::Busy if task.is_repeated() => Ending::Uncertain,

@@ -19,9 +19,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::shared::Shared;
 use crate::topology::Topology;
-use crate::{CHECK_EVERY, Effects, PeerTicket, Timer, Timers};
+use crate::{CHECK_EVERY, Effects, PeerTicket, Shared, Timer, Timers};
 use ringlane_cluster::message::NodeMessage;
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::identity::NodeKey;

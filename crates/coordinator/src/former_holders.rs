@@ -6,7 +6,6 @@
 //! counts for no quorum.
 
 use crate::operation::Task;
-use crate::shared::shared;
 use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster_types::mode::Mode;

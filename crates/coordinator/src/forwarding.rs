@@ -17,7 +17,7 @@
 use std::time::Duration;
 
 use crate::long_calls::holder_of;
-use crate::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
+use crate::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning, is_plain_delete};
 use crate::phase::{Forwarded, Phase};
 use crate::scheduler::hedging::may_be_hedged;
 use crate::stale::looks_further;
@@ -29,7 +29,7 @@ use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
-use ringlane_types::request::{Delete, Operation as Command, Response};
+use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
 /// A delete is retried after this long. An earlier retry would often race with an attempt that is
@@ -524,15 +524,6 @@ impl Coordinator {
             Recipient::Nobody => Step::End(Ending::Short { needed: 1, reached: 0 }),
         }
     }
-}
-
-/// Whether `task` is an unconditional delete with the configured consistency.
-pub(crate) fn is_plain_delete(task: &Task) -> bool {
-    let operation = codec::decode_request(&task.request).map(|request| request.operation);
-    // The deadline of a plain `md` has no effect.
-    let is_plain = |delete| Delete { deadline: None, ..delete } == Delete::default();
-    task.asked.consistency.is_configured()
-        && matches!(operation, Ok(Command::Delete(delete)) if is_plain(delete))
 }
 
 /// Encodes a response with a part of a long reply, and records `holder` in it as the source.

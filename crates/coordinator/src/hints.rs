@@ -27,7 +27,7 @@ const RESEND_AFTER: Duration = Duration::from_secs(2);
 
 /// The hints stored by one core.
 #[derive(Debug)]
-pub struct Hints {
+pub(crate) struct Hints {
     settings: HintSettings,
     queues: BTreeMap<NodeKey, Queue>,
     bytes: usize,
@@ -68,14 +68,14 @@ impl Hint {
 
 impl Hints {
     /// Creates an empty store with these bounds.
-    pub fn new(settings: HintSettings) -> Self {
+    pub(crate) fn new(settings: HintSettings) -> Self {
         assert!(settings.window > 0, "a hint could never be delivered");
         let counters = HintCounters::default();
         Self { settings, queues: BTreeMap::new(), bytes: 0, last_ticket: 0, counters }
     }
 
     /// Stores `record` for the replica `node`.
-    pub fn keep(&mut self, node: NodeKey, key: Key<'_>, record: &Record<'_>, now: Instant) {
+    pub(crate) fn keep(&mut self, node: NodeKey, key: Key<'_>, record: &Record<'_>, now: Instant) {
         let hint = Hint { key: key.into(), record: RecordBuf::copied(record), made: now };
         let queue = self.queues.entry(node).or_insert_with(Queue::new);
         if let Some(older) = queue.newest.get(key).copied() {
@@ -111,7 +111,7 @@ impl Hints {
 
     /// Visits the due hints for `node`: the rest of its window, or all of it again if it was not
     /// confirmed in time. Call only while `node` is reachable.
-    pub fn hand_over(
+    pub(crate) fn hand_over(
         &mut self,
         node: NodeKey,
         now: Instant,
@@ -138,7 +138,7 @@ impl Hints {
 
     /// The replica `node` has confirmed the hint with this ticket. Returns whether there was such a
     /// hint.
-    pub fn confirmed(&mut self, node: NodeKey, ticket: u64) -> bool {
+    pub(crate) fn confirmed(&mut self, node: NodeKey, ticket: u64) -> bool {
         let Some(queue) = self.queues.get_mut(&node) else { return false };
         let Some(hint) = queue.hints.remove(&ticket) else { return false };
         let named = queue.newest.remove(hint.key.get());
@@ -153,7 +153,7 @@ impl Hints {
     }
 
     /// Drops expired hints, and all hints for nodes that `still_wanted` rejects.
-    pub fn expire(&mut self, now: Instant, still_wanted: impl Fn(NodeKey) -> bool) {
+    pub(crate) fn expire(&mut self, now: Instant, still_wanted: impl Fn(NodeKey) -> bool) {
         let age_max = self.settings.age_max;
         for (node, queue) in &mut self.queues {
             let wanted = still_wanted(*node);
@@ -176,34 +176,34 @@ impl Hints {
     }
 
     /// Replicas with stored hints.
-    pub fn nodes(&self) -> impl Iterator<Item = NodeKey> {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeKey> {
         self.queues.keys().copied()
     }
 
     /// When hints for a reachable replica are due to be sent again.
-    pub fn next_deadline(&self, reachable: impl Fn(NodeKey) -> bool) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self, reachable: impl Fn(NodeKey) -> bool) -> Option<Instant> {
         let queues = self.queues.iter().filter(|(node, _)| reachable(**node));
         queues.filter_map(|(_, queue)| queue.resend_at).min()
     }
 
     /// Whether no hints are stored.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.queues.is_empty()
     }
 
     /// Number and bytes of stored hints.
-    pub fn size(&self) -> (usize, usize) {
+    pub(crate) fn size(&self) -> (usize, usize) {
         (self.queues.values().map(|queue| queue.hints.len()).sum(), self.bytes)
     }
 
     /// When the oldest stored hint was made.
-    pub fn oldest(&self) -> Option<Instant> {
+    pub(crate) fn oldest(&self) -> Option<Instant> {
         let first = |queue: &Queue| queue.hints.first_key_value().map(|(_, hint)| hint.made);
         self.queues.values().filter_map(first).min()
     }
 
     /// Outcomes since startup.
-    pub fn counters(&self) -> HintCounters {
+    pub(crate) fn counters(&self) -> HintCounters {
         self.counters
     }
 }

@@ -28,7 +28,7 @@ mod evidence;
 mod inquiry;
 mod stored;
 
-pub(crate) use commit::{Clearance, needs_staging};
+pub(crate) use commit::needs_staging;
 pub(crate) use inquiry::Inquiry;
 pub(crate) use stored::IntentParts;
 

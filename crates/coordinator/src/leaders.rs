@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use crate::chains::may_go;
 use crate::leading::{GroupQuorums, LedGroup};
-use crate::migration::carry_over;
-use crate::operation::{Dispatch, Ending, Kind, Operation, Origin, Step, Task};
+use crate::operation::{Dispatch, Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use crate::phase::{Forwarded, Phase};
-use crate::shared::shared;
-use crate::stale::{accepts_stale, is_impatient, looks_further, read_stale};
+use crate::stale::{accepts_stale, is_impatient, looks_further};
 use crate::store::Records;
 use crate::{CHECK_EVERY, Coordinator, Effects, Members, Timer, Turn};
 use ringlane_cluster::manager_notice::ManagerNotice;
@@ -57,12 +55,6 @@ pub(crate) fn is_left_to_log(notice: &ManagerNotice) -> bool {
 }
 
 impl Coordinator {
-    /// The mode in which this core runs now.
-    #[inline]
-    pub fn mode(&self) -> Mode {
-        self.settings.mode()
-    }
-
     /// Whether it belongs to a sharded store, or could after a migration.
     #[inline]
     pub fn may_have_groups(&self) -> bool {
@@ -286,7 +278,7 @@ impl Coordinator {
         task.reads_any_replica = true;
         if task.chain.predecessor.is_some() {
             return Step::Wait;
-        } else if read_stale(task, &self.tag_lock, &mut shared!(self), turn) {
+        } else if self.read_stale(task, turn) {
             return Step::End(Ending::Executed);
         }
         let members = self.topology.present_in_group(task.asked.point);
@@ -337,5 +329,19 @@ impl Coordinator {
             return Step::Route;
         }
         Step::Wait
+    }
+}
+
+/// Prepares a `task` that may have begun under the coordinators for a leader. Returns its end if it cannot go on.
+#[inline]
+fn carry_over(task: &mut Task) -> Option<Ending> {
+    match (task.versioning, task.asked.origin) {
+        (_, Origin::Message(_)) => Some(Ending::NotBegun),
+        _ if !task.is_unapplied() => Some(Ending::Uncertain),
+        (Versioning::Fixed(_), Origin::Node(..)) => Some(Ending::NotBegun),
+        _ => {
+            task.versioning = Versioning::ByCoordinator;
+            None
+        }
     }
 }

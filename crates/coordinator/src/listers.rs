@@ -76,7 +76,7 @@ impl ListedKeys {
         let is_replica = replicas.iter().any(|index| self.view.member(*index).key == self.node);
         let is_lister = self.listers.assign(point, self.node, &self.view);
         let weight = i32::from(is_lister) * replicas.len() as i32 - i32::from(is_replica);
-        (crate::anti_entropy::digest(key, version), weight)
+        (crate::local_replica::digest(key, version), weight)
     }
 }
 

@@ -21,6 +21,7 @@ use ringlane_types::MemoryPressure;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 mod execution;
 mod full_replicas;
@@ -258,4 +259,11 @@ impl LocalReplica {
         let pressure = turn.store.memory_pressure();
         self.full_replicas.announce(pressure, topology, timers, turn.now, turn.effects);
     }
+}
+
+/// What a record adds to the digest of its segment or listing.
+pub(crate) fn digest(key: Key<'_>, version: Version) -> u64 {
+    // The top bits of a version are free: they are set only in the far future.
+    let database = u64::from(key.database.number()) << 60;
+    xxh3_64_with_seed(key.bytes, version.0 ^ database)
 }

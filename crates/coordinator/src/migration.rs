@@ -5,15 +5,11 @@ use std::time::Duration;
 
 use crate::comparison::{Comparison, reply_to_round};
 use crate::handoff::HintedHandoff;
-use crate::operation::{Ending, Operation, Origin, Task, Versioning};
+use crate::operation::{Operation, Task};
 use crate::phase::Phase;
-use crate::shared::shared;
 use crate::store::Records;
 use crate::{Coordinator, Effects, RangeTransfers, Timer, Turn};
-use ringlane_cluster::message::{
-    CollectionMessage, IntentMessage, Message, MigrationMessage, MigrationStage, NodeMessage,
-    TransactionMessage,
-};
+use ringlane_cluster::message::{MigrationMessage, MigrationStage};
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::mode::Mode;
 use ringlane_types::key::Key;
@@ -37,6 +33,11 @@ pub(crate) struct Migration {
 }
 
 impl Migration {
+    #[inline]
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
     /// Whether `task` must not begin here. A write that replicas may hold goes on until the core is quiet.
     pub(crate) fn delays(&self, task: &Task) -> bool {
         self.agreed >= MigrationStage::Compared
@@ -48,20 +49,6 @@ impl Migration {
         match key.filter(|_| self.comparison.bytes() <= bytes_max) {
             Some(key) => self.comparison.add(key.into()),
             None => self.own = MigrationStage::Failed,
-        }
-    }
-}
-
-/// Prepares a `task` that may have begun under the coordinators for a leader. Returns its end if it cannot go on.
-#[inline]
-pub(crate) fn carry_over(task: &mut Task) -> Option<Ending> {
-    match (task.versioning, task.asked.origin) {
-        (_, Origin::Message(_)) => Some(Ending::NotBegun),
-        _ if !task.is_unapplied() => Some(Ending::Uncertain),
-        (Versioning::Fixed(_), Origin::Node(..)) => Some(Ending::NotBegun),
-        _ => {
-            task.versioning = Versioning::ByCoordinator;
-            None
         }
     }
 }
@@ -83,15 +70,6 @@ impl Coordinator {
     pub fn take_migration_stage(&mut self) -> Option<MigrationStage> {
         let Migration { own, reported, .. } = self.migration.as_deref_mut()?;
         (std::mem::replace(reported, *own) != *own).then_some(*own)
-    }
-
-    /// Whether a message would change the records behind the back of a comparison that has ended, or of the log.
-    #[inline]
-    pub(crate) fn is_obsolete(&self, message: &[u8]) -> bool {
-        (self.settings.mode() == Mode::ShardedStore
-            || self.migration.as_ref().is_some_and(|it| it.is_closed))
-            && !Message::is_forwarding(message)
-            && is_about_records(message)
     }
 
     pub(crate) fn migration_message<S: Records, O: Effects>(
@@ -184,28 +162,5 @@ impl Coordinator {
     /// Gives up the recovery metadata, which the log's first checkpoint has replaced.
     pub fn drop_recovery_metadata(&mut self) {
         self.replica.drop_recovery_metadata();
-    }
-}
-
-/// Whether a message reads or changes the records of a replica.
-fn is_about_records(message: &[u8]) -> bool {
-    use NodeMessage::{Compare, Compared, Leave, Listing, Pull, Pulled, Want};
-    match NodeMessage::is_one(message) {
-        true => matches!(
-            NodeMessage::read(message),
-            Ok(Pull { .. }
-                | Pulled { .. }
-                | Leave(_)
-                | Compare { .. }
-                | Listing { .. }
-                | Compared { .. }
-                | Want { .. })
-        ),
-        false => {
-            TransactionMessage::is_one(message)
-                || CollectionMessage::is_one(message)
-                || IntentMessage::is_one(message)
-                || Message::read(message).is_ok()
-        }
     }
 }

@@ -8,7 +8,6 @@ use crate::intents::IntentParts;
 use crate::leaders::is_left_to_log;
 use crate::operation::{Ending, Progress, Step};
 use crate::phase::Phase;
-use crate::shared::shared;
 use crate::store::Records;
 use crate::tombstones::release_tombstones;
 use crate::topology::Meeting;

@@ -18,7 +18,7 @@ use ringlane_types::call::KeyCommand;
 use ringlane_types::codec;
 use ringlane_types::command::Access;
 use ringlane_types::key::{Database, Key, KeyBuf};
-use ringlane_types::request::{Consistency, Operation as Command, ReplyLimit, Request};
+use ringlane_types::request::{Consistency, Delete, Operation as Command, ReplyLimit, Request};
 use ringlane_types::time::Instant;
 
 /// Capacity that a finished operation's buffers may keep.
@@ -550,4 +550,13 @@ impl Operation {
             _ => 0,
         }
     }
+}
+
+/// Whether `task` is an unconditional delete with the configured consistency.
+pub(crate) fn is_plain_delete(task: &Task) -> bool {
+    let operation = codec::decode_request(&task.request).map(|request| request.operation);
+    // The deadline of a plain `md` has no effect.
+    let is_plain = |delete| Delete { deadline: None, ..delete } == Delete::default();
+    task.asked.consistency.is_configured()
+        && matches!(operation, Ok(Command::Delete(delete)) if is_plain(delete))
 }

@@ -1,12 +1,11 @@
 //! The driver of the replication coordinator's state machine: applies an event, such as a reply or
 //! a timeout, to one request in progress, and executes the resulting [`Step`].
 
-use crate::congested::check_replicas;
 use crate::intents::Intent;
 use crate::operation::{Ending, Operation, Origin, Progress, Step};
 use crate::phase::{Commit, Congested, Phase};
 use crate::scheduler::hedging::may_be_hedged;
-use crate::shared::shared;
+use crate::silent_replicas::check_replicas;
 use crate::stale::is_impatient;
 use crate::store::Records;
 use crate::{Coordinator, Effects, Members, Timer, Turn};

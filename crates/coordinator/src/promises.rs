@@ -28,7 +28,7 @@ const _: () = assert!(SLOTS.is_power_of_two(), "every slot gets as many keys");
 
 /// The promises of one core.
 #[derive(Debug, Default)]
-pub struct Promises {
+pub(crate) struct Promises {
     /// Empty, or all slots.
     slots: Vec<Slot>,
     /// A ring: the promise with number `n`, from 1, is at `(n - 1) % LATEST_MAX`.
@@ -90,7 +90,7 @@ impl Promises {
     ///
     /// # Errors
     /// If another node has been promised a newer version, which is returned. No promise is made.
-    pub fn make(&mut self, hash: u64, version: Version) -> Result<(), Version> {
+    pub(crate) fn make(&mut self, hash: u64, version: Version) -> Result<(), Version> {
         if version < self.floor {
             return Err(self.floor);
         }
@@ -147,7 +147,7 @@ impl Promises {
 
     /// A promise that forbids a write under `version`, if one does.
     #[inline]
-    pub fn against(&self, hash: u64, version: Version) -> Option<Version> {
+    pub(crate) fn against(&self, hash: u64, version: Version) -> Option<Version> {
         let slot = self.slots.get(hash as usize % SLOTS)?;
         if slot.all.barrier(version) <= version {
             None

@@ -6,9 +6,8 @@
 
 use std::time::Duration;
 
-use crate::forwarding::is_plain_delete;
 use crate::leading::Waiter;
-use crate::operation::{Ending, Kind, Operation, Origin, Step, Task};
+use crate::operation::{Ending, Kind, Operation, Origin, Step, Task, is_plain_delete};
 use crate::provisional_records::is_provisional;
 use crate::stale::accepts_stale;
 use crate::store::Records;

@@ -15,10 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::catch_up::{ASK_AGAIN_AFTER, CatchUpTarget, CatchUps};
-use crate::shared::Shared;
 use crate::store::{Merged, Records, Refusal, Scanned};
 use crate::topology::Topology;
-use crate::{Effects, NotStored, Timer, Turn};
+use crate::{Effects, NotStored, Shared, Timer, Turn};
 use leaving::Leaving;
 use newest::Divisions;
 use ringlane_cluster::message::{Message, Messages, NodeMessage};

@@ -19,7 +19,7 @@ use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::status::HotKey;
 use ringlane_types::codec;
 use ringlane_types::key::Key;
-use ringlane_types::request::Response;
+use ringlane_types::request::{Marks, Response};
 use ringlane_types::time::Instant;
 use tracking::Trackers;
 
@@ -129,7 +129,7 @@ impl ReadCache {
             && !matches!(codec::decode_response(reply), Ok(Response::Backing(_)))
         {
             // The reads that the copy serves repair nothing.
-            let unmarked = crate::reading::with_repaired_mark(reply, false);
+            let unmarked = with_repaired_mark(reply, false);
             self.hot_keys.keep(task.key.get(), unmarked.as_deref().unwrap_or(reply), now);
         }
     }
@@ -160,4 +160,16 @@ fn may_be_leased(task: &Task, settings: &Settings, topology: &Topology) -> bool 
         // The clock of a joining node may run much slower than those of the members. A router
         // has a view only once it keeps their time.
         && (topology.is_member || settings.router_zone.is_some())
+}
+
+/// Returns an encoded hit with [`Marks::REPAIRED`] set or cleared; `None` if nothing changes.
+pub(crate) fn with_repaired_mark(response: &[u8], is_set: bool) -> Option<Vec<u8>> {
+    let Ok(Response::Hit(mut hit)) = codec::decode_response(response) else { return None };
+    if hit.marks.has(Marks::REPAIRED) == is_set {
+        return None;
+    }
+    hit.marks = Marks::from_bits(hit.marks.to_bits() ^ Marks::REPAIRED.to_bits());
+    let mut changed = Vec::new();
+    codec::append_response(&Response::Hit(hit), &mut changed);
+    Some(changed)
 }

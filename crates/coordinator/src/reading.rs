@@ -24,8 +24,8 @@ use crate::catch_up::CatchUpTarget;
 use crate::congested::Sent;
 use crate::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use crate::phase::{Phase, Read};
+use crate::read_cache::with_repaired_mark;
 use crate::replicas::{Replica, Replicas, State};
-use crate::shared::shared;
 use crate::store::{Merged, Records};
 use crate::{Coordinator, Effects, Members, Turn};
 use ringlane_cluster::message::{Message, OperationId, ReadOutcome};
@@ -36,7 +36,7 @@ use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::key::Key;
-use ringlane_types::request::{Marks, Response};
+use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
 /// How long a miss waits for a silent replica that could have a copy.
@@ -46,18 +46,6 @@ const REPAIRED_LINK_VERSION: u16 = 18;
 
 /// This core cannot store another node's record of this version.
 struct DoesNotFit(Version);
-
-/// Returns an encoded hit with [`Marks::REPAIRED`] set or cleared; `None` if nothing changes.
-pub(crate) fn with_repaired_mark(response: &[u8], is_set: bool) -> Option<Vec<u8>> {
-    let Ok(Response::Hit(mut hit)) = codec::decode_response(response) else { return None };
-    if hit.marks.has(Marks::REPAIRED) == is_set {
-        return None;
-    }
-    hit.marks = Marks::from_bits(hit.marks.to_bits() ^ Marks::REPAIRED.to_bits());
-    let mut changed = Vec::new();
-    codec::append_response(&Response::Hit(hit), &mut changed);
-    Some(changed)
-}
 
 impl Coordinator {
     /// Starts reading from `members`, of which `needed` must take part.

@@ -1,170 +1,23 @@
-//! Replica side of replication: handles other nodes' reads and writes of this core's records, and
-//! dispatches all other messages from those nodes to the coordinator's submodules.
+//! Replica side of replication: handles other nodes' reads and writes of this core's records.
 
-use crate::catch_up::{CatchUpTarget, Requester};
+use crate::catch_up::CatchUpTarget;
 use crate::congested::is_long_here;
 use crate::handoff::is_outdated_hint;
-use crate::intents::Clearance;
 use crate::not_stored::may_drop;
 use crate::operation::{Kind, Operation, Origin, RequestInfo, Step};
 use crate::phase::Phase;
-use crate::provisional_records::is_provisional;
-use crate::range_transfer::{Arrival, Part};
-use crate::recovery::send_report;
-use crate::shared::shared;
+use crate::range_transfer::Arrival;
 use crate::store::{Merged, Records};
-use crate::{Coordinator, Effects, PeerTicket, Timer, Turn};
-use ringlane_cluster::message::{
-    IntentMessage, Message, NodeMessage, OperationId, ReadOutcome, WriteOutcome,
-};
-use ringlane_cluster_types::flushed::Flushed;
+use crate::{Coordinator, Effects, Shared, Timer, Turn};
+use ringlane_cluster::message::{Message, OperationId, ReadOutcome, WriteOutcome};
+use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::Record;
 use ringlane_cluster_types::version::Version;
-use ringlane_types::channel::{ChannelKind, Publication};
 use ringlane_types::key::Key;
 use ringlane_types::request::Consistency;
 
 impl Coordinator {
-    /// Handles a message about a key.
-    pub(crate) fn data_message<S: Records, O: Effects>(
-        &mut self,
-        from: Peer,
-        bytes: &[u8],
-        message: &Message<'_>,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        match *message {
-            Message::Write { stamp, key, .. } | Message::Read { stamp, key, .. } => {
-                if self.is_in_view(from, stamp, bytes, turn)
-                    && !self.waits_for_fetch(from, key, bytes, turn)
-                    && (matches!(message, Message::Write { .. })
-                        || !self.waits_for_capacity(from, key, bytes, turn))
-                {
-                    self.act(from, bytes, message, turn);
-                }
-            }
-            Message::Fetch { epoch, .. }
-                if !self.topology.serves_transfer(
-                    epoch,
-                    from.node,
-                    turn.store.tombstone_horizon(),
-                ) => {}
-            Message::Fetch { operation, epoch, key } => {
-                if self.view().is_none_or(|view| view.epoch() < epoch)
-                    || self.read_cache.delay_transfer(Some(key), turn.now)
-                {
-                    reply_read(from, operation, ReadOutcome::NotReady, turn);
-                } else if !self.waits_for_fetch(from, key, bytes, turn)
-                    && !self.waits_for_capacity(from, key, bytes, turn)
-                {
-                    self.act(from, bytes, message, turn);
-                }
-            }
-            // This process has yet to learn that its cluster runs several groups.
-            Message::Merge { ticket, .. } if is_provisional(ticket) => {}
-            Message::Merge { ticket, key, ref record } => {
-                self.take_merge(from, ticket, key, record, turn)
-            }
-            Message::Forward(ref forward) => self.forwarded_here(from, forward, turn),
-            Message::WriteReply { operation, outcome } => {
-                self.write_replied(from, operation, outcome, turn);
-            }
-            Message::ReadReply { operation, ref outcome } => {
-                self.read_replied(from, operation, outcome, turn);
-            }
-            Message::Merged { ticket } => {
-                self.transfers.confirm_synced_record(from, ticket, &mut self.timers, turn.now);
-                self.handoff.on_merged(from, ticket, &self.topology, turn);
-            }
-            Message::ForwardReply { operation, outcome, version, response } => {
-                self.forward_replied(from, operation, outcome, version, response, turn);
-            }
-        }
-    }
-
-    /// Handles a message that is not about a single key.
-    pub(crate) fn node_message<S: Records, O: Effects>(
-        &mut self,
-        from: Peer,
-        message: &NodeMessage<'_>,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        let is_leased = self.read_cache.delay_transfer(None, turn.now);
-        if let NodeMessage::Pull { cursor: 0, .. } = message {
-            self.replica.send_promise_floor(from, &self.topology, turn.effects);
-        }
-        let of = |ticket| PeerTicket { peer: from, ticket };
-        let shared = &mut shared!(self);
-        match *message {
-            // The sender will retry.
-            NodeMessage::Pull { .. } if is_leased => {}
-            NodeMessage::Pull { epoch, cursor, bytes_max } => {
-                self.transfers.on_pull(from, epoch, cursor, bytes_max, shared, turn);
-            }
-            NodeMessage::Pulled { epoch, cursor, next, expected_bytes, merges } => {
-                let part = Part { epoch, cursor, next, expected_bytes, merges };
-                self.transfers.on_part(from, part, &mut self.catch_ups, shared, turn);
-            }
-            NodeMessage::Leave(message) => {
-                self.transfers.leave_message(from, message, shared, turn)
-            }
-            NodeMessage::Compare { .. }
-            | NodeMessage::Listing { .. }
-            | NodeMessage::Compared { .. }
-            | NodeMessage::Want { .. } => self.anti_entropy.on_message(from, message, shared, turn),
-            NodeMessage::Flush { ref flushed } => self.flush_requested(from, None, flushed, turn),
-            NodeMessage::FlushRequest { ticket, ref flushed } => {
-                self.flush_requested(from, Some(ticket), flushed, turn);
-            }
-            NodeMessage::FlushReply { ticket, newest } => {
-                self.barriers.on_reply(from, ticket, newest, shared, turn.now);
-            }
-            NodeMessage::Publish { is_shard, channel, message } => {
-                turn.effects.publish(publication(is_shard, channel, message), None);
-            }
-            NodeMessage::CountedPublish { ticket, is_shard, channel, message } => {
-                turn.effects.publish(publication(is_shard, channel, message), Some(of(ticket)));
-            }
-            NodeMessage::OrderedPublish { origin, ticket, is_shard, channel, message } => {
-                let publication = publication(is_shard, channel, message);
-                self.on_ordered_message(publication, origin, ticket.map(of), turn.effects);
-            }
-            NodeMessage::Query { ticket, body } => turn.effects.serve_query(of(ticket), body),
-            NodeMessage::QueryReply { ticket, body } => {
-                self.on_query_reply(of(ticket), body, turn.effects);
-            }
-            NodeMessage::Wait(ref note) => {
-                let mut note = note.clone();
-                if let Some(waiter) = note.sender_mut() {
-                    waiter.node = Some(from.node);
-                    waiter.core = from.core;
-                }
-                turn.effects.record_wait(note);
-            }
-            NodeMessage::Memory(pressure) => {
-                self.replica.on_memory_notice(from, pressure, turn.now)
-            }
-            NodeMessage::PromiseFloor(floor) => {
-                if self.clock.observe(floor, turn.now).is_ok() {
-                    self.replica.inherit_promises(floor);
-                }
-            }
-            NodeMessage::HasDirtyRecords { ticket } => self.barriers.record_dirty(ticket),
-            NodeMessage::WorkReport { key, report } => turn.effects.apply_report(key, report),
-            NodeMessage::Migration { stamp, message } if stamp == shared.topology.stamp() => {
-                self.migration_message(from, message, turn)
-            }
-            NodeMessage::Migration { .. } => {}
-            NodeMessage::Track => self.read_cache.track(from, turn.now, turn.effects),
-            NodeMessage::Changed { key } => {
-                self.read_cache.on_changed(key, &mut self.operations, turn.now, turn.effects)
-            }
-            _ => self.counters.malformed += 1,
-        }
-    }
-
     /// Executes a message that had to wait until its key was complete on this core.
     pub(crate) fn resume<S: Records, O: Effects>(
         &mut self,
@@ -183,7 +36,7 @@ impl Coordinator {
     }
 
     /// Executes a message. The views must agree, and the key must be complete.
-    fn act<S: Records, O: Effects>(
+    pub(crate) fn act<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         bytes: &[u8],
@@ -222,38 +75,9 @@ impl Coordinator {
         }
     }
 
-    /// Queues or refuses a message that depends on an undecided record.
-    #[cold]
-    fn meets_intent<S: Records, O: Effects>(
-        &mut self,
-        from: Peer,
-        bytes: &[u8],
-        message: &Message<'_>,
-        turn: &mut Turn<'_, S, O>,
-    ) -> bool {
-        let asked = match *message {
-            Message::Read { key, known, .. } => (key, known),
-            Message::Fetch { key, .. } => (key, Version::NONE),
-            Message::Write { key, guard: Some(base), .. }
-                if self.intents.would_bury(from, key, base, &mut self.timers, turn) =>
-            {
-                reply_not_ready(from, bytes, turn);
-                return true;
-            }
-            // The reply to a write discloses no record.
-            Message::Write { .. } => return false,
-            _ => unreachable!("only these ask about a record"),
-        };
-        let clearance = self.intents.clear_message(from, bytes, [asked], &self.settings, turn);
-        if clearance == Clearance::Refuse {
-            reply_not_ready(from, bytes, turn);
-        }
-        clearance != Clearance::Proceed
-    }
-
     /// Whether this core is in the view that a message is stamped with. If not, reports the
     /// mismatch to the sender.
-    fn is_in_view<S: Records, O: Effects>(
+    pub(crate) fn is_in_view<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         stamp: u64,
@@ -268,7 +92,7 @@ impl Coordinator {
     }
 
     /// Makes the message wait if its key has to be fetched first.
-    fn waits_for_fetch<S: Records, O: Effects>(
+    pub(crate) fn waits_for_fetch<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         key: Key<'_>,
@@ -366,35 +190,6 @@ impl Coordinator {
         refuse(to, message, read, write, turn);
     }
 
-    /// Handles a message about intents.
-    #[cold]
-    pub(crate) fn intent_message<S: Records, O: Effects>(
-        &mut self,
-        from: Peer,
-        bytes: &[u8],
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        match IntentMessage::read(bytes) {
-            Ok(IntentMessage::Commit { version, key }) => {
-                let point = self.point_of(key);
-                self.intents.commit(point, version, &self.topology, &mut self.operations, turn);
-                self.catch_ups.commit_staged(point, version, &self.topology, turn);
-            }
-            Ok(IntentMessage::Inquire { ticket, entries }) => {
-                send_report(from, ticket, entries, &self.transfers, &mut shared!(self), turn);
-            }
-            Ok(IntentMessage::Report { ticket, key, report }) => {
-                self.intents.on_report(from, ticket, key, report, &self.topology, &mut self.timers);
-            }
-            Ok(IntentMessage::Stage { ticket, piece, version, key }) => {
-                let shared = &mut shared!(self);
-                let requester = Requester { peer: from, ticket };
-                self.catch_ups.send_staged(requester, piece, key, version, shared, turn);
-            }
-            Err(_) => self.counters.malformed += 1,
-        }
-    }
-
     /// Handles a message of a catch-up, and notifies the waiters on its key.
     #[cold]
     pub(crate) fn collection_message<S: Records, O: Effects>(
@@ -420,7 +215,7 @@ impl Coordinator {
 
     /// Merges a repair or a hint. A hint has a `ticket`, and is acknowledged once its sender can
     /// drop it.
-    fn take_merge<S: Records, O: Effects>(
+    pub(crate) fn take_merge<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         ticket: u64,
@@ -451,48 +246,9 @@ impl Coordinator {
         }
     }
 
-    /// Applies the flush of another node, and replies if it has a `ticket`.
-    fn flush_requested<S: Records, O: Effects>(
-        &mut self,
-        from: Peer,
-        ticket: Option<u64>,
-        flushed: &Flushed,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        if self.clock.observe(flushed.newest(), turn.now).is_err() {
-            return;
-        }
-        if *flushed != Flushed::NOTHING {
-            self.flush(flushed, turn);
-        }
-        match ticket {
-            Some(_) if *flushed == Flushed::NOTHING => self.begin_flush_pause(Some(from), turn.now),
-            None if *flushed == Flushed::NOTHING => _ = self.end_flush_pause(Some(from), turn.now),
-            Some(ticket) if self.settings.mode() == Mode::ShardedStore => {
-                if self.end_flush_pause(Some(from), turn.now) {
-                    self.barriers.reply_after_commit(
-                        PeerTicket { peer: from, ticket },
-                        self.until(turn.now),
-                    );
-                    self.barriers.on_commit(&mut self.timers);
-                }
-                return;
-            }
-            _ => {}
-        }
-        if let Some(ticket) = ticket
-            && let Some(out) = turn.effects.buffer_for(from)
-        {
-            if *flushed == Flushed::NOTHING && turn.store.has_dirty_records() {
-                NodeMessage::HasDirtyRecords { ticket }.write(out);
-            }
-            NodeMessage::FlushReply { ticket, newest: self.clock.newest() }.write(out);
-        }
-    }
-
     /// Makes a message that requests the record of `key` wait until the link has capacity for the
     /// reply. Returns true if the message waits or has been refused.
-    fn waits_for_capacity<S: Records, O: Effects>(
+    pub(crate) fn waits_for_capacity<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         key: Key<'_>,
@@ -588,7 +344,22 @@ fn refuse<S: Records, O: Effects>(
     }
 }
 
-fn publication(is_shard: bool, channel: &[u8], message: &[u8]) -> Publication {
-    let kind = if is_shard { ChannelKind::Shard } else { ChannelKind::Channel };
-    Publication::new(kind, channel, message)
+impl Shared<'_> {
+    /// Sends the record held here for the receiver to merge.
+    pub(crate) fn send_record<S: Records, O: Effects>(
+        &mut self,
+        node: NodeKey,
+        key: Key<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let to = self.topology.peer(node, key);
+        let record = self.replica.attempts().disclose(key, turn.store, turn.now);
+        let (Some(to), Some(record)) = (to, record) else { return false };
+        let record = self.intents.redact(key, record);
+        let Some(out) = turn.effects.request_buffer(to, record.value_bytes()).open() else {
+            return false;
+        };
+        Message::Merge { ticket: 0, key, record }.write(out);
+        true
+    }
 }

@@ -1,13 +1,10 @@
 //! Resumes the operations (requests in progress) whose wait has ended: for a late reply, link
 //! capacity, a busy key, a lease, a locked hash tag or an undecided transaction.
 
-use crate::intents::IntentWaiter;
 use crate::operation::{Operation, Origin, Progress, Step};
 use crate::phase::{Congested, Forwarded, Phase};
-use crate::recovery::Recovery;
 use crate::replicas::State;
 use crate::scheduler::hedging::{has_late_replica, is_early, is_late};
-use crate::shared::shared;
 use crate::store::Records;
 use crate::tag_lock::Job;
 use crate::transaction::Pace;
@@ -122,22 +119,6 @@ impl Coordinator {
         }
     }
 
-    /// Resumes the work that has waited for a decision.
-    #[cold]
-    pub(crate) fn resume_woken<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
-        for waiter in self.intents.take_woken() {
-            match waiter {
-                IntentWaiter::Message(from, bytes) => self.message(from, &bytes, turn),
-                IntentWaiter::Read(id) | IntentWaiter::Write(id) => {
-                    self.with(id, turn, |this, operation, turn| match &operation.phase {
-                        Phase::Reading(read) if read.is_complete() => this.read(operation, 0, turn),
-                        _ => Step::Wait,
-                    });
-                }
-            }
-        }
-    }
-
     /// Runs the next slice of the hold, or ends a hold whose job has finished.
     pub(crate) fn continue_hold<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         match self.tag_lock.take_job() {
@@ -213,18 +194,6 @@ impl Coordinator {
                 }
                 _ => Step::Wait,
             });
-        }
-    }
-
-    /// Advances the recoveries that are due, and checks the operations that wait for them.
-    pub(crate) fn run_recoveries<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
-        if !self.timers.is_due(Timer::Recovery, turn.now) || self.tag_lock.is_active() {
-            return;
-        }
-        let Self { catch_ups, handoff, operations, .. } = self;
-        let mut recovery = Recovery { shared: shared!(self), catch_ups, handoff, operations };
-        for id in recovery.run(turn) {
-            self.with(id, turn, Self::check);
         }
     }
 }

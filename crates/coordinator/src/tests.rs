@@ -3,8 +3,11 @@
 use super::congested::SILENT_AFTER;
 use super::*;
 use crate::map_store::MapStore;
+use crate::store::Records;
 use ringlane_cluster::manager_notice::ManagerNotice;
-use ringlane_cluster::message::{Forward, ForwardOutcome, Messages, ReadOutcome, WriteOutcome};
+use ringlane_cluster::message::{
+    Forward, ForwardOutcome, Message, Messages, NodeMessage, OperationId, ReadOutcome, WriteOutcome,
+};
 use ringlane_cluster::roster::{Roster, RosterChange, RosterMember};
 use ringlane_cluster_types::identity::Identity;
 use ringlane_cluster_types::link::{LinkEvent, PeerFacts};
@@ -14,7 +17,7 @@ use ringlane_cluster_types::settings::HotKeySettings;
 use ringlane_ring::{RingHash, RingParameters};
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::request::{
-    Arithmetic, Delete, Get, Operation as Command, Store as StoreRequest,
+    Arithmetic, Consistency, Delete, Get, Operation as Command, Request, Store as StoreRequest,
 };
 use ringlane_types::time::Deadline;
 use std::rc::Rc;

@@ -13,7 +13,7 @@
 
 use crate::catch_up::CatchUpTarget;
 use crate::growth::{Growth, Writer};
-use crate::intents::{Clearance, Intents};
+use crate::intents::Intents;
 use crate::local_replica::LocalReplica;
 use crate::operation::{Ending, Operation, Step};
 use crate::operations::Operations;
@@ -21,10 +21,9 @@ use crate::phase::Phase;
 use crate::read_cache::ReadCache;
 use crate::replicas::State;
 use crate::settings::Settings;
-use crate::shared::shared;
 use crate::store::{Merged, Records, SliceMark};
 use crate::topology::Topology;
-use crate::transaction_keys::Transaction;
+use crate::transaction_keys::{Clearance, Transaction};
 use crate::{Coordinator, Effects, Members, Turn};
 use replica::{Participant, Pass, work_of};
 use ringlane_cluster::message::{

@@ -36,6 +36,16 @@ pub(crate) enum Decision {
     Unknown,
 }
 
+/// How to handle a message whose keys may have an intent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Clearance {
+    Proceed,
+    /// The message has been queued until the decision.
+    Queued,
+    /// The decision may take long, so the sender should ask again.
+    Refuse,
+}
+
 /// The keys of a transaction, and what it has done to them.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {

@@ -17,39 +17,17 @@ use crate::congested::is_long_here;
 use crate::operation::{Ending, Kind, Operation, Step, Task};
 use crate::phase::{Phase, Read};
 use crate::replicas::{Replicas, State};
-use crate::shared::shared;
 use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::{Entry, ReadOutcome};
 use ringlane_cluster_types::identity::NodeKey;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::Content;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::REPLICAS_MAX;
 
 impl Coordinator {
-    /// Continues a request that has been executed, and has changed nothing.
-    #[inline]
-    pub(crate) fn end_unchanged<S: Records, O: Effects>(
-        &mut self,
-        operation: &mut Operation,
-        turn: &mut Turn<'_, S, O>,
-    ) -> Step {
-        match self.mode() {
-            Mode::ShardedStore => self.await_commit(operation, turn),
-            Mode::Legacy
-                if operation.task.have_replicas_differed
-                    || self.read_cache.has_leases(turn.now) =>
-            {
-                self.begin_write_back(operation, turn)
-            }
-            Mode::Legacy | Mode::Cache => Step::End(Ending::Executed),
-            Mode::Single | Mode::Store => unreachable!("such a node has no coordinator"),
-        }
-    }
-
     #[cold]
-    fn begin_write_back<S: Records, O: Effects>(
+    pub(crate) fn begin_write_back<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,

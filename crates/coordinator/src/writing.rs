@@ -1,4 +1,4 @@
-//! Quorum writes: executes a request locally and sends the result to the other replicas.
+//! Quorum writes: sends the result of a request that was executed here to the other replicas.
 //!
 //! An unreachable replica gets a hint. If a replica holds a newer record than a blind write (a
 //! plain set), the write needs a newer version (`blind`). That record may have been acknowledged
@@ -13,27 +13,21 @@
 //! write, the write is undone and recomputed. A large collection cannot be restored to its state of
 //! a round trip ago, so in that case the outcome is unknown.
 
-use crate::congested::{Sent, check_replicas, reply_must_wait};
-use crate::growth::Writer;
-use crate::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
+use crate::congested::Sent;
+use crate::operation::{Ending, Operation, Step, Task, Versioning};
 use crate::phase::{Ack, Phase, Verdict, Write};
 use crate::replicas::{Replica, Replicas, State};
-use crate::shared::shared;
-use crate::store::{Records, SliceMark};
+use crate::silent_replicas::check_replicas;
+use crate::store::Records;
 use crate::transaction_keys::{Decision, Transaction};
-use crate::undo::UndoRecord;
 use crate::{Coordinator, Effects, Members, Turn};
 use arrayvec::ArrayVec;
 use ringlane_cluster::message::{Message, OperationId, WriteOutcome};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::{Record, RecordBuf};
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::REPLICAS_MAX;
-use ringlane_types::codec;
-use ringlane_types::data::EncodedResp;
-use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
 mod blind;
@@ -47,133 +41,17 @@ enum Payload<'p> {
 }
 
 impl Coordinator {
-    /// Executes the request on the local store, and replicates any change to the other `members`.
-    pub(crate) fn execute_write<S: Records, O: Effects>(
-        &mut self,
-        operation: &mut Operation,
-        members: &Members,
-        turn: &mut Turn<'_, S, O>,
-    ) -> Step {
-        if turn.store.has_backlogs()
-            && self.scheduler.waits_for_backlog(operation, &mut self.timers, turn)
-        {
-            return Step::Wait;
-        }
-        let task = &mut operation.task;
-        let kind = task.asked.kind;
-        assert!(!task.replied, "what nobody waits for is not performed");
-        assert!(self.topology.is_among(members), "only a replica performs");
-        assert!(!matches!(task.asked.origin, Origin::Message(_)), "a message is resumed");
-        // A retried blind write has been sent already.
-        if self.tag_lock.is_reserved_against(task) && !matches!(operation.phase, Phase::Writing(_))
-        {
-            return self.tag_lock.park(operation);
-        }
-        if task.transaction.is_some() {
-            return self.execute_transaction(operation, members, turn);
-        }
-        if kind == Kind::LeaseRead
-            && turn.held(task.key.get()).is_some_and(|held| held.offers_lease)
-        {
-            task.asked.kind = Kind::Change;
-            return Step::Route;
-        }
-        if let Origin::Node(peer, _) = task.asked.origin
-            && !kind.may_change()
-            && let Ok(request) = &codec::decode_request(&task.request)
-            && reply_must_wait(peer, request, &self.settings, turn)
-        {
-            return self.congest(operation, peer);
-        }
-        self.execute_single(operation, members, turn)
-    }
-
-    /// Executes a request for one key that has nothing more to wait for.
-    #[inline]
-    fn execute_single<S: Records, O: Effects>(
-        &mut self,
-        operation: &mut Operation,
-        members: &Members,
-        turn: &mut Turn<'_, S, O>,
-    ) -> Step {
-        let task = &mut operation.task;
-        let kind = task.asked.kind;
-        let guarded = kind.is_guarded(&self.settings);
-        if guarded {
-            if let Some(ending) = Self::beyond_bound(task, turn) {
-                return Step::End(ending);
-            }
-            let bytes = turn.held(task.key.get()).map_or(0, |held| held.value_bytes);
-            if self.operations.holds_too_much(task.asked.origin, bytes, &self.settings) {
-                return Step::End(Ending::Busy);
-            }
-        }
-        self.replica.attempts().expose(task.key.get());
-        if !kind.may_change() {
-            self.replica.execute(task, Version::NONE, turn);
-            return self.end_unchanged(operation, turn);
-        }
-        let base = guarded.then(|| self.replica.keep_prior(task, turn));
-        let version = match guarded {
-            true => Ok(task.version),
-            false => self.replica.blind_version(task, &mut self.clock, turn),
-        };
-        let version = match version {
-            Ok(version) => version,
-            Err(ending) => return Step::End(ending),
-        };
-        debug_assert!(
-            version >= turn.held_version(task.key.get()),
-            "a write is newer than all before"
-        );
-        assert!(version >= task.version, "a repeated write has a newer version");
-        let is_blind = !guarded && self.settings.mode() == Mode::Legacy;
-        let is_undoable = !is_blind || self.keep_overwritten(task, turn);
-        if base.is_some_and(|base| self.intents.is_undecided(task.asked.point, base)) {
-            if !self.chain_write(task, members, turn) {
-                return Step::Route;
-            }
-        } else {
-            let writer = Writer::of(task);
-            self.growth.begin_write(writer, &self.topology, turn.store);
-            let has_changed =
-                self.replica.apply(task, base, version, &self.settings, &self.topology, turn);
-            // A push that has taken its elements back leaves a new version.
-            if self.growth.end_write(writer, &self.topology, turn.store)
-                && (!has_changed || is_out_of_memory(&task.response))
-            {
-                task.response.clear();
-                task.needs_permit = true;
-                operation.phase = Phase::Waiting;
-                return Step::Wait;
-            } else if !has_changed {
-                return self.end_unchanged(operation, turn);
-            }
-        }
-        task.version = version;
-        if is_blind {
-            self.replica.begin_blind_write(task, is_undoable);
-        }
-        let Self { read_cache, clock, counters, .. } = self;
-        read_cache.revoke_leases(task.id, task.key.get(), clock, counters, turn);
-        self.begin_write(operation, base, members, turn)
-    }
-
     /// Starts sending the other `members` what was written here, computed from `base` if it is guarded.
-    pub(crate) fn begin_write<S: Records, O: Effects>(
+    #[inline]
+    pub(crate) fn begin_quorum_write<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
         base: Option<Version>,
         members: &Members,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let task = &mut operation.task;
+        let task = &operation.task;
         let version = task.version;
-        task.begin_round();
-        task.attempts += 1;
-        if self.settings.mode() == Mode::ShardedStore {
-            return self.await_commit(operation, turn);
-        }
         let is_guarded = task.asked.kind.is_guarded(&self.settings);
         assert!(version != Version::NONE && base.is_some() == is_guarded);
         let here = State::Replied(Ack::Applied);
@@ -255,35 +133,6 @@ impl Coordinator {
             self.handoff.hint_write(node, task, &mut shared!(self), turn);
         }
         self.evaluate_acks(operation, turn)
-    }
-
-    /// The next step of a write whose intent is in doubt or has aborted; `None` for other writes.
-    #[inline]
-    fn apply_decision(&mut self, operation: &mut Operation) -> Option<Step> {
-        let Operation { task, phase: Phase::Writing(write) } = operation else { return None };
-        match task.decision() {
-            Decision::Unneeded => None,
-            Decision::Committed => {
-                // A replica that refused the intent accepts the committed transaction.
-                for replica in write.replicas.iter_mut().filter(|_| !task.replied) {
-                    if replica.state == State::Replied(Ack::Conflict) {
-                        replica.state = State::Unasked;
-                    }
-                }
-                None
-            }
-            Decision::Pending => {
-                let is_in_doubt = self.intents.tag(task.asked.point)?.is_in_doubt;
-                is_in_doubt.then(|| self.intents.await_recovery(task, write, &mut self.timers))
-            }
-            Decision::Unknown => Some(Step::End(Ending::Uncertain)),
-            Decision::Aborted => {
-                self.counters.write_retries += 1;
-                self.replica.end_attempt(task, write);
-                task.forget_intent();
-                Some(Step::Route)
-            }
-        }
     }
 
     /// Sends a replica the write.
@@ -551,53 +400,6 @@ impl Coordinator {
         }
         Step::End(Ending::Short { needed, reached })
     }
-
-    /// Executes a single-key command on an undecided record, as an intent. False if it has changed
-    /// nothing: then no commit would confirm its reply, so it has to run again.
-    #[cold]
-    fn chain_write<S: Records, O: Effects>(
-        &mut self,
-        task: &mut Task,
-        members: &Members,
-        turn: &mut Turn<'_, S, O>,
-    ) -> bool {
-        // A warm restart must find the record and its intent, or neither. A hold ensures that too.
-        let is_slice = !self.tag_lock.is_active();
-        if is_slice {
-            turn.store.record_slice(SliceMark::Begins);
-        }
-        let mut undo = UndoRecord::keep(task.key.get(), turn.store, turn.now);
-        let base = Some(task.prior.version());
-        let version = task.version;
-        let is_written =
-            self.replica.apply(task, base, version, &self.settings, &self.topology, turn);
-        if is_written {
-            let key = task.key.get();
-            let prior = std::mem::take(&mut task.prior);
-            let written = self.replica.attempts().replicate(key, turn.store, turn.now);
-            let record =
-                self.replica.history().get(key, task.version).or(written).expect("it was written");
-            let mut transaction = Transaction::of_write(key, prior, record, self.topology.stamp());
-            transaction.keys[0].undo = Some(undo);
-            self.intents.open_own(
-                task,
-                &mut transaction,
-                members,
-                &self.topology,
-                &self.replica,
-                turn,
-            );
-            assert!(transaction.decision == Decision::Pending, "only an intent builds on another");
-            task.transaction = Some(Box::new(transaction));
-        } else {
-            undo.release(turn.store);
-        }
-        if is_slice {
-            turn.store.record_slice(SliceMark::Ends);
-        }
-        task.needs_decided_keys |= !is_written;
-        is_written
-    }
 }
 
 fn roll_back<S: Records, O: Effects>(task: &Task, write: &Write, turn: &mut Turn<'_, S, O>) {
@@ -612,12 +414,4 @@ fn roll_back<S: Records, O: Effects>(task: &Task, write: &Write, turn: &mut Turn
         turn.effects.report_not_stored(crate::NotStored::Dropped(refusal));
     }
     debug_assert!(turn.held_version(task.key.get()) != write.version, "it is undone");
-}
-
-#[cold]
-fn is_out_of_memory(response: &[u8]) -> bool {
-    match codec::decode_response(response) {
-        Ok(Response::Data(EncodedResp(reply))) => reply.starts_with(b"-OOM"),
-        other => matches!(other, Ok(Response::OutOfMemory)),
-    }
 }

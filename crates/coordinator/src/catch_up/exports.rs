@@ -2,10 +2,9 @@
 //! the replica has missed (deltas), or else a full copy in pieces.
 
 use super::{CatchUps, PATIENCE};
-use crate::intents::Clearance;
-use crate::shared::Shared;
 use crate::store::Records;
-use crate::{Effects, Timer, Turn};
+use crate::transaction_keys::Clearance;
+use crate::{Effects, Shared, Timer, Turn};
 use ringlane_cluster::message::CollectionMessage;
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::record::RecordBuf;

@@ -8,9 +8,8 @@ use super::{
     ASK_AGAIN_AFTER, CatchUp, CatchUpTarget, CatchUps, PATIENCE, RUNNING_MAX, Staging, URGENT_MAX,
 };
 use crate::not_stored::may_drop;
-use crate::shared::Shared;
 use crate::store::{Merged, Records, Refusal};
-use crate::{CHECK_EVERY, Effects, Timer, Turn};
+use crate::{CHECK_EVERY, Effects, Shared, Timer, Turn};
 use ringlane_cluster::message::{CollectionMessage, IntentMessage, Message};
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::record::Record;

@@ -20,7 +20,7 @@ use crate::phase::{Ack, Write};
 use crate::settings::Settings;
 use crate::store::Records;
 use crate::topology::Topology;
-use crate::transaction_keys::{Decision, Transaction};
+use crate::transaction_keys::{Clearance, Decision, Transaction};
 use crate::{Effects, Members, NotStored, Timers, Turn};
 use ringlane_cluster::message::{Entry, IntentMessage, WriteOutcome};
 use ringlane_cluster_types::identity::NodeKey;
@@ -29,16 +29,6 @@ use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::Point;
 use ringlane_types::key::Key;
-
-/// How to handle a message whose keys may have an intent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Clearance {
-    Proceed,
-    /// The message has been queued until the decision.
-    Queued,
-    /// The decision may take long, so the sender should ask again.
-    Refuse,
-}
 
 impl Topology {
     /// Whether multi-key writes become intents in this cluster.

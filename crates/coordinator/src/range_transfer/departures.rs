@@ -4,10 +4,9 @@
 use std::sync::Arc;
 
 use super::RangeTransfers;
-use crate::shared::Shared;
 use crate::store::Records;
 use crate::topology::Topology;
-use crate::{Effects, Turn};
+use crate::{Effects, Shared, Turn};
 use ringlane_cluster::message::ForgottenNode;
 use ringlane_cluster::roster::RosterMember;
 use ringlane_cluster::view::{Placement, Source};

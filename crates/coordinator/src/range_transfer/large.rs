@@ -5,9 +5,8 @@
 
 use super::{Pull, RangeTransfers};
 use crate::catch_up::{CatchUpTarget, CatchUps};
-use crate::shared::Shared;
 use crate::store::{Records, Refusal};
-use crate::{Effects, NotStored, Turn};
+use crate::{Effects, NotStored, Shared, Turn};
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::key::{Key, KeyBuf};

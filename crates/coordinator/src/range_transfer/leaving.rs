@@ -17,10 +17,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::RangeTransfers;
-use crate::shared::Shared;
 use crate::store::Records;
 use crate::topology::Topology;
-use crate::{Effects, Timer, Timers, Turn};
+use crate::{Effects, Shared, Timer, Timers, Turn};
 use ringlane_cluster::message::{LeaveMessage, NodeMessage};
 use ringlane_cluster_types::link::Peer;
 use ringlane_types::time::Instant;

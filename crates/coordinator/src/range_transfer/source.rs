@@ -2,9 +2,8 @@
 //! range.
 
 use super::{PASS_SHIFT, PULL_BYTES, RangeTransfers};
-use crate::shared::Shared;
 use crate::store::{Records, Scanned};
-use crate::{Effects, Turn};
+use crate::{Effects, Shared, Turn};
 use ringlane_cluster::message::{Message, NodeMessage};
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::mode::Mode;

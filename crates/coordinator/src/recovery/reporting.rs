@@ -1,8 +1,8 @@
 //! Replica side of transaction recovery: reports the local versions of an in-doubt transaction's
 //! keys, and fences those keys so that the transaction cannot be applied afterwards.
 
+use crate::Shared;
 use crate::range_transfer::RangeTransfers;
-use crate::shared::Shared;
 
 use crate::store::Records;
 use crate::{Effects, Turn};

@@ -4,20 +4,16 @@
 //! A message that is too much work for one event-loop iteration is processed over several, while
 //! its hash tag is locked (`tag_lock`).
 
-use std::time::Duration;
-
 use super::work::{
     ARGUMENT_BYTES_PER_WORK, COPIED_BYTES_PER_WORK, LOOK_WORK, Pace, REQUEST_WORK, Slice,
 };
 use crate::catch_up::{CatchUpTarget, CatchUps};
 use crate::delta::SentDelta;
-use crate::intents::{Clearance, Intent, needs_staging};
 use crate::operations::Operations;
 use crate::replica::{reply_read, reply_write};
-use crate::shared::Shared;
 use crate::store::{Merged, Records, SliceMark};
-use crate::undo::UndoRecord;
-use crate::{Effects, Timer, Turn};
+use crate::transaction_keys::Clearance;
+use crate::{Effects, Shared, Turn};
 use ringlane_cluster::message::{
     CommitState, Entry, OperationId, ReadOutcome, TransactionMessage, WriteOutcome,
 };
@@ -26,10 +22,7 @@ use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::record::Record;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::Point;
-use ringlane_types::key::{Key, KeyBuf};
-
-/// A replica that has not learnt the decision after this time starts recovery.
-const DECISION_TIMEOUT: Duration = Duration::from_secs(1);
+use ringlane_types::key::Key;
 
 /// A transaction message that is processed in slices.
 #[derive(Debug)]
@@ -257,7 +250,7 @@ impl Participant<'_> {
             (&PassStage::Judging { is_behind: false, state, .. }, _) => {
                 match state {
                     CommitState::Undecided(_) if topology.do_replicas_keep_intents() => {
-                        self.open_replica_intent(to.node, pass.version, entries, turn);
+                        self.shared.open_replica_intent(to.node, pass.version, entries, turn);
                     }
                     CommitState::Committed => {
                         if let Some(first) = Entry::all(entries).next() {
@@ -285,50 +278,6 @@ impl Participant<'_> {
             }
         }
         true
-    }
-
-    /// Opens the intent of another coordinator's transaction, which is about to be applied here.
-    fn open_replica_intent<S: Records, O: Effects>(
-        &mut self,
-        coordinator: NodeKey,
-        version: Version,
-        entries: &[u8],
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        let Shared { settings, topology, timers, replica, intents, .. } = &mut self.shared;
-        let written = Entry::all(entries).filter(|entry| entry.record.is_some());
-        let base_of =
-            |entry: Entry<'_>| (entry.key.into(), entry.known.max(turn.held_version(entry.key)));
-        let keys: Vec<(KeyBuf, _)> = written.map(base_of).collect();
-        let Some(point) = Entry::all(entries).next().map(|first| topology.point_of(first.key))
-        else {
-            return;
-        };
-        let is_repeated = keys.iter().any(|(_, base)| *base == version);
-        if keys.is_empty() || is_repeated || intents.is_undecided(point, version) {
-            return;
-        }
-        let needs_staging = needs_staging(entries);
-        let timeout = if needs_staging { settings.retention.operation } else { DECISION_TIMEOUT };
-        let intent = Intent {
-            version,
-            coordinator,
-            operation: None,
-            witnesses: topology.members(point),
-            undo: keys
-                .iter()
-                .map(|(key, _)| UndoRecord::keep(key.get(), turn.store, turn.now))
-                .collect(),
-            keys,
-            predecessors: intents
-                .undecided_among(point, Entry::all(entries).map(|entry| entry.known)),
-            needs_staging,
-            deadline: Some(turn.now.after(timeout)),
-            stored_parts: 0,
-            is_discarded: false,
-        };
-        timers.bring_forward(Timer::Recovery, turn.now.after(timeout));
-        intents.open(point, intent, replica, turn);
     }
 
     /// Adds a key's record to `records` if it is newer than the reader's, or only its version if it

@@ -9,7 +9,6 @@ use crate::blind_writes::Standing;
 use crate::operation::{Ending, Operation, Origin, Step, Task, Versioning};
 use crate::phase::{Ack, Phase, Write};
 use crate::replicas::State;
-use crate::shared::shared;
 use crate::store::Records;
 use crate::transaction_keys::Decision;
 use crate::{Coordinator, Effects, Turn};
@@ -19,7 +18,7 @@ impl Coordinator {
     /// Keeps the record that a blind write is about to replace, if the write may have to be undone.
     /// Returns false if it may have to be, but the record is too long to copy, or is this very write
     /// from another coordinator.
-    pub(super) fn keep_overwritten<S: Records, O: Effects>(
+    pub(crate) fn keep_overwritten<S: Records, O: Effects>(
         &mut self,
         task: &mut Task,
         turn: &mut Turn<'_, S, O>,

@@ -13,11 +13,10 @@ use std::sync::Arc;
 
 use super::RETRY_AFTER;
 use crate::not_stored::SYNC_TICKET;
-use crate::shared::Shared;
 use crate::store::Records;
 use crate::topology::Topology;
 use crate::unconfirmed_writes::UnconfirmedWrites;
-use crate::{Effects, Timer, Turn};
+use crate::{Effects, Shared, Timer, Turn};
 use ringlane_cluster::message::{LeaveMessage, Message, NodeMessage};
 use ringlane_cluster::roster::RosterMember;
 use ringlane_cluster::view::View;
