@@ -42,10 +42,10 @@ mod freshness;
 mod full_restart;
 mod health_checks;
 mod hot_list;
+mod legacy;
 mod liveness;
 mod log_lines;
 mod majority;
-mod migration;
 mod names;
 mod outdated;
 mod rebalancing;
@@ -156,7 +156,7 @@ pub struct ClusterManager {
     rank: u64,
     /// The digest of the roster under which the operator has asked to finalize an upgrade.
     finalizing: Option<u64>,
-    migration: Option<migration::Migration>,
+    migration: Option<legacy::Migration>,
     /// This process runs several groups, and cannot return to the coordinators.
     has_groups: bool,
     standing: Standing,

@@ -23,10 +23,9 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 use ringlane_types::{ValueType, codec};
 
 mod collection;
-mod intent;
 mod lease;
 mod leave;
-mod migration;
+mod legacy;
 mod node;
 mod outcome;
 #[cfg(test)]
@@ -35,11 +34,11 @@ mod transaction;
 mod wait;
 
 pub use collection::CollectionMessage;
-pub use intent::{IntentMessage, KeyReport, ReplicaReport, Sighting};
-pub use intent::{put_rows, read_rows};
 pub use lease::LeaseMessage;
 pub use leave::{ForgottenNode, LeaveMessage};
-pub use migration::{MigrationMessage, MigrationStage};
+pub use legacy::intent::{IntentMessage, KeyReport, ReplicaReport, Sighting};
+pub use legacy::intent::{put_rows, read_rows};
+pub use legacy::migration::{MigrationMessage, MigrationStage};
 pub use node::{MessageOrigin, NodeMessage};
 pub use outcome::{ForwardOutcome, ReadOutcome, WriteOutcome};
 pub use transaction::{CommitState, Entry, TransactionMessage};
@@ -365,7 +364,8 @@ impl<'b> Message<'b> {
     #[inline]
     pub fn is_reply(bytes: &[u8]) -> bool {
         let replies = [tag::WRITE_REPLY, tag::READ_REPLY, tag::MERGED, tag::FORWARD_REPLY];
-        let others = [transaction::RECORDS, collection::RECORDS, collection::PIECE, intent::REPORT];
+        let others =
+            [transaction::RECORDS, collection::RECORDS, collection::PIECE, legacy::intent::REPORT];
         bytes.first().is_some_and(|tag| replies.contains(tag) || others.contains(tag))
     }
 

@@ -1,8 +1,8 @@
 //! Entry points for the commands that involve other nodes without being a request for one key:
 //! WAIT, BLPOP, PUBLISH, FLUSHALL and CLIENT TRACKING.
 
-use crate::ack_count::AckCount;
-use crate::leading::Waiter;
+use crate::state::ack_count::AckCount;
+use crate::state::leading::Waiter;
 use crate::store::Records;
 use crate::{ClientRef, Coordinator, Effects, Turn};
 use ringlane_cluster::message::NodeMessage;
@@ -14,6 +14,11 @@ use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::key::Key;
 use ringlane_types::request::{Consistency, Operation as Command, Request};
 use ringlane_types::time::Instant;
+
+pub(crate) mod backing;
+pub(crate) mod flushing;
+pub(crate) mod listers;
+pub(crate) mod queries;
 
 impl Coordinator {
     /// Counts the replicas that hold the latest acknowledged write of `key`. The response is

@@ -3,12 +3,12 @@
 //! This module has the entry points. `routing` hands an operation to the protocol of the mode, `execution` runs it on the
 //! local store, and `completion` replies. `progress` is the loop that executes each step between them.
 
-use crate::client_ref::ClientRef;
-use crate::congested::Sent;
-use crate::operation::{Kind, Operation, Origin, Progress, RequestInfo};
-use crate::phase::Phase;
+use crate::state::client_ref::ClientRef;
+use crate::state::congested::Sent;
+use crate::state::operation::{Kind, Operation, Origin, Progress, RequestInfo};
+use crate::state::phase::Phase;
+use crate::state::transaction_keys::Transaction;
 use crate::store::Records;
-use crate::transaction_keys::Transaction;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::{
     CollectionMessage, IntentMessage, LeaseMessage, Message, NodeMessage, OperationId,
@@ -23,6 +23,17 @@ use ringlane_types::data::EncodedResp;
 use ringlane_types::key::Key;
 use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
+
+pub(crate) mod completion;
+pub(crate) mod execution;
+pub(crate) mod forwarding;
+pub(crate) mod long_calls;
+pub(crate) mod messages;
+pub(crate) mod notices;
+pub(crate) mod progress;
+pub(crate) mod resuming;
+pub(crate) mod routing;
+pub(crate) mod serving;
 
 impl Coordinator {
     /// Handles a client's request, whose key is at `point`. The reply is delivered through

@@ -57,25 +57,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anti_entropy::AntiEntropy;
 use arrayvec::ArrayVec;
-use catch_up::CatchUps;
-use clients::Clients;
-use flushing::Barriers;
-use handoff::HintedHandoff;
-use intents::Intents;
+use commands::flushing::Barriers;
+use legacy::intents::Intents;
 use local_replica::LocalReplica;
-use operations::Operations;
-use peers::{BreakerChange, Peers};
-use range_transfer::RangeTransfers;
-use read_cache::ReadCache;
-use replica_selector::ReplicaSelector;
+use quorum::anti_entropy::AntiEntropy;
+use quorum::catch_up::CatchUps;
+use quorum::handoff::HintedHandoff;
+use quorum::range_transfer::RangeTransfers;
+use reads::read_cache::ReadCache;
 use ringlane_cluster::roster::RosterMember;
 use ringlane_cluster::view::View;
 use ringlane_cluster_types::breaker::BreakerState;
-use ringlane_cluster_types::counters::BreakerCounters;
+use ringlane_cluster_types::counters::{BreakerCounters, CoordinatorCounters};
 use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
+use ringlane_cluster_types::mode::Mode;
+use ringlane_cluster_types::settings::{CoordinatorSettings, LEASE_MAX};
 use ringlane_cluster_types::version::{TieBreaker, Version, VersionClock};
 use ringlane_ring::{Point, REPLICAS_MAX};
 use ringlane_types::call::Arguments;
@@ -85,10 +83,15 @@ use ringlane_types::key::{Database, Key};
 use ringlane_types::program::Program;
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
-use scheduler::Scheduler;
-use tag_lock::TagLock;
-use timer::{Timer, Timers};
-use topology::Topology;
+use state::clients::Clients;
+use state::operations::Operations;
+use state::peers::{BreakerChange, Peers};
+use state::replica_selector::ReplicaSelector;
+use state::scheduler::Scheduler;
+use state::settings::Settings;
+use state::timer::{Timer, Timers};
+use state::topology::Topology;
+use transaction::tag_lock::TagLock;
 
 /// Borrows a coordinator's [`Shared`] fields. A method would borrow its other fields too.
 macro_rules! shared {
@@ -105,108 +108,35 @@ macro_rules! shared {
     };
 }
 
-mod ack_count;
-mod anti_entropy;
-mod backing;
-mod batching;
-mod blind_writes;
-mod catch_up;
-mod chains;
-mod client_ref;
-mod clients;
 mod commands;
-mod committing;
-mod comparison;
-mod completion;
-mod congested;
-mod coordinating;
 pub mod delta;
-mod delta_log;
 mod dispatch;
-mod execution;
-mod flushing;
-mod former_holders;
-mod forwarding;
-mod growth;
-mod handoff;
-mod hedge_delay;
-mod hints;
-pub mod hot_keys;
-mod intents;
-mod key_map;
-mod leaderless;
-mod leaders;
-mod leading;
-mod listers;
+mod groups;
+mod legacy;
 mod local_replica;
-mod long_calls;
 #[cfg(any(test, feature = "map-store"))]
 pub mod map_store;
-mod messages;
-mod migration;
-mod minority;
-mod nearby;
-mod not_stored;
-mod notices;
-mod on_demand_transfer;
-mod operation;
-mod operations;
-pub mod peers;
-mod phase;
-mod progress;
-mod promises;
-mod provisional;
-mod provisional_records;
-mod publishing;
-mod queries;
-mod range_transfer;
-mod read_cache;
-mod reading;
-mod recovery;
-mod repeating;
-mod replica;
-mod replica_selector;
-mod replicas;
+mod quorum;
+mod reads;
 mod report;
-mod resuming;
-mod routing;
-mod scheduler;
-mod serving;
-mod settings;
-pub mod silences;
-mod silent_replicas;
-mod stale;
-mod stepping_down;
+mod state;
 pub mod store;
-mod tag_lock;
 #[cfg(test)]
 mod tests;
-mod timer;
-mod timers;
-mod tombstones;
-mod topology;
 mod transaction;
-mod transaction_keys;
-mod unconfirmed_writes;
-mod undecided;
-mod undo;
-mod write_back;
-mod writing;
 
-use crate::settings::Settings;
-pub use ack_count::AckCount;
-pub use client_ref::ClientRef;
-pub use committing::CountRequest;
-pub use growth::PermitReport;
-pub use leaderless::ReadRequest;
-pub use leading::{GroupQuorums, ListingOutcome};
-pub use listers::{ListedKeys, Listers};
-pub use not_stored::NotStored;
-pub use queries::{PeerTicket, ReachableMember};
-pub use repeating::ServiceStart;
-use ringlane_cluster_types::counters::CoordinatorCounters;
-use ringlane_cluster_types::mode::Mode;
-use ringlane_cluster_types::settings::{CoordinatorSettings, LEASE_MAX};
+pub use commands::listers::{ListedKeys, Listers};
+pub use commands::queries::{PeerTicket, ReachableMember};
+pub use groups::committing::CountRequest;
+pub use groups::growth::PermitReport;
+pub use groups::leaderless::ReadRequest;
+pub use reads::hot_keys;
+pub use state::ack_count::AckCount;
+pub use state::client_ref::ClientRef;
+pub use state::leading::{GroupQuorums, ListingOutcome};
+pub use state::not_stored::NotStored;
+pub use state::repeating::ServiceStart;
+pub use state::{peers, silences};
 
 /// How often an operation in progress is checked.
 pub const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -321,14 +251,14 @@ pub struct Coordinator {
     replica_selector: ReplicaSelector,
     read_cache: ReadCache,
     barriers: Barriers,
-    queries: queries::Queries,
-    chains: chains::Chains,
+    queries: commands::queries::Queries,
+    chains: groups::chains::Chains,
     count_requests: Vec<CountRequest>,
     read_requests: Vec<ReadRequest>,
-    publishing: publishing::Publishing,
-    growth: growth::Growth,
-    stepping_down: stepping_down::SteppingDown,
-    partings: backing::Partings,
+    publishing: groups::publishing::Publishing,
+    growth: groups::growth::Growth,
+    stepping_down: quorum::stepping_down::SteppingDown,
+    partings: commands::backing::Partings,
 
     // The records of this core.
     replica: LocalReplica,
@@ -336,11 +266,11 @@ pub struct Coordinator {
 
     // Repair.
     handoff: HintedHandoff,
-    provisional: provisional_records::ProvisionalRecords,
+    provisional: groups::provisional_records::ProvisionalRecords,
     catch_ups: CatchUps,
     transfers: RangeTransfers,
     anti_entropy: AntiEntropy,
-    migration: Option<Box<migration::Migration>>,
+    migration: Option<Box<legacy::migration::Migration>>,
 }
 
 /// The coordinator's fields that are lent to a submodule that exchanges records with other nodes.
@@ -380,18 +310,18 @@ impl Coordinator {
             replica_selector: ReplicaSelector::new(me, hasher()),
             read_cache: ReadCache::new(&settings),
             barriers: Barriers::default(),
-            queries: queries::Queries::default(),
-            chains: chains::Chains::new(hasher()),
+            queries: commands::queries::Queries::default(),
+            chains: groups::chains::Chains::new(hasher()),
             count_requests: Vec::new(),
             read_requests: Vec::new(),
             publishing: Default::default(),
-            growth: growth::Growth::default(),
-            stepping_down: stepping_down::SteppingDown::default(),
-            partings: backing::Partings::default(),
+            growth: groups::growth::Growth::default(),
+            stepping_down: quorum::stepping_down::SteppingDown::default(),
+            partings: commands::backing::Partings::default(),
             replica: LocalReplica::new(settings.hash_secret.clone()),
             intents: Intents::new(me, &settings),
             handoff: HintedHandoff::new(settings.hints),
-            provisional: provisional_records::ProvisionalRecords::new(
+            provisional: groups::provisional_records::ProvisionalRecords::new(
                 settings.hints.bytes_max,
                 hasher(),
             ),
@@ -493,7 +423,7 @@ impl Coordinator {
     }
 
     /// Shares what this core knows of silent nodes with the other cores that have `silences`.
-    pub fn share_silences(&mut self, silences: crate::silences::Silences) {
+    pub fn share_silences(&mut self, silences: silences::Silences) {
         self.topology.peers.share_silences(silences);
     }
 

@@ -3,16 +3,15 @@
 
 use std::sync::Arc;
 
-use crate::delta_log::DeltaLog;
-use crate::operation::Task;
-use crate::promises::Promises;
-use crate::settings::Settings;
+use crate::state::operation::Task;
+use crate::state::settings::Settings;
+use crate::state::topology::Topology;
 use crate::store::Records;
-use crate::topology::Topology;
-use crate::unconfirmed_writes::UnconfirmedWrites;
 use crate::{Effects, Timers, Turn};
+use delta_log::DeltaLog;
 use full_replicas::FullReplicas;
 use old_data::FreshnessWatermark;
+use promises::Promises;
 use ringlane_cluster::message::{Entry, NodeMessage, ReadOutcome, WriteOutcome};
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::record::Record;
@@ -21,11 +20,16 @@ use ringlane_types::MemoryPressure;
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
+use unconfirmed_writes::UnconfirmedWrites;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+pub(crate) mod blind_writes;
+pub(crate) mod delta_log;
 mod execution;
 mod full_replicas;
 mod old_data;
+pub(crate) mod promises;
+pub(crate) mod unconfirmed_writes;
 
 /// The history may use this fraction of the operation memory. During an export it may use all of
 /// it, because the receiver will need every delta that is written meanwhile.

@@ -1,7 +1,7 @@
 //! Read-only accessors of the replication coordinator: statistics for operators (rebalancing
 //! progress, counters, hints, hot keys), and the state that the core and the cluster manager poll.
 
-use crate::topology::Topology;
+use crate::state::topology::Topology;
 use crate::{Coordinator, Timer};
 use ringlane_cluster::manager_notice::Replicated;
 use ringlane_cluster_types::counters::{CoordinatorCounters, HintCounters};

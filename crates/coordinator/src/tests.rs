@@ -1,6 +1,6 @@
 //! Tests of one core's coordinator, driven message by message.
 
-use super::congested::SILENT_AFTER;
+use super::state::congested::SILENT_AFTER;
 use super::*;
 use crate::map_store::MapStore;
 use crate::store::Records;

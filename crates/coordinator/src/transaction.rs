@@ -11,19 +11,19 @@
 //! Hints, repairs and range transfers carry single keys, so they wait until the transaction commits
 //! (`intents::commit`).
 
-use crate::catch_up::CatchUpTarget;
-use crate::growth::{Growth, Writer};
-use crate::intents::Intents;
+use crate::groups::growth::{Growth, Writer};
+use crate::legacy::intents::Intents;
 use crate::local_replica::LocalReplica;
-use crate::operation::{Ending, Operation, Step};
-use crate::operations::Operations;
-use crate::phase::Phase;
-use crate::read_cache::ReadCache;
-use crate::replicas::State;
-use crate::settings::Settings;
+use crate::quorum::catch_up::CatchUpTarget;
+use crate::reads::read_cache::ReadCache;
+use crate::state::operation::{Ending, Operation, Step};
+use crate::state::operations::Operations;
+use crate::state::phase::Phase;
+use crate::state::replicas::State;
+use crate::state::settings::Settings;
+use crate::state::topology::Topology;
+use crate::state::transaction_keys::{Clearance, Transaction};
 use crate::store::{Merged, Records, SliceMark};
-use crate::topology::Topology;
-use crate::transaction_keys::{Clearance, Transaction};
 use crate::{Coordinator, Effects, Members, Turn};
 use replica::{Participant, Pass, work_of};
 use ringlane_cluster::message::{
@@ -40,6 +40,7 @@ use work::Slice;
 mod executing;
 mod replica;
 mod stages;
+pub(crate) mod tag_lock;
 mod work;
 
 pub(crate) use replica::ReplicaWork;

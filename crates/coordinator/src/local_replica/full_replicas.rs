@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::topology::Topology;
+use crate::state::topology::Topology;
 use crate::{Effects, Timer, Timers};
 use ringlane_cluster::message::NodeMessage;
 use ringlane_cluster_types::link::Peer;

@@ -1,8 +1,8 @@
 //! Tests of hedged reads, which go to a second replica when a reply is late.
 
 use super::*;
-use crate::forwarding::WRITER_PATIENCE;
-use crate::hedge_delay::{HEDGE_AFTER_MAX, HEDGE_AFTER_MIN};
+use crate::dispatch::forwarding::WRITER_PATIENCE;
+use crate::state::hedge_delay::{HEDGE_AFTER_MAX, HEDGE_AFTER_MIN};
 
 /// Returns three nodes with two replicas per key and a read quorum of one, and a key that this node
 /// does not hold.

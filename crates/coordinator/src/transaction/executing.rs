@@ -4,8 +4,8 @@
 use super::work::{ARGUMENT_BYTES_PER_WORK, COPIED_BYTES_PER_WORK, REQUEST_WORK, Refusal, Work};
 use super::{Effects, Records, StepRunner, Turn, Version};
 use crate::delta::Draft;
-use crate::unconfirmed_writes::Held;
-use crate::undo::UndoRecord;
+use crate::local_replica::unconfirmed_writes::Held;
+use crate::state::undo::UndoRecord;
 use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::{Record, RecordBuf};
 use ringlane_programs::Executor;

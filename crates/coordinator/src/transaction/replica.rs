@@ -7,12 +7,12 @@
 use super::work::{
     ARGUMENT_BYTES_PER_WORK, COPIED_BYTES_PER_WORK, LOOK_WORK, Pace, REQUEST_WORK, Slice,
 };
-use crate::catch_up::{CatchUpTarget, CatchUps};
 use crate::delta::SentDelta;
-use crate::operations::Operations;
-use crate::replica::{reply_read, reply_write};
+use crate::quorum::catch_up::{CatchUpTarget, CatchUps};
+use crate::quorum::replica::{reply_read, reply_write};
+use crate::state::operations::Operations;
+use crate::state::transaction_keys::Clearance;
 use crate::store::{Merged, Records, SliceMark};
-use crate::transaction_keys::Clearance;
 use crate::{Effects, Shared, Turn};
 use ringlane_cluster::message::{
     CommitState, Entry, OperationId, ReadOutcome, TransactionMessage, WriteOutcome,

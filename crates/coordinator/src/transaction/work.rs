@@ -30,7 +30,7 @@ pub(super) enum Refusal {
     Limit,
     TooSlow,
     NoMemory,
-    /// The transaction must wait, because it has exceeded the core's [share](crate::growth).
+    /// The transaction must wait, because it has exceeded the core's [share](crate::groups::growth).
     BeyondShare,
     Busy,
     OtherTag,

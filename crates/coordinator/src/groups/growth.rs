@@ -1,0 +1,215 @@
+//! With several groups, keeps a core's uncommitted writes within the memory that its followers have set aside for it.
+//!
+//! A write that exceeds the core's share changes nothing, and waits. It is executed again at each of its checks, and
+//! when the core gets the *permit*, with which it may use most of the followers' free memory.
+//!
+//! Memory that a write frees is not set off against later ones, which may have other followers.
+
+use std::collections::BTreeMap;
+
+use crate::state::operation::Task;
+use crate::state::topology::Topology;
+use crate::store::Records;
+use ringlane_cluster::message::OperationId;
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_ring::Point;
+use ringlane_types::GrowthLimit;
+
+/// What a core does about the permit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PermitReport {
+    /// A write waits for it.
+    Wanted,
+    /// The writes that have used it are committed.
+    Returned,
+}
+
+#[derive(Debug, Default)]
+enum Permit {
+    #[default]
+    Unwanted,
+    Requested,
+    Held(HeldPermit),
+    Committing,
+}
+
+#[derive(Debug)]
+struct HeldPermit {
+    /// The bytes that each node can store.
+    spaces: BTreeMap<NodeKey, u64>,
+    used_bytes: u64,
+    /// Only this operation is refused if it does not fit. Later ones wait for the next permit.
+    first_user: Option<OperationId>,
+}
+
+/// The memory that a write has taken, until its turn is committed.
+#[derive(Debug)]
+struct Uncommitted {
+    /// Names the group.
+    group: Point,
+    point: Point,
+    /// `None` until the write has been logged.
+    turn: Option<u64>,
+    /// The part of the core's share; `None` for a write with the permit.
+    shared_bytes: Option<u64>,
+}
+
+/// The operation that a write belongs to.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Writer {
+    id: OperationId,
+    point: Point,
+    needs_permit: bool,
+}
+
+impl Writer {
+    #[inline]
+    pub(crate) fn of(task: &Task) -> Self {
+        Self { id: task.id, point: task.asked.point, needs_permit: task.needs_permit }
+    }
+}
+
+/// By how much the uncommitted writes of a core have grown, and may grow.
+#[derive(Debug, Default)]
+pub(crate) struct Growth {
+    /// `None` if all nodes can evict any key.
+    pub(crate) share: Option<u64>,
+    /// Each entry stands for at least a page.
+    uncommitted: Vec<Uncommitted>,
+    shared_bytes: u64,
+    permit: Permit,
+    wants_permit: bool,
+    /// Whether the transaction that is between two slices needs the permit.
+    pub(crate) is_permit_detained: bool,
+}
+
+impl Growth {
+    /// Limits the next write.
+    #[inline]
+    pub(crate) fn begin_write(
+        &mut self,
+        writer: Writer,
+        topology: &Topology,
+        store: &mut impl Records,
+    ) {
+        let Some(bytes_max) = self.share else { return };
+        store.limit_growth(match &mut self.permit {
+            Permit::Held(permit) if writer.needs_permit => permit.limit_for(writer, topology),
+            _ => GrowthLimit { bytes_max, used_bytes: self.shared_bytes, is_final: false },
+        });
+    }
+
+    /// Counts what the write has taken. Returns whether it has to be repeated.
+    #[inline]
+    pub(crate) fn end_write(
+        &mut self,
+        writer: Writer,
+        topology: &Topology,
+        store: &mut impl Records,
+    ) -> bool {
+        if self.share.is_none() {
+            return false;
+        }
+        let is_put_off = store.is_write_put_off();
+        self.wants_permit |= is_put_off;
+        if let bytes @ 1.. = store.end_growth_limit() {
+            self.count(writer, bytes, topology);
+        }
+        is_put_off
+    }
+
+    #[cold]
+    fn count(&mut self, writer: Writer, bytes: u64, topology: &Topology) {
+        let Some(group) = topology.leading.at(writer.point) else { return };
+        let shared_bytes = match &mut self.permit {
+            Permit::Held(permit) if writer.needs_permit => {
+                permit.used_bytes += bytes;
+                None
+            }
+            _ => Some(bytes),
+        };
+        self.shared_bytes += shared_bytes.unwrap_or(0);
+        self.uncommitted.push(Uncommitted {
+            group: group.arcs.first(),
+            point: writer.point,
+            turn: None,
+            shared_bytes,
+        });
+    }
+
+    /// Records that the writes of a `group` are logged with this `turn`. Without one they have changed nothing.
+    /// Those at the `held` point are logged when their transaction has ended.
+    #[inline]
+    pub(crate) fn on_logged(&mut self, group: Point, turn: Option<u64>, held: Option<Point>) {
+        if self.uncommitted.is_empty() {
+            return;
+        }
+        let is_new = |write: &Uncommitted| {
+            write.group == group && write.turn.is_none() && Some(write.point) != held
+        };
+        for write in self.uncommitted.iter_mut().filter(|write| is_new(write)) {
+            write.turn = turn;
+        }
+        self.forget(is_new);
+    }
+
+    /// Forgets the writes of a `group` up to the turn `committed`.
+    #[inline]
+    pub(crate) fn on_committed(&mut self, group: Point, committed: u64) {
+        self.forget(|write| {
+            write.group == group && write.turn.is_some_and(|turn| turn <= committed)
+        });
+    }
+
+    pub(crate) fn on_resigned(&mut self, group: Point) {
+        self.forget(|write| write.group == group);
+    }
+
+    #[inline]
+    fn forget(&mut self, is_over: impl Fn(&Uncommitted) -> bool) {
+        for write in self.uncommitted.extract_if(.., |write| is_over(write)) {
+            self.shared_bytes -= write.shared_bytes.unwrap_or(0);
+        }
+    }
+
+    pub(crate) fn on_permit(&mut self, spaces: BTreeMap<NodeKey, u64>) {
+        assert!(matches!(self.permit, Permit::Requested), "a core gets the permit only on request");
+        self.permit = Permit::Held(HeldPermit { spaces, used_bytes: 0, first_user: None });
+        self.wants_permit = false;
+    }
+
+    /// Asks for the permit or returns it, at the end of a turn.
+    #[inline]
+    pub(crate) fn next_report(&mut self) -> Option<PermitReport> {
+        if matches!(self.permit, Permit::Held(_)) && !self.is_permit_detained {
+            self.permit = Permit::Committing;
+        }
+        match self.permit {
+            Permit::Unwanted if self.wants_permit => {
+                self.permit = Permit::Requested;
+                Some(PermitReport::Wanted)
+            }
+            Permit::Committing
+                if self.uncommitted.iter().all(|write| write.shared_bytes.is_some()) =>
+            {
+                self.permit = Permit::Unwanted;
+                Some(PermitReport::Returned)
+            }
+            _ => None,
+        }
+    }
+}
+
+impl HeldPermit {
+    /// The least space among the members of the writer's group.
+    #[cold]
+    fn limit_for(&mut self, writer: Writer, topology: &Topology) -> GrowthLimit {
+        let members = topology.present_in_group(writer.point).into_iter();
+        let least = members.filter_map(|(node, _)| self.spaces.get(&node).copied()).min();
+        GrowthLimit {
+            bytes_max: least.unwrap_or(u64::MAX),
+            used_bytes: self.used_bytes,
+            is_final: *self.first_user.get_or_insert(writer.id) == writer.id,
+        }
+    }
+}

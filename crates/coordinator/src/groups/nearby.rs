@@ -1,0 +1,57 @@
+//! With several groups, keeps a read in its zone if one replica is enough for it, and the leader is in another zone.
+//!
+//! The replica serves it as it would [without a leader](super::leaderless). If it cannot do so at once, the read goes to the leader.
+
+use crate::state::operation::{Kind, Nearby, Operation, Origin, Step};
+use crate::store::Records;
+use crate::{Coordinator, Effects, Members, Turn};
+use ringlane_cluster_types::identity::NodeKey;
+use ringlane_types::request::Consistency;
+
+impl Coordinator {
+    /// Tries a read at a replica in this node's zone. `None` if the operation is for its `leader`.
+    pub(crate) fn read_nearby<S: Records, O: Effects>(
+        &mut self,
+        leader: NodeKey,
+        operation: &mut Operation,
+        turn: &mut Turn<'_, S, O>,
+    ) -> Option<Step> {
+        let task = &mut operation.task;
+        let topology = &self.topology;
+        let asked = task.asked;
+        let is_relaxed = asked.consistency == Consistency::One;
+        if !matches!(
+            (asked.origin, asked.kind),
+            (Origin::Client(_), Kind::PlainGet | Kind::Read | Kind::LeaseRead)
+        ) || !is_relaxed
+            && (self.settings.quorums().read_quorum() > 1 || !self.is_strict_read(task))
+            || is_relaxed && asked.kind == Kind::LeaseRead
+            || task.nearby != Nearby::Untried
+            || task.chain.predecessor.is_some()
+            || self.replica_selector.is_near(leader)
+            || topology.leading.at(asked.point).is_some()
+            || turn.store.is_backed(task.key.get())
+        {
+            return None;
+        }
+        if topology.leading.readable.find(asked.point).is_some() {
+            task.nearby = Nearby::Asked;
+            return Some(if is_relaxed {
+                self.read_any_replica(operation, turn)
+            } else {
+                self.inquire(operation, turn.now)
+            });
+        }
+        let is_usable = |node| {
+            self.replica_selector.is_near(node)
+                && !topology.is_stalled(node, task.key.get(), turn.now)
+        };
+        let near = topology
+            .present_in_group(asked.point)
+            .into_iter()
+            .find(|(node, _)| is_usable(*node))?;
+        task.nearby = Nearby::Asked;
+        task.reads_any_replica = true;
+        Some(self.forward(operation, &Members::from_iter([near]), turn))
+    }
+}
