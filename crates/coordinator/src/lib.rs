@@ -2,53 +2,36 @@
 //! replicated to them.
 //!
 //! A request comes from a client of this node, through the core's engine, or is forwarded by
-//! another node. A node that is not a replica of the key forwards the request to a replica, and
-//! that is the only hop. The replica coordinates the request. If the request depends on the current
-//! record, the replica first updates its copy by a quorum read. It then executes the request on the
-//! local store and sends the result to the other replicas until a write quorum has it.
+//! another node. A node that cannot execute it forwards it to one that can, and that is the only
+//! hop. The rest depends on the [`Mode`]. A single node and a store have no coordinator.
 //!
 //! ```text
-//!            no replica -> Forwarded ------------------------------------------> reply
-//! request -> replica, range still arriving -> Fetching --.
-//!            replica ------------------------------------+-> Reading -> Writing -> reply
+//! request -> elsewhere ------> Forwarded -----------------------------------> reply
+//!            sharded store --> leader executes -> Committing ---------------> reply
+//!            cache, legacy --> [Fetching] -> [Reading] -> executes -> Writing -> reply
 //! ```
 //!
-//! The safety argument, in order:
-//! - Replicas act only on messages stamped with their own *view* (the agreed membership and its
-//!   hash ring), so both sides agree on the replica set.
-//! - A node that became a replica in a new view serves a key only after it has copied the key from
-//!   enough former holders, all of which have permanently left the old view by then
-//!   (`RangeTransfer`).
-//! - A replica acknowledges a write only if it holds nothing newer, so an acknowledged write is
-//!   newer than every write acknowledged before it, regardless of clock skew.
-//! - A refused write is executed again only if no other request can have read it, so it takes
-//!   effect at most once. Otherwise its outcome is unknown. To keep that rare, all writes of a key
-//!   in a strict cluster are forwarded to its first replica.
-//! - A write computed from the current record (`incr`, `cas`, `append`, `delete`) is *guarded*: a
-//!   replica refuses the write if it holds a record that the coordinator had not seen.
-//! - A request that changes nothing replies only when every later read will find the records that
-//!   it has seen (`write_back`).
+//! | Module | Job |
+//! | --- | --- |
+//! | `dispatch` | The entry points. Routes, executes and ends each operation, by the mode. |
+//! | `transaction` | Runs the steps of a transaction or script, in slices. |
+//! | `groups` | The sharded store: leaders, and replies that wait for the replicated log. |
+//! | `legacy` | What the strict protocol of 0.2.0 adds to `quorum`, and the migration to groups. |
+//! | `quorum` | The cache: quorum reads and writes, hints, repairs and range transfers. |
+//! | `commands` | Commands that are not for one key, such as FLUSHALL, SCAN and PUBLISH. |
+//! | `reads` | Hot keys, leases and stale reads. |
+//! | `local_replica` | What a replica knows beside its records. |
+//! | `state` | Settings, topology, operations and timers. |
+//! | [`store`] | The interface to the core's shard. |
 //!
-//! Requests from one connection for one key execute in order (`clients`). Short writes that queue
-//! up for one key are replicated together (`batching`).
-//!
-//! If a link is congested, an operation keeps its request until the link has capacity
-//! (`congested`). Congestion does not count as a failure.
+//! A module imports only those below it, and `groups` imports neither `legacy` nor `quorum`. All of
+//! them add methods to [`Coordinator`], which owns the state of each.
 //!
 //! The coordinator never blocks. Operations in progress are kept in a table, and replies are
 //! matched to them by id. A check every [`CHECK_EVERY`] resends lost messages, asks further
-//! replicas or gives up. Reads ask another replica sooner (`hedging`). See `operation` for an
-//! operation's state and phase, and `progress` for the events that advance it.
-//!
-//! Reads have three shortcuts: they prefer the nearest replica (`replica_selector`), contact no
-//! replica for a hot key (`read_cache`), and can bypass an unreachable quorum (`stale`). A
-//! `transaction` is a guarded write of several keys.
-//!
-//! A write to a large collection is replicated as a delta (the commands applied). A replica that
-//! lacks the preceding version fetches what it has missed (`catch_up`).
-//!
-//! [`Coordinator`] itself dispatches events and moves operations through their phases. Each
-//! submodule owns the state of one mechanism, and takes any other state that it needs as arguments.
+//! replicas or gives up. Requests from one connection for one key execute in order. If a link is
+//! congested, an operation keeps its request until the link has capacity, which does not count as a
+//! failure. A *view* is the agreed membership and its hash ring.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 
@@ -202,7 +185,8 @@ pub trait Effects {
     /// ticket, that node waits for their number.
     fn publish(&mut self, _publication: Publication, _ticket: Option<PeerTicket>) {}
 
-    /// Handles another node's query, which waits for a [`NodeMessage::QueryReply`].
+    /// Handles another node's query, which waits for a
+    /// [`QueryReply`](ringlane_cluster::message::NodeMessage::QueryReply).
     fn serve_query(&mut self, _ticket: PeerTicket, _body: &[u8]) {}
 
     /// Ends a query of this core, with the reply or without one.

@@ -148,12 +148,10 @@ impl Coordinator {
                 // replaces. A restart can lose the undo data.
                 read.replicas.on_reply(from.node, State::Unasked);
                 transaction.repairs = transaction.repairs.saturating_add(1);
-                let is_first = transaction.repairs == 1;
-                return if is_first {
-                    this.read(operation, REPLICAS_MAX, turn)
-                } else {
-                    Step::Wait
-                };
+                if transaction.repairs > 1 {
+                    return Step::Wait;
+                }
+                return this.read(operation, REPLICAS_MAX, turn);
             }
             read.replicas.on_reply(from.node, state_after(are_taken, is_complete, read.promise));
             this.read(operation, 0, turn)

@@ -7,6 +7,7 @@ use crate::store::Records;
 use crate::{Coordinator, Effects, PeerTicket, Turn};
 use ringlane_cluster::message::{
     CollectionMessage, IntentMessage, Message, NodeMessage, ReadOutcome, TransactionMessage,
+    WaitNote,
 };
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::link::Peer;
@@ -131,14 +132,7 @@ impl Coordinator {
             NodeMessage::QueryReply { ticket, body } => {
                 self.on_query_reply(of(ticket), body, turn.effects);
             }
-            NodeMessage::Wait(ref note) => {
-                let mut note = note.clone();
-                if let Some(waiter) = note.sender_mut() {
-                    waiter.node = Some(from.node);
-                    waiter.core = from.core;
-                }
-                turn.effects.record_wait(note);
-            }
+            NodeMessage::Wait(ref note) => turn.effects.record_wait(sent_by(from, note.clone())),
             NodeMessage::Memory(pressure) => {
                 self.replica.on_memory_notice(from, pressure, turn.now)
             }
@@ -227,4 +221,13 @@ fn is_about_records(message: &[u8]) -> bool {
                 || Message::read(message).is_ok()
         }
     }
+}
+
+/// Names `from` as the core of the blocked client, if the note is about a client of its sender.
+fn sent_by(from: Peer, mut note: WaitNote) -> WaitNote {
+    if let Some(waiter) = note.sender_mut() {
+        waiter.node = Some(from.node);
+        waiter.core = from.core;
+    }
+    note
 }

@@ -114,7 +114,7 @@ impl Coordinator {
         task.begin_round();
         task.inquiries = task.inquiries.wrapping_add(1);
         // Another member may have entries that this one lacks.
-        let asks_other = task.inquiries % 3 == 0
+        let asks_other = task.inquiries.is_multiple_of(3)
             && members.len() > 1
             && matches!(task.asked.origin, Origin::Client(_));
         if topology.leading.readable.find(point).is_some() && !asks_other {

@@ -95,7 +95,7 @@ impl ProvisionalRecords {
         self.tickets.insert(key, self.next_ticket);
         self.held.insert(self.next_ticket, held);
         self.bytes = bytes;
-        self.next_ticket = self.next_ticket + 1;
+        self.next_ticket += 1;
         true
     }
 

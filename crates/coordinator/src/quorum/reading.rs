@@ -41,7 +41,7 @@ use ringlane_types::time::Instant;
 
 /// How long a miss waits for a silent replica that could have a copy.
 const SEARCH_PATIENCE: Duration = Duration::from_millis(250);
-/// The first link version that has [`Marks::REPAIRED`].
+/// The first link version that has [`Marks::REPAIRED`](ringlane_types::request::Marks::REPAIRED).
 const REPAIRED_LINK_VERSION: u16 = 18;
 
 /// This core cannot store another node's record of this version.

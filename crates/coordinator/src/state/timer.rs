@@ -1,6 +1,10 @@
 //! The timers that schedule a coordinator's timeouts, retries and background work.
+//!
+//! Code that changes the input of a deadline also sets that deadline, so the next deadline is the
+//! minimum of a few numbers and needs no search in each event-loop iteration. A deadline that has
+//! passed stays due until it is set again or stopped.
 
-pub(crate) mod table;
+use ringlane_types::time::Instant;
 
 /// The reasons for a tick. `Hints` must be the last variant.
 #[derive(Clone, Copy, Debug)]
@@ -41,10 +45,56 @@ pub(crate) enum Timer {
     Hints,
 }
 
-impl From<Timer> for usize {
-    fn from(timer: Timer) -> usize {
-        timer as usize
+/// The deadline of each [`Timer`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Timers {
+    deadlines: [Option<Instant>; Timer::Hints as usize + 1],
+}
+
+impl Timers {
+    /// Sets the deadline of `timer` to `at`; `None` stops the timer.
+    #[inline]
+    pub(crate) fn set(&mut self, timer: Timer, at: Option<Instant>) {
+        self.deadlines[timer as usize] = at;
+    }
+
+    /// Sets the deadline of `timer` to `at`, unless it is already earlier.
+    #[inline]
+    pub(crate) fn bring_forward(&mut self, timer: Timer, at: Instant) {
+        let deadline = &mut self.deadlines[timer as usize];
+        *deadline = Some(deadline.map_or(at, |earlier| earlier.min(at)));
+    }
+
+    /// Whether `timer` is set and its time has come.
+    #[inline]
+    pub(crate) fn is_due(&self, timer: Timer, now: Instant) -> bool {
+        self.deadlines[timer as usize].is_some_and(|at| at <= now)
+    }
+
+    /// The earliest deadline.
+    #[inline]
+    pub(crate) fn next(&self) -> Option<Instant> {
+        self.deadlines.iter().flatten().min().copied()
     }
 }
 
-pub(crate) type Timers = table::Timers<Timer, { Timer::Hints as usize + 1 }>;
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_deadline_is_the_least_and_a_passed_one_stays_due() {
+        let at = Instant::from_millis;
+        let mut timers = Timers::default();
+        assert_eq!(timers.next(), None);
+        timers.set(Timer::Checks, Some(at(20)));
+        timers.bring_forward(Timer::Hints, at(10));
+        timers.bring_forward(Timer::Hints, at(30));
+        assert_eq!(timers.next(), Some(at(10)));
+        assert!(timers.is_due(Timer::Hints, at(10)) && !timers.is_due(Timer::Checks, at(19)));
+        assert!(timers.is_due(Timer::Hints, at(99)));
+        timers.set(Timer::Hints, None);
+        assert!(!timers.is_due(Timer::Hints, at(99)));
+        assert_eq!(timers.next(), Some(at(20)));
+    }
+}

@@ -156,9 +156,7 @@ impl StepRunner<'_> {
         let mut transaction = task.transaction.take().expect("only these have steps");
         transaction.run_bytes = 0;
         let slice = Slice::new(pace, self.settings.slice_work, turn);
-        let needs_undo = (transaction.keys.len() > 1
-            || self.intents.tag(task.asked.point).is_some())
-            && self.topology.can_be_intent(task);
+        let needs_undo = self.needs_undo(task, &transaction);
         let mut work =
             Work { transaction: &mut transaction, version: task.version, slice, needs_undo };
         let mut outcome = None;
@@ -227,6 +225,13 @@ impl StepRunner<'_> {
         }
     }
 
+    /// Whether the transaction may become an intent, and so has to keep the records that it replaces.
+    #[inline]
+    fn needs_undo(&self, task: &Task, transaction: &Transaction) -> bool {
+        (transaction.keys.len() > 1 || self.intents.tag(task.asked.point).is_some())
+            && self.topology.can_be_intent(task)
+    }
+
     /// Advances the run by one step. Returns the outcome once the store is consistent.
     fn advance<S: Records, O: Effects>(
         &mut self,
@@ -289,7 +294,7 @@ impl StepRunner<'_> {
         turn.store.use_key(key.get());
         let held = turn.held(key.get());
         let version = held.map_or(Version::NONE, |held| held.version);
-        run.is_overtaken |= task.asked.kind.is_guarded(&self.settings)
+        run.is_overtaken |= task.asked.kind.is_guarded(self.settings)
             && (!(*known..work.version).contains(&version)
                 || self.replica.promise_against(key.get(), work.version).is_some());
         run.has_newer_records |= version != *known;
@@ -358,7 +363,7 @@ impl StepRunner<'_> {
                 written.filter(|it| it.version == work.version).ok_or(Refusal::NoMemory)?;
             record = draft.as_ref().map(|draft| draft.in_place_of(written));
         }
-        if task.asked.kind.is_guarded(&self.settings) {
+        if task.asked.kind.is_guarded(self.settings) {
             Entry { key, known, record }.write(entries);
         }
         work.slice.spend(LOOK_WORK + (entries.len() - before) / COPIED_BYTES_PER_WORK);
@@ -378,7 +383,7 @@ impl StepRunner<'_> {
         let key = key.get();
         work.slice.spend(2 * LOOK_WORK + draft.bytes() / COPIED_BYTES_PER_WORK);
         self.read_cache.revoke_leases(task.id, key, self.clock, self.counters, turn);
-        if !task.asked.kind.is_guarded(&self.settings) {
+        if !task.asked.kind.is_guarded(self.settings) {
             return;
         }
         let written = self.replica.attempts().replicate(key, turn.store, turn.now);
