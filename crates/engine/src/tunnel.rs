@@ -18,17 +18,17 @@ use crate::admission::placement::{
     Place, changes_listening, ends_tunnel, is_from_sidecar, is_repeatable, may_block, place_of,
 };
 use crate::{Batch, BoundedOutput, Engine, InputState, Leadership, Outbox, Session, Stop, quantum};
-use tunnel::Tunnel;
-pub(crate) use tunnel::TunnelUse;
+use state::Tunnel;
+pub(crate) use state::TunnelUse;
 use tunnels::QUEUED_BYTES_MAX;
 
 mod message;
-mod tunnel;
+mod state;
 mod tunnels;
 
 pub use crate::admission::placement::is_event_setting;
 pub use message::{PIECE_BYTES, TUNNEL, ToLeader, ToOrigin, TunnelId, TunnelMessage, WINDOW_BYTES};
-pub use tunnel::InputEnd;
+pub use state::InputEnd;
 pub use tunnels::{ClientFacts, ReturnedCommand, Route, TunnelCounters, Tunnels, Verdict};
 
 /// How [`Engine::feed`] goes on.
@@ -230,8 +230,8 @@ impl Engine {
         let mut commands = 0;
         let next = loop {
             let bytes = tunnel.command.bytes_owed.min((end - *at) as u64);
-            *at = *at + bytes as usize;
-            tunnel.command.bytes_owed = tunnel.command.bytes_owed - bytes;
+            *at += bytes as usize;
+            tunnel.command.bytes_owed -= bytes;
             let rest = &input[*at..];
             let is_first = !tunnel.command.has_steps;
             if tunnel.command.is_last && tunnel.command.bytes_owed == 0 {

@@ -71,9 +71,8 @@ impl FlushedVersions {
     }
 }
 
-impl Flush {
-    /// The state of a shard that has never been flushed.
-    pub fn new() -> Self {
+impl Default for Flush {
+    fn default() -> Self {
         Self {
             epoch: 0,
             is_versioned: false,
@@ -88,7 +87,9 @@ impl Flush {
             chunk: 0,
         }
     }
+}
 
+impl Flush {
     /// Whether the item was stored before a flush that covers it.
     pub fn is_flushed(&self, head: &Head, memory: &Memory) -> bool {
         let epoch = head.epoch();
@@ -172,7 +173,7 @@ impl Flush {
 
     /// Resets the state of an emptied shard.
     pub fn forget_all(&mut self) {
-        *self = Self { is_versioned: self.is_versioned, upto: self.upto, ..Self::new() };
+        *self = Self { is_versioned: self.is_versioned, upto: self.upto, ..Self::default() };
     }
 
     /// Adds an item of the current epoch.

@@ -137,6 +137,11 @@ impl Index {
         self.items
     }
 
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     /// The number of buckets.
     pub fn bucket_count(&self) -> u32 {
         self.bucket_count

@@ -48,9 +48,8 @@ pub struct TtlWheel {
     by_database: [u64; Database::COUNT_MAX],
 }
 
-impl TtlWheel {
-    /// An empty wheel.
-    pub fn new() -> Self {
+impl Default for TtlWheel {
+    fn default() -> Self {
         Self {
             heads: Box::new([0; LEVELS * SLOTS]),
             occupied: [[0; SLOTS / 64]; LEVELS],
@@ -60,7 +59,9 @@ impl TtlWheel {
             by_database: [0; Database::COUNT_MAX],
         }
     }
+}
 
+impl TtlWheel {
     /// Drops all items, whose links are then garbage. Its time stays.
     pub fn clear(&mut self) {
         self.heads.fill(0);
@@ -88,6 +89,11 @@ impl TtlWheel {
     /// Number of linked items.
     pub fn len(&self) -> u64 {
         self.linked
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
     }
 
     /// Linked items per database.
@@ -138,7 +144,7 @@ impl TtlWheel {
     /// Sets the wheel's time back from `former` to `now`, and links every item again. Items that
     /// had expired stay expired.
     pub fn rewind(&mut self, memory: &mut Memory, former: Instant, now: Instant) {
-        let old = std::mem::replace(self, Self::new());
+        let old = std::mem::take(self);
         self.held_at = old.held_at;
         self.tick = old.tick.min(now.as_millis() / TICK_MILLIS);
         for mut next in old.heads.iter().copied() {
@@ -420,7 +426,7 @@ mod tests {
         ) {
             let mut bytes = vec![0; 70_000 + 40 * dues.len()];
             let memory = Memory::from_mut(&mut bytes);
-            let mut wheel = TtlWheel::new();
+            let mut wheel = TtlWheel::default();
             // Far deadlines are kept in whole seconds: take them so.
             let exact = |due: u64| if due - START < 1 << 31 { due } else { due / 1000 * 1000 };
             let dues: Vec<u64> = dues.into_iter().map(|ahead| exact(START + ahead)).collect();
@@ -453,7 +459,7 @@ mod tests {
     fn an_unlinked_item_never_expires() {
         let mut bytes = vec![0; 70_000];
         let memory = Memory::from_mut(&mut bytes);
-        let mut wheel = TtlWheel::new();
+        let mut wheel = TtlWheel::default();
         (0..3).for_each(|index| add(&mut wheel, memory, index, START + 500, START));
         wheel.unlink(memory, at(1));
         wheel.check_invariants(memory, |_| ());
@@ -471,7 +477,7 @@ mod tests {
     fn a_deadline_that_moved_later_expires_at_the_later_time() {
         let mut bytes = vec![0; 70_000];
         let memory = Memory::from_mut(&mut bytes);
-        let mut wheel = TtlWheel::new();
+        let mut wheel = TtlWheel::default();
         add(&mut wheel, memory, 0, START + 1_000, START);
         let code = wheel.code(Deadline::from_millis(START + 90_000), Instant::from_millis(START));
         item::set_deadline_code(memory, at(0), code);

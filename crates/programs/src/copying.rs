@@ -90,6 +90,24 @@ enum CopyStage {
     Done,
 }
 
+impl CopyStage {
+    /// Whether its request goes to the source's key.
+    fn is_at_source(self) -> bool {
+        matches!(
+            self,
+            Self::Source
+                | Self::Type
+                | Self::ReadString
+                | Self::CopyOut
+                | Self::Read
+                | Self::ReadBlocks
+                | Self::PrepareRename { .. }
+                | Self::RenameFrom
+                | Self::RemoveSource
+        )
+    }
+}
+
 /// How the value is stored.
 #[derive(Clone, Copy, Debug)]
 enum Form {
@@ -314,6 +332,15 @@ impl Copying {
         };
         let store = Store { refusal_removes: false, ..Store::set(&self.strings) };
         Operation::Store(Store { flags, deadline: self.deadline, ..store })
+    }
+
+    /// The stage after the whole value has been stored.
+    fn after_last_write(&mut self) -> CopyStage {
+        self.strings = Vec::new();
+        let is_persistent = matches!(self.form, Form::String(_))
+            && self.deadline.is_never()
+            && self.source.is_some();
+        if is_persistent && self.has_default_ttl { CopyStage::Deadline } else { self.stored() }
     }
 
     /// Sets the reply once the target is complete, and returns the next stage.
@@ -542,20 +569,11 @@ impl Program for Copying {
             }
         };
         let reported = self.reported();
-        let is_source =
-            matches!(stage, CopyStage::ReadString | CopyStage::CopyOut | CopyStage::Source)
-                || matches!(
-                    stage,
-                    CopyStage::Type
-                        | CopyStage::Read
-                        | CopyStage::ReadBlocks
-                        | CopyStage::RemoveSource
-                )
-                || matches!(stage, CopyStage::PrepareRename { .. } | CopyStage::RenameFrom);
-        let (key, database) = match self.source.as_ref().filter(|_| is_source).map(KeyBuf::get) {
-            Some(Key { database, bytes }) => (bytes, Some(database)),
-            None => (&self.target.0[..], self.target.1),
-        };
+        let (key, database) =
+            match self.source.as_ref().filter(|_| stage.is_at_source()).map(KeyBuf::get) {
+                Some(Key { database, bytes }) => (bytes, Some(database)),
+                None => (&self.target.0[..], self.target.1),
+            };
         ProgramStep::Ask(Ask { key, database, operation, reported, completes_change: false })
     }
 
@@ -599,15 +617,7 @@ impl Program for Copying {
                 CopyStage::ReadBlocks
             }
             (CopyStage::StoreWhole | CopyStage::AddBlocks, Response::Stored { .. }) => {
-                self.strings = Vec::new();
-                let is_persistent = matches!(self.form, Form::String(_))
-                    && self.deadline.is_never()
-                    && self.source.is_some();
-                if is_persistent && self.has_default_ttl {
-                    CopyStage::Deadline
-                } else {
-                    self.stored()
-                }
+                self.after_last_write()
             }
             (CopyStage::Clear, Response::Deleted | Response::NotFound) => match self.form {
                 Form::InPlace => CopyStage::RenameFrom,

@@ -100,8 +100,8 @@ impl Items {
         let mut slab = Slab::new(config.memory_bytes);
         Self {
             index: new_index(&mut slab),
-            wheel: TtlWheel::new(),
-            flush: Flush::new(),
+            wheel: TtlWheel::default(),
+            flush: Flush::default(),
             item_bytes_max: (config.item_bytes_max as u64).min(config.memory_bytes / 2) as u32,
             memcached_bytes_max: u32::MAX,
             frequency_mask: 0,

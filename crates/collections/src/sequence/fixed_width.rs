@@ -77,7 +77,7 @@ impl Even {
                 copy(&packed[from + first..], &mut plain[to + first + 2..], second);
             }
             from = from + first + second;
-            to = to + stride;
+            to += stride;
         }
         plain.truncate(to);
     }

@@ -56,8 +56,8 @@ pub(crate) fn compact(plain: &[u8], packed: &mut Vec<u8>) -> bool {
         let score = score(&elements[from..]);
         let bits = if widths.second == SCORE_BYTES { score.to_bits() } else { score as i64 as u64 };
         packed[to..to + SCORE_BYTES].copy_from_slice(&bits.to_le_bytes());
-        from = from + SCORE_BYTES;
-        to = to + widths.second;
+        from += SCORE_BYTES;
+        to += widths.second;
         let end = from + 1 + usize::from(elements[from]);
         if widths.first > 0 {
             copy(&elements[from + 1..], &mut packed[to..], widths.first);

@@ -101,7 +101,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let cells = area.cells(centre);
         while let Some(cell) = cells.get(self.progress.tally) {
             self.search_cell(cell.start, cell.end, &query, area, centre)?;
-            self.progress.tally = self.progress.tally + 1;
+            self.progress.tally += 1;
             self.progress.position = 0;
             if self.progress.tally == cells.len() {
                 self.expect(self.progress.matches.len())?;
@@ -144,8 +144,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             let point = Point::of_score(score(element));
             let cost = area.cost(point);
             let matches = &mut progress.matches;
-            spent = spent + cost;
-            progress.searched = progress.searched + cost;
+            spent += cost;
+            progress.searched += cost;
             if let Some(distance) = area.distance(centre, point) {
                 let order = match query.ascends {
                     Some(true) => distance.to_bits(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::message::{ToLeader, ToOrigin, TunnelId};
-use super::tunnel::{InputEnd, Tunnel, TunnelUse};
+use super::state::{InputEnd, Tunnel, TunnelUse};
 use crate::Session;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
@@ -350,7 +350,7 @@ impl Tunnels {
             client.tunnel = Some(Box::new(Tunnel::new(id, peer)));
             client.waits_since = None;
             session.tunnel = TunnelUse::Open;
-            self.count = self.count + 1;
+            self.count += 1;
             session.decoder.lose_watches();
         }
         session.has_tunnel()
@@ -370,7 +370,7 @@ impl Tunnels {
             ToLeader::Close.write(tunnel.id, self.queues.entry(tunnel.peer).or_default());
         }
         session.tunnel = TunnelUse::None;
-        self.count = self.count - 1;
+        self.count -= 1;
         session.decoder.lose_watches();
         Some(tunnel)
     }

@@ -257,7 +257,6 @@ impl Search<'_> {
     #[inline(always)]
     fn pass(&mut self, chunks: &Chunks<'_>, epoch: u8) -> u32 {
         let mut passed = 0;
-        let mut cutoff = self.cutoff;
         // High bits: worth. Low bits: position.
         let mut least = i64::MAX;
         let start = item::offset(chunks.first);
@@ -265,12 +264,11 @@ impl Search<'_> {
         for header in chunks.memory.chunk_headers(start, chunks.chunk_bytes, count) {
             let Some(accessed) = item::accessed_in(header, epoch) else { break };
             let worth = self.worth.of(accessed, self.stamp);
-            if worth <= cutoff {
+            if worth <= self.cutoff + passed {
                 break;
             }
             least = least.min(worth << 32 | passed);
             passed += 1;
-            cutoff += 1;
         }
         if passed > 0 {
             let number = least as u32 as usize;

@@ -73,7 +73,7 @@ impl Index {
                 self.overflow_used -= 1;
             }
             line = self.overflow_of(&bytes);
-            lines = lines + 1;
+            lines += 1;
         }
         self.longest_chains -= u32::from(lines == CHAIN_BUCKETS_MAX);
         for (tag, item) in entries {

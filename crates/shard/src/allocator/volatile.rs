@@ -34,7 +34,7 @@ impl Allocator {
 
     /// Whether the policy evicts only keys with a TTL, and there are some.
     fn has_volatile_victims(&self, items: &Items) -> bool {
-        self.eviction.is_volatile() && items.wheel().len() > 0
+        self.eviction.is_volatile() && !items.wheel().is_empty()
     }
 
     /// Whether the policy allows evicting this live item.

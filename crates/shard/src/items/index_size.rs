@@ -89,7 +89,7 @@ impl Items {
 
     pub(crate) fn index_needs_page(&self) -> bool {
         self.index.wants_split() && self.index.needs_segment()
-            || self.index.is_short() && self.index.len() > 0 && self.index.overflow_used() > 0
+            || self.index.is_short() && !self.index.is_empty() && self.index.overflow_used() > 0
     }
 
     /// Returns an idle page of the index to the slab. Returns false if there is none.

@@ -29,7 +29,7 @@ impl Items {
         self.slab.make_persistent(memory, restart_metadata);
         self.index = new_index(&mut self.slab);
         self.index.clear(self.slab.memory_mut());
-        self.wheel = TtlWheel::new();
+        self.wheel = TtlWheel::default();
         self.flush.forget_all();
         self.flush.forget_versions();
         self.class_counters.fill(Default::default());

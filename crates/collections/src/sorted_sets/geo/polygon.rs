@@ -37,9 +37,9 @@ impl Polygon {
         for vertex in &self.vertices {
             let (east, ahead) = vertex.longitude.to_radians().sin_cos();
             let (up, radius) = vertex.latitude.to_radians().sin_cos();
-            x = x + radius * ahead;
-            y = y + radius * east;
-            z = z + up;
+            x += radius * ahead;
+            y += radius * east;
+            z += up;
         }
         Point { longitude: y.atan2(x).to_degrees(), latitude: z.atan2(x.hypot(y)).to_degrees() }
     }

@@ -210,7 +210,7 @@ impl Tunnel {
         ToLeader::Begin(last).write(self.id, link);
         state.clear();
         state.shrink_to(PIECE_BYTES);
-        self.inputs = self.inputs + 1;
+        self.inputs += 1;
         self.has_new_state = false;
         self.kept.clear();
         self.retry = Retry::IfLost;
