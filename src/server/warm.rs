@@ -20,7 +20,7 @@ use std::vec::IntoIter;
 use super::linux;
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_config::{Config, MemoryPlace, WarmConfig};
-use ringlane_core::Checkpoint;
+use ringlane_replication::checkpoint::Checkpoint;
 use ringlane_shard::{
     DatabaseNotes, MEMORY_FORMAT, MemoryLoss, PersistentMemory, Region, memory_layout,
 };

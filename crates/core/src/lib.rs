@@ -12,10 +12,8 @@
 #![deny(missing_docs, unreachable_pub)]
 
 mod blocking;
-mod checkpoint;
 mod clients;
 mod cluster_io;
-mod commits;
 mod connection;
 mod context;
 pub mod core_message;
@@ -28,18 +26,16 @@ pub mod node;
 mod node_commands;
 mod outbound;
 mod pubsub;
-mod replicated_log;
+mod replication;
 mod scheduler;
 mod sending;
 pub mod setup;
-pub mod shared_replication;
 mod stats;
 pub mod thread_cores;
 mod tracking;
 mod transactions;
 mod turn;
 
-pub use checkpoint::{Checkpoint, Definitions};
 pub use links::NewLink;
 pub use node::{NodeParts, SharedNode};
 pub use thread_cores::{IdlePlan, ThreadCores};

@@ -4,9 +4,9 @@
 //! those touched once per connection.
 
 use crate::connection::table::FIRST_IDS;
-use crate::shared_replication::{LogLimits, SharedReplication};
 use core_conditions::CoreConditions;
 use manager_reports::{ManagerReport, ManagerReports};
+use ringlane_replication::shared::{LogLimits, SharedReplication};
 use ringlane_types::users::Users;
 use std::fmt;
 use std::hash::Hash;
@@ -51,7 +51,6 @@ pub mod audit;
 pub mod clock;
 pub mod condition;
 pub(crate) mod core_conditions;
-pub mod full_disk;
 pub mod manager_reports;
 pub mod members;
 pub(crate) mod node_view;
@@ -64,8 +63,6 @@ pub mod shared_snapshots;
 pub mod shared_users_file;
 pub(crate) mod topology;
 pub(crate) mod watchers;
-
-pub(crate) use settings::EventSetting;
 
 /// A node's shared state.
 pub struct SharedNode {

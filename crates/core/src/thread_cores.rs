@@ -31,7 +31,6 @@ use ringlane_io::{CoreSet, IoEvent, IoQueue, IoRequest, SendOutcome};
 use ringlane_types::time::Instant;
 use waiting::Timers;
 
-pub mod balancer;
 mod member;
 mod moving;
 mod neighbours;

@@ -547,7 +547,7 @@ impl Core {
         let hurry = self.node().stopping_for() > Duration::from_secs(3);
         self.core.close_clients(hurry);
         if let Some(it) = self.replicating.as_mut().and_then(|it| it.tunnels.as_mut()) {
-            it.forwarder.review(&mut self.core.context(), &mut it.links);
+            it.driver.review(&mut self.core.context(), &mut it.links);
         }
         self.sending.send(&mut self.core.send_context(), &mut self.io);
         self.await_journal();

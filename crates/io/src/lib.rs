@@ -8,6 +8,7 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
+pub mod balancer;
 mod core_set;
 mod event;
 pub mod layer;

@@ -26,6 +26,7 @@ use std::io::{self, Read, Seek};
 
 mod fault;
 mod flushes;
+pub mod full_disk;
 mod queue;
 mod record;
 mod recovery;

@@ -1,6 +1,6 @@
 //! A model of the replicated log for strict clusters, which `stateright` checks exhaustively.
 //!
-//! It has one replica group on nodes with two cores. `docs/internals/replicated-log.md` states the
+//! It has one replica group on nodes with two cores. `crates/replication/README.md` states the
 //! protocol, its [rules](Rule) and its invariants. The tests show that the invariants hold, and that
 //! one of them fails without any one rule.
 //!

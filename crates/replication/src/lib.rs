@@ -1,38 +1,34 @@
-//! The replicated log of one replica group, as state machines without I/O, clocks or timers.
-//!
-//! `docs/internals/replicated-log.md` states the protocol and why it is safe. `ringlane-core`
-//! connects it to a node.
+//! The replicated log of stores and sharded stores, as state machines without I/O, clocks or timers. The
+//! leader of a group executes its requests, and the followers apply the journal records.
 //!
 //! ```text
-//! roster --Term--> Election --> Leader        commits what W members have stored
-//!                     |           |
-//!                  Intake <---- Feed          entries from the Backlog, or a copy of the store
+//! leader     core --changes--> Batch --entry--> Replica --> Stream
+//!             ^--------commit-- Service <--------'            |
+//! follower   core <--records-- Applier <------- Replica <-- Stream
 //! ```
 //!
-//! A node has one [`Replica`] for each of its groups. The leader's caller executes requests on its
-//! store, appends their write-ahead log records as one *entry*, and holds the replies until their
-//! [`Barrier`] is confirmed. The log does not interpret records.
+//! | Module | Job |
+//! | --- | --- |
+//! | [`protocol`] | One group's replica: elections, commits and copies |
+//! | [`succession`] | Which terms a node proposes: failovers, members, splits and merges |
+//! | [`replicator`] | Runs all replicas of a node, on its first core |
+//! | [`shared`], [`cores`], [`commits`] | The orders and reports between the replicator and the cores |
+//! | [`checkpoint`] | What a replica stores beside its keys |
+//! | [`host`] | What `ringlane-core` provides |
+//! | `legacy` | Takes over the keys of the strict protocol of 0.2.0 |
+//!
+//! `crates/replication/README.md` states the protocol and why it is safe.
 //!
 //! This crate is internal to Ringlane and has no stable API.
 
 #![deny(missing_docs, unreachable_pub)]
 
-mod backlog;
-mod effects;
-mod election;
-mod feed;
-mod intake;
-mod leader;
-mod local_log;
-mod message;
-mod progress;
-mod replica;
+pub mod checkpoint;
+pub mod commits;
+pub mod cores;
+pub mod host;
+mod legacy;
+pub mod protocol;
+pub mod replicator;
+pub mod shared;
 pub mod succession;
-mod testimony;
-
-pub use effects::{Change, Effects, Event, NotStored, PartOutcome, PartQuery};
-pub use leader::Acknowledged;
-pub use message::{Body, CopyScope, Message, put_length, read_with_length};
-pub use progress::Progress;
-pub use replica::{Barrier, Limits, Outcome, Replica, Start};
-pub use testimony::Testimony;

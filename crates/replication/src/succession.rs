@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Replica;
+use crate::protocol::Replica;
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::roster::{GroupTerm, MemberData, Roster, RosterMember};
 use ringlane_cluster::view::View;

@@ -5,13 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
+use ringlane_core::SharedNode;
 use ringlane_core::node::shared_journal::{POISON, SharedJournal};
-use ringlane_core::{Checkpoint, SharedNode};
 use ringlane_engine::Engine;
 use ringlane_journal::{
     FORMAT_VERSION, JournalIntake, JournalLane, JournalRecord, JournalRecovery, JournalReplay,
     JournalWriter, SegmentOrigin,
 };
+use ringlane_replication::checkpoint::Checkpoint;
 use ringlane_testing::power_cuts::FaultyDisk;
 use ringlane_types::hash::core_of;
 use ringlane_types::time::Instant;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringlane_cluster_types::identity::Role;
 use ringlane_config::{ClusterConfig, Config, Fsync, JournalConfig, RedisLimits, SnapshotConfig};
-use ringlane_core::shared_replication::LogLimits;
+use ringlane_replication::shared::LogLimits;
 use ringlane_types::key::Databases;
 
 /// The time after which a cluster gives up on a request.

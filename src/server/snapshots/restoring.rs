@@ -11,8 +11,8 @@ use super::verdict::{Cause, Omission};
 use crate::server::node::Node;
 use crate::server::scripts;
 use ringlane_cluster_types::mode::Mode;
-use ringlane_core::Checkpoint;
 use ringlane_metrics::stats::persistence::LoadTally;
+use ringlane_replication::checkpoint::Checkpoint;
 use ringlane_snapshot::SnapshotManifest;
 
 /// The result of loading so far.

@@ -14,9 +14,9 @@ use super::unsaved::Unsaved;
 use super::{LOOK_EVERY, SnapshotWriter, pending_flush, shared};
 use crate::server::node::Node;
 use crate::server::scripts;
-use ringlane_core::shared_replication::Pause;
 use ringlane_engine::SaveStart;
 use ringlane_metrics::faults::Fault;
+use ringlane_replication::shared::Pause;
 use ringlane_snapshot::{
     BatchWriter, CoreFile, FORMAT_VERSION, FORMAT_VERSION_MIN, SnapshotManifest, SnapshotOrigin,
 };

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use super::pinning::Affinity;
 use ringlane_config::Config;
-use ringlane_core::thread_cores::balancer::{Balancer, ThreadLoad};
 use ringlane_core::{SharedNode, ThreadCores};
 use ringlane_io::CoreSet;
+use ringlane_io::balancer::{Balancer, ThreadLoad};
 use ringlane_sys::process;
 
 /// The least time between two measurements of a thread, each of which takes three system calls.

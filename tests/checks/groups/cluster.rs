@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringlane_core::shared_replication::LogStatus;
 use ringlane_protocol::resp::RedisReply;
+use ringlane_replication::shared::LogStatus;
 use ringlane_simulation::{Shape, SimNode, Simulation};
 
 use crate::commands::{error_of, words};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ringlane_core::shared_replication::LogStatus;
 use ringlane_protocol::resp::RedisReply;
+use ringlane_replication::shared::LogStatus;
 use ringlane_shard::Eviction;
 use ringlane_simulation::{Connection, Shape, Simulation};
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use ringlane_config::Config;
 use ringlane_config::cluster::ClusterConfig;
-use ringlane_core::Checkpoint;
+use ringlane_replication::checkpoint::Checkpoint;
 use ringlane_snapshot::SnapshotManifest;
 use ringlane_sys::log_directory;
 use ringlane_sys::restoration::{self, DataDirectories};

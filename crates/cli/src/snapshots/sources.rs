@@ -11,7 +11,7 @@ use crate::transfer::{REPORT_EVERY, libraries};
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::link::VERSION_MIN;
 use ringlane_cluster_types::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
-use ringlane_core::Checkpoint;
+use ringlane_replication::checkpoint::Checkpoint;
 use ringlane_snapshot::{
     LoadSelection, LoadVerdict, MergeChoice, SavedItem, SavedRecord, SnapshotManifest,
     SnapshotOrigin,

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use crate::transfer::{libraries, wall_time};
-use ringlane_core::Checkpoint;
+use ringlane_replication::checkpoint::Checkpoint;
 use ringlane_snapshot::{
     LoadSelection, LoadVerdict, SavedRecord, SnapshotManifest, SnapshotOrigin,
 };

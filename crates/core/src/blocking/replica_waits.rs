@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use super::UNBLOCKED;
 use crate::clients::wait_queue::WaitQueue;
-use crate::commits::{Commits, LogPoint};
 use crate::connection::{Life, List};
 use crate::context::{CoreContext, encoded};
 use crate::core_message::{CensusMessage, CoreMessage, ReplyTo};
@@ -23,6 +22,7 @@ use ringlane_engine::{AckCountRequester, Engine};
 use ringlane_io::Token;
 use ringlane_protocol::Decoder;
 use ringlane_protocol::resp::WRITTEN_BYTES_KEPT;
+use ringlane_replication::commits::{Commits, LogPoint};
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 use ringlane_types::key::KeyBuf;

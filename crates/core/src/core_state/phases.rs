@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::CoreState;
 use crate::cluster_io::script_sharing::ScriptSharing;
-use crate::commits::Commits;
 use crate::connection::Connection;
 use crate::context::CoreContext;
 use crate::core_message::{CensusMessage, WaitMessage};
@@ -23,6 +22,7 @@ use crate::tracking::{self, track_changes};
 use crate::transactions;
 use ringlane_engine::{QueryEvent, Transaction};
 use ringlane_io::IoQueue;
+use ringlane_replication::commits::Commits;
 use ringlane_types::Budget;
 use ringlane_types::time::Instant;
 

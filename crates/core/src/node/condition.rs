@@ -3,12 +3,12 @@
 
 use super::core_conditions::CoreCondition;
 use crate::node::SharedNode;
-use crate::shared_replication::SharedReplication;
 use copy_meter::{CopyMeter, Reading};
 use ringlane_cluster::manager::ClusterManager;
 use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::node_condition::{CopyProgress, NodeCondition, Problem, RolePorts};
 use ringlane_metrics::stats::{distribution, status};
+use ringlane_replication::shared::SharedReplication;
 use ringlane_ring::{Point, RING_LENGTH};
 
 mod copy_meter;

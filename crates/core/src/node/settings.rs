@@ -10,30 +10,15 @@ use std::sync::{Arc, MutexGuard};
 use log::Level;
 
 use super::{SharedNode, level_filter};
-use crate::shared_replication::SharedReplication;
 use ringlane_cluster_types::quorum::AgreedQuorums;
 use ringlane_config::Config;
 use ringlane_config::live::{self, Assignment, SettingChange};
 use ringlane_engine::tunnel::is_event_setting;
 use ringlane_pubsub::SoftLimit;
+use ringlane_replication::host::EventSetting;
+use ringlane_replication::shared::SharedReplication;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::Users;
-
-/// A value of `notify-keyspace-events`. Of two that differ, the greater one wins on all nodes.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct EventSetting {
-    /// See [`SharedReplication::events_version`].
-    pub(crate) version: u64,
-    pub(crate) letters: String,
-}
-
-impl EventSetting {
-    /// The lock keeps the version and the letters together.
-    fn of(settings: &MutexGuard<'_, Arc<Config>>, log: &SharedReplication) -> Self {
-        let letters = settings.notifications.keyspace_events.to_string();
-        Self { version: log.events_version.load(Ordering::SeqCst), letters }
-    }
-}
 
 impl SharedNode {
     /// The settings as they are now.
@@ -81,13 +66,13 @@ impl SharedNode {
 
     /// The setting `notify-keyspace-events` of a node that runs this `log`.
     pub(crate) fn event_setting(&self, log: &SharedReplication) -> EventSetting {
-        EventSetting::of(&self.settings.lock().expect("a panic ends the process"), log)
+        event_setting_of(&self.settings.lock().expect("a panic ends the process"), log)
     }
 
     /// Takes over another node's setting, unless this node has a later one or the letters are invalid.
     pub(crate) fn adopt_event_setting(&self, other: EventSetting, log: &SharedReplication) {
         let settings = self.settings.lock().expect("a panic ends the process");
-        if other > EventSetting::of(&settings, log)
+        if other > event_setting_of(&settings, log)
             && let Ok(new) =
                 self.checked(&settings, &[("notify-keyspace-events".into(), other.letters)])
         {
@@ -177,4 +162,13 @@ pub(super) fn without_users(config: &Config) -> Config {
     let mut config = config.clone();
     config.auth_file.iter_mut().for_each(|file| file.users = Users::default());
     config
+}
+
+/// The lock keeps the version and the letters together.
+fn event_setting_of(
+    settings: &MutexGuard<'_, Arc<Config>>,
+    log: &SharedReplication,
+) -> EventSetting {
+    let letters = settings.notifications.keyspace_events.to_string();
+    EventSetting { version: log.events_version.load(Ordering::SeqCst), letters }
 }

@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, fence};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::task::Waker;
 
-use super::full_disk::FullDisk;
 use ringlane_config::{Fsync, JournalConfig};
+use ringlane_journal::full_disk::FullDisk;
 use ringlane_journal::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
 use ringlane_metrics::stats::persistence::JournalStatus;
 

@@ -13,13 +13,16 @@ use crate::links::LinkTable;
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
 use crate::outbound::{Neighbours, Outbound};
-use crate::replicated_log::{Cores, LogCore, Replicator, TunnelDriver, wake_stranded};
-use crate::shared_replication::{REPLICATOR_CORE, SharedReplication};
+use crate::replication::log_core::LogCore;
+use crate::replication::store::tunnel_driver::{TunnelDriver, wake_stranded};
 use ringlane_cluster_types::mode::Mode;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_engine::{Engine, Leadership, LoadingState};
 use ringlane_io::IoEvent;
 use ringlane_metrics::latency::StallCause;
+use ringlane_replication::cores::Cores;
+use ringlane_replication::replicator::Replicator;
+use ringlane_replication::shared::{REPLICATOR_CORE, SharedReplication};
 use ringlane_types::time::Instant;
 
 /// A leader is never replaced for missing fewer heartbeats.
@@ -39,7 +42,7 @@ pub(super) struct Replicating {
 
 /// The links of a core in a cluster with a leader, which has no coordinator.
 pub(super) struct TunnelLinks {
-    pub(super) forwarder: TunnelDriver,
+    pub(super) driver: TunnelDriver,
     pub(super) links: LinkTable,
     pub(super) hot_keys: HotKeyReports,
 }
@@ -67,12 +70,9 @@ impl Replicating {
             .then(|| Replicator::new(node, &shared, config.hash_seed));
         let mut tunnels = None;
         if node.config.mode() == Mode::Store {
-            let (forwarder, hot_keys) = Default::default();
-            tunnels = Some(TunnelLinks {
-                forwarder,
-                links: links_of(config.core as u16, node)?,
-                hot_keys,
-            });
+            let (driver, hot_keys) = Default::default();
+            tunnels =
+                Some(TunnelLinks { driver, links: links_of(config.core as u16, node)?, hot_keys });
             engine.allow_stale_reads(node.config.cluster.as_ref()?.stale_reads);
             apply_timeout(engine, node);
         } else if shared.is_running() {
@@ -123,7 +123,7 @@ impl Replicating {
             self.replicator.as_mut().filter(|_| uptime + period / 2 >= self.heartbeat_at)
         {
             self.heartbeat_at = self.heartbeat_at.max(uptime) + period;
-            replicator.on_heartbeat(silent_max, cx, &self.shared);
+            replicator.on_heartbeat(silent_max, cx.now, cx.node, &self.shared);
         }
         apply_timeout(cx.engine, cx.node);
         cx.engine.record_tunnels();
@@ -140,11 +140,11 @@ impl Replicating {
 
     fn take_link_events(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) {
         let cores = &mut Cores { shared: &self.shared, mesh };
-        let Some(TunnelLinks { forwarder, links, .. }) = &mut self.tunnels else { return };
+        let Some(TunnelLinks { driver, links, .. }) = &mut self.tunnels else { return };
         while let Some(event) = links.next_event() {
             self.replicator.iter_mut().for_each(|it| it.on_link(event, cores));
-            forwarder.on_link(event, cx);
-            forwarder.route_to(self.log.as_mut().and_then(|it| it.single()?.leader()), cx);
+            driver.on_link(event, cx);
+            driver.route_to(self.log.as_mut().and_then(|it| it.single()?.leader()), cx);
         }
     }
 }
@@ -201,12 +201,12 @@ impl Core {
         else {
             return false;
         };
-        let TunnelLinks { forwarder, links, .. } = tunnels;
+        let TunnelLinks { driver, links, .. } = tunnels;
         let outbound =
             &mut Outbound { mesh: &mut self.mesh, links: None, neighbours: Some(neighbours) };
         links.handle(event, &mut self.io, |links, from, frame| {
             replicator.iter_mut().for_each(|it| it.on_frame(from, frame));
-            forwarder.on_frame(from, frame, &mut self.core, links, outbound);
+            driver.on_frame(from, frame, &mut self.core, links, outbound);
         });
         true
     }
@@ -221,14 +221,16 @@ impl Core {
         };
         let cores = &mut Cores { shared, mesh: &mut self.mesh };
         if let Some(replicator) = replicator {
-            replicator.advance(self.core.view(), cores);
-            replicator.dispatch(&mut self.core.context(), cores);
+            let view = self.core.view();
+            replicator.advance(view.node(), view.settings(), view.now(), cores);
+            let CoreContext { engine, node, now, .. } = self.core.context();
+            replicator.dispatch(node, engine.shard_mut(), now, cores);
         }
         let links = links_in(tunnels, &mut self.cluster);
         let more = log.obey(&mut self.core.context(), &mut self.sending, links, cores)
             | self.core.announce();
         tunnels.iter().for_each(|it| {
-            it.forwarder.route_to(log.single().and_then(|it| it.leader()), &mut self.core.context())
+            it.driver.route_to(log.single().and_then(|it| it.leader()), &mut self.core.context())
         });
         self.core.end_part(StallCause::Cluster);
         more
@@ -242,7 +244,7 @@ impl Core {
         else {
             return;
         };
-        let Some((log, TunnelLinks { forwarder, links, .. })) = log.single().zip(tunnels.as_mut())
+        let Some((log, TunnelLinks { driver, links, .. })) = log.single().zip(tunnels.as_mut())
         else {
             return;
         };
@@ -251,7 +253,7 @@ impl Core {
         if self.core.engine().is_follower() {
             self.core.restart_waits(&mut self.mesh);
         }
-        forwarder.review(&mut self.core.context(), links);
+        driver.review(&mut self.core.context(), links);
         log.release(&mut self.sending, &mut self.core.send_context(), shared, &mut self.io);
     }
 
@@ -266,8 +268,8 @@ impl Core {
         let cores = &mut Cores { shared, mesh: &mut self.mesh };
         let links = links_in(tunnels, &mut self.cluster);
         let mut more = log.end_turn(&mut self.core.context(), &mut self.sending, links, cores);
-        if let Some(TunnelLinks { forwarder, links, .. }) = tunnels {
-            forwarder.flush(&mut self.core.context(), &mut self.sending, links, &mut self.io);
+        if let Some(TunnelLinks { driver, links, .. }) = tunnels {
+            driver.flush(&mut self.core.context(), &mut self.sending, links, &mut self.io);
         }
         let links = links_in(tunnels, &mut self.cluster);
         more |=

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::{Succession, TermFacts, node_of, unused_number};
-use crate::{Progress, Replica};
+use crate::protocol::{Progress, Replica};
 use ringlane_cluster::roster::{GroupTerm, SourceEnd};
 use ringlane_cluster::view::View;
 use ringlane_cluster_types::term::{NodeId, Term};
@@ -84,7 +84,9 @@ impl Succession {
     /// Whether the ring has N nodes. With fewer, one is probably restarting, and any regrouping would
     /// make it copy its keys.
     fn has_full_ring(&self) -> bool {
-        self.parts.first().is_some_and(|it| it.nodes.len() == self.replication.replicas().into())
+        self.parts
+            .first()
+            .is_some_and(|it| it.nodes.len() == usize::from(self.replication.replicas()))
     }
 
     /// The groups into which this leader should split its own, if any. Keys that differ only in their

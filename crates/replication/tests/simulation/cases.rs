@@ -1,7 +1,7 @@
 //! Scripted cases: what a failover, a restart and a copy cost, and the order of copies.
 
 use ringlane_cluster_types::term::NodeId;
-use ringlane_replication::{Limits, Progress, Replica};
+use ringlane_replication::protocol::{Limits, Progress, Replica};
 
 use crate::store::{KEYS, Write};
 use crate::world::{World, members};

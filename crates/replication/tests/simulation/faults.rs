@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use ringlane_cluster_types::term::Members;
-use ringlane_replication::{Limits, Progress};
+use ringlane_replication::protocol::{Limits, Progress};
 
 use crate::store::{KEYS, Write};
 use crate::world::{NODES, World, members};

@@ -2,7 +2,7 @@
 
 use ringlane_cluster_types::position::Position;
 use ringlane_cluster_types::term::NodeId;
-use ringlane_replication::{
+use ringlane_replication::protocol::{
     Body, Change, CopyScope, Effects, Event, Message, NotStored, PartOutcome, PartQuery, Progress,
 };
 

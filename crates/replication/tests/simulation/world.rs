@@ -2,7 +2,9 @@
 
 use ringlane_cluster_types::position::Position;
 use ringlane_cluster_types::term::{Members, NodeId, Term};
-use ringlane_replication::{Barrier, Event, Limits, Message, Outcome, Progress, Replica, Start};
+use ringlane_replication::protocol::{
+    Barrier, Event, Limits, Message, Outcome, Progress, Replica, Start,
+};
 
 use crate::history::History;
 use crate::host::{Host, Surroundings};
