@@ -63,7 +63,7 @@ pub struct ThreadCores {
     running: CoreSet,
     /// The cores that may have requests for the back end.
     with_output: CoreSet,
-    /// The group's own requests.
+    /// The thread's own requests.
     io: IoQueue,
     now: Instant,
     /// The uptime at the start of the turn.
@@ -72,13 +72,13 @@ pub struct ThreadCores {
     timers: Timers,
     moves: Moves,
     convoy: Convoy,
-    /// A core has written to a neighbour's shard since the group last logged together.
+    /// A core has written to a neighbour's shard since the cores last logged together.
     has_shared_writes: bool,
     received_bytes: u64,
 }
 
 impl ThreadCores {
-    /// The group of the thread that is the home of core `thread`, without any core.
+    /// The thread that is the home of core `thread`, without any core.
     pub fn new(thread: usize, node: Arc<SharedNode>) -> Self {
         let (now, uptime) = node.clock.now_with_uptime();
         Self {
@@ -101,13 +101,13 @@ impl ThreadCores {
         }
     }
 
-    /// The numbers of the group's cores.
+    /// The numbers of the thread's cores.
     #[inline]
     pub fn cores(&self) -> CoreSet {
         self.present.clone()
     }
 
-    /// The core with this number, if it is in the group.
+    /// The core with this number, if it is on the thread.
     #[inline]
     pub fn core(&self, number: usize) -> Option<&Core> {
         self.members[number].as_ref().map(|member| &*member.core)
@@ -116,7 +116,7 @@ impl ThreadCores {
     /// The core with this number.
     ///
     /// # Panics
-    /// If it is not in the group.
+    /// If it is not on the thread.
     #[inline]
     pub fn core_mut(&mut self, number: usize) -> &mut Core {
         &mut self.member(number).core
@@ -124,7 +124,7 @@ impl ThreadCores {
 
     #[inline]
     fn member(&mut self, number: usize) -> &mut Member {
-        self.members[number].as_mut().expect("the core is in the group")
+        self.members[number].as_mut().expect("the core is on the thread")
     }
 
     /// The time and the uptime at the start of the latest turn.
@@ -133,7 +133,7 @@ impl ThreadCores {
         (self.now, self.uptime)
     }
 
-    /// The bytes that the group has received from clients and other nodes.
+    /// The bytes that the cores have received from clients and other nodes.
     pub fn received_bytes(&self) -> u64 {
         self.received_bytes
     }
@@ -173,7 +173,7 @@ impl ThreadCores {
     fn enter(&mut self, number: usize) -> (&mut Core, OtherMembers<'_>) {
         let (now, micros) = (self.now, self.uptime.as_micros() as u32);
         let (below, rest) = self.members.split_at_mut(number);
-        let [Some(member), above @ ..] = rest else { unreachable!("the core is in the group") };
+        let [Some(member), above @ ..] = rest else { unreachable!("the core is on the thread") };
         if self.running.insert(number) {
             member.core.begin_turn(now, micros);
         }

@@ -167,8 +167,11 @@ impl Balancer {
         self.period_began = now;
         (threads != self.threads).then(|| {
             self.moved_at = now + move_time + Duration::from_millis(2);
-            (self.threads, self.period_began, self.calm) = (threads, self.moved_at, (now, 0.0));
-            (self.is_steady, self.gained_at) = (true, now);
+            self.threads = threads;
+            self.period_began = self.moved_at;
+            self.calm = (now, 0.0);
+            self.is_steady = true;
+            self.gained_at = now;
             self.baselines.retain(|baseline| baseline.threads < threads);
             threads
         })
@@ -191,7 +194,8 @@ impl Balancer {
 
     /// The number of threads after a period. A move that is not urgent waits for `pause`.
     fn decide(&mut self, now: Duration, pause: Duration) -> usize {
-        let (loads, throughput) = (self.loads.iter(), self.throughput());
+        let loads = self.loads.iter();
+        let throughput = self.throughput();
         let cpus: f64 = loads.clone().map(|it| it.per_second(it.busy.as_secs_f64())).sum();
         let saturated = loads.filter(|load| load.is_saturated()).map(|load| load.cores).max();
         match self.trial {

@@ -1,4 +1,4 @@
-//! What a replica stores beside its keys: after each change in its write-ahead log, in each snapshot,
+//! What a replica stores beside its keys: after each change in its journal, in each snapshot,
 //! and in its warm-restart memory.
 
 use std::sync::Arc;
@@ -38,14 +38,14 @@ pub struct Checkpoint {
     pub(crate) lineage: u64,
     /// They cover the ring, in the order of their arcs.
     pub(crate) groups: Vec<GroupCheckpoint>,
-    /// Which keys those arcs have; `None` in a cluster with a leader.
+    /// Which keys those arcs have; `None` in a store.
     pub(crate) points: Option<KeyPoints>,
     /// The fewest nodes that may hold a committed entry. After a restart with a higher `--write-quorum`, this
     /// is the former one until all groups have settled.
     pub(crate) write_quorum: Option<u8>,
     /// The time of the log. Loading must expire no key that was alive then.
     pub time: Instant,
-    /// `None` in the write-ahead log, which has records for these.
+    /// `None` in the journal, which has records for these.
     pub definitions: Option<Definitions>,
     /// What the cluster manager needs after a restart.
     pub metadata: Option<RecoveryMetadata>,
@@ -90,15 +90,14 @@ pub struct Definitions {
 impl Default for Checkpoint {
     /// The checkpoint of a node without data, which may have had some before.
     fn default() -> Self {
-        let (lineage, time, definitions, metadata) = Default::default();
         Self {
-            lineage,
+            lineage: 0,
             groups: vec![GroupCheckpoint::whole(Progress::LOST)],
             points: None,
             write_quorum: None,
-            time,
-            definitions,
-            metadata,
+            time: Instant::default(),
+            definitions: None,
+            metadata: None,
         }
     }
 }
@@ -152,7 +151,8 @@ impl Checkpoint {
     pub fn check_placement(&self, config: &Config, used: Databases) -> Result<(), String> {
         let Some(stored) = self.points else { return Ok(()) };
         let wanted = key_points(config);
-        let is_repinned = |it: &_| stored.pinned.contains(*it) != wanted.pinned.contains(*it);
+        let is_repinned =
+            |database: &_| stored.pinned.contains(*database) != wanted.pinned.contains(*database);
         let setting = if stored.hash != wanted.hash && used != Databases::NONE {
             format!("--ring-hash {}", stored.hash.name())
         } else if let Some(database) = used.iter().find(is_repinned) {
@@ -169,7 +169,8 @@ impl Checkpoint {
 
     /// With several groups, the keys of which the data of `others` has a later state.
     pub fn superseded_by<'c>(&self, others: impl Iterator<Item = &'c Self>) -> Option<KeySet> {
-        let (points, mut parts) = (self.points?, Vec::new());
+        let points = self.points?;
+        let mut parts = Vec::new();
         let index = ArcIndex::new(self.groups.iter().map(|group| &group.arcs));
         for other in others.filter(|it| it.lineage == self.lineage).flat_map(|it| &it.groups) {
             let behind = index
@@ -263,9 +264,10 @@ impl Checkpoint {
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let (lineage, mut groups) =
-            (reader.u64()?, vec![GroupCheckpoint::read(Arcs::whole(), reader)?]);
-        let (time, parts) = (Instant::from_millis(reader.u64()?), reader.u8()?);
+        let lineage = reader.u64()?;
+        let mut groups = vec![GroupCheckpoint::read(Arcs::whole(), reader)?];
+        let time = Instant::from_millis(reader.u64()?);
+        let parts = reader.u8()?;
         if parts & HAS_SEVERAL_GROUPS != 0 {
             groups[0].arcs = Arcs::read(reader)?;
             for _ in 0..reader.u32()? {

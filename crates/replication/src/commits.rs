@@ -59,7 +59,8 @@ impl Commits {
     /// Records that the entries up to `index`, which include `turn`, are committed.
     #[inline]
     pub fn on_commit(&mut self, turn: u64, index: u64) {
-        (self.committed, self.index) = (self.committed.max(turn), index);
+        self.committed = self.committed.max(turn);
+        self.index = index;
     }
 
     /// Records how far each member is.

@@ -53,7 +53,8 @@ impl Origin {
 
     /// `None` if the node has no keys of this cluster.
     fn checkpoint_in(&mut self, view: &View) -> Option<Checkpoint> {
-        let (roster, migrated) = (view.roster(), Some(migrated_position(view.roster())));
+        let roster = view.roster();
+        let migrated = Some(migrated_position(view.roster()));
         let own = roster.member(self.me).filter(|it| it.boot == self.boot)?;
         let (held, lacking) = if self.member_of == Some(roster.parent) {
             (
@@ -77,7 +78,8 @@ impl Origin {
             }
         }));
         groups.sort_by_key(|group| group.arcs.first());
-        let (link_version, horizon) = (roster.link_version(), Default::default());
+        let link_version = roster.link_version();
+        let horizon = Default::default();
         let metadata =
             self.metadata.take().map(|it| RecoveryMetadata { link_version, horizon, ..it });
         Some(Checkpoint { lineage: roster.lineage, groups, metadata, ..Checkpoint::default() })

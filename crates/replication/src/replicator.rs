@@ -95,15 +95,16 @@ impl Replicator {
     /// The replicator of a node whose shards hold what it has loaded, if anything.
     pub fn new(host: &dyn Host, shared: &Arc<SharedReplication>, hash_seed: u64) -> Self {
         let cluster = host.config().cluster.as_ref().expect("only a cluster replicates");
-        let (me, has_leader) = (NodeKey::of(&cluster.node_id), cluster.mode() == Mode::Store);
-        let grouping = if has_leader { Grouping::Single } else { Grouping::ByRing };
+        let me = NodeKey::of(&cluster.node_id);
+        let is_store = cluster.mode() == Mode::Store;
+        let grouping = if is_store { Grouping::Single } else { Grouping::ByRing };
         let shards = Shards {
             core_count: host.config().core_count(),
             hash_seed,
             points: key_points(host.config()),
             slice_bytes: shared.limits.slice_bytes,
             has_disk: host.journal().is_some(),
-            scripts: host.scripts().filter(|_| has_leader),
+            scripts: host.scripts().filter(|_| is_store),
         };
         let Restored { mut checkpoint, replay } = shared.take_restored();
         let state = GroupState::restore(&mut checkpoint, replay, shards.scripts.as_deref());
@@ -122,7 +123,7 @@ impl Replicator {
             groups,
             review: Review::default(),
             streams: Streams::default(),
-            single: has_leader.then(|| SingleGroup::new(host)),
+            single: is_store.then(|| SingleGroup::new(host)),
             full_members: FullMembers::default(),
             space_reports: SpaceReports::new(me.into(), host.config().core_count()),
             counts: Counts::default(),
@@ -219,8 +220,8 @@ impl Replicator {
             status.released_epoch =
                 groups.iter().map(|it| it.released_epoch(self.me, host.uptime())).min().flatten();
         }
-        (status.leader, status.lags_since) =
-            (worst.succession.term().map(|it| it.leader.into()), lags_since);
+        status.leader = worst.succession.term().map(|it| it.leader.into());
+        status.lags_since = lags_since;
     }
 
     /// Handles a notice of the cluster manager.
@@ -241,7 +242,8 @@ impl Replicator {
     /// Handles a new link of this core, or the loss of one.
     pub fn on_link(&mut self, event: LinkEvent, cores: &mut Cores<'_>) {
         let (LinkEvent::Up { peer, .. } | LinkEvent::Down { peer, .. }) = event;
-        let (node, work) = (peer.node.into(), &mut self.work);
+        let node = peer.node.into();
+        let work = &mut self.work;
         let boot = match event {
             _ if peer != replicator_of(node) => return,
             LinkEvent::Up { facts, .. } => {
@@ -262,13 +264,14 @@ impl Replicator {
 
     /// Takes the log's messages in a `frame`. [`Self::advance`] handles them.
     pub fn on_frame(&mut self, from: Peer, frame: &[u8]) {
-        let (node, work) = (from.node.into(), &mut self.work);
+        let node = from.node.into();
+        let work = &mut self.work;
         work.single.iter_mut().for_each(|single| single.on_frame(from.node));
         if from == replicator_of(node) {
             work.review.is_due |= work.groups.on_frame(node);
             // With several groups, the other messages are for the coordinator.
-            let is_own = |it: &Result<&[u8], _>| {
-                self.grouping == Grouping::Single || it.map_or(true, is_of_log)
+            let is_own = |message: &Result<&[u8], _>| {
+                self.grouping == Grouping::Single || message.map_or(true, is_of_log)
             };
             let messages = Messages::new(frame).filter(is_own);
             work.streams.receive(
@@ -334,9 +337,9 @@ impl Replicator {
         let is_router = host.config().cluster.as_ref().is_some_and(|it| it.is_router());
         // Without its metadata, a restart could not use the first checkpoint.
         let is_due = |origin: &mut Origin| {
-            origin.checkpoint.as_ref().map_or(is_router, |it| {
-                it.metadata.is_some()
-                    || !it.has_keys()
+            origin.checkpoint.as_ref().map_or(is_router, |checkpoint| {
+                checkpoint.metadata.is_some()
+                    || !checkpoint.has_keys()
                     || host.journal().is_none() && host.config().warm.is_none()
             })
         };
@@ -386,10 +389,11 @@ impl Replicator {
                 }
             }
         }
-        let has_changed = groups.awake_mut().fold(false, |any, it| {
-            let condition = it.store().condition();
-            any | (std::mem::replace(&mut it.last_condition, condition) != condition)
-        });
+        let mut has_changed = false;
+        for group in groups.awake_mut() {
+            let condition = group.store().condition();
+            has_changed |= std::mem::replace(&mut group.last_condition, condition) != condition;
+        }
         if has_changed || groups.are_all_awake() {
             let condition = groups
                 .iter()
@@ -401,7 +405,8 @@ impl Replicator {
             {
                 let copying = groups.iter().filter(|it| it.last_condition.is_copying);
                 let mut status = cores.shared.status();
-                (status.is_copying, status.is_empty) = (condition.is_copying, condition.is_empty);
+                status.is_copying = condition.is_copying;
+                status.is_empty = condition.is_empty;
                 status.copying_points = copying.map(|it| it.arcs().len()).sum();
             }
         }
@@ -455,9 +460,10 @@ impl Replicator {
                     }
                 }
                 Report::Pause(sender) => {
-                    // The write-ahead log has just begun a segment.
+                    // The journal has just begun a segment.
                     self.ledger.end_patches();
-                    (self.checkpoints.snapshot, self.ledger.is_paused) = (Some(sender), true)
+                    self.checkpoints.snapshot = Some(sender);
+                    self.ledger.is_paused = true;
                 }
                 Report::Count(request) => counts.add(core, request),
                 Report::Permit(report) => space_reports.on_report(core, report, groups),
@@ -480,9 +486,10 @@ impl Replicator {
     }
 }
 
-/// Begins this process's part of the write-ahead log.
+/// Begins this process's part of the journal.
 fn open_ledger(ledger: &mut Ledger, groups: &mut Groups) {
-    let (store, mut opening) = (&mut groups.first_mut().around.store, Vec::new());
+    let store = &mut groups.first_mut().around.store;
+    let mut opening = Vec::new();
     store.rearrange();
     store.state().put_definitions(&mut opening);
     put_header(store.state().next_version, store.state().time, &mut opening);
@@ -529,13 +536,14 @@ impl Work {
     /// With several groups, reports to the cores which of them execute requests, and which serve stale reads.
     fn admit_requests(&mut self, cx: &mut GroupContext<'_, '_>) {
         for group in self.groups.awake_mut() {
-            group.with_service(cx, |it, group, cx| it.admit_requests(group, cx));
+            group.with_service(cx, |service, group, cx| service.admit_requests(group, cx));
             group.announce_commit(false, cx.post);
         }
-        let has_changed = self.groups.awake_mut().fold(false, |any, it| {
-            let is_readable = it.is_readable_on(cx.me);
-            any | (std::mem::replace(&mut it.was_readable, is_readable) != is_readable)
-        });
+        let mut has_changed = false;
+        for group in self.groups.awake_mut() {
+            let is_readable = group.is_readable_on(cx.me);
+            has_changed |= std::mem::replace(&mut group.was_readable, is_readable) != is_readable;
+        }
         let readable = self.groups.iter().filter(|group| group.was_readable);
         let digests = readable.clone().map(|group| group.around.digest);
         if (has_changed || self.groups.are_all_awake())
@@ -559,8 +567,8 @@ impl Work {
         } else if self.groups.has_joined() && !self.is_stopping {
             self.take_messages(cx);
         }
-        let is_blocked = |it: &Group, cx: &GroupContext<'_, '_>| {
-            it.is_full(cx) || it.replica().is_none() && !it.has_ended()
+        let is_blocked = |group: &Group, cx: &GroupContext<'_, '_>| {
+            group.is_full(cx) || group.replica().is_none() && !group.has_ended()
         };
         let blocked = self.groups.awake().filter(|it| is_blocked(it, cx)).count();
         self.groups.awake_mut().for_each(|group| group.with_service(cx, Service::append));

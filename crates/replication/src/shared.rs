@@ -92,7 +92,7 @@ pub struct LogStatus {
     /// The leader of the latest term that the node knows. With several groups, that of the one that has
     /// been unserved for longest.
     pub leader: Option<NodeKey>,
-    /// In a cluster with a leader, the last leader that was replaced while unreachable, and when.
+    /// In a store, the last leader that was replaced while unreachable, and when.
     pub lost_leader: Option<(NodeKey, Instant)>,
     /// Whether this node executes requests.
     pub is_serving: bool,
@@ -353,7 +353,7 @@ pub enum Report {
     Permit(PermitReport),
     /// With several groups, a strict read has no leader.
     Read(ReadRequest),
-    /// A snapshot waits for this sender to be dropped, when the write-ahead log has all changes so far.
+    /// A snapshot waits for this sender to be dropped, when the journal has all changes so far.
     Checkpoint(Sender<()>),
     /// A [`Pause`] begins.
     Pause(Sender<Checkpoint>),
@@ -409,10 +409,10 @@ pub struct SharedReplication {
     log_millis: AtomicU64,
     /// Waits for the replicator to start.
     restored: Mutex<Restored>,
-    /// A replay of the write-ahead log may not restore the keys, until the next snapshot replaces its
+    /// A replay of the journal may not restore the keys, until the next snapshot replaces its
     /// beginning. Its checkpoints name no position meanwhile.
     pub needs_snapshot: AtomicBool,
-    /// Failed copies have made the write-ahead log long, so even an empty snapshot should replace it.
+    /// Failed copies have made the journal long, so even an empty snapshot should replace it.
     pub has_long_log: AtomicBool,
     /// The checkpoint of a stopping node's shards.
     last_checkpoint: Mutex<Checkpoint>,
@@ -498,13 +498,13 @@ impl SharedReplication {
         }
     }
 
-    /// Records that a core has left its keys to the log at this time, and writes no more to the write-ahead log.
+    /// Records that a core has left its keys to the log at this time, and writes no more to the journal.
     pub fn count_migrated(&self, now: Instant) {
         self.log_millis.fetch_max(now.as_millis(), SeqCst);
         assert!(self.coordinating_cores.fetch_sub(1, SeqCst) > 0, "a core migrates once");
     }
 
-    /// Records where the loaded keys stand, and what else the write-ahead log has restored.
+    /// Records where the loaded keys stand, and what else the journal has restored.
     pub fn restore(&self, checkpoint: Checkpoint, replay: JournalReplay) {
         self.set_log_time(checkpoint.time);
         *self.restored.lock().expect(POISON) = Restored { checkpoint, replay };
@@ -546,7 +546,7 @@ impl SharedReplication {
         self.log_millis.store(time.as_millis(), SeqCst);
     }
 
-    /// Asks for all changes so far and a checkpoint to be handed to the write-ahead log. The returned
+    /// Asks for all changes so far and a checkpoint to be handed to the journal. The returned
     /// channel is then closed.
     pub fn request_checkpoint(&self, host: &Host) -> Receiver<()> {
         let (sender, written) = mpsc::channel();

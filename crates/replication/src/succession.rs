@@ -53,7 +53,7 @@ pub struct Succession {
     row: Option<usize>,
     /// Where they belong, the largest part first.
     parts: Vec<Part>,
-    /// In a cluster with a leader, the members and those for which they stand in, the longest-serving first.
+    /// In a store, the members and those for which they stand in, the longest-serving first.
     seniority: Vec<NodeId>,
     me: NodeId,
     boot: Boot,
@@ -125,30 +125,28 @@ pub struct OwnState<'s> {
 impl Succession {
     /// The state of a node that has no roster yet, for a group of all keys.
     pub fn new(me: NodeKey, boot: Boot, replication: Replication, grouping: Grouping) -> Self {
-        let (alive, linked, dead, excluded, forgotten, current) = Default::default();
-        let (me, view, is_leaving) = (me.into(), None, false);
         Self {
             grouping,
             arcs: Arcs::whole(),
             row: None,
             parts: Vec::new(),
             seniority: Vec::new(),
-            me,
+            me: me.into(),
             boot,
             replication,
-            view,
-            alive,
-            linked,
-            dead,
-            excluded,
-            forgotten,
+            view: None,
+            alive: BTreeMap::new(),
+            linked: BTreeMap::new(),
+            dead: BTreeMap::new(),
+            excluded: BTreeSet::new(),
+            forgotten: BTreeSet::new(),
             full: BTreeSet::new(),
             hung: None,
             return_heartbeats: 0,
-            is_leaving,
+            is_leaving: false,
             is_stalled: false,
             has_history: false,
-            current,
+            current: TermFacts::default(),
         }
     }
 
@@ -177,7 +175,8 @@ impl Succession {
     /// The quorums of the roster's term.
     pub fn replication(&self) -> Option<Replication> {
         let members = &self.term()?.members;
-        let (write, read) = (members.write_quorum() as u8, members.read_quorum() as u8);
+        let write = members.write_quorum() as u8;
+        let read = members.read_quorum() as u8;
         Some(self.replication.with_quorums(write, read))
     }
 
@@ -197,7 +196,7 @@ impl Succession {
         let Some(term) = self.term() else { return before.to_vec() };
         let nodes = term.nodes();
         let vacancies = usize::from(self.replication.replicas()).saturating_sub(nodes.len());
-        let is_absent = |it: &NodeId| !nodes.contains(it) && !term.forgotten.contains(it);
+        let is_absent = |node: &NodeId| !nodes.contains(node) && !term.forgotten.contains(node);
         let absent = before.iter().copied().filter(is_absent).take(vacancies);
         Vec::from_iter(BTreeSet::from_iter(absent.chain(nodes.iter().copied())))
     }
@@ -226,9 +225,9 @@ impl Succession {
                     self.term().and_then(|it| self.roster()?.member(it.leader.into()).cloned());
                 let has_seen_beginning = self.is_admitted();
                 self.dead.retain(|node, _| view.roster().member((*node).into()).is_some());
-                let is_removed = |it: &RosterMember| {
-                    view.roster().member(it.key).is_none()
-                        && self.reachable_boot(node_of(it)) != Some(it.boot)
+                let is_removed = |member: &RosterMember| {
+                    view.roster().member(member.key).is_none()
+                        && self.reachable_boot(node_of(member)) != Some(member.boot)
                 };
                 if self.roster().is_some_and(|roster| roster.members().iter().any(is_removed)) {
                     self.return_heartbeats = RETURN_HEARTBEATS;
@@ -294,7 +293,8 @@ impl Succession {
         if !self.is_leader(node) {
             return false;
         }
-        (self.current.silent_heartbeats, self.current.busy_heartbeats) = (Some(0), 0);
+        self.current.silent_heartbeats = Some(0);
+        self.current.busy_heartbeats = 0;
         std::mem::take(&mut self.current.is_leader_silent)
     }
 
@@ -302,15 +302,15 @@ impl Succession {
     /// is only busy. Returns the leader if a health check has to show that.
     pub fn on_heartbeat(&mut self, silent_max: u32) -> Option<NodeId> {
         self.return_heartbeats = self.return_heartbeats.saturating_sub(1);
-        self.current.predecessor.take_if(|it| {
-            it.heartbeats += 1;
-            it.heartbeats >= HEARTBEATS_BEFORE_RETURN
+        self.current.predecessor.take_if(|predecessor| {
+            predecessor.heartbeats += 1;
+            predecessor.heartbeats >= HEARTBEATS_BEFORE_RETURN
         });
-        let (leader, count) =
-            (self.term()?.leader, self.current.silent_heartbeats?.saturating_add(1));
+        let leader = self.term()?.leader;
+        let count = self.current.silent_heartbeats?.saturating_add(1);
         let missed = (count - self.current.busy_heartbeats).max(count / BUSY_TIMES);
-        (self.current.silent_heartbeats, self.current.is_leader_silent) =
-            (Some(count), missed >= silent_max);
+        self.current.silent_heartbeats = Some(count);
+        self.current.is_leader_silent = missed >= silent_max;
         if missed > silent_max / 2 {
             self.hung = Some(leader);
         }
@@ -347,7 +347,8 @@ impl Succession {
     /// The member to which this leader should hand over, because it is stopping, the ring has moved
     /// the keys away from it, or it prefers that member.
     pub fn successor(&self, replica: &Replica) -> Option<NodeId> {
-        let (roster, wanted) = (self.roster()?, self.wanted_members());
+        let roster = self.roster()?;
+        let wanted = self.wanted_members();
         let rank = |node: NodeId| roster.member(node.into()).map(|member| member.rank);
         let has_just_led = |node: NodeId| {
             self.current
@@ -445,9 +446,9 @@ impl Succession {
             Some(it) => self.as_follower(&roster, it, now),
         }?;
         let leader_boot = self.reachable_boot(term.leader)?;
-        let continues = |it: &GroupTerm| {
-            (it.term.leader, it.leader_boot) == (term.leader, leader_boot)
-                && term.number <= it.term.number + 1
+        let continues = |group: &GroupTerm| {
+            (group.term.leader, group.leader_boot) == (term.leader, leader_boot)
+                && term.number <= group.term.number + 1
         };
         if !current.is_some_and(continues) {
             term.number = unused_number(term.number, now);
@@ -496,7 +497,8 @@ impl Succession {
         let read = if self.has_history { read.min(absent + 1) } else { read };
         let former = Members::superset(holders, write, read)?;
         let number = own.replica.promised().max(now.as_millis() * TERMS_PER_MILLISECOND);
-        let (former, forgotten) = (Some(former), Vec::new());
+        let former = Some(former);
+        let forgotten = Vec::new();
         let previous = Term { number, leader, members, former, forgotten, learner: None };
         Some(self.led_by(leader, &previous))
     }
@@ -532,8 +534,8 @@ impl Succession {
         let mut others = Vec::from_iter(
             self.reachable_members().filter(|it| *it != self.me && !replica.has_dropped_out(*it)),
         );
-        others.sort_by_key(|it| {
-            (roster.member((*it).into()).is_none(), !replica.is_followed_by(*it))
+        others.sort_by_key(|node| {
+            (roster.member((*node).into()).is_none(), !replica.is_followed_by(*node))
         });
         others
             .first()
@@ -556,7 +558,8 @@ impl Succession {
     /// and exited goes even without a replacement, if the quorums allow that, so that no later election
     /// waits for it.
     fn next_members(&self, term: &Term, replica: &Replica) -> Option<Members> {
-        let (wanted, mut nodes) = (self.wanted_members(), term.members.nodes().to_vec());
+        let wanted = self.wanted_members();
+        let mut nodes = term.members.nodes().to_vec();
         let is_reachable = |node: &NodeId| self.reachable_boot(*node).is_some();
         let is_redundant = |node: &NodeId| {
             term.former.is_none()
@@ -578,10 +581,10 @@ impl Succession {
             (Some(node), Some(place)) => nodes[place] = node,
             (None, _) if term.former.is_none() && replica.is_established() => {
                 let roster = self.roster()?;
-                let stays = |it: &NodeId| {
-                    is_reachable(it)
-                        || roster.member((*it).into()).is_some()
-                        || self.may_be_restarting(*it)
+                let stays = |node: &NodeId| {
+                    is_reachable(node)
+                        || roster.member((*node).into()).is_some()
+                        || self.may_be_restarting(*node)
                 };
                 let rest = Vec::from_iter(nodes.iter().copied().filter(stays));
                 let are_current = rest.iter().all(|node| self.is_current(*node, replica));
@@ -612,7 +615,8 @@ impl Succession {
         let is_lost = !is_reachable && (is_dead || self.current.has_reached_leader);
 
         // A node that is cut off would depose a healthy leader on its return.
-        let is_present = |it: &&RosterMember| self.reachable_boot(node_of(it)) == Some(it.boot);
+        let is_present =
+            |member: &&RosterMember| self.reachable_boot(node_of(member)) == Some(member.boot);
         let mut present = Vec::from_iter(roster.members().iter().filter(is_present).map(node_of));
         if !(is_lost || has_left) || self.is_stalled || 2 * present.len() <= roster.members().len()
         {
@@ -639,7 +643,8 @@ impl Succession {
 
     /// The next term under `leader`. If that is no member, it replaces the least useful one.
     fn led_by(&self, leader: NodeId, term: &Term) -> Term {
-        let (wanted, mut nodes) = (self.wanted_members(), term.members.nodes().to_vec());
+        let wanted = self.wanted_members();
+        let mut nodes = term.members.nodes().to_vec();
         if !nodes.contains(&leader) {
             nodes.sort_by_key(|node| (self.reachable_boot(*node).is_some(), wanted.contains(node)));
             nodes[0] = leader;
@@ -650,7 +655,8 @@ impl Succession {
 
     fn next_term(&self, leader: NodeId, members: Members, term: &Term) -> Term {
         let replaced = (members != term.members).then(|| term.members.clone());
-        let (former, nodes) = (term.former.clone().or(replaced), term.nodes());
+        let former = term.former.clone().or(replaced);
+        let nodes = term.nodes();
         let is_forgotten = |node: &NodeId| {
             (self.forgotten.contains(node) || term.forgotten.contains(node))
                 && self.roster().is_some_and(|roster| roster.member((*node).into()).is_none())

@@ -33,7 +33,7 @@ pub(crate) struct Host {
 }
 
 struct SimThread {
-    group: ThreadCores,
+    thread_cores: ThreadCores,
     back_end: MemoryBackEnd,
     /// When the thread has work without any event.
     due: Option<Duration>,
@@ -96,10 +96,10 @@ impl SimNode {
             .then(|| LogWriter::recover(&state, machine.disk.clone(), &mut engines))
             .unzip();
         let threads = meshes.into_iter().zip(engines).enumerate().map(|(core, (mesh, engine))| {
-            let mut group = ThreadCores::new(core, state.clone());
-            group.add(Box::new(Core::new(engine, state.clone(), mesh, Vec::new())));
+            let mut thread_cores = ThreadCores::new(core, state.clone());
+            thread_cores.add(Box::new(Core::new(engine, state.clone(), mesh, Vec::new())));
             SimThread {
-                group,
+                thread_cores,
                 back_end: MemoryBackEnd::new(net.clone(), shape.buffer_bytes),
                 due: None,
                 is_deferring: false,
@@ -124,7 +124,9 @@ impl SimNode {
 
     /// Its cores, in no particular order.
     pub fn cores(&self) -> impl Iterator<Item = &Core> {
-        self.threads.iter().flat_map(|it| it.group.cores().filter_map(|core| it.group.core(core)))
+        self.threads
+            .iter()
+            .flat_map(|it| it.thread_cores.cores().filter_map(|core| it.thread_cores.core(core)))
     }
 
     /// The first line of `ringlane cluster status`; `None` until it has a cluster.
@@ -139,8 +141,8 @@ impl SimNode {
 
     /// A core, on whichever thread it runs.
     pub fn core_mut(&mut self, core: usize) -> &mut Core {
-        let thread = self.threads.iter_mut().find(|it| it.group.core(core).is_some());
-        thread.expect("every core has a thread").group.core_mut(core)
+        let thread = self.threads.iter_mut().find(|it| it.thread_cores.core(core).is_some());
+        thread.expect("every core has a thread").thread_cores.core_mut(core)
     }
 
     /// Has the listener of `core` accept a client's connection.
@@ -215,26 +217,29 @@ impl SimNode {
     /// Runs a turn of a thread. Returns the number of cores that have left it.
     pub(crate) fn turn(&mut self, number: usize, now: Duration) -> usize {
         self.woken.fetch_and(!(1 << number), Relaxed);
-        let SimThread { group, back_end, due, is_deferring, .. } = &mut self.threads[number];
+        let SimThread { thread_cores, back_end, due, is_deferring, .. } = &mut self.threads[number];
         let completions = back_end.reap(|token: Token, at, bytes: &[u8]| {
-            let shard = group.core_mut(token.core()).engine_mut().shard_mut();
+            let shard = thread_cores.core_mut(token.core()).engine_mut().shard_mut();
             shard.staged_mut(at..at + bytes.len()).copy_from_slice(bytes);
         });
-        if *is_deferring && completions.is_empty() && !group.has_work() {
-            group.end_deferrals();
+        if *is_deferring && completions.is_empty() && !thread_cores.has_work() {
+            thread_cores.end_deferrals();
         }
-        run_cores(group, &mut self.accepted, completions);
-        std::iter::from_fn(|| group.poll_output()).for_each(|request| back_end.submit(request));
-        let leaving = Vec::from_iter(group.leaving().clone().filter_map(|core| group.depart(core)));
-        let (is_busy, plan) = (group.has_work(), group.idle_plan());
+        run_cores(thread_cores, &mut self.accepted, completions);
+        std::iter::from_fn(|| thread_cores.poll_output())
+            .for_each(|request| back_end.submit(request));
+        let leaving = Vec::from_iter(
+            thread_cores.leaving().clone().filter_map(|core| thread_cores.depart(core)),
+        );
+        let (is_busy, plan) = (thread_cores.has_work(), thread_cores.idle_plan());
         let pause = match plan {
             _ if is_busy => Some(Duration::ZERO),
             IdlePlan::Defer(time) => Some(time),
             IdlePlan::Poll(_) | IdlePlan::Sleep => None,
         };
         *is_deferring = !is_busy && matches!(plan, IdlePlan::Defer(_));
-        let uptime = group.begin_wait();
-        let deadline = group.next_deadline().map(|at| at.saturating_sub(uptime));
+        let uptime = thread_cores.begin_wait();
+        let deadline = thread_cores.next_deadline().map(|at| at.saturating_sub(uptime));
         *due = pause.into_iter().chain(deadline).min().map(|time| now + time);
         let count = leaving.len();
         leaving.into_iter().for_each(|(core, to)| self.send(core, to));
@@ -246,23 +251,27 @@ impl SimNode {
         let host = &self.state.host;
         host.wake_thread(self.inboxes.send(host.placement(), core.number(), core, thread));
         for (_, core) in self.inboxes.take(thread) {
-            self.threads[thread].group.add(core);
+            self.threads[thread].thread_cores.add(core);
         }
     }
 }
 
 /// The product's part of a turn. The cost check counts its instructions, and finds it by name.
 #[inline(never)]
-fn run_cores(group: &mut ThreadCores, accepted: &mut [Vec<OwnedFd>], completions: Vec<Completion>) {
-    group.begin_turn();
-    for core in group.cores() {
+fn run_cores(
+    thread_cores: &mut ThreadCores,
+    accepted: &mut [Vec<OwnedFd>],
+    completions: Vec<Completion>,
+) {
+    thread_cores.begin_turn();
+    for core in thread_cores.cores() {
         for socket in accepted[core].drain(..) {
             let (reach, kind) = (ListenerReach::Node, ListenerKind::PLAIN);
-            group.accept(core, IoEvent::Accepted { socket, reach, kind });
+            thread_cores.accept(core, IoEvent::Accepted { socket, reach, kind });
         }
     }
     for completion in completions {
-        completion.deliver(|event| assert!(group.handle(event), "a completion is expected"));
+        completion.deliver(|event| assert!(thread_cores.handle(event), "a completion is expected"));
     }
-    group.end_turn();
+    thread_cores.end_turn();
 }

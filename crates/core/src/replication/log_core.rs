@@ -48,9 +48,15 @@ impl LogCore {
             None => Execution::Single(SingleCore::new(core)),
             Some(_) => Execution::Spread(SpreadCore::new(core)),
         };
-        let (deferred, paused_until, parts, is_overdrawn) = Default::default();
         let orders = shared.orders[core as usize].take_receiver();
-        let mut log_core = Self { execution, orders, deferred, paused_until, parts, is_overdrawn };
+        let mut log_core = Self {
+            execution,
+            orders,
+            deferred: None,
+            paused_until: Instant::default(),
+            parts: PartReader::default(),
+            is_overdrawn: false,
+        };
         log_core.instruct(engine, shared);
         log_core
     }
@@ -124,7 +130,7 @@ impl LogCore {
         cores: &mut Cores<'_>,
     ) {
         match order {
-            // In a cluster with a leader, only that node has subscribers.
+            // In a store, only that node has subscribers.
             Order::DoubtEvents if self.single().is_some() => {}
             Order::DoubtEvents => cx.engine.shard_mut().record_unknown_changes(),
             Order::ReviewMemory => review_memory(cx.engine, cx.node, &cx.node.settings()),

@@ -117,7 +117,8 @@ impl SmallKeys<'_> {
 
     /// Adds any keys of the `group`. Returns the next cursor, unless none is left.
     fn scan(&mut self, group: &KeySet, mut cursor: u64) -> Option<u64> {
-        let (shard, now) = (self.engine.shard(), self.now);
+        let shard = self.engine.shard();
+        let now = self.now;
         for _ in 0..STEPS_MAX {
             cursor = shard.scan_records(cursor, KEYS_PER_STEP, now, |key, _| {
                 if group.contains(key) {

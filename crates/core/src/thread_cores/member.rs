@@ -1,4 +1,4 @@
-//! A core as a member of its thread's group: counts its operations in flight, and withholds new
+//! A core as a member of its thread: counts its operations in flight, and withholds new
 //! ones while the core prepares to leave.
 
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::turn::Core;
 use ringlane_io::{IoEvent, IoQueue, IoRequest};
 
-/// A core, and what its group knows about it.
+/// A core, and what its thread knows about it.
 pub(super) struct Member {
     pub(super) core: Box<Core>,
     /// The uptime at which the core has work without any event.

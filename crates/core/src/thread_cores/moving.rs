@@ -18,7 +18,7 @@ const CANCELLATIONS_MAX: usize = 512;
 /// its operations to end before it cancels them again.
 const DRAIN_TIME: Duration = Duration::from_millis(5);
 
-/// The state of a group's departures.
+/// The state of a thread's departures.
 #[derive(Default)]
 pub(super) struct Moves {
     member_count: usize,
@@ -64,7 +64,7 @@ impl ThreadCores {
         self.moves.placed_for = 0;
     }
 
-    /// The number of cores in the group.
+    /// The number of cores on the thread.
     #[inline]
     pub fn member_count(&self) -> usize {
         self.moves.member_count
@@ -97,7 +97,7 @@ impl ThreadCores {
         }
         self.timers.remove(number);
         self.moves.member_count -= 1;
-        let mut core = self.members[number].take().expect("the core is in the group").core;
+        let mut core = self.members[number].take().expect("the core is on the thread").core;
         core.detach();
         core
     }
@@ -144,7 +144,7 @@ impl ThreadCores {
                 continue;
             }
             placed_for = 0;
-            let member = self.members[number].as_mut().expect("the core is in the group");
+            let member = self.members[number].as_mut().expect("the core is on the thread");
             if self.io.len() < CANCELLATIONS_MAX && member.core.may_leave() {
                 member.suspend(&mut self.io);
                 self.moves.leaving.insert(number);
@@ -155,7 +155,7 @@ impl ThreadCores {
     }
 
     fn review_slow_departure(&mut self, number: usize) {
-        let member = self.members[number].as_mut().expect("the core is in the group");
+        let member = self.members[number].as_mut().expect("the core is on the thread");
         if !member.is_drained() {
             member.suspend(&mut self.io);
         } else if !member.core.may_leave() {
@@ -176,11 +176,11 @@ mod tests {
             for thread_count in 1..=core_count {
                 let place = |core| thread_of(core, core_count, thread_count);
                 let threads = Vec::from_iter((0..core_count).map(place));
-                let groups = Vec::from_iter(threads.chunk_by(|a, b| a == b));
-                assert_eq!(groups.len(), thread_count);
-                for group in groups {
-                    assert_eq!(place(group[0]), group[0]);
-                    assert!(group.len().abs_diff(core_count / thread_count) <= 1);
+                let runs = Vec::from_iter(threads.chunk_by(|a, b| a == b));
+                assert_eq!(runs.len(), thread_count);
+                for cores in runs {
+                    assert_eq!(place(cores[0]), cores[0]);
+                    assert!(cores.len().abs_diff(core_count / thread_count) <= 1);
                 }
             }
         }

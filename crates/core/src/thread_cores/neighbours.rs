@@ -1,4 +1,4 @@
-//! Lends the engines of a group's other cores to the core that is running.
+//! Lends the engines of a thread's other cores to the core that is running.
 
 use super::member::Member;
 use crate::outbound::Neighbours;
@@ -7,7 +7,7 @@ use ringlane_io::CoreSet;
 use ringlane_shard::Shard;
 use ringlane_types::time::Instant;
 
-// The cores of a group later move to different threads. What one of them borrows from the group
+// The cores of a thread later move to different threads. What one of them borrows from the others
 // must therefore be `Send`, so that it cannot share an `Rc` with the borrower.
 const _: () = {
     const fn assert_send<T: Send>() {}
@@ -15,7 +15,7 @@ const _: () = {
     assert_send::<Convoy>();
 };
 
-/// The members of a group, apart from one.
+/// The members of a thread, apart from one.
 pub(super) struct OtherMembers<'g> {
     /// The members below the missing one, and those above it.
     pub(super) below: &'g mut [Option<Member>],

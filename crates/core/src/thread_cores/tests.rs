@@ -69,9 +69,9 @@ impl MemoryNode {
             if node.journal.is_some() {
                 engine.begin_journal(false, Databases::NONE);
             }
-            let mut group = ThreadCores::new(number, node.clone());
-            group.add(Box::new(Core::new(engine, node.clone(), mesh, Vec::new())));
-            (group, MemoryBackEnd::new(net.clone(), 4096))
+            let mut thread_cores = ThreadCores::new(number, node.clone());
+            thread_cores.add(Box::new(Core::new(engine, node.clone(), mesh, Vec::new())));
+            (thread_cores, MemoryBackEnd::new(net.clone(), 4096))
         };
         let meshes = mesh::build(core_count, 1 << 16, &node.host).0;
         let threads = meshes.into_iter().enumerate().map(thread).collect();
@@ -82,31 +82,33 @@ impl MemoryNode {
     pub(crate) fn connect(&mut self, core: usize) -> OwnedFd {
         let [client, socket] = self.net.connect();
         let (reach, kind) = (ListenerReach::Core, ListenerKind::PLAIN);
-        let mut groups = self.threads.iter_mut().map(|(group, _)| group);
-        let group = groups.find(|group| group.core(core).is_some()).expect("it is not moving");
-        group.begin_turn();
-        group.accept(core, IoEvent::Accepted { socket, reach, kind });
-        group.end_turn();
+        let mut groups = self.threads.iter_mut().map(|(thread_cores, _)| thread_cores);
+        let thread_cores = groups
+            .find(|thread_cores| thread_cores.core(core).is_some())
+            .expect("it is not moving");
+        thread_cores.begin_turn();
+        thread_cores.accept(core, IoEvent::Accepted { socket, reach, kind });
+        thread_cores.end_turn();
         self.run(2);
         client
     }
 
     fn turn(&mut self, thread: usize) {
-        let (group, back_end) = &mut self.threads[thread];
-        self.inboxes.take(thread).into_iter().for_each(|(_, core)| group.add(core));
+        let (thread_cores, back_end) = &mut self.threads[thread];
+        self.inboxes.take(thread).into_iter().for_each(|(_, core)| thread_cores.add(core));
         let fill = |token: Token, at: usize, bytes: &[u8]| {
-            let shard = group.core_mut(token.core()).engine_mut().shard_mut();
+            let shard = thread_cores.core_mut(token.core()).engine_mut().shard_mut();
             shard.staged_mut(at..at + bytes.len()).copy_from_slice(bytes);
         };
         let completions = back_end.reap(fill);
-        group.begin_turn();
+        thread_cores.begin_turn();
         for completion in completions {
-            completion.deliver(|event| assert!(group.handle(event)));
+            completion.deliver(|event| assert!(thread_cores.handle(event)));
         }
-        group.end_turn();
-        std::iter::from_fn(|| group.poll_output()).for_each(|it| back_end.submit(it));
-        for number in group.leaving().clone() {
-            if let Some((core, to)) = group.depart(number) {
+        thread_cores.end_turn();
+        std::iter::from_fn(|| thread_cores.poll_output()).for_each(|it| back_end.submit(it));
+        for number in thread_cores.leaving().clone() {
+            if let Some((core, to)) = thread_cores.depart(number) {
                 self.inboxes.send(self.node.host.placement(), number, core, to);
             }
         }
@@ -132,7 +134,7 @@ impl MemoryNode {
     }
 
     fn member_counts(&self) -> Vec<usize> {
-        self.threads.iter().map(|(group, _)| group.member_count()).collect()
+        self.threads.iter().map(|(thread_cores, _)| thread_cores.member_count()).collect()
     }
 
     fn read(&self, client: &OwnedFd) -> String {
@@ -335,9 +337,9 @@ fn stale_completion() -> IoEvent<'static> {
 #[test]
 #[should_panic(expected = "only operations that are in flight")]
 fn a_completion_with_nothing_in_flight_is_a_defect() {
-    let group = &mut MemoryNode::start(2).threads[1].0;
-    group.begin_turn();
-    group.handle(stale_completion());
+    let thread_cores = &mut MemoryNode::start(2).threads[1].0;
+    thread_cores.begin_turn();
+    thread_cores.handle(stale_completion());
 }
 
 #[test]
@@ -345,12 +347,12 @@ fn a_stale_completion_does_not_let_a_core_leave_with_a_receive_in_flight() {
     let mut node = MemoryNode::start(2);
     let client = node.connect(1);
     node.node.set_thread_count(1);
-    let (group, back_end) = &mut node.threads[1];
-    group.begin_turn();
-    assert!(!group.handle(stale_completion()));
-    group.end_turn();
-    std::iter::from_fn(|| group.poll_output()).for_each(|it| back_end.submit(it));
-    assert!(group.leaving().contains(1) && group.depart(1).is_none());
+    let (thread_cores, back_end) = &mut node.threads[1];
+    thread_cores.begin_turn();
+    assert!(!thread_cores.handle(stale_completion()));
+    thread_cores.end_turn();
+    std::iter::from_fn(|| thread_cores.poll_output()).for_each(|it| back_end.submit(it));
+    assert!(thread_cores.leaving().contains(1) && thread_cores.depart(1).is_none());
     assert_eq!(node.talk(&client, "PING\r\n"), "+PONG\r\n");
     assert_eq!(node.member_counts(), [2, 0]);
 }

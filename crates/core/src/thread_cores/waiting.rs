@@ -1,4 +1,4 @@
-//! Decides when a group needs its next turn, and whether its thread polls or sleeps until then.
+//! Decides when a thread needs its next turn, and whether it polls or sleeps until then.
 //!
 //! Polling halves the latency of a single connection but only wastes CPU with fifty connections, so
 //! a thread polls while few connections are active and most arrivals come before the polling would
@@ -29,7 +29,7 @@ pub enum IdlePlan {
     Sleep,
 }
 
-/// What the cores of a group wait for, apart from events.
+/// What the cores of a thread wait for, apart from events.
 #[derive(Default)]
 pub(super) struct Timers {
     /// The cores whose replies wait for the rest of their batch.

@@ -40,7 +40,7 @@ pub(super) struct Replicating {
     heartbeat_at: Duration,
 }
 
-/// The links of a core in a cluster with a leader, which has no coordinator.
+/// The links of a core in a store, which has no coordinator.
 pub(super) struct TunnelLinks {
     pub(super) driver: TunnelDriver,
     pub(super) links: LinkTable,
@@ -70,9 +70,11 @@ impl Replicating {
             .then(|| Replicator::new(node, &shared, config.hash_seed));
         let mut tunnels = None;
         if node.config.mode() == Mode::Store {
-            let (driver, hot_keys) = Default::default();
-            tunnels =
-                Some(TunnelLinks { driver, links: links_of(config.core as u16, node)?, hot_keys });
+            tunnels = Some(TunnelLinks {
+                driver: TunnelDriver::default(),
+                links: links_of(config.core as u16, node)?,
+                hot_keys: HotKeyReports::default(),
+            });
             engine.allow_stale_reads(node.config.cluster.as_ref()?.stale_reads);
             apply_timeout(engine, node);
         } else if shared.is_running() {
@@ -117,8 +119,8 @@ impl Replicating {
         let silence = cx.node.config.cluster.as_ref().expect("it replicates").dead_after / 2;
         let silent_max = (silence.as_millis() as u32 / HEARTBEAT_MILLIS).max(SILENT_HEARTBEATS_MIN);
         // A core with deadlines beats faster, and would take a leader without any for silent.
-        let (uptime, period) =
-            (cx.node.clock.uptime(), Duration::from_millis(HEARTBEAT_MILLIS.into()));
+        let uptime = cx.node.clock.uptime();
+        let period = Duration::from_millis(HEARTBEAT_MILLIS.into());
         if let Some(replicator) =
             self.replicator.as_mut().filter(|_| uptime + period / 2 >= self.heartbeat_at)
         {
@@ -169,7 +171,7 @@ impl Core {
         self.replicating.as_ref().is_some_and(|it| it.log.is_some())
     }
 
-    /// Leaves the keys and the write-ahead log to the replicator, once the coordinator has adopted the groups.
+    /// Leaves the keys and the journal to the replicator, once the coordinator has adopted the groups.
     #[cold]
     pub(super) fn end_migration(&mut self) {
         self.close_journal();
@@ -229,14 +231,15 @@ impl Core {
         let links = links_in(tunnels, &mut self.cluster);
         let more = log.obey(&mut self.core.context(), &mut self.sending, links, cores)
             | self.core.announce();
-        tunnels.iter().for_each(|it| {
-            it.driver.route_to(log.single().and_then(|it| it.leader()), &mut self.core.context())
-        });
+        if let Some(TunnelLinks { driver, .. }) = tunnels {
+            let leader = log.single().and_then(|single| single.leader());
+            driver.route_to(leader, &mut self.core.context());
+        }
         self.core.end_part(StallCause::Cluster);
         more
     }
 
-    /// In a cluster with a leader, reports this turn's changes, and holds or releases sends accordingly.
+    /// In a store, reports this turn's changes, and holds or releases sends accordingly.
     #[inline(never)]
     pub(super) fn release_committed(&mut self) {
         let Some(Replicating { shared, log: Some(log), tunnels, .. }) =
@@ -274,7 +277,8 @@ impl Core {
         let links = links_in(tunnels, &mut self.cluster);
         more |=
             replicator.as_mut().is_some_and(|it| it.flush(self.core.view().now(), shared, links));
-        let (core, node) = (self.number as u16, self.core.view().node());
+        let core = self.number as u16;
+        let node = self.core.view().node();
         more |= flush_links(core, node, links, &mut self.io, &mut self.mesh);
         more | self.publish()
     }

@@ -73,7 +73,8 @@ impl Backlog {
     pub(crate) fn last_within(&self, limit: Position) -> Option<Position> {
         let most = limit.index.checked_sub(self.base.index)?;
         let count = self.entries.partition_point(|entry| entry.term <= limit.term) as u64;
-        let last = self.get(self.base.index + count.min(most)).map_or(self.base, |entry| entry.0);
+        let last =
+            self.get(self.base.index + count.min(most)).map_or(self.base, |(position, _)| position);
         (last.term <= limit.term).then_some(last)
     }
 

@@ -89,7 +89,8 @@ impl Election {
 
     /// The log to begin with, given the leader's `own` progress; `None` while more replicas must report.
     pub(crate) fn choose(&self, own: Progress) -> Option<Choice> {
-        let (fenced, leader) = (self.fenced(), self.term.leader);
+        let fenced = self.fenced();
+        let leader = self.term.leader;
         let report_of = |node: &NodeId| match self.reports.get(node) {
             _ if *node == leader => Some(own),
             None if self.term.forgotten.contains(node) => Some(Progress::LOST),
@@ -108,13 +109,16 @@ impl Election {
         let needed = bounds.get(fenced.intersecting(fenced.write_quorum()) - 1);
         // The last of equal logs wins, which is the leader's own.
         let reports = self.reports.iter().chain([(&leader, &own)]);
-        let best =
-            reports.clone().filter_map(|(node, it)| Some((it.data?, *node))).max_by_key(|it| it.0);
+        let best = reports
+            .clone()
+            .filter_map(|(node, progress)| Some((progress.data?, *node)))
+            .max_by_key(|(end, _)| *end);
         let is_lossy = needed.zip(best).is_none_or(|(needed, (end, _))| end < *needed);
-        let fallbacks = reports.filter_map(|(node, it)| Some((it.fallback?, *node)));
+        let fallbacks = reports.filter_map(|(node, progress)| Some((progress.fallback?, *node)));
         let is_better = |at: Position| is_lossy && best.is_none_or(|(end, _)| end < at);
-        let fallback = fallbacks.filter(|it| is_better(it.0)).max_by_key(|it| it.0);
-        let (source, is_fallback) = (fallback.or(best).map(|it| it.1), fallback.is_some());
+        let fallback = fallbacks.filter(|(at, _)| is_better(*at)).max_by_key(|(at, _)| *at);
+        let source = fallback.or(best).map(|(_, node)| node);
+        let is_fallback = fallback.is_some();
         // A new member may have the log too.
         (!is_lossy || self.silent_voters().next().is_none()).then_some(Choice {
             source,

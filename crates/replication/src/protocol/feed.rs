@@ -67,18 +67,18 @@ impl Feed {
         {
             return Err(shared);
         }
-        let (keys, stage, copy, sent) = (keys.to_vec(), FeedStage::Waiting, CopyScope::Nothing, 0);
+
         Ok(Self {
             subscriber,
             term,
             session,
             held,
             from,
-            keys,
-            stage,
-            copy,
+            keys: keys.to_vec(),
+            stage: FeedStage::Waiting,
+            copy: CopyScope::Nothing,
             begun_at: 0,
-            sent,
+            sent: 0,
             awaited_bytes: 0,
         })
     }
@@ -137,9 +137,11 @@ impl Feed {
     /// Accepts the subscription.
     pub(crate) fn start(&mut self, backlog: &Backlog, effects: &mut impl Effects) {
         assert!(self.is_waiting(), "a session begins once");
-        let (end, copy) = (backlog.end(), self.needs(backlog));
+        let end = backlog.end();
+        let copy = self.needs(backlog);
         self.sent = self.from.filter(|_| copy != CopyScope::All).unwrap_or(end).index;
-        (self.copy, self.begun_at) = (copy, end.index);
+        self.copy = copy;
+        self.begun_at = end.index;
         self.stage = if self.is_copy() {
             FeedStage::Copying { cursor: 0, number: 0, is_amid_key: false }
         } else {
@@ -188,7 +190,8 @@ impl Feed {
 
     /// False if the part is not ready.
     fn send_part(&mut self, cursor: u64, number: u64, effects: &mut impl Effects) -> bool {
-        let (keys, mut part) = ((self.copy == CopyScope::Keys).then_some(&*self.keys), Vec::new());
+        let keys = (self.copy == CopyScope::Keys).then_some(&*self.keys);
+        let mut part = Vec::new();
         let Self { subscriber, session, sent: index, .. } = *self;
         self.stage =
             match effects.read_part(PartQuery { subscriber, session, keys, cursor }, &mut part) {
@@ -201,7 +204,8 @@ impl Feed {
                 }
                 PartOutcome::Last => FeedStage::Following,
             };
-        let (is_last, records) = (self.stage == FeedStage::Following, &Bytes::from(part));
+        let is_last = self.stage == FeedStage::Following;
+        let records = &Bytes::from(part);
         self.awaited_bytes += records.len() as u64;
         self.send(Body::Part { session, number, index, is_last, records }, records, effects);
         true

@@ -41,7 +41,9 @@ impl Intake {
         log: &LocalLog,
         effects: &mut impl Effects,
     ) -> Self {
-        let (held, backlog, mut keys) = (log.progress().data, log.backlog(), Vec::new());
+        let held = log.progress().data;
+        let backlog = log.backlog();
+        let mut keys = Vec::new();
         let from = held.and_then(|end| backlog.last_within(limit.unwrap_or(end))).filter(|from| {
             let mut lost = (from.index + 1..).map_while(|index| backlog.get(index));
             lost.all(|(_, records)| effects.add_keys(records, &mut keys))

@@ -147,12 +147,16 @@ impl LocalLog {
 
     /// Records that the store holds no position, and that nothing beyond `bound` was acknowledged.
     pub(crate) fn on_failed(&mut self, bound: Option<Position>) {
-        (self.has_data, self.fallback, self.bound) = (false, None, bound);
+        self.has_data = false;
+        self.fallback = None;
+        self.bound = bound;
     }
 
     /// Drops all data, for a copy of a log that ends at `end`.
     pub(crate) fn clear(&mut self, end: Position, effects: &mut impl Effects) {
-        (self.backlog, self.has_data, self.fallback) = (Backlog::new(end), false, None);
+        self.backlog = Backlog::new(end);
+        self.has_data = false;
+        self.fallback = None;
         self.store(Change::Clear, effects).expect("nothing is added");
     }
 
@@ -160,7 +164,9 @@ impl LocalLog {
     /// is then true enough, so an unknown one becomes the lowest.
     pub(crate) fn discard(&mut self, effects: &mut impl Effects) {
         self.bound = self.bound.or(Progress::NEW.bound);
-        (self.backlog, self.has_data, self.fallback) = (Backlog::new(self.end()), false, None);
+        self.backlog = Backlog::new(self.end());
+        self.has_data = false;
+        self.fallback = None;
         self.store(Change::Discard, effects).expect("nothing is added");
     }
 
@@ -174,7 +180,8 @@ impl LocalLog {
     /// replicas copy them.
     pub(crate) fn start_from_fallback(&mut self, term: u64) {
         assert!(self.fallback.take().is_some(), "only a fallback is adopted");
-        (self.backlog, self.has_data) = (Backlog::new(Position { term, index: 0 }), true);
+        self.backlog = Backlog::new(Position { term, index: 0 });
+        self.has_data = true;
     }
 
     /// Applies a part of a copy. After the last one, the store holds the log again.

@@ -207,7 +207,7 @@ impl Replica {
             Role::Electing(election) => election.silent_voters().collect(),
             Role::Leading(leader) => {
                 let needs =
-                    |it: &NodeId| !leader.has_entered(*it) && self.source.has_subscriber(*it);
+                    |node: &NodeId| !leader.has_entered(*node) && self.source.has_subscriber(*node);
                 leader.followers().filter(needs).collect()
             }
             Role::Idle | Role::Fenced { .. } | Role::Following(_) => Vec::new(),
@@ -368,7 +368,8 @@ impl Replica {
                 }
             }
             (Body::Lead, Role::Idle | Role::Fenced { .. } | Role::Following(_)) => {
-                (self.role, self.source) = (Role::Following(from), Source::default());
+                self.role = Role::Following(from);
+                self.source = Source::default();
                 self.catch_up(effects);
             }
             (Body::Failed { session }, role) => {
@@ -379,7 +380,8 @@ impl Replica {
                 self.feed(effects);
             }
             (Body::Subscribe { session, held, from: start, keys }, _) => {
-                let (subscriber, term) = (from, self.promised);
+                let subscriber = from;
+                let term = self.promised;
                 let asked = Subscription { subscriber, term, session, held, from: start, keys };
                 self.on_subscription(asked, effects);
             }
@@ -414,7 +416,9 @@ impl Replica {
         self.end_intake(effects);
         match self.role {
             Role::Electing(_) | Role::Leading(_) => {
-                (self.role, self.source, self.is_author) = (Role::Idle, Source::default(), false);
+                self.role = Role::Idle;
+                self.source = Source::default();
+                self.is_author = false;
                 self.reign += 1;
                 effects.report(Event::NeedsTerm { term: self.promised, leader: self.node });
             }
@@ -473,8 +477,10 @@ impl Replica {
 
     fn enter(&mut self, term: u64, role: Role) {
         assert!(term > self.promised, "a replica enters each term once");
-        (self.promised, self.role, self.intake, self.source) =
-            (term, role, None, Source::default());
+        self.promised = term;
+        self.role = role;
+        self.intake = None;
+        self.source = Source::default();
     }
 
     fn send(&self, to: NodeId, body: Body<'_>, effects: &mut impl Effects) {
@@ -543,7 +549,9 @@ impl Replica {
         } else if is_fallback {
             self.log.start_from_fallback(self.promised);
         }
-        (self.role, self.intake, self.is_author) = (Role::Leading(leader), None, true);
+        self.role = Role::Leading(leader);
+        self.intake = None;
+        self.is_author = true;
         // This entry gives the adopted log the new term, and commits it.
         self.log.append_own(self.promised, &Bytes::new(), effects);
         self.greet_all(effects);
@@ -560,7 +568,8 @@ impl Replica {
     }
 
     fn subscribe(&mut self, source: NodeId, limit: Option<Position>, effects: &mut impl Effects) {
-        let (term, session) = (self.promised, self.next_session);
+        let term = self.promised;
+        let session = self.next_session;
         self.next_session += 1;
         self.intake = Some(Intake::begin(source, term, session, limit, &self.log, effects));
     }

@@ -1,4 +1,4 @@
-//! Gives a checkpoint to each copy of a node's shards that has no write-ahead log behind it: its
+//! Gives a checkpoint to each copy of a node's shards that has no journal behind it: its
 //! snapshots, and its warm-restart memory.
 
 use std::sync::mpsc::Sender;

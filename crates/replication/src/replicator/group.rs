@@ -42,7 +42,7 @@ pub(crate) mod surroundings;
 use backlog::RecentWrites;
 pub(crate) use backlog::divide_backlog;
 use inquiry::Inquiry;
-use leading::Leading;
+use leading::LeaderState;
 pub(crate) use learning::SpareMemory;
 use overrun::Overrun;
 pub(crate) use overrun::feed_overrun;
@@ -119,7 +119,7 @@ pub(crate) struct Group {
     pub(crate) last_condition: Condition,
     /// As of the last review.
     pub(crate) settlement: Settlement,
-    leading: Leading,
+    leader_state: LeaderState,
     inquiry: Inquiry,
     /// Exists while the cores execute the group's requests.
     pub(crate) service: Option<Box<Service>>,
@@ -154,7 +154,7 @@ impl Group {
             was_readable: false,
             settlement: Settlement::Pending,
             last_condition: Condition::default(),
-            leading: Leading::default(),
+            leader_state: LeaderState::default(),
             inquiry: Inquiry::default(),
             service: None,
             released: None,
@@ -223,7 +223,7 @@ impl Group {
             || !self.parked.is_empty()
             || self.lease.is_contested()
             || self.settlement == Settlement::Settled && self.store().condition().is_copying
-            || self.leading.has_work()
+            || self.leader_state.has_work()
             || self.is_overrun()
             || self.succession.next_deadline().is_some()
             || self.around.has_work()
@@ -234,8 +234,12 @@ impl Group {
     pub(crate) fn end_if_outdated(&mut self, cores: &mut Cores<'_>) -> bool {
         let ends = self.is_outdated && !self.is_executing() && self.store().is_idle();
         if let Some(replica) = self.replica.take_if(|_| ends) {
-            (self.promised, self.has_new_roster) = (Some(replica.promised()), true);
-            (self.is_outdated, self.leading, self.parked, self.parked_bytes) = Default::default();
+            self.promised = Some(replica.promised());
+            self.has_new_roster = true;
+            self.is_outdated = false;
+            self.leader_state = LeaderState::default();
+            self.parked = VecDeque::new();
+            self.parked_bytes = 0;
             self.durable = None;
             self.around.copies.retain(|_, _| false, cores);
         }
@@ -244,7 +248,9 @@ impl Group {
 
     /// Begins a boot, which knows no promise of its predecessors, and so has to expect this `lease`.
     pub(crate) fn begin_boot(&mut self, lease: GrantedLease) {
-        (self.promised, self.lease, self.inquiry) = (None, lease, Inquiry::default());
+        self.promised = None;
+        self.lease = lease;
+        self.inquiry = Inquiry::default();
     }
 
     pub(crate) fn on_notice(&mut self, notice: &ManagerNotice) {
@@ -288,7 +294,8 @@ impl Group {
         if self.replica.is_none() {
             self.replica = Some(self.start_replica(cx));
         }
-        let (key, is_executing) = (self.key(), self.is_executing());
+        let key = self.key();
+        let is_executing = self.is_executing();
         if let Some((replica, term)) = self.replica.as_mut().zip(self.succession.term()) {
             let must_wait = match is_executing {
                 true => replica.is_deposed_by(term),
@@ -397,7 +404,8 @@ impl Group {
         cx: &mut GroupContext<'_, '_>,
     ) -> bool {
         let is_executing = self.is_executing();
-        let is_concerned = |it: &&mut Replica| !self.is_outdated && message.term >= it.promised();
+        let is_concerned =
+            |replica: &&mut Replica| !self.is_outdated && message.term >= replica.promised();
         let Some(replica) = self.replica.as_mut().filter(is_concerned) else { return true };
         let is_later = message.term > replica.promised();
         if self.lease.wait(cx.uptime).is_some()
@@ -444,7 +452,8 @@ impl Group {
     }
 
     fn on_time(&mut self, body: &mut Reader<'_>) -> Result<(), CodecError> {
-        let (end, millis) = (Position { term: body.u64()?, index: body.u64()? }, body.u64()?);
+        let end = Position { term: body.u64()?, index: body.u64()? };
+        let millis = body.u64()?;
         self.unserved_for = 0;
         if self.replica().is_some_and(|replica| replica.progress().data == Some(end)) {
             self.around.store.pass_time(Instant::from_millis(millis));
@@ -529,11 +538,13 @@ impl Group {
 
     /// Has a replica whose store has failed catch up again, and one that is not needed drop its keys.
     pub(crate) fn review_keys(&mut self, cx: &mut GroupContext<'_, '_>) {
-        let (is_current, may_retry) = (self.current_replica().is_some(), self.may_retry(cx));
+        let is_current = self.current_replica().is_some();
+        let may_retry = self.may_retry(cx);
         let applied = cx.ledger.group(self.key()).progress.data;
         let Some(replica) = self.replica.as_mut().filter(|_| is_current) else { return };
         if applied.is_some() && replica.progress().data.is_some() {
-            (self.retry_at, self.retry_pause) = (None, RETRY_MIN);
+            self.retry_at = None;
+            self.retry_pause = RETRY_MIN;
         } else if self.retry_at.take_if(|at| *at <= cx.now && may_retry).is_some() {
             replica.catch_up(&mut self.around.with(cx.post, cx.cores));
         }

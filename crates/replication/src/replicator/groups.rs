@@ -48,17 +48,15 @@ enum Admission {
 
 impl Groups {
     pub(crate) fn new(all: Vec<Group>) -> Self {
-        let (by_digest, by_point, awake, heard, admission, has_new_roster, needed_terms) =
-            Default::default();
         let mut groups = Self {
             all,
-            by_digest,
-            by_point,
-            awake,
-            heard,
-            admission,
-            has_new_roster,
-            needed_terms,
+            by_digest: BTreeMap::new(),
+            by_point: ArcIndex::default(),
+            awake: Vec::new(),
+            heard: BTreeSet::new(),
+            admission: Admission::Pending,
+            has_new_roster: false,
+            needed_terms: Vec::new(),
         };
         groups.arrange();
         groups
@@ -104,7 +102,8 @@ impl Groups {
     }
 
     pub(crate) fn awake_mut(&mut self) -> impl Iterator<Item = &mut Group> {
-        let (mut rest, mut next) = (self.all.iter_mut(), 0);
+        let mut rest = self.all.iter_mut();
+        let mut next = 0;
         self.awake.iter().filter_map(move |at| rest.nth(at - std::mem::replace(&mut next, at + 1)))
     }
 
@@ -136,7 +135,7 @@ impl Groups {
         self.all.iter_mut()
     }
 
-    /// The group of the ring's first point, which is the only one in a cluster with a leader.
+    /// The group of the ring's first point, which is the only one in a store.
     pub(crate) fn first(&self) -> &Group {
         &self.all[0]
     }
@@ -203,7 +202,8 @@ impl Groups {
                 if self.admission == Admission::Pending && self.nodes().is_admitted() {
                     self.admission = Admission::Listed;
                 }
-                (self.has_new_roster, self.needed_terms) = (true, Vec::new())
+                self.has_new_roster = true;
+                self.needed_terms = Vec::new();
             }
             ManagerNotice::Restarted { .. } => self.admission = Admission::Pending,
             _ => {}
@@ -228,7 +228,8 @@ impl Groups {
                 self.regroup(cx);
             }
             self.record_write_quorum(cx);
-            (self.has_new_roster, has_changed) = (false, true);
+            self.has_new_roster = false;
+            has_changed = true;
         }
         self.awake_mut().fold(has_changed, |any, group| group.take_roster(cx) | any)
     }
@@ -250,7 +251,10 @@ impl Groups {
         let lineage = self.roster().expect("it has admitted this node").lineage;
         if cx.ledger.checkpoint().lineage != lineage {
             let groups = vec![GroupCheckpoint::whole(Progress::LOST)];
-            cx.ledger.change(|it| (it.lineage, it.groups) = (lineage, groups));
+            cx.ledger.change(|checkpoint| {
+                checkpoint.lineage = lineage;
+                checkpoint.groups = groups;
+            });
             if cx.grouping == Grouping::ByRing {
                 // One flush spares each group its search of the shards.
                 let mut whole =
@@ -262,7 +266,8 @@ impl Groups {
         }
         let lease = GrantedLease::new(cx.cores.shared.limits.lease, cx.uptime);
         self.iter_mut().for_each(|group| group.begin_boot(lease));
-        (cx.post.lineage, self.admission) = (lineage, Admission::Joined);
+        cx.post.lineage = lineage;
+        self.admission = Admission::Joined;
     }
 
     /// Replaces the groups that the roster no longer has, and stores the result as one checkpoint.

@@ -38,7 +38,8 @@ impl GrantedLease {
     /// Records a message of the current term, before the replica replies to it.
     pub(crate) fn on_message(&mut self, from: NodeId, body: &Body<'_>, uptime: Duration) {
         if matches!(body, Body::Confirm(_) | Body::Entry { .. } | Body::Accept { .. }) {
-            (self.holder, self.until) = (Some(from), uptime + self.length);
+            self.holder = Some(from);
+            self.until = uptime + self.length;
         }
     }
 

@@ -42,11 +42,13 @@ impl Review {
         }
         self.propose(groups, cx);
         let deadlines = groups.awake().filter_map(|group| group.succession.next_deadline());
-        (self.is_due, self.due_at) = (false, deadlines.filter(|at| *at > cx.now).min());
+        self.is_due = false;
+        self.due_at = deadlines.filter(|at| *at > cx.now).min();
         let served = groups.iter().filter(|group| group.is_open());
         let mut status = cx.cores.shared.status();
         status.served_points = served.map(|group| group.arcs().len()).sum();
-        (status.is_serving, status.groups) = (status.served_points > 0, groups.iter().len());
+        status.is_serving = status.served_points > 0;
+        status.groups = groups.iter().len();
         drop(status);
         let latest = groups.roster().map_or(0, |roster| roster.epoch);
         let epoch = match groups

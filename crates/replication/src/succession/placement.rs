@@ -1,4 +1,4 @@
-//! Chooses the replicas of a cluster with a leader.
+//! Chooses the replicas of a store.
 //!
 //! Every replica has all keys, so moving them gains nothing, and costs a node its backups. The ring therefore
 //! only fills vacancies. A replica yields its place to a node that spreads the replicas over more zones, and to

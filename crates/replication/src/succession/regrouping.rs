@@ -17,7 +17,7 @@ use ringlane_types::time::Instant;
 /// Which keys share a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Grouping {
-    /// All do, as in a cluster with a leader.
+    /// All do, as in a store.
     Single,
     /// Those with the same owner and replicas on the ring do. The owner leads them.
     ByRing,
@@ -44,7 +44,8 @@ impl Succession {
     pub fn take_if_unaffected(&mut self, view: &Arc<View>) -> bool {
         let row = self.group().and_then(|group| group.place_in(view.roster().groups()));
         if row.is_some() {
-            (self.row, self.view) = (row, Some(view.clone()));
+            self.row = row;
+            self.view = Some(view.clone());
         }
         row.is_some()
     }
@@ -113,7 +114,8 @@ impl Succession {
 
     /// Whether each member that follows this leader has acknowledged all entries.
     pub fn is_drained(&self, replica: &Replica) -> bool {
-        let is_done = |it: &NodeId| replica.is_matched_by(*it) || !self.is_current(*it, replica);
+        let is_done =
+            |node: &NodeId| replica.is_matched_by(*node) || !self.is_current(*node, replica);
         replica.is_drained() && self.members().iter().all(is_done)
     }
 }
@@ -138,20 +140,20 @@ pub fn split_group(group: &GroupTerm, parts: impl Iterator<Item = Arcs>) -> Vec<
 /// more in a lower term: a member could take the origin from a roster that then forgets it.
 pub fn merge_groups(sources: &[(&GroupTerm, &Replica)]) -> GroupTerm {
     let (GroupTerm { term, leader_boot, .. }, _) = sources[0];
-    let end = |(source, replica): &(&GroupTerm, &Replica)| {
+    let end = |source: &GroupTerm, replica: &Replica| {
         assert!(source.term.members == term.members && source.term.former.is_none());
         assert!(term.members.nodes().iter().all(|node| replica.is_matched_by(*node)));
         let position = replica.progress().data.expect("a leader has the whole log");
         SourceEnd { first: source.arcs.first(), position }
     };
     // The number in between is that of the origin.
-    let number = sources.iter().map(|(it, _)| it.term.number).fold(0, u64::max) + 2;
+    let number = sources.iter().map(|(source, _)| source.term.number).fold(0, u64::max) + 2;
     let former = Some(term.members.clone());
     GroupTerm {
         term: Term { number, former, learner: None, ..term.clone() },
         leader_boot: *leader_boot,
         arcs: Arcs::union(sources.iter().map(|(source, _)| &source.arcs)),
-        ends: sources.iter().map(end).collect(),
+        ends: sources.iter().map(|(source, replica)| end(source, replica)).collect(),
     }
 }
 
@@ -159,11 +161,13 @@ pub fn merge_groups(sources: &[(&GroupTerm, &Replica)]) -> GroupTerm {
 /// has to be split along the pieces, because its election may need their keys.
 pub fn inherit(group: &GroupTerm, pieces: &[(Arcs, Progress)]) -> Option<Progress> {
     let all = || pieces.iter().map(|(_, progress)| *progress);
-    let is_at_end = |(arcs, progress): &(Arcs, Progress)| {
+    let is_at_end = |arcs: &Arcs, progress: &Progress| {
         group.ends.iter().any(|it| it.first == arcs.first() && Some(it.position) == progress.data)
     };
     let bound = all().map(|it| it.bound).reduce(|one, other| Some(one?.max(other?)))?;
-    if pieces.len() == group.ends.len() && pieces.iter().all(is_at_end) {
+    if pieces.len() == group.ends.len()
+        && pieces.iter().all(|(arcs, progress)| is_at_end(arcs, progress))
+    {
         let origin = group.origin();
         Some(Progress { data: origin, bound: bound.and(bound.max(origin)), fallback: None })
     } else if all().all(|it| it == pieces[0].1) {
@@ -205,7 +209,11 @@ mod tests {
             first: arcs.first(),
             position: Position { term: 3, index },
         };
-        let ends = halves().into_iter().zip([7, 9]).map(end).collect();
+        let ends = halves()
+            .into_iter()
+            .zip([7, 9])
+            .map(|(source, replica)| end(source, replica))
+            .collect();
         GroupTerm { term, leader_boot: Boot(1), arcs: Arcs::whole(), ends }
     }
 

@@ -45,7 +45,7 @@ impl SpreadCore {
         !self.closing.is_empty()
     }
 
-    /// Carries out an order that a cluster with a leader would carry out differently, or lacks.
+    /// Carries out an order that a store would carry out differently, or lacks.
     pub(crate) fn carry_out(
         &mut self,
         order: Order,
@@ -137,8 +137,8 @@ impl SpreadCore {
     }
 
     fn divide(&mut self, cx: &mut CoreContext<'_>) {
-        let (held, points) =
-            (coordinator(cx.engine).held_point(), coordinator(cx.engine).key_points());
+        let held = coordinator(cx.engine).held_point();
+        let points = coordinator(cx.engine).key_points();
         cx.engine.shard_mut().take_journal_records(|records, _| {
             self.divider.divide(records, held, |key| points.of(key))
         });

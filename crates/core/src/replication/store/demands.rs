@@ -46,7 +46,8 @@ impl Demands {
             let new = Demand { token, replicas, end: None, send: None };
             let demand = self.0.entry(connection).or_insert(new);
             assert_eq!(demand.token, token, "a demand ends in the turn that closes its connection");
-            (demand.replicas, demand.end) = (demand.replicas.max(replicas), None);
+            demand.replicas = demand.replicas.max(replicas);
+            demand.end = None;
         }
     }
 

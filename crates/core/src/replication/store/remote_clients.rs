@@ -89,7 +89,8 @@ impl RemoteClients {
                 }
             }
             ToLeader::Input(bytes) => {
-                (client.inputs, client.owes_idle) = (client.inputs + 1, true);
+                client.inputs = client.inputs + 1;
+                client.owes_idle = true;
                 client.input_uncredited += bytes.len();
                 let has_credit = client.input_uncredited <= WINDOW_BYTES;
                 return has_credit.then_some(Some(index)).ok_or(CodecError::Trailing);
@@ -256,7 +257,8 @@ impl RemoteClient {
         connection.session.resume(&self.state, context)?;
         self.state.clear();
         self.state.shrink_to(1 << 10);
-        (self.inputs, self.owes_idle) = (self.inputs + 1, true);
+        self.inputs = self.inputs + 1;
+        self.owes_idle = true;
         Ok(())
     }
 

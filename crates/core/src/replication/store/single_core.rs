@@ -1,4 +1,4 @@
-//! What a core does only in a cluster with a leader. On that node it reports its changes, and holds all its output
+//! What a core does only in a store. On that node it reports its changes, and holds all its output
 //! until they are committed.
 
 use std::mem;
@@ -139,7 +139,8 @@ impl SingleCore {
             LeaderOrder::Commit { turn, index, .. } => self.commit(turn, index, cores.shared),
             LeaderOrder::Close { grace } => {
                 cx.engine.set_leadership(Leadership::Finishing);
-                (self.role, self.grace_ends_at) = (Role::Closing, cx.node.clock.uptime() + grace);
+                self.role = Role::Closing;
+                self.grace_ends_at = cx.node.clock.uptime() + grace;
             }
             LeaderOrder::Seal => {
                 self.role = Role::Sealing;
@@ -200,8 +201,8 @@ impl SingleCore {
         for index in 0..cx.clients.table().slots() {
             cx.clients.get_mut(index).into_iter().for_each(|it| it.session.decoder.lose_watches());
         }
-        cx.clients.close_all(false, |it| {
-            !it.session.has_subscribed() || it.session.port_role() == PortRole::Sentinel
+        cx.clients.close_all(false, |client| {
+            !client.session.has_subscribed() || client.session.port_role() == PortRole::Sentinel
         });
     }
 
@@ -214,7 +215,9 @@ impl SingleCore {
 
     /// Reports the changes so far. This must precede any output to clients or other cores.
     pub(crate) fn hand_over(&mut self, cx: &mut CoreContext<'_>, shared: &SharedReplication) {
-        let (mut records, mut next_version, mut opened) = (Vec::new(), 0, None);
+        let mut records = Vec::new();
+        let mut next_version = 0;
+        let mut opened = None;
         cx.engine.shard_mut().take_journal_records(|taken, version| {
             records = if taken.len() > KEPT_BYTES { mem::take(taken) } else { taken.clone() };
             next_version = version;
@@ -305,7 +308,9 @@ impl SingleCore {
         if cx.engine.has_transactions() || cx.engine.has_pipelined_writes() {
             return;
         } else if self.role == Role::Closing {
-            let is_busy = |it: &Connection| it.is_amid_command() || self.demands.contains(it.token);
+            let is_busy = |connection: &Connection| {
+                connection.is_amid_command() || self.demands.contains(connection.token)
+            };
             if !finish_clients(self.grace_ends_at, is_busy, cx) {
                 return;
             }
@@ -314,7 +319,8 @@ impl SingleCore {
             cx.clients.wake_held_back();
             self.role = Role::Closed;
         } else {
-            (self.role, self.time) = (Role::Sealed, cx.now);
+            self.role = Role::Sealed;
+            self.time = cx.now;
             cx.engine.cancel_delayed_flushes();
             self.instruct(cx.engine, cores.shared);
         }

@@ -143,7 +143,8 @@ impl Source {
 
     /// Whether the next copy is due in a term that has yet to commit its first entry.
     fn is_copy_needed(&self, leader: &Leader, effects: &impl Effects) -> bool {
-        let (mut entering, mut waiting) = (1, 0);
+        let mut entering = 1;
+        let mut waiting = 0;
         for node in leader.followers() {
             match self.feeds.get(&node) {
                 Some(feed) if feed.is_waiting() => waiting += 1,

@@ -43,8 +43,9 @@ impl Group {
 
     /// Whether this `node` is to lead, and reaches enough members for reads but too few for writes.
     pub(crate) fn is_read_only(&self, node: NodeId) -> bool {
-        let is_between = |it: GroupQuorums| {
-            (it.replication.read_quorum()..it.replication.write_quorum()).contains(&it.reachable)
+        let is_between = |quorums: GroupQuorums| {
+            (quorums.replication.read_quorum()..quorums.replication.write_quorum())
+                .contains(&quorums.reachable)
         };
         self.succession.is_leader(node)
             && self.quorums().is_some_and(is_between)
@@ -96,7 +97,8 @@ impl Group {
                 }
             }
             _ => {
-                let (round, term) = (body.u64()?, body.u64()?);
+                let round = body.u64()?;
+                let term = body.u64()?;
                 self.inquiry.replies.retain(|_, (_, it)| it.term >= term);
                 self.inquiry.replies.insert(
                     from,
@@ -115,11 +117,8 @@ impl Group {
         round: u64,
         cx: &mut GroupContext<'_, '_>,
     ) -> Option<bool> {
-        let (Some(own), Some(applied)) =
-            (self.testimony(), cx.ledger.group(self.key()).progress.data)
-        else {
-            return Some(false);
-        };
+        let Some(own) = self.testimony() else { return Some(false) };
+        let Some(applied) = cx.ledger.group(self.key()).progress.data else { return Some(false) };
         if self.is_executing() || self.store().condition() != Condition::default() {
             return Some(false);
         }
@@ -147,7 +146,8 @@ impl Group {
         {
             return Some(false);
         }
-        let (points, settled) = (self.store().keys().points, after.min(applied));
+        let points = self.store().keys().points;
+        let settled = after.min(applied);
         self.inquiry.recent.follow(replica, settled, points, cx.uptime);
         self.inquiry.recent.forget(settled, cx.uptime.saturating_sub(cx.cores.shared.limits.lease));
         Some(!self.inquiry.recent.concerns(point))

@@ -17,7 +17,7 @@ const CUT_OFF_HEARTBEATS_MAX: u32 = 2;
 
 /// How far a node is in leading a group.
 #[derive(Debug, Default)]
-pub(super) struct Leading {
+pub(super) struct LeaderState {
     goal: Goal,
     /// The node stops executing, to split or merge the group.
     is_regrouping: bool,
@@ -33,7 +33,7 @@ pub(super) struct Leading {
     between_terms_since: Option<Duration>,
 }
 
-impl Leading {
+impl LeaderState {
     pub(super) fn has_work(&self) -> bool {
         self.is_regrouping || self.is_proposing
     }
@@ -42,7 +42,7 @@ impl Leading {
 impl Group {
     /// Whether the cores may change the group's keys.
     pub(crate) fn is_executing(&self) -> bool {
-        self.leading.is_executing
+        self.leader_state.is_executing
     }
 
     /// Whether the cores admit the group's requests.
@@ -84,26 +84,26 @@ impl Group {
     }
 
     pub(crate) fn quorums(&self) -> Option<GroupQuorums> {
-        self.leading.quorums
+        self.leader_state.quorums
     }
 
     /// Whether fewer members than a read quorum are reachable.
     pub(crate) fn is_cut_off(&self) -> bool {
-        self.leading.cut_off_for.is_some()
+        self.leader_state.cut_off_for.is_some()
     }
 
     pub(crate) fn goal(&self) -> Goal {
         match self.current_replica().filter(|_| self.parked.is_empty()) {
             None => Goal::StepDown,
-            Some(it) if self.leading.is_regrouping || it.promised() < self.least_term => {
-                self.leading.goal.max(Goal::HandOver)
+            Some(it) if self.leader_state.is_regrouping || it.promised() < self.least_term => {
+                self.leader_state.goal.max(Goal::HandOver)
             }
-            Some(_) => self.leading.goal,
+            Some(_) => self.leader_state.goal,
         }
     }
 
     pub(crate) fn set_regrouping(&mut self, is_regrouping: bool) {
-        self.leading.is_regrouping = is_regrouping;
+        self.leader_state.is_regrouping = is_regrouping;
     }
 
     /// Records that this node proposes to merge the group into the term with this `number`.
@@ -114,17 +114,19 @@ impl Group {
 
     /// Counts a heartbeat. Returns since when a member has lagged, if the cores admit requests.
     pub(crate) fn on_heartbeat(&mut self, now: Instant) -> Option<Instant> {
-        self.leading.cut_off_for = self.leading.cut_off_for.map(|count| count.saturating_add(1));
+        self.leader_state.cut_off_for =
+            self.leader_state.cut_off_for.map(|count| count.saturating_add(1));
         let leader = self.replica.as_ref().filter(|_| self.is_open());
         self.lag.observe(leader, self.succession.members().len(), now)
     }
 
     /// Asks for a quorum, if this node leads and wants to execute.
     fn probe(&mut self, cx: &mut GroupContext<'_, '_>) {
-        let (wants, probe) = (self.goal() == Goal::Serve, &mut self.leading.probe);
+        let wants = self.goal() == Goal::Serve;
+        let probe = &mut self.leader_state.probe;
         let Some(replica) = &mut self.replica else { return };
         probe.take_if(|barrier| !wants || replica.outcome(*barrier) == Outcome::Unknown);
-        if wants && probe.is_none() && !self.leading.is_executing && replica.may_execute() {
+        if wants && probe.is_none() && !self.leader_state.is_executing && replica.may_execute() {
             *probe = Some(replica.confirm_reads(&mut self.around.with(cx.post, cx.cores)));
         }
     }
@@ -132,7 +134,7 @@ impl Group {
     /// Whether the cores execute requests, or will as soon as the shards are free.
     pub(crate) fn needs_shards(&self) -> bool {
         self.is_executing()
-            || self.leading.probe.is_some_and(|it| self.outcome(it) == Outcome::Confirmed)
+            || self.leader_state.probe.is_some_and(|it| self.outcome(it) == Outcome::Confirmed)
     }
 
     /// Whether the cores could begin to execute requests.
@@ -146,14 +148,14 @@ impl Group {
     pub(crate) fn begin_executing(&mut self) {
         assert!(self.is_ready(), "a leader has its quorum and all keys");
         self.store().load_libraries();
-        self.leading.is_executing = true;
+        self.leader_state.is_executing = true;
     }
 
     /// Records that the cores have stopped. Unless all their replies `are_confirmed`, the next start
     /// needs a quorum again.
     pub(crate) fn end_executing(&mut self, are_confirmed: bool) {
-        self.leading.is_executing = false;
-        self.leading.probe.take_if(|_| !are_confirmed);
+        self.leader_state.is_executing = false;
+        self.leader_state.probe.take_if(|_| !are_confirmed);
     }
 
     /// Appends an entry. Without any record, only the term needs to be confirmed.
@@ -194,15 +196,16 @@ impl Group {
     /// Decides whether a leader goes on.
     pub(crate) fn review_goal(&mut self, cx: &mut GroupContext<'_, '_>) {
         if let Some(quorums) = self.current_quorums()
-            && self.leading.quorums.replace(quorums) != Some(quorums)
+            && self.leader_state.quorums.replace(quorums) != Some(quorums)
         {
             let is_cut_off = quorums.reachable < quorums.replication.read_quorum();
-            self.leading.cut_off_for = is_cut_off.then(|| self.leading.cut_off_for.unwrap_or(0));
+            self.leader_state.cut_off_for =
+                is_cut_off.then(|| self.leader_state.cut_off_for.unwrap_or(0));
             cx.ledger.revision += 1;
         }
         let Some(replica) = self.current_replica() else { return };
         let since = (self.is_executing() && !replica.is_serving())
-            .then(|| self.leading.between_terms_since.unwrap_or(cx.uptime));
+            .then(|| self.leader_state.between_terms_since.unwrap_or(cx.uptime));
         let commit_by = self.service.as_deref().map(Service::commit_by).unwrap_or_default();
         let is_stuck =
             since.is_some_and(|it| cx.uptime > commit_by.max(it + cx.config().operation_timeout));
@@ -211,31 +214,32 @@ impl Group {
         if let Some(node) = successor.filter(|_| has_departed && !self.is_executing()) {
             cx.post.offer_words(node, Topic::Resigned, self.around.digest, &[replica.promised()]);
         }
-        self.leading.goal = match successor {
-            _ if is_stuck || self.leading.cut_off_for >= Some(CUT_OFF_HEARTBEATS_MAX) => {
+        self.leader_state.goal = match successor {
+            _ if is_stuck || self.leader_state.cut_off_for >= Some(CUT_OFF_HEARTBEATS_MAX) => {
                 Goal::Suspend
             }
             Some(_) => Goal::HandOver,
             None => Goal::Serve,
         };
-        self.leading.between_terms_since = since;
+        self.leader_state.between_terms_since = since;
     }
 
     /// The term that this node wants for the group, if any.
     pub(crate) fn propose(&mut self, cx: &GroupContext<'_, '_>) -> Option<GroupTerm> {
         let term = self.wanted_term(cx);
-        self.leading.is_proposing = term.is_some();
+        self.leader_state.is_proposing = term.is_some();
         term
     }
 
     fn wanted_term(&mut self, cx: &GroupContext<'_, '_>) -> Option<GroupTerm> {
-        self.current_replica().filter(|_| !self.leading.is_regrouping)?;
+        self.current_replica().filter(|_| !self.leader_state.is_regrouping)?;
         let is_too_low =
-            |it: &&GroupTerm| it.term.leader == cx.me && it.term.number < self.least_term;
+            |group: &&GroupTerm| group.term.leader == cx.me && group.term.number < self.least_term;
         if let Some(unmerged) = self.succession.group().filter(is_too_low) {
             return Some(renumbered(unmerged, self.least_term, cx.now));
         }
-        let (holders, is_executing) = (&cx.ledger.group(self.key()).holders, self.is_executing());
+        let holders = &cx.ledger.group(self.key()).holders;
+        let is_executing = self.is_executing();
         let write_quorum = cx.ledger.checkpoint().write_quorum;
         let own = OwnState { replica: self.replica.as_ref()?, holders, write_quorum, is_executing };
         self.succession.propose(own, cx.now)

@@ -32,8 +32,9 @@ impl SpareMemory {
         }
         let members = groups.filter(|it| it.succession.members().contains(&cx.me));
         let incomplete = members.filter(|it| cx.ledger.group(it.key()).progress.keys().is_none());
-        let has_failed =
-            |it: &Group| it.retry_pause > RETRY_MIN && it.succession.reachable_term().is_some();
+        let has_failed = |group: &Group| {
+            group.retry_pause > RETRY_MIN && group.succession.reachable_term().is_some()
+        };
         incomplete
             .map(|it| if has_failed(it) { Self::Lacking } else { Self::Unknown })
             .max()

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use super::service::{BYTES_PER_SECOND_MIN, Service, grace_of};
 use super::{Group, GroupContext};
-use crate::protocol::Replica;
 
 /// Clients regain one second of patience in this many seconds without a wait.
 const RECOVERY_TIMES: u32 = 10;
@@ -22,7 +21,7 @@ pub(super) struct Overrun {
     reviewed_at: Duration,
     /// The bytes beyond the limit at that review.
     excess_bytes: u64,
-    /// [`Replica::appended_bytes`] at that review.
+    /// [`Replica::appended_bytes`](crate::protocol::Replica::appended_bytes) at that review.
     appended_bytes: u64,
 }
 
@@ -33,17 +32,17 @@ impl Overrun {
     }
 
     /// Postpones the end for what the follower has taken since the last review, and for a time without a wait.
-    fn review(&mut self, replica: &Replica, now: Duration) {
-        let appended = replica.appended_bytes().saturating_sub(self.appended_bytes);
-        let taken = (self.excess_bytes + appended).saturating_sub(replica.overrun_bytes());
+    fn review(&mut self, excess_bytes: u64, appended_bytes: u64, now: Duration) {
+        let appended = appended_bytes.saturating_sub(self.appended_bytes);
+        let taken = (self.excess_bytes + appended).saturating_sub(excess_bytes);
         self.ends_at += Duration::from_secs_f64(taken as f64 / BYTES_PER_SECOND_MIN as f64);
         if !self.is_pausing() {
             let elapsed = now.saturating_sub(self.reviewed_at);
             self.ends_at += elapsed + elapsed / RECOVERY_TIMES;
         }
         self.reviewed_at = now;
-        self.excess_bytes = replica.overrun_bytes();
-        self.appended_bytes = replica.appended_bytes();
+        self.excess_bytes = excess_bytes;
+        self.appended_bytes = appended_bytes;
     }
 }
 
@@ -60,10 +59,11 @@ impl Group {
         }
         let timeout = cx.config().operation_timeout;
         if let Some(overrun) = &mut self.overrun {
-            let was_pausing = overrun.is_pausing();
-            overrun.review(replica, cx.uptime);
+            let is_same_wait = overrun.is_pausing() && bytes > 0;
+            overrun.review(bytes, replica.appended_bytes(), cx.uptime);
             // A follower that has made up for all waits starts afresh.
-            if !(was_pausing && bytes > 0) && overrun.ends_at >= cx.uptime + grace_of(timeout) {
+            let has_made_up = overrun.ends_at >= cx.uptime + grace_of(timeout);
+            if has_made_up && !is_same_wait {
                 self.overrun = None;
             }
         }

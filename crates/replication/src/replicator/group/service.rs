@@ -207,7 +207,8 @@ impl Service {
         let turns = self.batch.cut(&mut entry);
         let transfer = Duration::from_secs((entry.len() / BYTES_PER_SECOND_MIN) as u64);
         self.commit_by = self.commit_by.max(cx.uptime + cx.config().operation_timeout + transfer);
-        let (since, until) = (cx.uptime, self.commit_by);
+        let since = cx.uptime;
+        let until = self.commit_by;
         // With several groups, a core hears of the lease only with its own commits.
         let is_leased =
             cx.grouping == Grouping::ByRing && since + limits.lease / 2 < self.lease_until;
@@ -225,7 +226,8 @@ impl Service {
     /// Releases the committed replies, and goes on to the next phase if that is due. True if it was.
     pub(crate) fn advance(&mut self, group: &mut Group, cx: &mut GroupContext<'_, '_>) -> bool {
         self.report_stored(group, cx);
-        let has_failed = !self.commit(group, cx);
+        let can_commit = self.release_committed(group, cx);
+        let has_failed = !can_commit;
         let timeout = cx.config().operation_timeout;
         let goal = group.goal();
         if matches!(self.phase, Phase::Closing | Phase::Sealing | Phase::Confirming)
@@ -245,7 +247,8 @@ impl Service {
         self.phase = match self.phase {
             Phase::Preparing if is_done => self.begin(Phase::Open, LeaderOrder::Open, cx),
             Phase::Open if has_failed || goal != Goal::Serve => {
-                (self.closed_at, self.is_aborted) = (cx.uptime, false);
+                self.closed_at = cx.uptime;
+                self.is_aborted = false;
                 self.begin(Phase::Closing, LeaderOrder::Close { grace: grace_of(timeout) }, cx)
             }
             Phase::Closing if is_done => self.begin(Phase::Sealing, LeaderOrder::Seal, cx),
@@ -288,14 +291,14 @@ impl Service {
     }
 
     /// Releases the committed turns. False if the next one will not be committed, or not in time.
-    fn commit(&mut self, group: &Group, cx: &mut GroupContext<'_, '_>) -> bool {
+    fn release_committed(&mut self, group: &Group, cx: &mut GroupContext<'_, '_>) -> bool {
         while let Some(&Waiting { awaited, since, until }) = self.waiting.front() {
             match (awaited.outcome(group), awaited) {
                 (Outcome::Pending, _) => return cx.uptime <= until,
                 (Outcome::Unknown, _) => return false,
                 (Outcome::Confirmed, Awaited::Barrier(barrier)) => {
-                    (self.index, self.lease_until) =
-                        (barrier.index(), since + cx.cores.shared.limits.lease);
+                    self.index = barrier.index();
+                    self.lease_until = since + cx.cores.shared.limits.lease;
                     if cx.grouping == Grouping::Single {
                         cx.cores
                             .shared

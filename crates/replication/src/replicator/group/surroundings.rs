@@ -35,7 +35,8 @@ pub(crate) struct ReplicaEffects<'e, 'c> {
 
 impl Surroundings {
     pub(crate) fn new(store: Applier) -> Self {
-        let (copies, digest) = (Copies::new(store.keys().clone()), store.keys().arcs.digest());
+        let copies = Copies::new(store.keys().clone());
+        let digest = store.keys().arcs.digest();
         Self { store, copies, digest, events: Vec::new(), is_stalled: false }
     }
 

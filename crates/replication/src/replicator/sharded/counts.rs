@@ -30,7 +30,8 @@ impl Counts {
     /// Sends the counts that are high enough, or due.
     pub(crate) fn review(&mut self, groups: &Groups, now: Instant, cores: &mut Cores<'_>) {
         self.0.retain_mut(|count| {
-            let (replicas, request) = (count.replicas(groups).unwrap_or(0), count.request);
+            let replicas = count.replicas(groups).unwrap_or(0);
+            let request = count.request;
             let waits = replicas < request.replicas && now < request.until;
             if !waits {
                 cores.order(count.core, Order::Counted { operation: request.operation, replicas });

@@ -46,7 +46,8 @@ impl Regrouper {
     ) -> &[GroupTerm] {
         let Some(roster) = groups.roster() else { return &[] };
         if self.members != roster.members() {
-            (self.members, self.steady_since) = (roster.members().to_vec(), cx.uptime);
+            self.members = roster.members().to_vec();
+            self.steady_since = cx.uptime;
         }
         let parent = roster.digest();
         if self.proposal.as_ref().is_none_or(|it| it.parent != parent) {
@@ -74,8 +75,8 @@ impl Regrouper {
         let is_steady = cx.uptime > self.steady_since + cx.cores.shared.limits.regroup_after;
         let (mut successors, mut merges) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         self.sources.clear();
-        let leads = |it: &&Group| {
-            it.replica().is_some_and(Replica::is_serving) && it.succession.is_admitted()
+        let leads = |group: &&Group| {
+            group.replica().is_some_and(Replica::is_serving) && group.succession.is_admitted()
         };
         for group in groups.iter().filter(leads) {
             let Some((term, replica)) = group.succession.group().zip(group.current_replica())
@@ -93,7 +94,8 @@ impl Regrouper {
         merges.retain(|_, sources| sources.len() > 1);
         self.sources.extend(merges.values().flatten().map(|(source, _)| source.arcs.first()));
         self.sources.sort_unstable();
-        let is_drained = |it: &Group| it.replica().is_some_and(|own| it.succession.is_drained(own));
+        let is_drained =
+            |group: &Group| group.replica().is_some_and(|own| group.succession.is_drained(own));
         let mut sources = self.sources.iter().map(|key| groups.get(*key));
         if sources.any(|it| it.is_executing() || !is_late && !is_drained(it)) {
             self.draining_since = Some(since);

@@ -282,7 +282,8 @@ mod tests {
                 self.links.entry((node, to.0 as usize)).or_default().push_back(body.to_vec());
                 true
             });
-            self.lent += orders.iter().filter(|it| matches!(it.1, Order::Permit(_))).count();
+            self.lent +=
+                orders.iter().filter(|(_, order)| matches!(order, Order::Permit(_))).count();
             assert!(self.nodes.iter().filter(|node| node.claim == Claim::Lent).count() <= 1);
         }
 

@@ -1,5 +1,5 @@
 //! Stores a replica's changes: has the cores apply those of other nodes, and then writes all to the
-//! write-ahead log, with the progress.
+//! journal, with the progress.
 //!
 //! The cores apply one *round* of changes while the next is collected. Nothing reads a follower's keys,
 //! so a transaction needs no locks there. They take the *steps* of a long round together: a core that
@@ -79,7 +79,7 @@ pub(crate) struct Applier {
     /// The keys that were removed, and have yet to be copied.
     awaited_keys: BTreeSet<KeyBuf>,
 
-    /// The progress that is durable once the write-ahead log is synced up to a position.
+    /// The progress that is durable once the journal is synced up to a position.
     unsynced: VecDeque<(u64, Progress)>,
 }
 
@@ -106,7 +106,7 @@ struct Round {
     /// It drops those of a copy that has failed, which will be tried again.
     ends_failed_copy: bool,
     bytes: usize,
-    /// For the write-ahead log, if there is one.
+    /// For the journal, if there is one.
     records: Vec<u8>,
     /// Another node has changed the layout, or the libraries.
     has_layout: bool,
@@ -146,8 +146,9 @@ impl Applier {
     /// The store of a group that takes its `arcs` from the idle `sources`.
     pub(crate) fn succeeding(arcs: Arcs, sources: &[&Self]) -> Self {
         let mut store = Self::new(arcs, sources[0].state.clone(), sources[0].shards.clone());
-        (store.state.flushed, store.condition.is_empty, store.has_no_keys) =
-            (Default::default(), true, true);
+        store.state.flushed = Default::default();
+        store.condition.is_empty = true;
+        store.has_no_keys = true;
         for source in sources {
             assert!(source.is_idle(), "a source has stored all its changes");
             store.state.next_version = store.state.next_version.max(source.state.next_version);
@@ -155,7 +156,8 @@ impl Applier {
             store.condition = store.condition.and(source.condition);
             store.has_no_keys &= source.has_no_keys;
         }
-        (store.definitions, store.time) = (store.state.definitions(), store.state.time);
+        store.definitions = store.state.definitions();
+        store.time = store.state.time;
         store
     }
 
@@ -235,8 +237,9 @@ impl Applier {
         if matches!(change, Change::Clear | Change::Remove([_, ..])) && !self.has_no_keys {
             self.orders.push((REPLICATOR_CORE, Order::DoubtEvents));
         }
-        let (mut clearing, layout, mut has_libraries) =
-            (Vec::new(), self.state.layout.shown, false);
+        let mut clearing = Vec::new();
+        let layout = self.state.layout.shown;
+        let mut has_libraries = false;
         let records = match change {
             Change::Executed(records) | Change::Apply(records) | Change::Remove(records) => records,
             Change::Clear | Change::Discard => {
@@ -270,11 +273,13 @@ impl Applier {
             self.state.flushed = Default::default();
         }
         let round = self.next.get_or_insert_with(|| Round::new(progress, self.state.time));
-        (round.progress, round.bytes) = (progress, round.bytes + records.len());
+        round.progress = progress;
+        round.bytes = round.bytes + records.len();
         round.time = round.time.min(self.state.time);
         round.is_copying |= self.is_copying;
         round.begins_copy |= matches!(change, Change::Clear | Change::Remove(_));
-        (round.ends_empty, round.ends_failed_copy) = (change == Change::Discard, false);
+        round.ends_empty = change == Change::Discard;
+        round.ends_failed_copy = false;
         round.drops_keys |= round.begins_copy || round.ends_empty;
         if !matches!(change, Change::Executed(_)) {
             round.has_layout |= self.state.layout.shown != layout;
@@ -368,7 +373,8 @@ impl Applier {
             let Some(mut round) = self.next.take_if(|_| may_begin) else {
                 return Ok(());
             };
-            (self.definitions, self.time) = (self.state.definitions(), round.time);
+            self.definitions = self.state.definitions();
+            self.time = round.time;
             ledger.revision += 1;
             if round.drops_keys {
                 shared.status().discontinuities += 1;
@@ -394,8 +400,9 @@ impl Applier {
         else {
             return;
         };
-        let (group, is_copying, before) =
-            (self.keys.arcs.first(), round.is_copying, self.orders.len());
+        let group = self.keys.arcs.first();
+        let is_copying = round.is_copying;
+        let before = self.orders.len();
         let cores = 0..self.shards.core_count as u32;
         match round.steps.pop_front() {
             Some(Step::Slices(slices)) => {
@@ -455,7 +462,8 @@ impl Applier {
     fn give_up(&mut self, ledger: &mut Ledger, shared: &SharedReplication) {
         shared.status().store_failures += 1;
         shared.status().discontinuities += 1;
-        (self.condition.is_copying, self.has_no_keys) = (true, false);
+        self.condition.is_copying = true;
+        self.has_no_keys = false;
         self.next = None;
         self.steps.clear();
         ledger.change_group(self.key(), |it| it.progress = it.progress.without_keys());
@@ -466,11 +474,12 @@ impl Applier {
         if !self.has_no_keys && !self.condition.is_empty {
             let progress = ledger.group(self.key()).progress;
             let round = self.next.get_or_insert_with(|| Round::new(progress, self.state.time));
-            (round.has_failed, round.is_copying) = (true, true);
+            round.has_failed = true;
+            round.is_copying = true;
         }
     }
 
-    /// Empties the shards until the next attempt. A snapshot can then replace the write-ahead log, to
+    /// Empties the shards until the next attempt. A snapshot can then replace the journal, to
     /// which each attempt adds.
     fn drop_failed_copy(&mut self, ledger: &Ledger) {
         self.add(Change::Discard, ledger.group(self.key()).progress).expect("nothing is added");

@@ -157,7 +157,8 @@ impl Batch {
     fn end_report(&mut self) {
         self.reports_since_whole = self.reports_since_whole.saturating_add(1);
         if self.is_whole() {
-            (self.whole.bytes, self.whole.turns) = (self.records.len(), self.turns.len());
+            self.whole.bytes = self.records.len();
+            self.whole.turns = self.turns.len();
             self.reports_since_whole = 0;
         }
     }
@@ -175,7 +176,8 @@ impl Batch {
             entry.extend_from_slice(self.whole_records());
             self.records.drain(..bytes);
         }
-        (self.time, self.whole) = (time, Point { bytes: 0, turns: 0, time });
+        self.time = time;
+        self.whole = Point { bytes: 0, turns: 0, time };
         self.turns.drain(..turns)
     }
 }

@@ -72,8 +72,13 @@ struct Content {
 
 impl Copies {
     pub(crate) fn new(group: KeySet) -> Self {
-        let (transfers, uptime, rate, resume_at) = Default::default();
-        Self { group, transfers, uptime, rate, resume_at }
+        Self {
+            group,
+            transfers: BTreeMap::new(),
+            uptime: Duration::ZERO,
+            rate: None,
+            resume_at: Duration::ZERO,
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -87,7 +92,8 @@ impl Copies {
             // The pause of a small share must not outlast that share.
             self.resume_at = uptime + pause.mul_f64(old as f64 / new as f64);
         }
-        (self.uptime, self.rate) = (uptime, rate);
+        self.uptime = uptime;
+        self.rate = rate;
     }
 
     /// How long the copies have to pause to keep to their rate.
@@ -195,7 +201,8 @@ impl Transfer {
     /// Asks a core for the next part.
     fn request(&mut self, group: &KeySet, query: PartQuery<'_>, cores: &mut Cores<'_>) {
         let subscriber = Subscriber { group: group.arcs.first(), node: query.subscriber };
-        let (number, cursor) = (cores.shared.last_part.fetch_add(1, SeqCst) + 1, query.cursor);
+        let number = cores.shared.last_part.fetch_add(1, SeqCst) + 1;
+        let cursor = query.cursor;
         let selection = match self.large_keys.last() {
             Some(_) if self.after_key.is_some() => Selection::Rest,
             Some(key) => Selection::LargeKey(key.clone()),

@@ -44,11 +44,13 @@ impl GroupState {
     ) -> Self {
         let mut state = Self { time: checkpoint.time, ..Self::default() };
         let Some(stored) = checkpoint.definitions.take() else {
-            (state.layout, state.next_version) = (replay.layout, replay.next_version);
+            state.layout = replay.layout;
+            state.next_version = replay.next_version;
             state.set_libraries(replay.libraries.unwrap_or_default());
             return state;
         };
-        (state.layout, state.next_version) = (stored.layout, stored.next_version.min(VERSION_MAX));
+        state.layout = stored.layout;
+        state.next_version = stored.next_version.min(VERSION_MAX);
         if stored.library_digest != 0 || checkpoint.has_keys() && !checkpoint.has_position() {
             state.set_libraries(scripts.map(Scripts::dump).unwrap_or_default());
         }

@@ -1,4 +1,4 @@
-//! Keeps a node's checkpoint, and writes it to the write-ahead log after the changes of any group.
+//! Keeps a node's checkpoint, and writes it to the journal after the changes of any group.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,9 +31,9 @@ pub(crate) struct Ledger {
     /// A snapshot is about to begin, so the cores get no further round.
     pub(crate) is_paused: bool,
     disk: Option<Disk>,
-    /// The heartbeats for which the write-ahead log has been full, without taking any group further.
+    /// The heartbeats for which the journal has been full, without taking any group further.
     full_heartbeats: u32,
-    /// The longest write since a heartbeat has last found space in the write-ahead log.
+    /// The longest write since a heartbeat has last found space in the journal.
     longest_write_bytes: usize,
 }
 
@@ -45,7 +45,7 @@ struct Disk {
     written: Option<Written>,
 }
 
-/// The last whole checkpoint of several groups, which the write-ahead log can patch.
+/// The last whole checkpoint of several groups, which the journal can patch.
 struct Written {
     /// Where the progress of each group is, and where the time is.
     rows: Vec<Range<usize>>,
@@ -146,7 +146,8 @@ impl Ledger {
         records: Vec<u8>,
     ) -> u64 {
         let row = self.row_of(key);
-        (self.checkpoint.groups[row].progress, self.checkpoint.time) = (progress, time);
+        self.checkpoint.groups[row].progress = progress;
+        self.checkpoint.time = time;
         self.full_heartbeats = 0;
         self.write(records, Some(row))
     }
@@ -156,7 +157,7 @@ impl Ledger {
         self.disk.iter_mut().for_each(|disk| disk.written = None);
     }
 
-    /// Hands records and the checkpoint to the write-ahead log. Returns the position to wait for.
+    /// Hands records and the checkpoint to the journal. Returns the position to wait for.
     pub(crate) fn persist(&mut self, records: Vec<u8>) -> u64 {
         self.write(records, None)
     }
@@ -166,7 +167,8 @@ impl Ledger {
         self.revision += 1;
         self.longest_write_bytes = self.longest_write_bytes.max(records.len());
         let Some(Disk { journal, lane, shared, written }) = &mut self.disk else { return 0 };
-        let (syncs, is_doubtful) = (journal.syncs_always(), shared.needs_snapshot.load(SeqCst));
+        let syncs = journal.syncs_always();
+        let is_doubtful = shared.needs_snapshot.load(SeqCst);
         let on_disk = |&GroupCheckpoint { progress, .. }: &GroupCheckpoint| {
             let progress = if syncs { progress } else { progress.without_unsynced() };
             if is_doubtful { progress.as_fallback() } else { progress }
@@ -178,7 +180,8 @@ impl Ledger {
             .and_then(|(it, row)| it.patch(row, on_disk(&groups[row]), *time, &mut records))
             .is_none()
         {
-            let (mut mark, mut rows) = (Vec::new(), Vec::new());
+            let mut mark = Vec::new();
+            let mut rows = Vec::new();
             let put_progress = |group: &GroupCheckpoint, out: &mut Vec<u8>| {
                 let start = out.len();
                 on_disk(group).write(out);
@@ -217,7 +220,7 @@ impl Ledger {
         self.disk.as_ref().is_some_and(|disk| disk.journal.is_full())
     }
 
-    /// The position up to which the write-ahead log is synced. The core is woken for the next.
+    /// The position up to which the journal is synced. The core is woken for the next.
     pub(crate) fn await_sync(&self) -> u64 {
         self.disk.as_ref().map_or(0, |disk| disk.journal.await_sync(REPLICATOR_CORE as usize))
     }

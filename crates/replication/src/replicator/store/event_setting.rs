@@ -24,7 +24,8 @@ impl SentEventSettings {
     /// Adopts another node's value, if that is newer.
     pub(crate) fn on_message(&mut self, body: &[u8], node: &dyn Host, log: &SharedReplication) {
         let Some((version, letters)) = body.split_first_chunk() else { return };
-        let (version, letters) = (u64::from_le_bytes(*version), String::from_utf8_lossy(letters));
+        let version = u64::from_le_bytes(*version);
+        let letters = String::from_utf8_lossy(letters);
         let before = node.event_setting(log);
         node.adopt_event_setting(EventSetting { version, letters: letters.into() }, log);
         // Two nodes can have given different values the same version.

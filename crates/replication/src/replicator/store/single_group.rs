@@ -1,4 +1,4 @@
-//! What the replicator does only in a cluster with a leader: routes the tunnels, allows reads without the
+//! What the replicator does only in a store: routes the tunnels, allows reads without the
 //! leader, and passes scripts and settings on. With several groups, the coordinators have those jobs.
 
 use super::event_setting::SentEventSettings;
@@ -27,13 +27,12 @@ pub(crate) struct SingleGroup {
 
 impl SingleGroup {
     pub(crate) fn new(node: &dyn Host) -> Self {
-        let (leader, quorums, reads, event_setting) = Default::default();
         Self {
-            leader,
+            leader: None,
             elected: None,
-            quorums,
-            reads,
-            event_setting,
+            quorums: None,
+            reads: ReplicaReads::default(),
+            event_setting: SentEventSettings::default(),
             scripts: node.scripts().map(LoadedScripts::new),
         }
     }

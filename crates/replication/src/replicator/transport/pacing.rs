@@ -51,7 +51,9 @@ impl Pacing {
         let is_recent = |time: Instant| now.distance(time) < INTERVAL;
         let forwards = |node| self.0.get(&node).is_some_and(|it| is_recent(it.forwarded));
         let sent = self.0.get(&node).filter(|it| is_recent(it.sent) && !forwards(node))?.sent;
-        let rank = |it: Acknowledged| (forwards(it.node), it.stored, it.confirmed, it.node);
+        let rank = |member: Acknowledged| {
+            (forwards(member.node), member.stored, member.confirmed, member.node)
+        };
         let own = rank(followers.clone().find(|it| it.node == node)?);
         (followers.filter(|it| rank(*it) > own).count() >= needed).then(|| sent.after(INTERVAL))
     }
