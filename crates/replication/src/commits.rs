@@ -59,6 +59,7 @@ impl Commits {
     /// Records that the entries up to `index`, which include `turn`, are committed.
     #[inline]
     pub fn on_commit(&mut self, turn: u64, index: u64) {
+        assert!(turn <= self.ended, "CommitAtQuorum: only a turn that has ended is committed");
         self.committed = self.committed.max(turn);
         self.index = index;
     }

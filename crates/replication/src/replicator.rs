@@ -146,6 +146,23 @@ impl Replicator {
         }
     }
 
+    /// Checks the rules that hold between two turns, in the groups that are awake.
+    ///
+    /// # Panics
+    /// If one is broken.
+    pub fn check_invariants(&self) {
+        let groups = &self.work.groups;
+        if self.origin.is_some() {
+            return assert!(!groups.has_joined(), "RestartLearnsTerm: the log has yet to start");
+        }
+        assert_eq!(
+            self.ledger.checkpoint().groups.len(),
+            groups.iter().len(),
+            "GroupsCoverRing: the checkpoint has a row for each group"
+        );
+        groups.awake().for_each(|group| group.check_invariants(&self.ledger));
+    }
+
     /// When [`Self::advance`] has work without any event, apart from heartbeats.
     pub fn next_deadline(&self) -> Option<Instant> {
         let Work { review, streams, counts, verdicts, resume_at, .. } = &self.work;

@@ -226,6 +226,10 @@ impl SimNode {
             thread_cores.end_deferrals();
         }
         run_cores(thread_cores, &mut self.accepted, completions);
+        thread_cores
+            .cores()
+            .filter_map(|core| thread_cores.core(core))
+            .for_each(Core::check_invariants);
         std::iter::from_fn(|| thread_cores.poll_output())
             .for_each(|request| back_end.submit(request));
         let leaving = Vec::from_iter(

@@ -1,4 +1,4 @@
-//! Reads the parts of [copies](ringlane_replication::replicator::storage::copies) from the shard of one core.
+//! Reads the parts of the replicator's copies from the shard of one core.
 
 use std::collections::{BTreeMap, VecDeque};
 

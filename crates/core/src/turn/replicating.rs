@@ -165,6 +165,17 @@ impl Core {
         self.journal.take_if(|_| node.running_log().is_some());
     }
 
+    /// Checks the rules of the replicated log between two turns, if this core runs the replicator.
+    ///
+    /// # Panics
+    /// If one is broken.
+    pub fn check_invariants(&self) {
+        if let Some(Replicating { replicator: Some(replicator), .. }) = self.replicating.as_deref()
+        {
+            replicator.check_invariants();
+        }
+    }
+
     /// Whether the replicated log copies this core's keys.
     #[inline]
     pub(super) fn runs_log(&self) -> bool {

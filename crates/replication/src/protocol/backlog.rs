@@ -47,6 +47,13 @@ impl Backlog {
         Self { base, entries: VecDeque::new(), end_offset: 0, longest: 0 }
     }
 
+    pub(crate) fn check_invariants(&self) {
+        if let Some(first) = self.entries.front() {
+            assert!(self.base.term <= first.term, "TermsGrow: the entries continue the base");
+            assert!(first.term <= self.end().term, "TermsGrow: the last entry has the highest");
+        }
+    }
+
     pub(crate) fn end(&self) -> Position {
         let term = self.entries.back().map_or(self.base.term, |entry| entry.term);
         Position { term, index: self.base.index + self.entries.len() as u64 }
@@ -54,7 +61,7 @@ impl Backlog {
 
     /// Appends an entry, and returns its position.
     pub(crate) fn push(&mut self, term: u64, records: Bytes) -> Position {
-        assert!(term >= self.end().term, "the terms of a log only grow");
+        assert!(term >= self.end().term, "TermsGrow: the terms of a log only grow");
         let bytes = records.len() as u64;
         self.entries.push_back(Entry { term, offset: self.end_offset, records });
         self.end_offset += ENTRY_BYTES + bytes;
@@ -86,6 +93,7 @@ impl Backlog {
 
     /// Removes the entries after `index`.
     pub(crate) fn truncate(&mut self, index: u64) {
+        assert!(index >= self.base.index, "TermsGrow: only entries of the backlog are taken back");
         self.end_offset -= self.bytes_after(index);
         self.entries.truncate((index - self.base.index) as usize);
     }

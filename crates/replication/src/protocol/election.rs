@@ -36,7 +36,10 @@ pub(crate) struct Choice {
 
 impl Election {
     pub(crate) fn new(term: Term, has_no_rival: bool) -> Self {
-        assert!(term.members.nodes().contains(&term.leader), "a leader is a member");
+        assert!(
+            term.members.nodes().contains(&term.leader),
+            "LeaderIsElected: a leader is a member"
+        );
         Self {
             term,
             requests: BTreeMap::new(),

@@ -136,7 +136,7 @@ impl Feed {
 
     /// Accepts the subscription.
     pub(crate) fn start(&mut self, backlog: &Backlog, effects: &mut impl Effects) {
-        assert!(self.is_waiting(), "a session begins once");
+        assert!(self.is_waiting(), "OneSource: a session begins once");
         let end = backlog.end();
         let copy = self.needs(backlog);
         self.sent = self.from.filter(|_| copy != CopyScope::All).unwrap_or(end).index;

@@ -37,6 +37,10 @@ pub(crate) struct Leader {
 
 impl Leader {
     pub(crate) fn new(term: Term, inherited_round: u64) -> Self {
+        assert!(
+            term.members.nodes().contains(&term.leader),
+            "LeaderIsElected: a leader is a member"
+        );
         let replies = vec![Replies::default(); term.members.nodes().len()];
         Self { term, replies, inherited_round, has_learner_entered: false }
     }

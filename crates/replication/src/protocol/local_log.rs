@@ -41,6 +41,14 @@ impl LocalLog {
         }
     }
 
+    pub(crate) fn check_invariants(&self) {
+        self.backlog.check_invariants();
+        assert!(
+            !(self.is_discarded && self.has_data),
+            "KeysStayWhileNeeded: a spare claims no position"
+        );
+    }
+
     pub(crate) fn backlog(&self) -> &Backlog {
         &self.backlog
     }
@@ -95,6 +103,7 @@ impl LocalLog {
         let bound = self.bound;
         self.is_discarded = change == Change::Discard;
         self.raise_bound();
+        assert!(self.bound >= bound, "BoundsGrow: a stored change lowers no bound");
         let stored = effects.store(change, self.progress());
         stored.inspect_err(|_| self.on_failed(bound))
     }
@@ -106,7 +115,7 @@ impl LocalLog {
         records: &Bytes,
         effects: &mut impl Effects,
     ) -> Position {
-        assert!(self.has_data, "a leader has the whole log");
+        assert!(self.has_data, "LeaderHasWholeLog: a leader has the whole log");
         self.appended_bytes += records.len() as u64;
         let position = self.backlog.push(term, records.clone());
         self.target.get_or_insert(position);
@@ -121,6 +130,7 @@ impl LocalLog {
         records: &[u8],
         effects: &mut impl Effects,
     ) -> Result<(), NotStored> {
+        assert!(term >= self.end().term, "TermsGrow: an entry continues the log");
         let index = self.end().index + 1;
         self.appended_bytes += records.len() as u64;
         if records.len() as u64 > self.backlog_bytes_max {
@@ -140,7 +150,7 @@ impl LocalLog {
     /// Takes back the entries after `position`. Their `keys` are missing until they have been copied.
     pub(crate) fn rewind(&mut self, position: Position, keys: &[u8], effects: &mut impl Effects) {
         self.backlog.truncate(position.index);
-        assert_eq!(self.end(), position, "a log is rewound to one of its positions");
+        assert_eq!(self.end(), position, "TermsGrow: a log is rewound to one of its positions");
         self.has_data = false;
         self.store(Change::Remove(keys), effects).expect("nothing is added");
     }
@@ -179,7 +189,7 @@ impl LocalLog {
     /// Begins a log with the keys of the fallback. No other log shares a position with it, so all other
     /// replicas copy them.
     pub(crate) fn start_from_fallback(&mut self, term: u64) {
-        assert!(self.fallback.take().is_some(), "only a fallback is adopted");
+        assert!(self.fallback.take().is_some(), "LeaderHasWholeLog: only a fallback is adopted");
         self.backlog = Backlog::new(Position { term, index: 0 });
         self.has_data = true;
     }
@@ -191,7 +201,7 @@ impl LocalLog {
         is_last: bool,
         effects: &mut impl Effects,
     ) -> Result<(), NotStored> {
-        assert!(!self.has_data, "only a copy has parts");
+        assert!(!self.has_data, "EnterTermComplete: only a copy has parts");
         self.has_data = is_last;
         self.store(Change::Apply(records), effects)
     }

@@ -130,6 +130,45 @@ impl Replica {
         }
     }
 
+    /// Checks the rules that hold between any two calls. Its time does not depend on the backlog.
+    ///
+    /// # Panics
+    /// If one is broken.
+    pub fn check_invariants(&self) {
+        self.log.check_invariants();
+        let end = self.log.end();
+        assert!(end.term <= self.promised, "TermsGrow: no entry is of a term beyond the promise");
+        self.source.check_invariants(end);
+        let source = self.intake.as_ref().map(Intake::source);
+        let is_candidate = matches!(self.role, Role::Electing(_) | Role::Leading(_));
+        assert!(is_candidate || !self.is_author, "OnlyLeadersAppend: a follower is no author");
+        let may_feed = matches!(self.role, Role::Fenced { .. } | Role::Leading(_));
+        assert!(may_feed || self.source.is_empty(), "OneSource: only leaders and voters send logs");
+        match &self.role {
+            Role::Idle | Role::Fenced { .. } => {
+                assert_eq!(source, None, "OneSource: a replica without a leader takes no entries");
+            }
+            Role::Following(leader) => {
+                assert!(source.is_none_or(|node| node == *leader), "OneSource: that is the leader");
+            }
+            Role::Electing(election) => self.assert_own(election.term()),
+            Role::Leading(leader) => {
+                self.assert_own(leader.term());
+                assert_eq!(source, None, "OneSource: a leader takes no entries");
+                assert!(self.is_author, "OnlyLeadersAppend: a leader is the author");
+                assert!(self.progress().data.is_some(), "LeaderHasWholeLog: it copies nothing");
+                assert_eq!(end.term, self.promised, "TermsGrow: a leader's log ends in its term");
+                assert!(leader.committed() <= end.index, "CommitsGrow: the log has the commit");
+                assert!(leader.confirmed() <= self.round, "ConfirmReads: the round has begun");
+            }
+        }
+    }
+
+    fn assert_own(&self, term: &Term) {
+        assert_eq!(term.leader, self.node, "LeaderIsElected: the term names this node");
+        assert_eq!(term.number, self.promised, "LeaderIsElected: the term is the promised one");
+    }
+
     /// What the store holds, including changes that are not durable yet.
     pub fn progress(&self) -> Progress {
         self.log.progress()
@@ -287,7 +326,7 @@ impl Replica {
     /// # Panics
     /// Unless [`Self::may_execute`] has been true since this replica was last deposed.
     pub fn append(&mut self, records: Vec<u8>, effects: &mut impl Effects) -> Barrier {
-        assert!(self.is_author, "only a leader executes");
+        assert!(self.is_author, "OnlyLeadersAppend: only a leader executes");
         // During its next election, a leader continues the log of its last term.
         let position =
             self.log.append_own(self.log.end().term, &records.into_boxed_slice().into(), effects);
@@ -301,7 +340,7 @@ impl Replica {
     /// # Panics
     /// Unless [`Self::may_execute`] has been true since this replica was last deposed.
     pub fn confirm_reads(&mut self, effects: &mut impl Effects) -> Barrier {
-        assert!(self.is_author, "only a leader executes");
+        assert!(self.is_author, "OnlyLeadersAppend: only a leader executes");
         self.round += 1;
         if let Role::Leading(leader) = &mut self.role {
             leader.on_confirmed(self.node, self.round);
@@ -332,6 +371,10 @@ impl Replica {
         self.has_no_rival |= self.is_established() && self.serving().is_some();
         self.has_no_rival &= self.is_author && !self.has_replica_reads;
         if term.number > self.promised && term.leader == self.node {
+            assert!(
+                self.is_author || !self.has_no_rival,
+                "FenceFormerReaders: a new leader has rivals"
+            );
             let election = Election::new(term.clone(), self.has_no_rival);
             self.enter(term.number, Role::Electing(election));
             self.greet_all(effects);
@@ -368,6 +411,7 @@ impl Replica {
                 }
             }
             (Body::Lead, Role::Idle | Role::Fenced { .. } | Role::Following(_)) => {
+                assert!(!self.is_author, "OnlyLeadersAppend: a follower is no author");
                 self.role = Role::Following(from);
                 self.source = Source::default();
                 self.catch_up(effects);
@@ -462,7 +506,10 @@ impl Replica {
     /// Drops the keys of a node that is no member of the settled `term`, unless it has heard of a later one.
     /// The node then has a bound, because the election after a full restart asks spares too.
     pub fn retire(&mut self, term: &Term, effects: &mut impl Effects) {
-        assert!(!term.nodes().contains(&self.node), "no election needs the keys");
+        assert!(
+            !term.nodes().contains(&self.node),
+            "KeysStayWhileNeeded: no election needs the keys"
+        );
         if term.number == self.promised && self.intake.is_none() && !self.log.is_discarded() {
             self.source = Source::default();
             self.log.discard(effects);
@@ -476,7 +523,11 @@ impl Replica {
     }
 
     fn enter(&mut self, term: u64, role: Role) {
-        assert!(term > self.promised, "a replica enters each term once");
+        assert!(
+            matches!(role, Role::Idle | Role::Electing(_)),
+            "LeaderIsElected: a term begins without a leader"
+        );
+        assert!(term > self.promised, "PromisesGrow: a replica enters each term once");
         self.promised = term;
         self.role = role;
         self.intake = None;
@@ -494,6 +545,8 @@ impl Replica {
             // The election is over.
             Role::Following(_) | Role::Electing(_) | Role::Leading(_) => return,
         }
+        assert!(self.intake.is_none(), "OneSource: a fenced replica takes no entries");
+        assert!(!self.is_author, "OnlyLeadersAppend: a fenced replica is no author");
         self.send(leader, Body::Promise { request, progress: self.progress() }, effects);
     }
 
@@ -539,6 +592,7 @@ impl Replica {
             }
             return;
         }
+        self.assert_own(election.term());
         let leader = Leader::new(election.term().clone(), self.round);
         if is_lossy {
             self.reign += 1;
@@ -549,6 +603,8 @@ impl Replica {
         } else if is_fallback {
             self.log.start_from_fallback(self.promised);
         }
+        assert!(matches!(self.role, Role::Electing(_)), "LeaderIsElected: only a candidate leads");
+        assert!(self.source.is_empty(), "OneSource: a candidate sends its log to nobody");
         self.role = Role::Leading(leader);
         self.intake = None;
         self.is_author = true;
@@ -568,6 +624,10 @@ impl Replica {
     }
 
     fn subscribe(&mut self, source: NodeId, limit: Option<Position>, effects: &mut impl Effects) {
+        assert!(
+            matches!(self.role, Role::Following(_) | Role::Electing(_)),
+            "OneSource: only followers and candidates subscribe"
+        );
         let term = self.promised;
         let session = self.next_session;
         self.next_session += 1;
@@ -630,10 +690,15 @@ impl Replica {
         let Role::Leading(leader) = &mut self.role else { return };
         let before = leader.committed();
         leader.on_stored(node, position.min(self.log.end()));
-        if before == 0 && leader.committed() > 0 && !leader.is_settled() {
+        let committed = leader.committed();
+        assert!(committed >= before, "CommitsGrow: a commit is never taken back");
+        assert!(committed <= self.log.end().index, "CommitsGrow: the log has the commit");
+        if before == 0 && committed > 0 && !leader.is_settled() {
             effects.report(Event::CanSettle { term: self.promised });
         }
-        self.log.trim(self.source.dispensable(leader), self.source.demand());
+        let dispensable = self.source.dispensable(leader);
+        assert!(dispensable <= committed, "CommitsGrow: the backlog keeps uncommitted entries");
+        self.log.trim(dispensable, self.source.demand());
         self.feed(effects);
     }
 

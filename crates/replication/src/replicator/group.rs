@@ -172,6 +172,10 @@ impl Group {
 
     /// The group that takes its `arcs` from `sources` that have ended, with their promises and leases.
     pub(crate) fn succeeding(arcs: Arcs, sources: &[&Self], uptime: Duration) -> Self {
+        assert!(
+            sources.iter().all(|source| source.replica.is_none()),
+            "EndBeforeRegrouping: the sources have no replicas"
+        );
         let store = Applier::succeeding(arcs, &Vec::from_iter(sources.iter().map(|it| it.store())));
         let lease = sources.iter().fold(sources[0].lease, |all, it| all.and(it.lease, uptime));
         let promised = sources.iter().try_fold(0, |all, it| Some(it.promised?.max(all)));
@@ -179,6 +183,34 @@ impl Group {
         let inquiry =
             if let [source] = sources { source.inquiry.split() } else { Inquiry::default() };
         Self { promised, least_term, inquiry, ..Self::new(store, &sources[0].succession, lease) }
+    }
+
+    /// Checks the rules that hold between two turns.
+    pub(super) fn check_invariants(&self, ledger: &Ledger) {
+        assert_eq!(
+            self.is_executing(),
+            self.service.is_some(),
+            "PhasesInOrder: the cores execute only under a service"
+        );
+
+        let Some(replica) = &self.replica else {
+            assert!(!self.is_executing(), "OnlyLeadersAppend: a leader has a replica");
+            assert!(
+                self.parked.is_empty() && self.durable.is_none(),
+                "EndBeforeRegrouping: nothing waits for an ended replica"
+            );
+            return;
+        };
+        replica.check_invariants();
+        assert!(
+            self.promised <= Some(replica.promised()),
+            "PromisesGrow: a replica keeps the promise of its predecessor"
+        );
+        let applied = ledger.group(self.key()).progress.data;
+        assert!(
+            applied.is_none_or(|end| end.term <= replica.promised()),
+            "TermsGrow: no applied entry is of a term beyond the promise"
+        );
     }
 
     pub(crate) fn key(&self) -> GroupKey {
@@ -234,6 +266,14 @@ impl Group {
     pub(crate) fn end_if_outdated(&mut self, cores: &mut Cores<'_>) -> bool {
         let ends = self.is_outdated && !self.is_executing() && self.store().is_idle();
         if let Some(replica) = self.replica.take_if(|_| ends) {
+            assert!(
+                self.service.is_none(),
+                "StopBeforeSteppingDown: a replica outlasts its service"
+            );
+            assert!(
+                self.promised <= Some(replica.promised()),
+                "PromisesGrow: a replica keeps the promise of its predecessor"
+            );
             self.promised = Some(replica.promised());
             self.has_new_roster = true;
             self.is_outdated = false;
@@ -248,6 +288,7 @@ impl Group {
 
     /// Begins a boot, which knows no promise of its predecessors, and so has to expect this `lease`.
     pub(crate) fn begin_boot(&mut self, lease: GrantedLease) {
+        assert!(self.replica.is_none(), "RestartLearnsTerm: no replica outlasts its boot");
         self.promised = None;
         self.lease = lease;
         self.inquiry = Inquiry::default();
@@ -310,7 +351,12 @@ impl Group {
             if cx.ledger.group(key).holders != holders {
                 cx.ledger.change_group(key, |it| it.holders = holders);
             }
+            assert!(
+                !(is_executing && replica.is_deposed_by(term)),
+                "StopBeforeSteppingDown: a term deposes no leader that executes"
+            );
             replica.on_term(term, &mut self.around.with(cx.post, cx.cores));
+            assert!(replica.promised() >= term.number, "PromisesGrow: the term is promised");
         }
         self.has_new_roster = false;
         true
@@ -414,7 +460,12 @@ impl Group {
             return false;
         }
         self.lease.on_message(from, &message.body, cx.uptime);
+        let promised = replica.promised();
         replica.on_message(from, message, &mut self.around.with(cx.post, cx.cores));
+        assert!(
+            !is_executing || replica.promised() == promised,
+            "StopBeforeSteppingDown: a message deposes no leader that executes"
+        );
         true
     }
 

@@ -64,7 +64,10 @@ impl Groups {
 
     /// Replaces the only group, which has never run, with those of the first `checkpoint`.
     pub(crate) fn divide_as(&mut self, checkpoint: &Checkpoint, uptime: std::time::Duration) {
-        assert!(!self.has_joined() && self.all.len() == 1, "the log has yet to start");
+        assert!(
+            !self.has_joined() && self.all.len() == 1,
+            "EndBeforeRegrouping: the log has yet to start"
+        );
         self.all = checkpoint
             .groups
             .iter()
@@ -77,7 +80,7 @@ impl Groups {
         self.all.sort_by_key(Group::key);
         assert!(
             Arcs::whole().is_divided_into(self.all.iter().map(Group::arcs)),
-            "each key has one group"
+            "GroupsCoverRing: each key has one group"
         );
         self.by_digest = self.iter().map(|group| group.around.digest).zip(0..).collect();
         self.by_point = ArcIndex::new(self.iter().map(Group::arcs));
@@ -248,6 +251,7 @@ impl Groups {
 
     /// Begins a boot. Keys of another cluster are worth nothing.
     fn join(&mut self, cx: &mut GroupContext<'_, '_>) {
+        assert_eq!(self.admission, Admission::Listed, "RestartLearnsTerm: a roster lists the boot");
         let lineage = self.roster().expect("it has admitted this node").lineage;
         if cx.ledger.checkpoint().lineage != lineage {
             let groups = vec![GroupCheckpoint::whole(Progress::LOST)];
@@ -298,6 +302,10 @@ impl Groups {
         }
         self.arrange();
         rows.sort_by_key(|row| row.arcs.first());
+        assert!(
+            rows.iter().map(|row| &row.arcs).eq(self.iter().map(Group::arcs)),
+            "GroupsCoverRing: the checkpoint has a row for each group"
+        );
         cx.ledger.change(|it| it.groups = rows);
     }
 

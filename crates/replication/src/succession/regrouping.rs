@@ -209,11 +209,7 @@ mod tests {
             first: arcs.first(),
             position: Position { term: 3, index },
         };
-        let ends = halves()
-            .into_iter()
-            .zip([7, 9])
-            .map(|(source, replica)| end(source, replica))
-            .collect();
+        let ends = halves().into_iter().zip([7, 9]).map(end).collect();
         GroupTerm { term, leader_boot: Boot(1), arcs: Arcs::whole(), ends }
     }
 

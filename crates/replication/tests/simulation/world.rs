@@ -111,6 +111,7 @@ impl World {
         if !self.syncs && effects.host.unsynced() > written {
             replica.on_stored(effects.host.written_progress(), effects);
         }
+        replica.check_invariants();
         requests.retain(|request| {
             let outcome = replica.outcome(request.barrier);
             if outcome == Outcome::Confirmed {

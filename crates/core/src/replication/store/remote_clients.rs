@@ -89,7 +89,7 @@ impl RemoteClients {
                 }
             }
             ToLeader::Input(bytes) => {
-                client.inputs = client.inputs + 1;
+                client.inputs += 1;
                 client.owes_idle = true;
                 client.input_uncredited += bytes.len();
                 let has_credit = client.input_uncredited <= WINDOW_BYTES;
@@ -257,7 +257,7 @@ impl RemoteClient {
         connection.session.resume(&self.state, context)?;
         self.state.clear();
         self.state.shrink_to(1 << 10);
-        self.inputs = self.inputs + 1;
+        self.inputs += 1;
         self.owes_idle = true;
         Ok(())
     }

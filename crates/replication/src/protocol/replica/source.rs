@@ -51,6 +51,17 @@ impl Source {
         }
     }
 
+    /// Checks the feeds of a log that has this `end`.
+    pub(super) fn check_invariants(&self, end: Position) {
+        for demand in self.feeds.values().filter_map(Feed::demand) {
+            assert!(demand.sent <= end.index, "OneSource: a session sends only what the log has");
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.feeds.is_empty()
+    }
+
     pub(super) fn has_subscriber(&self, node: NodeId) -> bool {
         self.feeds.contains_key(&node)
     }

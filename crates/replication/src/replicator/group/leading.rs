@@ -108,7 +108,7 @@ impl Group {
 
     /// Records that this node proposes to merge the group into the term with this `number`.
     pub(crate) fn on_merging(&mut self, number: u64) {
-        assert!(!self.is_executing(), "the log has ended");
+        assert!(!self.is_executing(), "EndBeforeRegrouping: the log has ended");
         self.least_term = self.least_term.max(number);
     }
 
@@ -146,7 +146,7 @@ impl Group {
     }
 
     pub(crate) fn begin_executing(&mut self) {
-        assert!(self.is_ready(), "a leader has its quorum and all keys");
+        assert!(self.is_ready(), "LeaderHasWholeLog: a leader has its quorum and all keys");
         self.store().load_libraries();
         self.leader_state.is_executing = true;
     }
@@ -154,12 +154,14 @@ impl Group {
     /// Records that the cores have stopped. Unless all their replies `are_confirmed`, the next start
     /// needs a quorum again.
     pub(crate) fn end_executing(&mut self, are_confirmed: bool) {
+        assert!(self.is_executing(), "PhasesInOrder: only a leader that executes stops");
         self.leader_state.is_executing = false;
         self.leader_state.probe.take_if(|_| !are_confirmed);
     }
 
     /// Appends an entry. Without any record, only the term needs to be confirmed.
     pub(crate) fn append(&mut self, entry: Vec<u8>, cx: &mut GroupContext<'_, '_>) -> Barrier {
+        assert!(self.is_executing(), "OnlyLeadersAppend: entries come from requests");
         let replica = self.replica.as_mut().expect("a leader has a replica");
         let effects = &mut self.around.with(cx.post, cx.cores);
         if entry.is_empty() {

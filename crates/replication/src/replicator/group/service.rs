@@ -33,7 +33,7 @@ pub(crate) fn grace_of(timeout: Duration) -> Duration {
     timeout / 5
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     #[default]
     Preparing,
@@ -325,6 +325,10 @@ impl Service {
         group: &mut Group,
         cx: &mut GroupContext<'_, '_>,
     ) -> Phase {
+        assert!(
+            confirmed == Confirmed::None || self.waiting.is_empty(),
+            "CommitAtQuorum: a former leader releases only committed replies"
+        );
         group.end_executing(confirmed == Confirmed::All);
         cx.cores.hold(&mut self.is_holding, false);
         cx.ledger.revision += 1;
@@ -332,6 +336,11 @@ impl Service {
     }
 
     fn begin(&mut self, phase: Phase, order: LeaderOrder, cx: &mut GroupContext<'_, '_>) -> Phase {
+        assert!(phase >= self.phase, "PhasesInOrder: a service never goes back");
+        assert!(
+            phase == Phase::Closing || !self.done.contains(&false),
+            "PhasesInOrder: all cores have completed the last phase"
+        );
         self.done = vec![false; cx.cores.count() as usize];
         cx.cores.order_all(&Order::Lead(self.group, order));
         phase

@@ -150,7 +150,7 @@ impl Applier {
         store.condition.is_empty = true;
         store.has_no_keys = true;
         for source in sources {
-            assert!(source.is_idle(), "a source has stored all its changes");
+            assert!(source.is_idle(), "EndBeforeRegrouping: a source has stored all its changes");
             store.state.next_version = store.state.next_version.max(source.state.next_version);
             store.state.time = store.state.time.min(source.state.time);
             store.condition = store.condition.and(source.condition);
@@ -274,7 +274,7 @@ impl Applier {
         }
         let round = self.next.get_or_insert_with(|| Round::new(progress, self.state.time));
         round.progress = progress;
-        round.bytes = round.bytes + records.len();
+        round.bytes += records.len();
         round.time = round.time.min(self.state.time);
         round.is_copying |= self.is_copying;
         round.begins_copy |= matches!(change, Change::Clear | Change::Remove(_));
@@ -347,6 +347,7 @@ impl Applier {
     /// Records that a core has applied a slice.
     pub(crate) fn on_applied(&mut self, is_stored: bool) {
         let round = self.running.as_mut().expect("only a round has slices");
+        assert!(round.slices_left > 0, "OneRound: a core applies each slice once");
         round.slices_left -= 1;
         round.has_failed |= !is_stored;
     }
@@ -390,6 +391,7 @@ impl Applier {
             round.steps = std::mem::take(&mut self.steps);
             let changing = round.steps.iter().filter(|step| !matches!(step, Step::LimitSave(_)));
             round.has_several_steps = changing.count() > 1;
+            assert!(self.running.is_none(), "OneRound: the last round has ended");
             self.running = Some(round);
         }
     }
