@@ -2,8 +2,8 @@
 //! `file:line: what is wrong`.
 //!
 //! The rules cover what the compiler cannot check: I/O stays in the listed directories, unsafe code
-//! stays in named files, modules have no import cycles, retired words stay out, and the documents
-//! name files that exist.
+//! stays in named files, dependencies point one way, modules have no import cycles, retired words
+//! stay out, and the documents name files that exist.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 mod import_cycles;
 mod retired_words;
 mod seeds;
+mod structure;
 mod test_rules;
 mod unused_dependencies;
 
@@ -32,8 +33,8 @@ const SHELL: [&str; 10] = [
 /// The crate that starts processes for tests.
 const HARNESS: &str = "crates/harness/";
 
-/// The one pure crate that logs. The `log` facade only queues a line for the shell's writer.
-const CORE: &str = "crates/core/";
+/// The pure crates that log. The `log` facade only queues a line for the shell's writer.
+const LOGGING: [&str; 2] = ["crates/core/", "crates/replication/"];
 
 /// The crate that seeds randomized tests.
 const SEEDED: &str = "crates/seeded/";
@@ -146,6 +147,20 @@ impl Source {
             .any(|prefix| self.path.starts_with(prefix))
     }
 
+    fn is_test(&self) -> bool {
+        self.path.ends_with("tests.rs") || self.path.contains("tests/")
+    }
+
+    /// The text before the module of its tests.
+    fn without_tests(&self) -> &str {
+        let starts = self.text.match_indices("#[cfg(test)]\n");
+        let mut modules = starts.filter(|(at, attribute)| {
+            let line = self.text[at + attribute.len()..].lines().next().unwrap_or_default();
+            line.ends_with("mod tests {")
+        });
+        &self.text[..modules.next().map_or(self.text.len(), |(at, _)| at)]
+    }
+
     /// Lines with their numbers, without comments.
     fn code(&self) -> impl Iterator<Item = (usize, &str)> {
         self.text.lines().enumerate().map(|(index, line)| (index + 1, without_comment(line)))
@@ -167,9 +182,12 @@ fn the_repository_is_tidy() {
         test_rules::printed_skips(source, &mut breaches);
         retired_words::retired_words(source, &mut breaches);
         seeds::unseeded_tests(source, &mut breaches);
+        structure::modes(source, &mut breaches);
     }
     import_cycles::circles(&sources, &mut breaches);
     unused_dependencies::unused_dependencies(root, &sources, &mut breaches);
+    structure::layers(root, &mut breaches);
+    structure::sizes(&sources, &mut breaches);
     top_level(root, &mut breaches);
     named_files(root, &mut breaches);
     shown_changes(root, &mut breaches);
@@ -181,9 +199,10 @@ fn purity(source: &Source, breaches: &mut Vec<String>) {
     if source.in_shell() || !["src/", "crates/"].iter().any(|tree| source.path.starts_with(tree)) {
         return;
     }
+    let may_log = LOGGING.iter().any(|prefix| source.path.starts_with(prefix));
     for (number, line) in source.code() {
         for (word, why) in IMPURE {
-            if has_path(line, word) && !(word == "log::" && source.path.starts_with(CORE)) {
+            if has_path(line, word) && !(word == "log::" && may_log) {
                 breaches.push(format!("{}:{number}: {word}: {why}", source.path));
             }
         }

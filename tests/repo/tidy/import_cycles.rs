@@ -1,4 +1,4 @@
-//! Detects import cycles between the modules of a crate, from their `use` lines.
+//! Detects import cycles between the modules of a crate, from their `use` lines and inline paths.
 //!
 //! Only sibling modules are compared, and each includes its submodules: an import in `text/line.rs`
 //! counts as an import of `text`. A module and its own submodules may import each other. Tests may
@@ -23,9 +23,8 @@ pub(super) fn circles(sources: &[Source], breaches: &mut Vec<String>) {
     for source in sources {
         let Some((root, file)) = source.path.split_once("src/") else { continue };
         let module = module_of(file);
-        let is_test = module.last().is_some_and(|name| name.ends_with("tests"));
-        if TREES.iter().any(|tree| source.path.starts_with(tree)) && !is_test {
-            crates.entry(root).or_default().insert(module, imports(&source.text));
+        if TREES.iter().any(|tree| source.path.starts_with(tree)) && !source.is_test() {
+            crates.entry(root).or_default().insert(module, imports(source.without_tests()));
         }
     }
     for (root, imports) in &crates {
@@ -102,20 +101,19 @@ fn home(imports: &Imports, module: &Module, path: &[String], depth: usize) -> Op
     }
 }
 
-/// What the `use` lines of a file import, without its tests.
+/// What a file imports, other than for its tests. An inline path has no name.
 fn imports(text: &str) -> Vec<(Vec<String>, String)> {
     let (mut found, mut statement, mut is_for_tests) = (Vec::new(), String::new(), false);
     for line in text.lines().map(|line| without_comment(line).trim()) {
-        if is_for_tests && line.starts_with("mod ") && line.ends_with('{') {
-            break;
-        }
         let visible = line.strip_prefix("pub").map(|line| line.trim_start_matches("(super)"));
         let visible = visible.map(|line| line.trim_start_matches("(crate)").trim_start());
         let tree = visible.unwrap_or(line).strip_prefix("use ").filter(|_| !is_for_tests);
+        let is_code = !is_for_tests && !line.contains("pub(in ");
         is_for_tests = line == "#[cfg(test)]";
         match tree {
             Some(tree) => statement = tree.to_owned(),
             None if !statement.is_empty() => statement.push_str(line),
+            None if is_code => found.extend(inline_paths(line).map(|path| (path, String::new()))),
             None => {}
         }
         if let Some(tree) = statement.strip_suffix(';') {
@@ -124,6 +122,13 @@ fn imports(text: &str) -> Vec<(Vec<String>, String)> {
         }
     }
     found
+}
+
+/// The paths in a line of code that begin with `crate` or `super`.
+fn inline_paths(line: &str) -> impl Iterator<Item = Vec<String>> {
+    let words = line.split(|letter: char| !letter.is_alphanumeric() && !"_:".contains(letter));
+    let paths = words.filter(|word| word.starts_with("crate::") || word.starts_with("super::"));
+    paths.map(|path| path.split("::").map(str::to_owned).collect())
 }
 
 /// Adds each path of a tree such as `a::{b, c::{self, D as E}}`, with the name that it gets.
@@ -173,6 +178,7 @@ fn circles_are_found_wherever_they_hide() {
     assert_eq!(breaches(&[lib, a, ("b.rs", "use crate::{\n    Limits, Z, // renamed\n};")]), 2);
     assert_eq!(breaches(&[lib, a, ("b.rs", ""), ("b/c.rs", "pub(super) use crate::a;")]), 2);
     assert_eq!(breaches(&[lib, a, ("b.rs", "use super::c::C;"), ("c/mod.rs", "use super::a;")]), 3);
+    assert_eq!(breaches(&[lib, a, ("b.rs", "fn f() -> u8 { g(super::a::A) }")]), 2);
     // A whole and its parts, and tests.
     assert_eq!(breaches(&[lib, a, ("b.rs", "use c::C;"), ("b/c.rs", "use super::B;")]), 0);
     assert_eq!(breaches(&[lib, a, ("b.rs", "#[cfg(test)]\nmod tests {\n    use crate::a::A;")]), 0);

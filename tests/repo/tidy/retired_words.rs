@@ -36,6 +36,14 @@ const RETIRED_PREFIXES: [(&str, &str); 4] = [
     ("settle_", "commit, resolve or reconcile"),
 ];
 
+/// Names that used a word of the glossary in another sense, and those that replace them.
+const RETIRED_NAMES: [(&str, &str); 4] = [
+    ("CoreGroup", "ThreadCores"),
+    ("ReplicaStore", "Records"),
+    ("ShardStore", "ShardRecords"),
+    ("Forwarder", "TunnelDriver"),
+];
+
 /// Released names, which must stay, and names that Linux or Rust chose.
 const EXEMPT: &str = "Census CensusMessage Errand OverAllowance SharedAnswer allowance asker \
     note_lost note_moved strangers_closed strangers_max told_zone \
@@ -85,7 +93,8 @@ fn replacement(name: &str) -> Option<&'static str> {
     }
     let retired = |part| RETIRED.iter().find(|(words, _)| words.contains(&part));
     let prefix = RETIRED_PREFIXES.iter().find(|(prefix, _)| name.starts_with(prefix));
-    snake.split('_').find_map(retired).map(|it| it.1).or(prefix.map(|it| it.1))
+    let whole = RETIRED_NAMES.iter().find(|(retired, _)| *retired == name);
+    snake.split('_').find_map(retired).map(|it| it.1).or(prefix.or(whole).map(|it| it.1))
 }
 
 /// `text` without string and character literals, with every line in its place.
