@@ -137,28 +137,9 @@ impl Coordinator {
         self.barriers.next_ended()
     }
 
-    /// Whether [`Coordinator::notify_change`] has any node to notify, or a migration.
-    #[inline]
-    pub fn has_trackers(&self) -> bool {
-        self.read_cache.has_trackers() || self.is_migrating()
-    }
-
     /// Subscribes to changes on the other nodes, if a renewal is due. Must be called often while
     /// clients cache values.
     pub fn ask_for_changes(&mut self, now: Instant, effects: &mut impl Effects) {
         self.read_cache.ask_for_changes(&self.topology, now, effects);
-    }
-
-    /// Notifies the tracking nodes that `key` has changed here. `None` means that any key may have.
-    pub fn notify_change(
-        &mut self,
-        key: Option<Key<'_>>,
-        now: Instant,
-        effects: &mut impl Effects,
-    ) {
-        self.migration
-            .iter_mut()
-            .for_each(|it| it.on_change(key, self.settings.operation_bytes_max));
-        self.read_cache.notify_change(key, &self.topology, now, effects);
     }
 }

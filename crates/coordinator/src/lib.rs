@@ -25,7 +25,9 @@
 //! | [`store`] | The interface to the core's shard. |
 //!
 //! A module imports only those below it, and `groups` imports neither `legacy` nor `quorum`. All of
-//! them add methods to [`Coordinator`], which owns the state of each.
+//! them add methods to [`Coordinator`], which owns the state of each. That of `legacy` is one
+//! optional value, which a cache and a sharded store do without. `dispatch` drives it, and
+//! `legacy::hooks` has what the other modules ask of it in the middle of a step.
 //!
 //! The coordinator never blocks. Operations in progress are kept in a table, and replies are
 //! matched to them by id. A check every [`CHECK_EVERY`] resends lost messages, asks further
@@ -42,7 +44,7 @@ use std::time::Duration;
 
 use arrayvec::ArrayVec;
 use commands::flushing::Barriers;
-use legacy::intents::Intents;
+use legacy::OptionalLegacy;
 use local_replica::LocalReplica;
 use quorum::anti_entropy::AntiEntropy;
 use quorum::catch_up::CatchUps;
@@ -86,7 +88,7 @@ macro_rules! shared {
             timers: &mut $coordinator.timers,
             counters: &mut $coordinator.counters,
             replica: &mut $coordinator.replica,
-            intents: &mut $coordinator.intents,
+            legacy: &mut $coordinator.legacy,
         }
     };
 }
@@ -246,7 +248,6 @@ pub struct Coordinator {
 
     // The records of this core.
     replica: LocalReplica,
-    intents: Intents,
 
     // Repair.
     handoff: HintedHandoff,
@@ -254,7 +255,8 @@ pub struct Coordinator {
     catch_ups: CatchUps,
     transfers: RangeTransfers,
     anti_entropy: AntiEntropy,
-    migration: Option<Box<legacy::migration::Migration>>,
+
+    legacy: OptionalLegacy,
 }
 
 /// The coordinator's fields that are lent to a submodule that exchanges records with other nodes.
@@ -265,7 +267,7 @@ struct Shared<'c> {
     timers: &'c mut Timers,
     counters: &'c mut CoordinatorCounters,
     replica: &'c mut LocalReplica,
-    intents: &'c mut Intents,
+    legacy: &'c mut OptionalLegacy,
 }
 
 type Members = ArrayVec<(NodeKey, Boot), REPLICAS_MAX>;
@@ -303,7 +305,6 @@ impl Coordinator {
             stepping_down: quorum::stepping_down::SteppingDown::default(),
             partings: commands::backing::Partings::default(),
             replica: LocalReplica::new(settings.hash_secret.clone()),
-            intents: Intents::new(me, &settings),
             handoff: HintedHandoff::new(settings.hints),
             provisional: groups::provisional_records::ProvisionalRecords::new(
                 settings.hints.bytes_max,
@@ -312,7 +313,7 @@ impl Coordinator {
             catch_ups: CatchUps::new(hasher()),
             transfers: RangeTransfers::new(settings.hash_secret.clone()),
             anti_entropy: AntiEntropy::default(),
-            migration: None,
+            legacy: OptionalLegacy::new(me, &settings),
             timers,
             counters: CoordinatorCounters::default(),
             settings,
@@ -332,7 +333,7 @@ impl Coordinator {
 
     /// Bytes of keys, requests, responses and former values held by operations in progress.
     pub fn operation_bytes(&self) -> usize {
-        self.operations.held_bytes() + self.tag_lock.bytes() + self.intents.bytes()
+        self.operations.held_bytes() + self.tag_lock.bytes() + self.legacy.bytes()
     }
 
     /// Bytes of requests that other nodes may forward now. They have a limit of their own, since

@@ -64,11 +64,6 @@ impl Coordinator {
         self.replica.recovery_metadata(horizon, &self.clock)
     }
 
-    /// The number of transactions whose outcome this core is trying to find out.
-    pub fn transactions_in_doubt(&self) -> usize {
-        self.intents.transactions_in_doubt()
-    }
-
     /// The current epoch, if this node is stopping and no live node depends on this core.
     pub fn released_epoch(&self) -> Option<u64> {
         self.transfers.released_epoch(&self.topology)

@@ -28,6 +28,7 @@ mod computed;
 mod congested;
 mod full_stores;
 mod hedging;
+mod legacy_state;
 mod put_off;
 mod searches;
 mod views;

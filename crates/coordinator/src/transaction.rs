@@ -12,7 +12,7 @@
 //! (`intents::commit`).
 
 use crate::groups::growth::{Growth, Writer};
-use crate::legacy::intents::Intents;
+use crate::legacy::OptionalLegacy;
 use crate::local_replica::LocalReplica;
 use crate::quorum::catch_up::CatchUpTarget;
 use crate::reads::read_cache::ReadCache;
@@ -58,7 +58,7 @@ struct StepRunner<'c> {
     clock: &'c mut VersionClock,
     counters: &'c mut CoordinatorCounters,
     replica: &'c mut LocalReplica,
-    intents: &'c mut Intents,
+    legacy: &'c mut OptionalLegacy,
     read_cache: &'c mut ReadCache,
     growth: &'c mut Growth,
     writer: Writer,
@@ -111,7 +111,7 @@ impl Coordinator {
                     let is_needed = |own: Record<'_>| {
                         let is_live = own.visible(turn.now).is_some();
                         own.version > known
-                            && !this.intents.is_undecided(task.asked.point, own.version)
+                            && !this.legacy.is_undecided(task.asked.point, own.version)
                             && (known != Version::NONE || own.is_large() || is_live && is_patient)
                     };
                     if is_atomic && turn.store.read(key, turn.now).is_some_and(is_needed) {
@@ -120,7 +120,7 @@ impl Coordinator {
                     }
                     return true;
                 };
-                this.intents.record_sighting(key, record.version, from, &this.topology);
+                this.legacy.record_sighting(key, record.version, from, &this.topology);
                 let lead = CatchUpTarget::urgent(from, record.version);
                 match this.catch_ups.merge(key, &record, lead, &mut shared!(this), turn) {
                     None => return false,
@@ -207,7 +207,7 @@ impl Coordinator {
             clock: &mut self.clock,
             counters: &mut self.counters,
             replica: &mut self.replica,
-            intents: &mut self.intents,
+            legacy: &mut self.legacy,
             read_cache: &mut self.read_cache,
             growth: &mut self.growth,
             writer: Writer::of(&operation.task),

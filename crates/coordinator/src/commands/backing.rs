@@ -71,9 +71,9 @@ impl Coordinator {
             return group.is_some_and(|it| !it.has_uncommitted(point))
                 && !self.tag_lock.holds(point);
         }
-        let is_in_transaction = (self.tag_lock.is_active() || !self.intents.is_empty()) && {
+        let is_in_transaction = (self.tag_lock.is_active() || self.legacy.has_intents()) && {
             let point = self.point_of(key);
-            self.tag_lock.holds(point) || self.intents.is_undecided(point, version)
+            self.tag_lock.holds(point) || self.legacy.is_undecided(point, version)
         };
         !is_in_transaction && !self.replica.is_unconfirmed(key, version)
     }

@@ -95,7 +95,7 @@ impl Coordinator {
         assert!(version >= task.version, "a repeated write has a newer version");
         let is_blind = !guarded && self.settings.mode() == Mode::Legacy;
         let is_undoable = !is_blind || self.keep_overwritten(task, turn);
-        if base.is_some_and(|base| self.intents.is_undecided(task.asked.point, base)) {
+        if base.is_some_and(|base| self.legacy.is_undecided(task.asked.point, base)) {
             if !self.chain_write(task, members, turn) {
                 return Step::Route;
             }

@@ -18,8 +18,7 @@ impl Coordinator {
     /// Whether a message would change the records behind the back of a comparison that has ended, or of the log.
     #[inline]
     pub(crate) fn is_obsolete(&self, message: &[u8]) -> bool {
-        (self.settings.mode() == Mode::ShardedStore
-            || self.migration.as_ref().is_some_and(|it| it.is_closed()))
+        (self.settings.mode() == Mode::ShardedStore || self.legacy.is_closed())
             && !Message::is_forwarding(message)
             && is_about_records(message)
     }

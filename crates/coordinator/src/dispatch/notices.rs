@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::groups::leaders::is_left_to_log;
-use crate::legacy::intents::IntentParts;
+use crate::legacy::IntentParts;
 use crate::quorum::tombstones::release_tombstones;
 use crate::state::operation::{Ending, Progress, Step};
 use crate::state::phase::Phase;
@@ -22,6 +22,7 @@ use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster_types::settings::CoordinatorSettings;
 use ringlane_cluster_types::version::TieBreaker;
+use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
 impl Coordinator {
@@ -74,7 +75,7 @@ impl Coordinator {
             }
             ManagerNotice::Redundant => {
                 self.resolve_tag_lock(turn);
-                self.intents.drop_all(&mut self.operations, turn);
+                self.legacy.drop_intents(&mut self.operations, turn);
                 self.replica.clear(turn.store);
                 self.transfers.abandon(&mut shared!(self), turn);
             }
@@ -95,7 +96,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         assert!(view.ring().parameters().hash == self.settings.ring_hash, "one ring for all");
-        self.migration = None;
+        self.legacy.end_migration();
         match self.mode() {
             Mode::ShardedStore => {}
             Mode::Cache | Mode::Legacy if view.roster().spreads_log() => self.adopt_groups(turn),
@@ -138,7 +139,7 @@ impl Coordinator {
         self.read_cache.on_view();
         self.replica.on_view();
         topology.set_view(view);
-        self.intents.on_view(&mut self.timers);
+        self.legacy.on_view(&mut self.timers);
         self.anti_entropy.stop(&mut shared!(self));
         self.transfers.on_view(&mut shared!(self), turn);
         self.recheck(|operation| !matches!(operation.phase, Phase::Forwarded(_)), turn);
@@ -200,7 +201,7 @@ impl Coordinator {
                 let meeting = self.topology.meet(peer.node, facts);
                 self.partings.link_up(peer.node, meeting == Meeting::Known);
                 if meeting == Meeting::Restarted {
-                    self.intents.drop_messages_of(peer.node);
+                    self.legacy.drop_messages_of(peer.node);
                     self.tag_lock.forget(peer.node);
                     self.scheduler
                         .on_links_gone(|linked| linked.node == peer.node, &mut self.operations);
@@ -219,7 +220,7 @@ impl Coordinator {
                 }
                 self.scheduler.on_links_gone(|linked| linked == peer, &mut self.operations);
                 if left == 0 {
-                    self.intents.drop_messages_of(peer.node);
+                    self.legacy.drop_messages_of(peer.node);
                     self.tag_lock.forget(peer.node);
                     self.topology.peers.link(peer.node, false, turn.now);
                 }
@@ -291,7 +292,24 @@ impl Coordinator {
         let mut parts = IntentParts::default();
         let now = turn.now;
         self.replica.restore(recovery_metadata, &mut self.clock, turn, |part| parts.add(part, now));
-        self.intents.restore(parts, &mut self.timers, turn.store);
+        self.restore_intents(parts, turn.store);
+    }
+
+    /// Whether [`Coordinator::notify_change`] has any node to notify, or a migration.
+    #[inline]
+    pub fn has_trackers(&self) -> bool {
+        self.read_cache.has_trackers() || self.is_migrating()
+    }
+
+    /// Notifies the tracking nodes that `key` has changed here. `None` means that any key may have.
+    pub fn notify_change(
+        &mut self,
+        key: Option<Key<'_>>,
+        now: Instant,
+        effects: &mut impl Effects,
+    ) {
+        self.legacy.on_change(key, self.settings.operation_bytes_max);
+        self.read_cache.notify_change(key, &self.topology, now, effects);
     }
 
     /// Records activity from a core of another node. `in_part` means that the core has sent or

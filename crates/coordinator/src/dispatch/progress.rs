@@ -1,7 +1,6 @@
 //! The driver of the replication coordinator's state machine: applies an event, such as a reply or
 //! a timeout, to one request in progress, and executes the resulting [`Step`].
 
-use crate::legacy::intents::Intent;
 use crate::quorum::silent_replicas::check_replicas;
 use crate::reads::stale::is_impatient;
 use crate::state::operation::{Ending, Operation, Origin, Progress, Step};
@@ -110,8 +109,8 @@ impl Coordinator {
     /// Starts the queued requests whose predecessor has its reply, and ends the requests of batches
     /// that have ended.
     pub(crate) fn begin_queued<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
-        while self.intents.has_woken() {
-            self.resume_woken(turn);
+        if self.legacy.is_present() {
+            self.resume_legacy(turn);
         }
         // Batches begin last, so that they take all writes that are ready.
         loop {
@@ -192,8 +191,7 @@ impl Coordinator {
         node: NodeKey,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let is_orphan = |intent: &Intent| intent.coordinator == node && intent.operation.is_none();
-        self.intents.doubt_all(is_orphan, &mut self.timers);
+        self.legacy.on_node_gone(node, &mut self.timers);
         self.recheck(|operation| operation.waits_for(node), turn);
     }
 

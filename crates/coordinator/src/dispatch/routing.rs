@@ -52,7 +52,10 @@ impl Coordinator {
         }
         match self.mode() {
             Mode::ShardedStore => self.route_to_leader(operation, turn),
-            Mode::Cache | Mode::Legacy => self.route_to_replicas(operation, turn),
+            Mode::Cache | Mode::Legacy => {
+                let is_paused = self.legacy.pauses(&operation.task);
+                self.route_to_replicas(operation, is_paused, turn)
+            }
             Mode::Single | Mode::Store => unreachable!("such a node has no coordinator"),
         }
     }

@@ -17,7 +17,7 @@ use evidence::Evidence;
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::record::Record;
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::{Point, RingHash};
 use ringlane_types::key::{Databases, Key, KeyBuf};
@@ -32,8 +32,6 @@ pub(crate) use commit::needs_staging;
 pub(crate) use inquiry::Inquiry;
 pub(crate) use stored::IntentParts;
 
-/// The first link version with intents.
-const INTENT_LINK_VERSION: u16 = 18;
 /// A tag with more bytes of intents takes no further transaction until they are decided. This
 /// bounds the size of an inquiry.
 const TAG_BYTES_MAX: usize = 256 << 10;
@@ -214,11 +212,6 @@ impl Intents {
         }
     }
 
-    /// Handles a new view. Replicas refuse writes of the old one, so every intent is in doubt.
-    pub(crate) fn on_view(&mut self, timers: &mut Timers) {
-        self.restart_recoveries(timers);
-    }
-
     /// Restores the intents from a store that has just been loaded.
     pub(crate) fn restore(
         &mut self,
@@ -244,6 +237,18 @@ impl Intents {
         self.tags.is_empty()
     }
 
+    /// Whether nothing here can matter any more in `mode`.
+    #[inline]
+    pub(crate) fn is_spent(&self, mode: Mode) -> bool {
+        let is_needed = match mode {
+            Mode::Legacy => true,
+            // Unlike a sharded store, it replies to inquiries.
+            Mode::Cache => !self.evidence.is_empty(),
+            Mode::ShardedStore | Mode::Single | Mode::Store => false,
+        };
+        !is_needed && self.is_empty() && !self.has_woken()
+    }
+
     /// Bytes of the intents and of the messages that wait for them.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
@@ -265,16 +270,6 @@ impl Intents {
             return None;
         }
         self.tags.get(&self.point_of(key))
-    }
-
-    /// `record` as another node may see it. A hidden record is reduced to its version, so the
-    /// receiver has to ask for the value, and that request waits for the decision.
-    #[inline]
-    pub(crate) fn redact<'r>(&self, key: Key<'_>, record: Record<'r>) -> Record<'r> {
-        match self.tag_of(key) {
-            Some(tag) if tag.hides(record.version) => Record::placeholder(record.version),
-            _ => record,
-        }
     }
 
     fn insert(&mut self, point: Point, intent: Intent) {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use super::OptionalLegacy;
 use super::comparison::{Comparison, reply_to_round};
 use crate::quorum::handoff::HintedHandoff;
 use crate::state::operation::{Operation, Task};
@@ -32,43 +33,73 @@ pub(crate) struct Migration {
     is_closed: bool,
 }
 
-impl Migration {
+impl OptionalLegacy {
+    #[inline]
+    fn migration(&self) -> Option<&Migration> {
+        self.0.as_ref()?.migration.as_deref()
+    }
+
+    #[inline]
+    fn migration_mut(&mut self) -> Option<&mut Migration> {
+        self.0.as_mut()?.migration.as_deref_mut()
+    }
+
+    /// Takes the migration out: for good at a new view, or for a step that borrows the intents too.
+    fn take_migration(&mut self) -> Option<Box<Migration>> {
+        self.0.as_mut()?.migration.take()
+    }
+
+    fn return_migration(&mut self, migration: Box<Migration>) {
+        self.0.as_mut().expect("it was taken from here").migration = Some(migration);
+    }
+
+    /// Ends the migration, which holds for one view.
+    pub(crate) fn end_migration(&mut self) {
+        self.take_migration();
+    }
+
+    /// Whether a migration has reached the stage after which this core stores nothing more.
     #[inline]
     pub(crate) fn is_closed(&self) -> bool {
-        self.is_closed
+        self.migration().is_some_and(|migration| migration.is_closed)
     }
 
     /// Whether `task` must not begin here. A write that replicas may hold goes on until the core is quiet.
-    pub(crate) fn delays(&self, task: &Task) -> bool {
-        self.agreed >= MigrationStage::Compared
-            && (task.is_unapplied() || self.own >= MigrationStage::Quiet)
+    #[inline]
+    pub(crate) fn pauses(&self, task: &Task) -> bool {
+        self.migration().is_some_and(|migration| {
+            migration.agreed >= MigrationStage::Compared
+                && (task.is_unapplied() || migration.own >= MigrationStage::Quiet)
+        })
     }
 
     /// Has a `key` compared again. Fails if any key may have changed, or if the pending ones exceed `bytes_max`.
     pub(crate) fn on_change(&mut self, key: Option<Key<'_>>, bytes_max: usize) {
-        match key.filter(|_| self.comparison.bytes() <= bytes_max) {
-            Some(key) => self.comparison.add(key.into()),
-            None => self.own = MigrationStage::Failed,
+        let Some(migration) = self.migration_mut() else { return };
+        match key.filter(|_| migration.comparison.bytes() <= bytes_max) {
+            Some(key) => migration.comparison.add(key.into()),
+            None => migration.own = MigrationStage::Failed,
         }
     }
 }
 
 impl Coordinator {
     pub(crate) fn on_migration_stage(&mut self, agreed: MigrationStage, now: Instant) {
-        self.migration.get_or_insert_default().agreed = agreed;
+        let legacy = self.legacy.get_or_create(self.topology.me, &self.settings);
+        legacy.migration.get_or_insert_default().agreed = agreed;
         self.timers.bring_forward(Timer::Migration, now.after(STEP_EVERY));
     }
 
     /// Whether a migration runs, which needs a tick every millisecond.
     #[inline]
     pub fn is_migrating(&self) -> bool {
-        self.migration.is_some()
+        self.legacy.migration().is_some()
     }
 
     /// Returns each stage once, when this core has reached it.
     #[inline]
     pub fn take_migration_stage(&mut self) -> Option<MigrationStage> {
-        let Migration { own, reported, .. } = self.migration.as_deref_mut()?;
+        let Migration { own, reported, .. } = self.legacy.migration_mut()?;
         (std::mem::replace(reported, *own) != *own).then_some(*own)
     }
 
@@ -79,17 +110,20 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         let shared = &mut shared!(self);
-        let outcome = match (message, &mut self.migration) {
-            (MigrationMessage::Compare { ticket, entries }, migration) => {
+        let outcome = match message {
+            MigrationMessage::Compare { ticket, entries } => {
                 // A reply has to stay true until the key is pending here.
-                let is_tracking = migration.as_ref().is_some_and(|it| it.is_tracking);
+                let is_tracking = shared.legacy.migration().is_some_and(|it| it.is_tracking);
                 reply_to_round(from, ticket, if is_tracking { entries } else { &[] }, shared, turn)
             }
-            (MigrationMessage::Held { ticket, states }, Some(migration)) => {
+            MigrationMessage::Held { ticket, states } => {
+                let Some(mut migration) = shared.legacy.take_migration() else { return };
                 shared.timers.bring_forward(Timer::Migration, turn.now);
-                migration.comparison.on_held(from, ticket, states, shared, turn)
+                let outcome = migration.comparison.on_held(from, ticket, states, shared, turn);
+                shared.legacy.return_migration(migration);
+                outcome
             }
-            _ => Ok(()),
+            MigrationMessage::Reached(_) => Ok(()),
         };
         self.counters.malformed += u64::from(outcome.is_err());
     }
@@ -101,7 +135,10 @@ impl Coordinator {
             return;
         }
         self.timers.set(Timer::Migration, self.is_migrating().then(|| turn.now.after(STEP_EVERY)));
-        let Some(mut migration) = self.migration.take_if(|it| it.own != Failed) else { return };
+        if self.legacy.migration().is_none_or(|migration| migration.own == Failed) {
+            return;
+        }
+        let mut migration = self.legacy.take_migration().expect("it was just seen");
         migration.is_tracking = true;
         let Migration { comparison, agreed, own, is_closed, .. } = &mut *migration;
         comparison.advance(&mut shared!(self), turn);
@@ -120,7 +157,7 @@ impl Coordinator {
             (own, _) => own,
         };
         *is_closed |= *own == Equal;
-        self.migration = Some(migration);
+        self.legacy.return_migration(migration);
     }
 
     /// Whether nothing that this core has begun can still change a replica.
@@ -129,7 +166,7 @@ impl Coordinator {
             phase.stamp().is_some() || !task.is_unapplied() && !matches!(phase, Phase::Forwarded(_))
         };
         self.operations.ids(has_begun).is_empty()
-            && self.intents.is_empty()
+            && !self.legacy.has_intents()
             && self.handoff.hints().is_empty()
             && self.catch_ups.len() == 0
             && !turn.store.has_backlogs()
@@ -139,7 +176,7 @@ impl Coordinator {
     pub fn adopt_groups<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
         assert!(self.mode() == Mode::Legacy, "only strict coordinators migrate");
         self.resolve_tag_lock(turn);
-        self.intents.drop_all(&mut self.operations, turn);
+        self.legacy.drop_intents(&mut self.operations, turn);
         self.anti_entropy.stop(&mut shared!(self));
         self.settings.adopt_groups();
         self.topology.adopt_groups(&self.settings);

@@ -54,22 +54,24 @@ impl Recovery<'_> {
         turn: &mut Turn<'_, S, O>,
     ) -> Vec<OperationId> {
         let now = turn.now;
-        let Shared { intents, topology, timers, .. } = &mut self.shared;
+        let Shared { legacy, topology, timers, .. } = &mut self.shared;
+        let intents = legacy.table_mut();
         intents.doubt_all(|intent| intent.deadline.is_some_and(|deadline| deadline <= now), timers);
         let in_doubt = intents.tags().filter(|(_, it)| it.is_in_doubt && topology.view().is_some());
         let mut operations = Vec::new();
         for point in Vec::from_iter(in_doubt.map(|(point, _)| point)) {
-            let inquiry = self.shared.intents.take_inquiry(point);
-            let tag = self.shared.intents.tag(point).expect("recovery removes only its own tag");
+            let inquiry = self.shared.legacy.table_mut().take_inquiry(point);
+            let tag =
+                self.shared.legacy.table().tag(point).expect("recovery removes only its own tag");
             let mut inquiry =
                 inquiry.unwrap_or_else(|| Inquiry::new(self.shared.clock.next(now).0, tag));
             if std::mem::take(&mut inquiry.has_news) || inquiry.next_round <= now {
                 operations.extend(tag.iter().filter_map(|intent| intent.operation));
                 self.recover(point, &mut inquiry, turn);
             }
-            self.shared.intents.keep_inquiry(point, inquiry);
+            self.shared.legacy.table_mut().keep_inquiry(point, inquiry);
         }
-        self.shared.timers.set(Timer::Recovery, self.shared.intents.next_recovery(now));
+        self.shared.timers.set(Timer::Recovery, self.shared.legacy.table().next_recovery(now));
         operations
     }
 
@@ -85,10 +87,10 @@ impl Recovery<'_> {
             self.commit_proven(point, inquiry, turn);
             inquiry.has_news = self.roll_back_rest(point, inquiry, turn);
         }
-        if inquiry.next_round > turn.now || self.shared.intents.tag(point).is_none() {
+        if inquiry.next_round > turn.now || !self.shared.legacy.has_intents_on(point) {
             return;
         }
-        self.shared.intents.wake(point);
+        self.shared.legacy.table_mut().wake(point);
         self.shared.replica.fence(&inquiry.entries, self.shared.clock, turn);
         let tally = self.tally(point, inquiry);
         for Respondent { node, .. } in &tally.respondents {
@@ -119,7 +121,7 @@ impl Recovery<'_> {
         let topology = &*self.shared.topology;
         let replication = self.shared.settings.copies();
         let roster = topology.view().expect("recovery waits for a view").roster();
-        let tag = self.shared.intents.tag(point).expect("the tag has intents");
+        let tag = self.shared.legacy.table().tag(point).expect("the tag has intents");
         let members = topology.members(point);
         let nodes = tag.iter().flat_map(|intent| &intent.witnesses).chain(&members);
         let nodes = BTreeSet::from_iter(nodes.map(|(node, _)| *node));
@@ -130,7 +132,7 @@ impl Recovery<'_> {
                 && !topology.peers.is_present(node),
             report: inquiry.reports.get(&node).map(|(boot, report)| (*boot, report)),
         };
-        let own = self.shared.intents.sightings_of(&inquiry.entries);
+        let own = self.shared.legacy.table().sightings_of(&inquiry.entries);
         let others = nodes.into_iter().filter(|node| *node != topology.me);
         let reported = inquiry.reports.values().flat_map(|(_, report)| &report.sightings);
         Tally {
@@ -153,10 +155,11 @@ impl Recovery<'_> {
         inquiry: &Inquiry,
         turn: &mut Turn<'_, S, O>,
     ) {
-        let intents = self.shared.intents.outlines(point);
+        let intents = self.shared.legacy.table().outlines(point);
         let mut tally = self.tally(point, inquiry);
         for (at, intent) in intents.iter().enumerate() {
-            let Shared { intents: table, topology, .. } = &mut self.shared;
+            let Shared { legacy, topology, .. } = &mut self.shared;
+            let table = legacy.table_mut();
             let is_viable =
                 intent.predecessors.iter().all(|earlier| !table.is_undecided(point, *earlier))
                     && intent
@@ -165,13 +168,13 @@ impl Recovery<'_> {
                         .all(|(key, _)| turn.held_version(key.get()) >= intent.version);
             if tally.rule(intent, &intents[at + 1..], is_viable) == Ruling::Commit {
                 table.commit(point, intent.version, topology, self.operations, turn);
-                let Some(tag) = self.shared.intents.tag(point) else { break };
+                let Some(tag) = self.shared.legacy.table().tag(point) else { break };
                 tally.undo = tag.undo_places();
                 tally.bases = self.unflushed_bases(tag);
             }
         }
         for intent in &intents {
-            if !self.shared.intents.is_undecided(point, intent.version) {
+            if !self.shared.legacy.is_undecided(point, intent.version) {
                 self.shared.counters.transactions_recovered += 1;
                 intent.keys.iter().for_each(|(key, _)| self.hint_all(point, key.get(), turn));
             }
@@ -199,10 +202,10 @@ impl Recovery<'_> {
         inquiry: &Inquiry,
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
-        if self.shared.intents.tag(point).is_none() {
+        if !self.shared.legacy.has_intents_on(point) {
             return false;
         }
-        let intents = self.shared.intents.outlines(point);
+        let intents = self.shared.legacy.table().outlines(point);
         let tally = self.tally(point, inquiry);
         let is_open = |intent: &&Intent| tally.rule(intent, &[], false) != Ruling::Discard;
         if intents.iter().any(|intent| is_open(&intent)) {
@@ -211,7 +214,8 @@ impl Recovery<'_> {
                 || intents.iter().filter(|intent| intent.coordinator == self.shared.topology.me);
             if own().find(is_open).is_none() {
                 for version in own().map(|intent| intent.version) {
-                    let intent = self.shared.intents.get_mut(point, version).expect("it is open");
+                    let intent =
+                        self.shared.legacy.table_mut().get_mut(point, version).expect("it is open");
                     intent.is_discarded = true;
                 }
             }
@@ -225,7 +229,7 @@ impl Recovery<'_> {
         let mut plan = Vec::new();
         for (key, oldest) in BTreeMap::from_iter(written) {
             let held = turn.held_version(key.get());
-            if held == Version::NONE || self.shared.intents.is_undecided(point, held) {
+            if held == Version::NONE || self.shared.legacy.is_undecided(point, held) {
                 let Some(replacement) = tally.replacement(key, oldest, rounds) else {
                     return false;
                 };
@@ -237,7 +241,7 @@ impl Recovery<'_> {
         for &(key, replacement) in &plan {
             match replacement {
                 Replacement::Undo(place) => {
-                    let undo = self.shared.intents.undo_mut(point, place);
+                    let undo = self.shared.legacy.table_mut().undo_mut(point, place);
                     if undo.prepare(key.get(), turn.store, turn.now) {
                         return true;
                     }
@@ -269,7 +273,7 @@ impl Recovery<'_> {
         let aborted = turn.held_version(key.get());
         turn.store.abort(key.get(), aborted);
         if let Replacement::Undo(place) = replacement {
-            let undo = self.shared.intents.undo_mut(point, place);
+            let undo = self.shared.legacy.table_mut().undo_mut(point, place);
             let merged = undo.restore(key.get(), turn.store, turn.now);
             turn.report_if_refused(merged);
         }
@@ -293,7 +297,7 @@ impl Recovery<'_> {
             aborted.extend(has_aborted.then_some(intent.version));
             let decision = if has_aborted { Decision::Aborted } else { Decision::Unknown };
             intent.record_decision(decision, self.operations);
-            self.shared.intents.close(point, intent.version, turn);
+            self.shared.legacy.table_mut().close(point, intent.version, turn);
             self.shared.counters.transactions_rolled_back += 1;
         }
         // Promises from before the abort may come from replicas that still hold an intent instead of

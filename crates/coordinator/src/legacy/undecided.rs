@@ -1,17 +1,15 @@
-//! What a write, a message and a tick do when they meet an intent. Without intents, none of this has any effect.
+//! What the dispatcher does for intents: builds a write on one, handles their messages, and resumes their waiters and recoveries.
 
-use super::intents::{Intent, IntentWaiter, needs_staging};
+use super::intents::{Intent, IntentWaiter, Intents, needs_staging};
 use super::recovery::{Recovery, send_report};
 use crate::quorum::catch_up::Requester;
-use crate::quorum::replica::reply_not_ready;
-use crate::state::operation::{Ending, Operation, Step, Task};
-use crate::state::phase::{Ack, Phase};
-use crate::state::replicas::State;
-use crate::state::transaction_keys::{Clearance, Decision, Transaction};
+use crate::state::operation::{Step, Task};
+use crate::state::phase::Phase;
+use crate::state::transaction_keys::{Decision, Transaction};
 use crate::state::undo::UndoRecord;
 use crate::store::{Records, SliceMark};
 use crate::{Coordinator, Effects, Members, Shared, Timer, Turn};
-use ringlane_cluster::message::{Entry, IntentMessage, Message};
+use ringlane_cluster::message::{Entry, IntentMessage};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::version::Version;
@@ -19,35 +17,6 @@ use ringlane_types::key::KeyBuf;
 use std::time::Duration;
 
 impl Coordinator {
-    /// The next step of a write whose intent is in doubt or has aborted; `None` for other writes.
-    #[inline]
-    pub(crate) fn apply_decision(&mut self, operation: &mut Operation) -> Option<Step> {
-        let Operation { task, phase: Phase::Writing(write) } = operation else { return None };
-        match task.decision() {
-            Decision::Unneeded => None,
-            Decision::Committed => {
-                // A replica that refused the intent accepts the committed transaction.
-                for replica in write.replicas.iter_mut().filter(|_| !task.replied) {
-                    if replica.state == State::Replied(Ack::Conflict) {
-                        replica.state = State::Unasked;
-                    }
-                }
-                None
-            }
-            Decision::Pending => {
-                let is_in_doubt = self.intents.tag(task.asked.point)?.is_in_doubt;
-                is_in_doubt.then(|| self.intents.await_recovery(task, write, &mut self.timers))
-            }
-            Decision::Unknown => Some(Step::End(Ending::Uncertain)),
-            Decision::Aborted => {
-                self.counters.write_retries += 1;
-                self.replica.end_attempt(task, write);
-                task.forget_intent();
-                Some(Step::Route)
-            }
-        }
-    }
-
     /// Executes a single-key command on an undecided record, as an intent. False if it has changed
     /// nothing: then no commit would confirm its reply, so it has to run again.
     #[cold]
@@ -75,7 +44,7 @@ impl Coordinator {
                 self.replica.history().get(key, task.version).or(written).expect("it was written");
             let mut transaction = Transaction::of_write(key, prior, record, self.topology.stamp());
             transaction.keys[0].undo = Some(undo);
-            self.intents.open_own(
+            self.legacy.open_own(
                 task,
                 &mut transaction,
                 members,
@@ -95,35 +64,6 @@ impl Coordinator {
         is_written
     }
 
-    /// Queues or refuses a message that depends on an undecided record.
-    #[cold]
-    pub(crate) fn meets_intent<S: Records, O: Effects>(
-        &mut self,
-        from: Peer,
-        bytes: &[u8],
-        message: &Message<'_>,
-        turn: &mut Turn<'_, S, O>,
-    ) -> bool {
-        let asked = match *message {
-            Message::Read { key, known, .. } => (key, known),
-            Message::Fetch { key, .. } => (key, Version::NONE),
-            Message::Write { key, guard: Some(base), .. }
-                if self.intents.would_bury(from, key, base, &mut self.timers, turn) =>
-            {
-                reply_not_ready(from, bytes, turn);
-                return true;
-            }
-            // The reply to a write discloses no record.
-            Message::Write { .. } => return false,
-            _ => unreachable!("only these ask about a record"),
-        };
-        let clearance = self.intents.clear_message(from, bytes, [asked], &self.settings, turn);
-        if clearance == Clearance::Refuse {
-            reply_not_ready(from, bytes, turn);
-        }
-        clearance != Clearance::Proceed
-    }
-
     /// Handles a message about intents.
     #[cold]
     pub(crate) fn intent_message<S: Records, O: Effects>(
@@ -135,14 +75,18 @@ impl Coordinator {
         match IntentMessage::read(bytes) {
             Ok(IntentMessage::Commit { version, key }) => {
                 let point = self.point_of(key);
-                self.intents.commit(point, version, &self.topology, &mut self.operations, turn);
+                if let Some(intents) = self.legacy.intents_mut() {
+                    intents.commit(point, version, &self.topology, &mut self.operations, turn);
+                }
                 self.catch_ups.commit_staged(point, version, &self.topology, turn);
             }
             Ok(IntentMessage::Inquire { ticket, entries }) => {
                 send_report(from, ticket, entries, &self.transfers, &mut shared!(self), turn);
             }
             Ok(IntentMessage::Report { ticket, key, report }) => {
-                self.intents.on_report(from, ticket, key, report, &self.topology, &mut self.timers);
+                if let Some(intents) = self.legacy.intents_mut() {
+                    intents.on_report(from, ticket, key, report, &self.topology, &mut self.timers);
+                }
             }
             Ok(IntentMessage::Stage { ticket, piece, version, key }) => {
                 let shared = &mut shared!(self);
@@ -153,10 +97,18 @@ impl Coordinator {
         }
     }
 
-    /// Resumes the work that has waited for a decision.
+    /// Resumes the work that has waited for a decision, and then drops the state if it is spent.
+    #[inline]
+    pub(crate) fn resume_legacy<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+        while self.legacy.intents().is_some_and(Intents::has_woken) {
+            self.resume_woken(turn);
+        }
+        self.legacy.drop_if_spent(self.mode());
+    }
+
     #[cold]
-    pub(crate) fn resume_woken<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
-        for waiter in self.intents.take_woken() {
+    fn resume_woken<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
+        for waiter in self.legacy.table_mut().take_woken() {
             match waiter {
                 IntentWaiter::Message(from, bytes) => self.message(from, &bytes, turn),
                 IntentWaiter::Read(id) | IntentWaiter::Write(id) => {
@@ -174,6 +126,9 @@ impl Coordinator {
         if !self.timers.is_due(Timer::Recovery, turn.now) || self.tag_lock.is_active() {
             return;
         }
+        if !self.legacy.is_present() {
+            return self.timers.set(Timer::Recovery, None);
+        }
         let Self { catch_ups, handoff, operations, .. } = self;
         let mut recovery = Recovery { shared: shared!(self), catch_ups, handoff, operations };
         for id in recovery.run(turn) {
@@ -187,14 +142,14 @@ const DECISION_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Shared<'_> {
     /// Opens the intent of another coordinator's transaction, which is about to be applied here.
-    pub(crate) fn open_replica_intent<S: Records, O: Effects>(
+    pub(super) fn open_replica_intent<S: Records, O: Effects>(
         &mut self,
         coordinator: NodeKey,
         version: Version,
         entries: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) {
-        let Shared { settings, topology, timers, replica, intents, .. } = self;
+        let Shared { settings, topology, timers, replica, legacy, .. } = self;
         let written = Entry::all(entries).filter(|entry| entry.record.is_some());
         let base_of =
             |entry: Entry<'_>| (entry.key.into(), entry.known.max(turn.held_version(entry.key)));
@@ -204,9 +159,10 @@ impl Shared<'_> {
             return;
         };
         let is_repeated = keys.iter().any(|(_, base)| *base == version);
-        if keys.is_empty() || is_repeated || intents.is_undecided(point, version) {
+        if keys.is_empty() || is_repeated || legacy.is_undecided(point, version) {
             return;
         }
+        let intents = &mut legacy.get_or_create(topology.me, settings).intents;
         let needs_staging = needs_staging(entries);
         let timeout = if needs_staging { settings.retention.operation } else { DECISION_TIMEOUT };
         let intent = Intent {

@@ -188,8 +188,7 @@ impl CatchUps {
         turn: &mut Turn<'_, S, O>,
     ) -> Option<Merged> {
         shared.clock.observe(record.version, turn.now).ok()?;
-        let waits =
-            shared.intents.would_bury(lead.source, key, record.version, shared.timers, turn);
+        let waits = shared.legacy.would_bury(lead.source, key, record.version, shared.timers, turn);
         let merged = match waits {
             true => Merged::Behind,
             false => turn.merge_or_keep(key, record, shared.settings),

@@ -8,10 +8,12 @@ use ringlane_cluster_types::version::Version;
 
 impl Coordinator {
     /// Coordinates an operation if this node is a replica that has its key. Otherwise forwards or delays it.
+    /// An operation that `is_paused` may only be forwarded.
     #[inline]
     pub(crate) fn route_to_replicas<S: Records, O: Effects>(
         &mut self,
         operation: &mut Operation,
+        is_paused: bool,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
         let members = self.topology.members(operation.task.asked.point);
@@ -20,9 +22,7 @@ impl Coordinator {
             return self.forward(operation, &members, turn);
         }
         let task = &operation.task;
-        if self.stepping_down.delays(task, turn.now)
-            || self.migration.as_ref().is_some_and(|it| it.delays(task))
-        {
+        if self.stepping_down.delays(task, turn.now) || is_paused {
             return Step::Wait;
         }
         if self.tag_lock.holds(task.asked.point) || self.tag_lock.is_reserved_against(task) {

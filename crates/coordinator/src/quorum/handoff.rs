@@ -53,7 +53,7 @@ impl HintedHandoff {
     ) {
         // A hint is sent whatever happens to the write meanwhile.
         if let Some(record) = shared.replica.attempts().disclose(key, turn.store, turn.now) {
-            let record = shared.intents.redact(key, record);
+            let record = shared.legacy.redact(key, record);
             assert!(node != shared.topology.me, "this node has what it writes");
             self.change_hints(turn.now, |hints| hints.keep(node, key, &record, turn.now));
             let wait = match shared.topology.peers.is_present(node) {

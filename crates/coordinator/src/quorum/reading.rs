@@ -179,7 +179,7 @@ impl Coordinator {
         let promised_since =
             guarded && self.replica.promise_against(task.key.get(), read.promise).is_some();
         let transaction = task.transaction.as_deref();
-        if !self.intents.is_empty() && self.intents.delays(task, &self.topology, turn) {
+        if self.legacy.delays(task, &self.topology, turn) {
             return Step::Wait;
         }
         if read.is_outdated(held) || promised_since {
@@ -303,7 +303,7 @@ impl Coordinator {
                 let Some(merged) = self.catch_ups.merge(key, &record, lead, shared, turn) else {
                     return Ok(State::Failed);
                 };
-                self.intents.record_sighting(key, record.version, from, &self.topology);
+                self.legacy.record_sighting(key, record.version, from, &self.topology);
                 match merged {
                     Merged::Stored | Merged::Same | Merged::Older(_) => {
                         State::Replied(record.version)

@@ -43,7 +43,7 @@ impl Coordinator {
         message: &Message<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
-        if !self.intents.is_empty() && self.meets_intent(from, bytes, message, turn) {
+        if self.legacy.has_intents() && self.meets_intent(from, bytes, message, turn) {
             return;
         }
         let view = self.view().expect("without a view nothing is performed");
@@ -166,7 +166,7 @@ impl Coordinator {
             Some(record) => ReadOutcome::Record(record),
         };
         if let ReadOutcome::Older(_) = outcome {
-            self.intents.record_sighting(key, known, to, &self.topology);
+            self.legacy.record_sighting(key, known, to, &self.topology);
             self.catch_ups.hurry(key, &mut self.timers, turn.now);
             if self.catch_ups.lacks_memory(turn.now) {
                 outcome = ReadOutcome::Nothing;
@@ -231,7 +231,7 @@ impl Coordinator {
                 return;
             };
             if matches!(merged, Merged::Stored | Merged::Behind) {
-                self.intents.record_sighting(key, record.version, from, &self.topology);
+                self.legacy.record_sighting(key, record.version, from, &self.topology);
             }
             if merged == Merged::Behind {
                 // The catch-up acknowledges the hint when it ends.
@@ -355,7 +355,7 @@ impl Shared<'_> {
         let to = self.topology.peer(node, key);
         let record = self.replica.attempts().disclose(key, turn.store, turn.now);
         let (Some(to), Some(record)) = (to, record) else { return false };
-        let record = self.intents.redact(key, record);
+        let record = self.legacy.redact(key, record);
         let Some(out) = turn.effects.request_buffer(to, record.value_bytes()).open() else {
             return false;
         };

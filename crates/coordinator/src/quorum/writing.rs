@@ -94,7 +94,7 @@ impl Coordinator {
             _ if !self.replica.follows([held; 2], task, write) => None,
             (None, Some(delta)) => Some(Payload::Record(delta.get())),
             // A later intent has replaced the record. The next check sends that, once it commits.
-            (None, None) if self.intents.is_undecided(task.asked.point, held) => {
+            (None, None) if self.legacy.is_undecided(task.asked.point, held) => {
                 return self.evaluate_acks(operation, turn);
             }
             (None, None) => record.map(Payload::Record),
@@ -112,7 +112,7 @@ impl Coordinator {
                         // A hint would expose a write that may yet be undone or repeated.
                         Sent::No if write.base.is_some() || task.is_blind_write => {
                             if !write.sent_again {
-                                self.intents.drop_witness(task, replica.node);
+                                self.legacy.drop_witness(task, replica.node);
                             }
                             State::Replied(Ack::Unreached)
                         }
@@ -171,7 +171,7 @@ impl Coordinator {
             Payload::Record(record) => record,
             Payload::Transaction(transaction) => {
                 let is_undecided =
-                    |version: &Version| self.intents.is_undecided(task.asked.point, *version);
+                    |version: &Version| self.legacy.is_undecided(task.asked.point, *version);
                 transaction.write_message(task.round_id(), write, is_undecided).write(out);
                 return Sent::Yes;
             }
@@ -201,7 +201,7 @@ impl Coordinator {
             Decision::Pending
                 if write.applied() >= self.settings.copies().commit_quorum().into() =>
             {
-                self.intents.commit_own(task, &self.topology, &mut self.operations, turn);
+                self.legacy.commit_own(task, &self.topology, &mut self.operations, turn);
             }
             Decision::Aborted | Decision::Unknown => return self.write(operation, turn),
             _ => {}
@@ -230,7 +230,7 @@ impl Coordinator {
             }
             Verdict::Retry => self.blind_write_refused(operation, turn),
             Verdict::Short if task.decision() == Decision::Pending => {
-                self.intents.await_recovery(task, write, &mut self.timers)
+                self.legacy.await_recovery(task, write, &mut self.timers)
             }
             // The next check resends the transaction, marked as committed.
             Verdict::Undo | Verdict::Short
@@ -246,14 +246,13 @@ impl Coordinator {
                 assert!(!task.replied && write.applied() == 1, "only this node has it");
                 if !self.replica.end_attempt(task, write) {
                     if task.decision() == Decision::Pending {
-                        return self.intents.await_recovery(task, write, &mut self.timers);
+                        return self.legacy.await_recovery(task, write, &mut self.timers);
                     }
                     self.handoff.hint_refusers(task, write, &mut shared!(self), turn);
                     return Step::End(Ending::Uncertain);
                 }
                 roll_back(task, write, turn);
-                self.intents.close(task.asked.point, write.version, turn);
-                task.forget_intent();
+                self.legacy.close_own(task, turn);
                 operation.phase = Phase::Waiting;
                 Step::Wait
             }
@@ -283,8 +282,8 @@ impl Coordinator {
                 return Step::Wait;
             }
             if task.transaction.is_some() {
-                let Self { intents, topology, operations, .. } = this;
-                intents.on_write_reply(from.node, task, outcome, topology, operations, turn);
+                let Self { legacy, topology, operations, .. } = this;
+                legacy.on_write_reply(from.node, task, outcome, topology, operations, turn);
             }
             let state = match outcome {
                 WriteOutcome::Applied => State::Replied(Ack::Applied),
@@ -383,7 +382,7 @@ impl Coordinator {
             unreachable!("the caller has seen its phase");
         };
         if task.decision() == Decision::Pending {
-            _ = self.intents.await_recovery(task, write, &mut self.timers);
+            _ = self.legacy.await_recovery(task, write, &mut self.timers);
         }
         for replica in write.replicas.iter_mut() {
             if !matches!(replica.state, State::Replied(Ack::Applied | Ack::Superseded)) {

@@ -72,8 +72,10 @@ impl Coordinator {
             return false;
         }
         let key = task.key.get();
-        let tag = self.intents.tag(task.asked.point);
-        if turn.store.is_busy(key) || tag.is_some_and(|tag| tag.hides(turn.held_version(key))) {
+        if turn.store.is_busy(key)
+            || self.legacy.has_intents_on(point)
+                && self.legacy.is_undecided(point, turn.held_version(key))
+        {
             return false;
         }
         let mut request = codec::decode_request(&task.request).expect("checked at first");

@@ -141,24 +141,11 @@ impl Participant<'_> {
         entries: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) -> Clearance {
-        let Shared { settings, topology, intents, timers, .. } = &mut self.shared;
-        if intents.is_empty() {
-            return Clearance::Proceed;
-        }
-        let PassStage::Judging { state, .. } = stage else {
-            let keys = Entry::all(entries).map(|entry| (entry.key, entry.known));
-            return intents.clear_message(from, bytes, keys, settings, turn);
+        let state = match *stage {
+            PassStage::Judging { state, .. } => Some(state),
+            _ => None,
         };
-        let mut written = Entry::all(entries).filter(|entry| entry.record.is_some());
-        if written.any(|entry| intents.would_bury(from, entry.key, entry.known, timers, turn)) {
-            return Clearance::Refuse;
-        }
-        let tag = Entry::all(entries).next().and_then(|first| intents.tag_of(first.key));
-        let opens =
-            matches!(state, CommitState::Undecided(_)) && topology.do_replicas_keep_intents();
-        let is_refused =
-            opens && (intents.is_full(settings) || tag.is_some_and(|it| it.is_in_doubt));
-        if is_refused { Clearance::Refuse } else { Clearance::Proceed }
+        self.shared.clear_entries(from, state, bytes, entries, turn)
     }
 
     /// Runs the next slice of a message. Returns true if the message is complete.
@@ -245,21 +232,17 @@ impl Participant<'_> {
         turn: &mut Turn<'_, S, O>,
     ) -> bool {
         let to = pass.from;
-        let Shared { settings, topology, intents, .. } = &mut self.shared;
+        let settings = self.shared.settings;
         match (&pass.stage, pass.operation) {
             (&PassStage::Judging { is_behind: false, state, .. }, _) => {
-                match state {
-                    CommitState::Undecided(_) if topology.do_replicas_keep_intents() => {
-                        self.shared.open_replica_intent(to.node, pass.version, entries, turn);
-                    }
-                    CommitState::Committed => {
-                        if let Some(first) = Entry::all(entries).next() {
-                            let point = topology.point_of(first.key);
-                            intents.commit(point, pass.version, topology, self.operations, turn);
-                        }
-                    }
-                    _ => {}
-                }
+                self.shared.track_transaction(
+                    to.node,
+                    pass.version,
+                    state,
+                    entries,
+                    self.operations,
+                    turn,
+                );
                 pass.stage = PassStage::Applying { outcome: WriteOutcome::Applied, repeated: 0 };
                 pass.at = 0;
                 return false;
@@ -293,7 +276,7 @@ impl Participant<'_> {
         let record = self.shared.replica.attempts().disclose(key, turn.store, turn.now);
         let stored = record.map_or(Version::NONE, |record| record.version);
         if stored < known {
-            self.shared.intents.record_sighting(key, known, from, self.shared.topology);
+            self.shared.legacy.record_sighting(key, known, from, self.shared.topology);
             self.catch_ups.hurry(key, self.shared.timers, turn.now);
         }
         let is_write_back = promise == Version::NONE;

@@ -18,6 +18,7 @@ use crate::{Effects, Members, Turn};
 use ringlane_cluster::message::Entry;
 use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
+use ringlane_ring::Point;
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::request::Response;
@@ -164,7 +165,7 @@ impl StepRunner<'_> {
             outcome = self.advance(run, &mut work, task, turn);
         }
         if let Some(Ok(())) = outcome {
-            self.intents.open_own(
+            self.legacy.open_own(
                 task,
                 &mut transaction,
                 &run.members,
@@ -183,10 +184,7 @@ impl StepRunner<'_> {
         let is_written = outcome.is_ok() && transaction.keys(true).next().is_some();
         let data = match outcome {
             // No commit would confirm a reply that was computed from undecided records.
-            Ok(())
-                if !is_written
-                    && !self.intents.predecessors(task.asked.point, transaction).is_empty() =>
-            {
+            Ok(()) if !is_written && self.has_read_undecided(task.asked.point, transaction) => {
                 task.needs_decided_keys = true;
                 return SliceEnd::Unchanged(Step::Route);
             }
@@ -225,10 +223,15 @@ impl StepRunner<'_> {
         }
     }
 
+    fn has_read_undecided(&self, point: Point, transaction: &Transaction) -> bool {
+        let mut read = transaction.keys.iter().map(|state| state.known);
+        self.legacy.has_intents() && read.any(|version| self.legacy.is_undecided(point, version))
+    }
+
     /// Whether the transaction may become an intent, and so has to keep the records that it replaces.
     #[inline]
     fn needs_undo(&self, task: &Task, transaction: &Transaction) -> bool {
-        (transaction.keys.len() > 1 || self.intents.tag(task.asked.point).is_some())
+        (transaction.keys.len() > 1 || self.legacy.has_intents_on(task.asked.point))
             && self.topology.can_be_intent(task)
     }
 
@@ -313,7 +316,7 @@ impl StepRunner<'_> {
             return Err(Refusal::Overtaken);
         }
         if self.operations.holds_too_much(task.asked.origin, run.value_bytes, self.settings)
-            || self.intents.is_full(self.settings)
+            || self.legacy.is_full(self.settings)
         {
             let could_fit = run.value_bytes <= self.run_bytes_max();
             return Err(if could_fit { Refusal::Busy } else { Refusal::TooLarge });

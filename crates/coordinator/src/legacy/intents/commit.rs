@@ -11,9 +11,9 @@
 //! which replicas apply only on top of its predecessors. Successive writes to a busy key thus stay
 //! pipelined.
 
-use super::{INTENT_LINK_VERSION, Intent, IntentWaiter, Intents};
+use super::{Intent, IntentWaiter, Intents};
 use crate::local_replica::LocalReplica;
-use crate::state::operation::{Kind, Step, Task};
+use crate::state::operation::{Kind, Task};
 use crate::state::operations::Operations;
 use crate::state::phase::{Ack, Write};
 
@@ -25,40 +25,9 @@ use crate::{Effects, Members, NotStored, Timers, Turn};
 use ringlane_cluster::message::{Entry, IntentMessage, WriteOutcome};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::Point;
 use ringlane_types::key::Key;
-
-impl Topology {
-    /// Whether multi-key writes become intents in this cluster.
-    pub(crate) fn has_atomic_commit(&self) -> bool {
-        self.mode == Mode::Legacy
-            && self.copies.commit_quorum() > 1
-            && self.has_link_version(INTENT_LINK_VERSION)
-    }
-
-    /// Whether the write of `task` can be an intent: it is not acknowledged before it commits, and
-    /// it can be executed again if it aborts.
-    pub(crate) fn can_be_intent(&self, task: &Task) -> bool {
-        let replication = self.copies;
-        task.asked.kind == Kind::Change
-            && task.versioning.fixed().is_none()
-            && replication.writes_for(task.asked.consistency) >= replication.commit_quorum()
-            && self.has_atomic_commit()
-    }
-
-    /// Whether `task` may write several keys as an intent.
-    #[inline]
-    pub(crate) fn is_atomic(&self, task: &Task) -> bool {
-        task.transaction.as_ref().is_some_and(|it| it.keys.len() > 1) && self.can_be_intent(task)
-    }
-
-    /// Whether a replica that applies a transaction cannot conclude that it has committed.
-    pub(crate) fn do_replicas_keep_intents(&self) -> bool {
-        self.copies.commit_quorum() > 2
-    }
-}
 
 impl Intents {
     /// Queues an operation that must not execute before its tag's intents are decided.
@@ -132,12 +101,6 @@ impl Intents {
         self.tag(point).is_some_and(|tag| tag.hides(version))
     }
 
-    /// The undecided intents whose results `transaction` has read, oldest first.
-    pub(crate) fn predecessors(&self, point: Point, transaction: &Transaction) -> Vec<Version> {
-        let read = transaction.keys.iter().map(|state| state.known);
-        self.undecided_among(point, read)
-    }
-
     /// The undecided intents among the versions that were `read`, oldest first.
     pub(crate) fn undecided_among(
         &self,
@@ -161,8 +124,8 @@ impl Intents {
         replica: &LocalReplica,
         turn: &mut Turn<'_, S, O>,
     ) {
-        transaction.decision = Decision::Unneeded;
-        let predecessors = self.predecessors(task.asked.point, transaction);
+        let read = transaction.keys.iter().map(|state| state.known);
+        let predecessors = self.undecided_among(task.asked.point, read);
         // A hint carries no condition, so it must not deliver an undecided write that depends on another key.
         let is_dependent = transaction.keys.len() > 1 || !predecessors.is_empty();
         let is_needed =
@@ -300,24 +263,8 @@ impl Intents {
         }
     }
 
-    /// Records that `node` was not sent the undecided write of `task`, so that recovery does not
-    /// wait for its report.
-    #[cold]
-    pub(crate) fn drop_witness(&mut self, task: &Task, node: NodeKey) {
-        if let Some(intent) = self.get_mut(task.asked.point, task.version) {
-            intent.witnesses.retain(|witness| witness.0 != node);
-        }
-    }
-
-    /// Leaves the decision on an operation's intent to recovery.
-    #[cold]
-    pub(crate) fn await_recovery(
-        &mut self,
-        task: &Task,
-        write: &Write,
-        timers: &mut Timers,
-    ) -> Step {
-        let point = task.asked.point;
+    /// Leaves the decision on the intent of `write` to recovery.
+    pub(crate) fn await_recovery(&mut self, point: Point, write: &Write, timers: &mut Timers) {
         if let Some(intent) = self.get_mut(point, write.version) {
             // The reply to a repeated write says nothing about the earlier one.
             let has_not_applied = |node| {
@@ -327,7 +274,6 @@ impl Intents {
             intent.witnesses.retain(|(node, _)| !has_not_applied(*node));
             self.doubt(point, timers);
         }
-        Step::Wait
     }
 }
 

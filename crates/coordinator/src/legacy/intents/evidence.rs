@@ -31,6 +31,10 @@ impl Evidence {
         Self { secret, sightings: VecDeque::new() }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.sightings.is_empty()
+    }
+
     fn hash(&self, key: Key<'_>) -> u64 {
         KeyHash::of_key(key, &self.secret).to_bits()
     }

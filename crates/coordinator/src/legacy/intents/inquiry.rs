@@ -122,7 +122,7 @@ impl Intents {
     }
 
     /// Puts every intent in doubt, and drops the reports so far.
-    pub(super) fn restart_recoveries(&mut self, timers: &mut Timers) {
+    pub(crate) fn restart_recoveries(&mut self, timers: &mut Timers) {
         self.inquiries.clear();
         self.doubt_all(|_| true, timers);
         if !self.is_empty() {
@@ -186,17 +186,8 @@ impl Intents {
     }
 
     /// Records that `holder` has a version of `key` whose write may not have reached this core.
-    #[cold]
-    pub(crate) fn record_sighting(
-        &mut self,
-        key: Key<'_>,
-        version: Version,
-        holder: Peer,
-        topology: &Topology,
-    ) {
-        if topology.has_atomic_commit() {
-            self.evidence.record(key, version, Some(holder.node));
-        }
+    pub(crate) fn record_sighting(&mut self, key: Key<'_>, version: Version, holder: NodeKey) {
+        self.evidence.record(key, version, Some(holder));
     }
 
     /// This core's evidence on the `entries` of an inquiry.

@@ -30,8 +30,9 @@ pub(crate) fn send_report<S: Records, O: Effects>(
     if Entry::all(entries).map(|entry| entry.key).all(is_lacking) {
         add_sources(point, &mut report, shared);
     }
-    report.sightings = shared.intents.sightings_of(entries);
-    let tag = shared.intents.tag(point);
+    let intents = shared.legacy.intents();
+    report.sightings = intents.map(|intents| intents.sightings_of(entries)).unwrap_or_default();
+    let tag = intents.and_then(|intents| intents.tag(point));
     let bases = tag.map(|tag| tag.bases()).unwrap_or_default();
     let held = tag.iter().flat_map(|tag| tag.iter()).filter(|intent| !intent.is_discarded);
     report.intents.extend(held.map(|intent| intent.version));
@@ -39,7 +40,7 @@ pub(crate) fn send_report<S: Records, O: Effects>(
         // The asking node may restore its record from this one, so it must not be undone.
         shared.replica.attempts().expose(key);
         let stored = turn.held_version(key);
-        let base = bases.get(&key.into()).filter(|_| shared.intents.is_undecided(point, stored));
+        let base = bases.get(&key.into()).filter(|_| shared.legacy.is_undecided(point, stored));
         report.keys.push(KeyReport { stored, decided: base.copied().unwrap_or(stored) });
     }
     if let Some(out) = turn.effects.buffer_for(to) {

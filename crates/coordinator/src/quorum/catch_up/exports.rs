@@ -104,13 +104,13 @@ impl CatchUps {
         let stored = turn.held_version(key);
         let has_decided_part = held != Version::NONE
             && turn.held(key).is_some_and(|it| it.is_large)
-            && shared.intents.is_undecided(point, stored)
+            && shared.legacy.is_undecided(point, stored)
             && (shared.replica.history().between(key, held, stored).and_then(|mut all| all.next()))
-                .is_some_and(|first| !shared.intents.is_undecided(point, first.version));
+                .is_some_and(|first| !shared.legacy.is_undecided(point, first.version));
         let from = requester.peer;
         let settings = shared.settings;
         if !has_decided_part
-            && shared.intents.clear_message(from, message, [(key, held)], settings, turn)
+            && shared.legacy.clear_message(from, message, [(key, held)], settings, turn)
                 != Clearance::Proceed
         {
             return;
@@ -135,7 +135,7 @@ impl CatchUps {
                     // Keep the message short, so that later writes do not overtake it.
                     let bytes = records.len() + delta.value_bytes();
                     has_more = count == DELTAS_MAX
-                        || shared.intents.is_undecided(point, delta.version)
+                        || shared.legacy.is_undecided(point, delta.version)
                         || count > 0 && bytes > shared.settings.long_bytes * 7 / 8;
                     if has_more {
                         break;

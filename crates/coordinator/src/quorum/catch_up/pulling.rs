@@ -114,7 +114,7 @@ impl CatchUps {
         }
         let source = catch_up.lead.source;
         if catch_up.stages.is_none()
-            && shared.intents.would_bury(source, key, record.version, shared.timers, turn)
+            && shared.legacy.would_bury(source, key, record.version, shared.timers, turn)
         {
             return Next::Postpone;
         }
@@ -158,7 +158,7 @@ impl CatchUps {
                 self.keep_staged(catch_up, &record, shared.settings, turn);
                 return Next::Done;
             }
-            if shared.intents.would_bury(source, key, record.version, shared.timers, turn) {
+            if shared.legacy.would_bury(source, key, record.version, shared.timers, turn) {
                 return Next::Postpone;
             }
             match turn.store.merge(key, &record, turn.now) {
@@ -199,7 +199,7 @@ impl CatchUps {
         let is_stored = is_merged && matches!(next, Next::Done);
         let is_confirmed = is_stored || is_merged && may_drop(lead.hint, Refusal::NoMemory, turn);
         if !matches!(next, Next::Piece) {
-            shared.intents.wake_recovery(key.get(), shared.timers);
+            shared.legacy.wake_recovery(key.get(), shared.timers);
         }
         if !is_over {
             match next {

@@ -81,7 +81,7 @@ impl RangeTransfers {
                 if position.shows(scanned.used) && wants(scanned.key) {
                     wanted += 1;
                     let Scanned { key, record, .. } = scanned;
-                    let record = shared.intents.redact(key, record);
+                    let record = shared.legacy.redact(key, record);
                     Message::Merge { ticket: 0, key, record }.write(&mut merges);
                 }
             });

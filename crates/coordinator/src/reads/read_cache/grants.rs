@@ -228,7 +228,7 @@ impl ReadCache {
         let until = turn.effects.present_time(turn.now).after(length);
         let record = shared.replica.attempts().disclose(key, turn.store, turn.now);
         let record = record.unwrap_or(Record::deleted(Version::NONE));
-        if fits_a_lease(key, &shared.intents.redact(key, record))
+        if fits_a_lease(key, &shared.legacy.redact(key, record))
             && let Some(out) = turn.effects.request_buffer(holder, record.value_bytes()).open()
             && self.grants.add(key, record.version, holder, until, turn.now)
         {

@@ -198,7 +198,7 @@ impl ReadCache {
         if shared.topology.present(&members) < shared.settings.copies().replicas().into()
             || others.clone().count() + usize::from(is_replica) < members.len()
             || shared.topology.pending_transfer(point, 0).is_some()
-            || shared.intents.tag(point).is_some()
+            || shared.legacy.has_intents_on(point)
             || self.delays_reply(task, turn.now)
         {
             return;

@@ -117,7 +117,7 @@ impl FinalSync {
                 evicted.push(ticket);
                 continue;
             };
-            let record = shared.intents.redact(key, record);
+            let record = shared.legacy.redact(key, record);
             let bytes = record.value_bytes();
             if let Some(out) = turn.effects.request_buffer(pending.to, bytes).open() {
                 Message::Merge { ticket, key, record }.write(out);
