@@ -172,12 +172,7 @@ impl Fixture {
             let last = ELEMENTS * ELEMENT_BYTES * stretch * scale - 1;
             return vec![words(&format!("SETRANGE {key} {last} x"))];
         }
-        let mut vocabulary = vocabulary(scale);
-        if key_type == KeyType::HyperLogLog {
-            // At the full size, one more element can make it dense, which rewrites it once.
-            vocabulary.elements = vocabulary.elements * 3 / 4;
-        }
-        let mut commands = vocabulary.fill(key_type, key);
+        let mut commands = vocabulary(scale).fill(key_type, key);
         if key_type == KeyType::Stream {
             let (pending, consumers) = (ELEMENTS * scale / 2, CONSUMERS * consumer_scale);
             let read = format!("XREADGROUP GROUP group busy COUNT {pending} STREAMS {key} >");
