@@ -119,8 +119,8 @@ pub trait Records {
         false
     }
 
-    /// Lifts that limit. Returns the bytes that the write has taken.
-    fn end_growth_limit(&mut self) -> u64 {
+    /// Lifts that limit. Returns the bytes that the write has taken, or a negative number if it has freed some.
+    fn end_growth_limit(&mut self) -> i64 {
         0
     }
 

@@ -172,6 +172,7 @@ impl Coordinator {
         if !operation.task.asked.kind.is_guarded(&self.settings) {
             operation.task.version = self.clock.next(turn.now);
         }
+        self.growth.begin_transaction(operation.task.id);
         turn.store.record_slice(SliceMark::Begins);
         // The tag lock does not hold back the records of a leader.
         let pace =
@@ -222,6 +223,8 @@ impl Coordinator {
             }
             SliceEnd::Postponed => self.tag_lock.park_for_a_turn(operation, &mut self.timers),
             SliceEnd::BeyondShare => {
+                // A version would say that the transaction may have been applied.
+                task.version = Version::NONE;
                 task.needs_permit = true;
                 operation.phase = Phase::Waiting;
                 Step::Wait

@@ -396,7 +396,7 @@ impl Replicator {
         // A router never joins.
         if self.grouping == Grouping::ByRing && groups.has_joined() {
             space_reports.review(groups, now);
-            let bytes = shard.replica_space();
+            let bytes = shard.replica_space(space_reports.evictable_share(shard));
             let space = bytes.map(|bytes| Space::new(bytes, host.config().memory_bytes));
             let offer = |node, body: &[u8]| self.post.offer(node, Topic::Space, body);
             for (core, order) in space_reports.exchange(space, offer) {

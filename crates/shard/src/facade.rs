@@ -417,9 +417,15 @@ impl Shard {
     }
 
     /// The bytes that a replica can still store of the log, its overdraft included. `None` if it can evict instead.
-    pub fn replica_space(&self) -> Option<u64> {
-        let pages = self.allocator.replica_space(&self.items)?;
+    /// It counts on the [`evictable_share`](Self::evictable_share) of the node's memory.
+    pub fn replica_space(&self, evictable_share: f64) -> Option<u64> {
+        let pages = self.allocator.replica_space(evictable_share, &self.items)?;
         Some(pages as u64 * self.items.slab().page_bytes() as u64)
+    }
+
+    /// Estimates the part of the memory in use that a `volatile-*` policy can evict. It reads some hundred items.
+    pub fn evictable_share(&self) -> f64 {
+        self.allocator.evictable_share(&self.items)
     }
 
     /// Makes the next write run out of memory at this `limit`.
@@ -434,9 +440,9 @@ impl Shard {
         self.allocator.is_write_put_off()
     }
 
-    /// Lifts that limit. Returns the bytes of the pages that the write has taken.
+    /// Lifts that limit. Returns the bytes that the write has taken, or a negative number if it has freed some.
     #[inline]
-    pub fn end_growth_limit(&mut self) -> u64 {
+    pub fn end_growth_limit(&mut self) -> i64 {
         self.allocator.end_growth_limit(&self.items)
     }
 

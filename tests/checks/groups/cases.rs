@@ -643,6 +643,60 @@ fn a_few_keys_that_may_be_evicted_do_not_make_space_for_a_large_write() {
     }
 }
 
+fn form_volatile() -> (Cluster, [usize; 3]) {
+    let mut shape = Cluster::shape(6, 1).with_memory(8 << 20);
+    shape.config.eviction = ringlane_shard::Eviction::VolatileLru;
+    form_overlapping(shape)
+}
+
+/// Also returns three tags: one without the first node, one that it leads on other nodes, and one that it leads on
+/// some nodes of the first tag.
+fn form_overlapping(shape: Shape) -> (Cluster, [usize; 3]) {
+    let mut cluster = Cluster::led_by_first(shape);
+    let holders = holders_of_tags(&mut cluster);
+    let mut pairs = (0..60).flat_map(|far| (0..60).map(move |near| (far, near)));
+    let (far, near) = pairs
+        .find(|(far, near)| holders[*near][0] && are_apart(&holders[*far], &holders[*near]))
+        .unwrap();
+    let mixed = (0..60).find(|tag| holders[*tag][0] && !are_apart(&holders[*tag], &holders[far]));
+    (cluster, [far, near, mixed.unwrap()])
+}
+
+/// Stores `count` values of 20 KB under a `tag`.
+fn fill(cluster: &mut Cluster, tag: usize, count: usize, options: &str) {
+    let value = "x".repeat(20_000);
+    for key in 0..count {
+        let reply = cluster.call(0, &format!("SET {{{tag}}}{key} {value} {options}"));
+        assert!(error_of(&reply).is_none(), "{reply:?}");
+    }
+}
+
+#[test]
+fn keys_that_a_leader_evicts_do_not_pay_for_a_write_in_another_group() {
+    let (mut cluster, [far, near, mixed]) = form_volatile();
+    fill(&mut cluster, far, 330, "NX");
+    fill(&mut cluster, near, 450, "EX 1000");
+    let replies = cluster.try_all(0, [format!("SETRANGE {{{mixed}}} 3999999 x")]);
+    assert!(format!("{replies:?}").contains("OOM"), "{replies:?}");
+    assert_eq!(cluster.each(|it| it.store_failures), [0; 6]);
+}
+
+#[test]
+fn followers_that_can_evict_take_a_large_write() {
+    let (mut cluster, [far, _, mixed]) = form_volatile();
+    cluster.call_all(0, (0..500).map(|key| format!("SET {{{far}}}small{key} x")));
+    fill(&mut cluster, far, 450, "EX 1000");
+    assert_eq!(cluster.call(0, &format!("SETRANGE {{{mixed}}} 2499999 x")), Number(2_500_000));
+    assert_eq!(cluster.each(|it| it.store_failures), [0; 6]);
+}
+
+#[test]
+fn a_script_may_take_again_what_it_has_freed() {
+    let mut cluster = form(Cluster::shape(3, 1).with_memory(8 << 20));
+    let round = "redis.call('setrange',KEYS[1],249999,'x');redis.call('del',KEYS[1]);";
+    assert_eq!(cluster.call(0, &format!("EVAL {}return(1) 1 key", round.repeat(40))), Number(1));
+}
+
 /// For each of 60 tags, which nodes hold it.
 fn holders_of_tags(cluster: &mut Cluster) -> Vec<Vec<bool>> {
     Vec::from_iter((0..60).map(|tag| {
@@ -659,19 +713,13 @@ fn are_apart(one: &[bool], other: &[bool]) -> bool {
 
 #[test]
 fn memory_that_one_group_frees_does_not_pay_for_a_write_in_another() {
-    let mut cluster = Cluster::led_by_first(Cluster::shape(6, 1).with_memory(8 << 20));
-    let holders = holders_of_tags(&mut cluster);
-    let mut pairs = (0..60).flat_map(|full| (0..60).map(move |freed| (full, freed)));
-    let (full, freed) = pairs
-        .find(|(full, freed)| holders[*freed][0] && are_apart(&holders[*full], &holders[*freed]))
-        .unwrap();
-    let grown = (0..60).find(|tag| holders[*tag][0] && !are_apart(&holders[*tag], &holders[full]));
+    let (mut cluster, [full, freed, grown]) =
+        form_overlapping(Cluster::shape(6, 1).with_memory(8 << 20));
     for key in 0..330 {
         assert_eq!(cluster.call(0, &format!("SETRANGE {{{full}}}{key} 19999 x")), Number(20_000));
     }
     assert_eq!(cluster.call(0, &format!("SETRANGE {{{freed}}} 3999999 x")), Number(4_000_000));
-    let commands =
-        [format!("DEL {{{freed}}}"), format!("SETRANGE {{{}}} 3999999 x", grown.unwrap())];
+    let commands = [format!("DEL {{{freed}}}"), format!("SETRANGE {{{grown}}} 3999999 x")];
     let replies = format!("{:?}", cluster.try_all(0, commands));
     assert!(replies.contains("OOM"), "{replies}");
     assert_eq!(cluster.each(|it| it.store_failures), [0; 6]);

@@ -3,7 +3,7 @@
 //! A write that exceeds the core's share changes nothing, and waits. It is executed again at each of its checks, and
 //! when the core gets the *permit*, with which it may use most of the followers' free memory.
 //!
-//! Memory that a write frees is not set off against later ones, which may have other followers.
+//! Memory that a write frees is set off only within its transaction, since other writes may have other followers.
 
 use std::collections::BTreeMap;
 
@@ -60,12 +60,18 @@ pub(crate) struct Writer {
     id: OperationId,
     point: Point,
     needs_permit: bool,
+    is_transaction: bool,
 }
 
 impl Writer {
     #[inline]
     pub(crate) fn of(task: &Task) -> Self {
-        Self { id: task.id, point: task.asked.point, needs_permit: task.needs_permit }
+        Self {
+            id: task.id,
+            point: task.asked.point,
+            needs_permit: task.needs_permit,
+            is_transaction: task.transaction.is_some(),
+        }
     }
 }
 
@@ -79,6 +85,8 @@ pub(crate) struct Growth {
     shared_bytes: u64,
     permit: Permit,
     wants_permit: bool,
+    /// The latest transaction, and the bytes that it has freed and not taken again.
+    credit: Option<(OperationId, u64)>,
     /// Whether the transaction that is between two slices needs the permit.
     pub(crate) is_permit_detained: bool,
 }
@@ -93,10 +101,24 @@ impl Growth {
         store: &mut impl Records,
     ) {
         let Some(bytes_max) = self.share else { return };
-        store.limit_growth(match &mut self.permit {
+        let mut limit = match &mut self.permit {
             Permit::Held(permit) if writer.needs_permit => permit.limit_for(writer, topology),
             _ => GrowthLimit { bytes_max, used_bytes: self.shared_bytes, is_final: false },
-        });
+        };
+        let credit = self.credit_of(writer).map_or(0, |bytes| *bytes);
+        limit.bytes_max = limit.bytes_max.saturating_add(credit);
+        store.limit_growth(limit);
+    }
+
+    /// Records that a run of the transaction `id` begins.
+    pub(crate) fn begin_transaction(&mut self, id: OperationId) {
+        self.credit = Some((id, 0));
+    }
+
+    #[inline]
+    fn credit_of(&mut self, writer: Writer) -> Option<&mut u64> {
+        let (id, bytes) = self.credit.as_mut()?;
+        (writer.is_transaction && *id == writer.id).then_some(bytes)
     }
 
     /// Counts what the write has taken. Returns whether it has to be repeated.
@@ -112,8 +134,13 @@ impl Growth {
         }
         let is_put_off = store.is_write_put_off();
         self.wants_permit |= is_put_off;
-        if let bytes @ 1.. = store.end_growth_limit() {
-            self.count(writer, bytes, topology);
+        let mut bytes = store.end_growth_limit();
+        if let Some(credit) = self.credit_of(writer) {
+            bytes -= *credit as i64;
+            *credit = bytes.min(0).unsigned_abs();
+        }
+        if bytes > 0 {
+            self.count(writer, bytes.unsigned_abs(), topology);
         }
         is_put_off
     }

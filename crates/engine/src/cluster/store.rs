@@ -162,7 +162,7 @@ impl Records for ShardRecords<'_> {
     }
 
     #[inline]
-    fn end_growth_limit(&mut self) -> u64 {
+    fn end_growth_limit(&mut self) -> i64 {
         self.shard.end_growth_limit()
     }
 

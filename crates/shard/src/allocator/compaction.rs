@@ -57,9 +57,9 @@ pub(crate) struct Compaction {
     /// Pages that could not be emptied. While the list is full, no background drain starts.
     blocked: ArrayVec<u32, 64>,
     blocked_until: Instant,
-    /// The [limit](crate::Shard::limit_growth) of the current write, and the pages in use before it.
+    /// The [limit](crate::Shard::limit_growth) of the current write, and the bytes from which its growth counts.
     growth_limit: Option<GrowthLimit>,
-    pages_before_write: u32,
+    bytes_before_write: i64,
     is_write_put_off: bool,
     /// The index is shrinking to its target load.
     shrinks_index: bool,
@@ -73,7 +73,7 @@ impl Default for Compaction {
         Self {
             headroom_pages: 0,
             growth_limit: None,
-            pages_before_write: 0,
+            bytes_before_write: 0,
             is_write_put_off: false,
             overdraft: Overdraft::None,
             idle_until: Instant::default(),
@@ -115,10 +115,19 @@ impl Allocator {
         now: Instant,
         keys: &mut Keyspace<'_>,
     ) -> bool {
-        if !self.may_grow_by(1, keys.items) {
-            self.put_write_off();
-            return false;
-        }
+        self.within_growth_limit(class, keys, |this, keys| {
+            this.free_for_chunk(class, attempt, budget, now, keys)
+        })
+    }
+
+    fn free_for_chunk(
+        &mut self,
+        class: u8,
+        attempt: u32,
+        budget: u32,
+        now: Instant,
+        keys: &mut Keyspace<'_>,
+    ) -> bool {
         keys.items.slab_mut().borrow_for_write(None);
         let (may_overdraw, headroom_pages) =
             (self.may_overdraw(keys.items), self.compaction.headroom_pages);

@@ -5,7 +5,7 @@
 
 use super::Items;
 use crate::counters::Counters;
-use ringlane_memory::item::{self, HAS_TTL, Head};
+use ringlane_memory::item::{self, HAS_TTL, Head, Kind};
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 use ringlane_types::{ValueType, counters};
@@ -28,6 +28,10 @@ pub type UsageByType = [Usage; ValueType::ALL.len()];
 pub(crate) const fn class_number(class: u8) -> u8 {
     class + 1
 }
+
+/// The pages that an estimate looks at, and the chunks of each among which it looks for an item.
+const SAMPLED_PAGES: usize = 256;
+const SAMPLED_CHUNKS: usize = 8;
 
 /// Counters per class.
 #[derive(Clone, Debug, Default)]
@@ -154,19 +158,23 @@ impl Items {
         self.class_counters.iter().map(|class| class.item_bytes).sum()
     }
 
-    /// The least that the items with a TTL take, which they do if they are the smallest ones.
-    pub(crate) fn volatile_bytes_min(&self) -> u64 {
-        let mut left = self.wheel().len();
-        if left >= self.index().len() {
-            return self.item_bytes();
-        }
-        let classes = self.slab.classes.iter().zip(&self.class_counters);
-        let bytes = classes.map(|(class, counters)| {
-            let items = left.min(counters.items);
-            left -= items;
-            items * u64::from(class.chunk_bytes)
+    /// The part of the memory in use that keys with a TTL take, estimated from one chunk on each of some pages.
+    pub(crate) fn volatile_share(&self) -> f64 {
+        let memory = self.slab.memory();
+        let step = (self.slab.page_count() as usize).div_ceil(SAMPLED_PAGES).max(1);
+        let heads = (0..self.slab.page_count()).step_by(step).filter_map(|number| {
+            let page = self.slab.page(number);
+            let chunks = (0..page.fresh).filter(|_| page.used > 0).take(SAMPLED_CHUNKS);
+            chunks.map(|chunk| self.slab.chunk(number, chunk)).find_map(|chunk| {
+                let first = match item::kind(memory, chunk) {
+                    Kind::Piece => item::piece_head(memory, chunk),
+                    _ => chunk,
+                };
+                (item::kind(memory, first) == Kind::Item).then(|| Head::read(memory, first))
+            })
         });
-        bytes.sum()
+        let volatile = heads.clone().filter(|head| !self.deadline_of(head).is_never()).count();
+        volatile as f64 / heads.count().max(1) as f64
     }
 
     /// Accounts for a collection whose length changes in place.

@@ -18,6 +18,7 @@ use crate::shared::{GroupKey, Order};
 use ringlane_cluster_types::position::Position;
 use ringlane_cluster_types::term::NodeId;
 use ringlane_coordinator::PermitReport;
+use ringlane_shard::Shard;
 use ringlane_types::time::Instant;
 
 /// The shared part is at most the memory divided by this. That is less than the overdraft, so the permit allows
@@ -86,6 +87,7 @@ pub(crate) struct SpaceReports {
     me: NodeId,
     core_count: u64,
     own: Option<Space>,
+    evictable_share: f64,
     /// Includes this node's notice to itself.
     received: BTreeMap<NodeId, Notice>,
     /// The last notice to each linked node.
@@ -107,6 +109,7 @@ impl SpaceReports {
             me,
             core_count: core_count as u64,
             own: None,
+            evictable_share: 0.0,
             received: BTreeMap::new(),
             sent: BTreeMap::new(),
             requesters: VecDeque::new(),
@@ -182,6 +185,14 @@ impl SpaceReports {
         self.claim = Claim::None;
         self.request_number += 1;
         self.has_changed = true;
+    }
+
+    /// The estimate of the `shard`. It is renewed before each grant, for which alone it matters.
+    pub(crate) fn evictable_share(&mut self, shard: &Shard) -> f64 {
+        if self.has_changed {
+            self.evictable_share = shard.evictable_share();
+        }
+        self.evictable_share
     }
 
     /// Offers the other nodes the notices that have changed. Returns the orders that follow, each for one core or all.

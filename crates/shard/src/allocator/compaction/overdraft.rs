@@ -5,6 +5,7 @@
 
 use crate::allocator::Allocator;
 use crate::items::Items;
+use crate::keyspace::Keyspace;
 use ringlane_types::time::Instant;
 use ringlane_types::{GrowthLimit, MemoryPressure};
 
@@ -65,37 +66,59 @@ impl Allocator {
 
     /// The pages that a replica can still fill, or `None` if it can evict any key. The last 1/32 of the memory is
     /// left out, because the same keys can need more pages than on their leader. Rounded, so that it seldom changes.
-    pub(crate) fn replica_space(&self, items: &Items) -> Option<i64> {
+    pub(crate) fn replica_space(&self, evictable_share: f64, items: &Items) -> Option<i64> {
         if self.evicts_any_key {
             return None;
         }
         let slab = items.slab();
-        let evictable = if self.eviction.is_volatile() { items.volatile_bytes_min() } else { 0 };
-        let free = slab.pages_free_on_node() + (evictable / slab.page_bytes() as u64) as i64;
+        let free = slab.pages_free_on_node();
+        let free = free + (evictable_share * (slab.node_pages() - free) as f64) as i64;
         let pages = free + slab.overdraft_pages() - slab.node_pages() / 32;
         let step = (slab.node_pages() / 64).max(1);
         Some(pages.max(0) / step * step)
     }
 
+    /// Estimates the part of the memory in use that a `volatile-*` policy can evict.
+    pub(crate) fn evictable_share(&self, items: &Items) -> f64 {
+        if self.eviction.is_volatile() { items.volatile_share() } else { 0.0 }
+    }
+
     #[inline]
     pub(crate) fn limit_growth(&mut self, limit: GrowthLimit, items: &Items) {
         self.compaction.growth_limit = Some(limit);
-        self.compaction.pages_before_write = items.slab().pages_in_use();
+        self.compaction.bytes_before_write = page_bytes_in_use(items);
     }
 
     #[inline]
-    pub(crate) fn end_growth_limit(&mut self, items: &Items) -> u64 {
+    pub(crate) fn end_growth_limit(&mut self, items: &Items) -> i64 {
         self.compaction.growth_limit = None;
         self.compaction.is_write_put_off = false;
-        self.grown_bytes(0, items)
+        page_bytes_in_use(items) - self.compaction.bytes_before_write
     }
 
-    /// The bytes by which the current write has grown the shard once it has these further `pages`.
+    /// Runs a `step` that frees memory for a chunk of `class`, within the limit on growth. What it takes from other keys
+    /// counts as growth, because the write's followers may not have those keys.
     #[inline]
-    fn grown_bytes(&self, pages: u32, items: &Items) -> u64 {
-        let in_use = items.slab().pages_in_use() + pages;
-        let grown = in_use.saturating_sub(self.compaction.pages_before_write);
-        u64::from(grown) * items.slab().page_bytes() as u64
+    pub(super) fn within_growth_limit(
+        &mut self,
+        class: u8,
+        keys: &mut Keyspace<'_>,
+        step: impl FnOnce(&mut Self, &mut Keyspace<'_>) -> bool,
+    ) -> bool {
+        if self.compaction.growth_limit.is_none() {
+            return step(self, keys);
+        } else if !self.may_grow_by(1, keys.items) {
+            self.put_write_off();
+            return false;
+        }
+        let taken_bytes = |items: &Items| {
+            let class = &items.slab().classes[usize::from(class)];
+            page_bytes_in_use(items) - class.free_chunks() as i64 * i64::from(class.chunk_bytes)
+        };
+        let before = taken_bytes(keys.items);
+        let has_advanced = step(self, keys);
+        self.compaction.bytes_before_write -= (before - taken_bytes(keys.items)).max(0);
+        has_advanced
     }
 
     /// Whether the current write is repeated if it meets its limit. It must then have changed nothing.
@@ -120,8 +143,9 @@ impl Allocator {
         // A transaction that drains a full queue needs a few pages.
         let pages_min = if limit.is_final { items.slab().node_pages() as u64 / 64 } else { 0 };
         let bytes_min = pages_min.max(GROWTH_PAGES_MIN) * items.slab().page_bytes() as u64;
-        limit.used_bytes + self.grown_bytes(pages, items) <= limit.bytes_max.max(bytes_min)
-            || self.is_restoring()
+        let grown = page_bytes_in_use(items) - self.compaction.bytes_before_write;
+        let needed = limit.used_bytes + u64::from(pages) * items.slab().page_bytes() as u64;
+        needed.saturating_add_signed(grown) <= limit.bytes_max.max(bytes_min) || self.is_restoring()
     }
 
     /// The maximum of pages in use under `overdraft`.
@@ -175,4 +199,9 @@ impl Allocator {
         self.compaction.idle_until = Instant::default();
         self.compaction.headroom_pages
     }
+}
+
+#[inline]
+fn page_bytes_in_use(items: &Items) -> i64 {
+    i64::from(items.slab().pages_in_use()) * items.slab().page_bytes() as i64
 }
