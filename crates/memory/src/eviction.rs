@@ -73,6 +73,7 @@ impl Policy {
     }
 
     /// An item of `class` to evict, dead ones first. `None` if the class has no evictable item.
+    #[inline]
     pub fn victim(&mut self, view: &EvictionView<'_>, class: u8) -> Option<Head> {
         match self {
             Policy::Adaptive(adaptive) => adaptive.victim(view, class),
@@ -165,6 +166,7 @@ impl Policy {
     }
 
     /// The access time of a new item about to be written at `item`.
+    #[inline]
     pub fn entered(&mut self, view: &EvictionView<'_>, item: ItemRef, hash: KeyHash) -> u32 {
         match self {
             Policy::Adaptive(adaptive) => adaptive.entered(hash, item::stamp(view.now)),

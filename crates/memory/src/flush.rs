@@ -91,6 +91,7 @@ impl Default for Flush {
 
 impl Flush {
     /// Whether the item was stored before a flush that covers it.
+    #[inline]
     pub fn is_flushed(&self, head: &Head, memory: &Memory) -> bool {
         let epoch = head.epoch();
         let is_past = epoch != self.epoch;

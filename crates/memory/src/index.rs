@@ -225,6 +225,7 @@ impl Index {
     }
 
     /// The entry of `item`, which is in the index under `hash`.
+    #[inline]
     pub fn entry_of(&self, memory: &Memory, hash: KeyHash, item: ItemRef) -> Option<Entry> {
         self.find(memory, hash, |other| other == item).map(|(entry, _)| entry)
     }
@@ -318,6 +319,7 @@ impl Index {
     }
 
     /// Adds `item` under `hash`. The index must have capacity, and must not contain the key.
+    #[inline]
     pub fn insert(&mut self, memory: &mut Memory, hash: KeyHash, item: ItemRef) {
         let bucket = self.bucket(hash);
         self.insert_into(memory, bucket, hash.tag(), item);
@@ -348,6 +350,7 @@ impl Index {
     }
 
     /// Removes the item at `entry`, which was found under `hash`.
+    #[inline]
     pub fn remove(&mut self, memory: &mut Memory, hash: KeyHash, entry: Entry) {
         write_u32(memory, entry.0, 0);
         self.items -= 1;

@@ -349,6 +349,7 @@ impl Slab {
     }
 
     /// Frees a chunk. Returns true if its page became empty and was freed.
+    #[inline]
     pub fn free(&mut self, chunk: ItemRef) -> bool {
         let number = self.page_of(chunk);
         let class = self.page_class[number as usize];

@@ -261,10 +261,11 @@ impl Search<'_> {
         let mut least = i64::MAX;
         let start = item::offset(chunks.first);
         let count = (chunks.count as usize).min(self.left as usize);
-        for header in chunks.memory.chunk_headers(start, chunks.chunk_bytes, count) {
+        let headers = chunks.memory.chunk_headers(start, chunks.chunk_bytes, count);
+        for (header, cutoff) in headers.zip(self.cutoff..) {
             let Some(accessed) = item::accessed_in(header, epoch) else { break };
             let worth = self.worth.of(accessed, self.stamp);
-            if worth <= self.cutoff + passed {
+            if worth <= cutoff {
                 break;
             }
             least = least.min(worth << 32 | passed);
