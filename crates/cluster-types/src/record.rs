@@ -46,7 +46,7 @@ pub enum Form {
     Whole(ValueType),
     /// A placeholder for a large collection, which is too long for a message, or for an intent.
     Large,
-    /// A large collection's [`SentDelta`](ringlane_coordinator::delta::SentDelta); stores never return this form.
+    /// A large collection's `SentDelta`; stores never return this form.
     Amended,
 }
 

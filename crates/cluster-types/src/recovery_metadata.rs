@@ -28,7 +28,7 @@ const UNRECORDED_MAX: Duration = Duration::from_secs(2);
 /// The metadata that is saved with the data of a core or a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryMetadata {
-    /// The [lineage](ringlane_cluster::roster::Roster::lineage) of the data's cluster.
+    /// The lineage of the data's cluster.
     pub lineage: u64,
     /// The id of the node that held the data; empty if the data is incomplete.
     pub node: Arc<str>,

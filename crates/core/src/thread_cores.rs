@@ -7,8 +7,8 @@
 //! response, so the turn costs one system call and no wake-up. A busy node gives each core a thread
 //! of its own.
 //!
-//! A turn visits only the cores that have work. [`moving`] hands cores to other threads, and
-//! [`waiting`] decides how the thread waits between turns.
+//! A turn visits only the cores that have work. `moving` hands cores to other threads, and
+//! `waiting` decides how the thread waits between turns.
 //!
 //! Rejected alternative: lending a sleeping core's shard, and moving connections to busy cores.
 //! Transactions, blocked clients and a cluster's links would still wake other threads.

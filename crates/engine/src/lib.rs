@@ -252,7 +252,7 @@ impl Session {
         self.subscriber.is_some()
     }
 
-    /// Whether the connection has a [tunnel](forwarding) to another node.
+    /// Whether the connection has a [tunnel] to another node.
     #[inline]
     pub fn has_tunnel(&self) -> bool {
         matches!(self.tunnel, TunnelUse::Open | TunnelUse::Blocking)

@@ -13,7 +13,7 @@
 //! a full rehash. The target load is 8 items per bucket: about 10 bytes per item, including
 //! overflow.
 //!
-//! A *chain*, a bucket with its overflow buckets, has at most [`CHAIN_BUCKETS_MAX`] lines, so a
+//! A *chain*, a bucket with its overflow buckets, has at most `CHAIN_BUCKETS_MAX` lines, so a
 //! lookup is bounded for any set of keys. Under the secret hash (see `ringlane_types::hash`) chains
 //! stay far below that limit: at twice the target load, which a bucket reaches just before it is
 //! split, one chain in 10^20 holds that many items. An item for a full chain replaces another item

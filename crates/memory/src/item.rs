@@ -31,8 +31,8 @@
 //!
 //! `accessed` counts units of 8 ms and wraps after 397 days; an eviction policy that counts uses
 //! owns its lowest bits (see `eviction`). The header's key length determines the kind of chunk: 1
-//! to 250 an item, [`KEY_LONG`] an item whose key length is in its EXTENDED block, [`KEY_FREE`] a
-//! free chunk, [`KEY_STAGED`] a staged item, [`KEY_PIECE`] a piece of a chained value. All numbers
+//! to 250 an item, `KEY_LONG` an item whose key length is in its EXTENDED block, `KEY_FREE` a
+//! free chunk, `KEY_STAGED` a staged item, `KEY_PIECE` a piece of a chained value. All numbers
 //! are little-endian and need no alignment.
 
 use ringlane_types::backing::is_followed_row;

@@ -435,7 +435,7 @@ mod tests {
             }
             wheel.check_invariants(memory, |_| ());
             let mut pending = dues.clone();
-            while wheel.len() > 0 {
+            while !wheel.is_empty() {
                 let now = Instant::from_millis(next_work(&wheel) + step % 1000);
                 loop {
                     let mut left = Budget::new(budget);

@@ -261,7 +261,7 @@ fn behind(spans: &[Span], mut skip: usize) -> impl Iterator<Item = Span> + '_ {
 }
 
 impl Items {
-    /// Like [`Slab::block_bytes`], also for items that are only read from another process's memory.
+    /// Like `Slab::block_bytes`, also for items that are only read from another process's memory.
     pub(crate) fn block_bytes(&self, block: BlockId) -> Cow<'_, [u8]> {
         match &self.recovered_chunks {
             Some(chunks) => {
