@@ -265,7 +265,9 @@ fn help_and_version_succeed() {
     let commit = text.trim().strip_prefix(concat!("ringlane ", env!("CARGO_PKG_VERSION")));
     let commit = commit.expect("the version").trim_matches([' ', '(', ')']);
     assert!(commit.chars().all(|digit| digit.is_ascii_hexdigit()), "{text}");
-    assert!(commit.len() == 12 || !ringlane_harness::repository().join(".git").exists(), "{text}");
+    let has_git = ringlane_harness::has_tool("git");
+    let has_commit = has_git && ringlane_harness::repository().join(".git").exists();
+    assert!(commit.len() == 12 || !has_commit, "{text}");
 }
 
 #[test]

@@ -119,6 +119,7 @@ fn the_files_login_goes_to_no_other_address() {
 
 #[test]
 fn the_packages_file_is_read_unless_a_server_has_the_default_address() {
+    require!(ringlane_harness::has_tool("ip"), "iproute2");
     let has_namespaces = Command::new("unshare").args(["-mn", "true"]).status();
     require!(has_namespaces.is_ok_and(|it| it.success()), "permission to create namespaces");
     let script = r#"
