@@ -38,7 +38,10 @@ fn checked_out(root: &Path) -> Option<String> {
     if !root.join(".git").exists() {
         return None;
     }
-    let commit = git(root, &["rev-parse", "--verify", "HEAD"])?;
+    let Some(commit) = git(root, &["rev-parse", "--verify", "HEAD"]) else {
+        // Cargo watches the variable, so a later build finds a git that was missing from the path.
+        return Some("{ const _: Option<&str> = option_env!(\"PATH\"); \"\" }".into());
+    };
     let branch = git(root, &["symbolic-ref", "--quiet", "HEAD"]);
     let watched: String = ["HEAD", "logs/HEAD"]
         .into_iter()
