@@ -547,8 +547,48 @@ mod tests {
 
     use super::*;
     use crate::{Eviction, ShardConfig};
+    use ringlane_types::call::{Arguments, Call, KeyCommand};
     use ringlane_types::hash::HashSecret;
-    use ringlane_types::request::Store;
+    use ringlane_types::request::{Get, Store};
+
+    #[test]
+    fn scattered_changes_to_a_long_string_are_logged_apart_and_replayed() {
+        let config = ShardConfig {
+            memory_bytes: 4 << 20,
+            item_bytes_max: 1 << 20,
+            eviction: Eviction::None,
+        };
+        let [mut leader, mut follower] =
+            [1, 2].map(|seed| Shard::new(&config, Rc::new(HashSecret::of_seed(seed)), 0, 1));
+        leader.begin_journal(true);
+        let now = Instant::from_millis(1_700_000_000_000);
+        let mut add = |elements: std::ops::Range<u32>| {
+            let mut words = Vec::new();
+            elements.for_each(|number| Arguments::push(&mut words, &number.to_le_bytes()));
+            let operation = Operation::Call(Call::new(KeyCommand::PfAdd, Arguments(&words)));
+            let hash = leader.hash_key(&b"key"[..]);
+            leader.execute(&Request { key: b"key", hash, operation }, now);
+            let mut logged_bytes = 0;
+            leader.take_journal_records(|records, _| {
+                logged_bytes = records.len();
+                assert_eq!(follower.apply_replicated(records, false, now), Ok(()));
+            });
+            logged_bytes
+        };
+        assert!(add(0..3000) > 12_000, "the value is dense");
+        for first in (3000..3100).step_by(5) {
+            assert!((1..1200).contains(&add(first..first + 5)));
+        }
+        let [expected, replayed] = [leader, follower].map(|mut shard| {
+            let hash = shard.hash_key(&b"key"[..]);
+            let operation = Operation::Get(Get::default());
+            match shard.execute(&Request { key: b"key", hash, operation }, now) {
+                Response::Hit(hit) => (hit.cas, hit.value.to_vec()),
+                other => panic!("{other:?}"),
+            }
+        });
+        assert_eq!(replayed, expected);
+    }
 
     #[test]
     fn a_follower_whose_time_lags_has_the_memory_of_the_keys_that_have_expired_on_the_leader() {

@@ -171,8 +171,8 @@ impl Shard {
         {
             self.allocator.use_item(head, now, &mut self.items);
         }
-        if let Change::Overwrite { at } = change {
-            self.observers.journal_range(at..at + new.len());
+        if let (Change::Overwrite { at }, Some((_, head))) = (change, &found) {
+            self.observers.journal_overwrite(head, at, new, &self.items);
         }
         let fits = self.apply(request, found, change, new, now);
         self.end_call(scratch, now);

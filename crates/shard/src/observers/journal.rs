@@ -48,7 +48,7 @@ pub(crate) struct Journal {
     pending: Option<Pending>,
     key: Vec<u8>,
     /// The only bytes of a string that the last request has written, if it has named them.
-    written: Option<Range<usize>>,
+    written: Vec<Range<usize>>,
     long_strings: LongStrings,
     /// Writes are refused.
     refuses: bool,
@@ -264,7 +264,22 @@ impl Observers {
     #[inline]
     pub(crate) fn journal_range(&mut self, written: Range<usize>) {
         if let Some(journal) = &mut self.journal {
-            journal.written = Some(written);
+            journal.written.clear();
+            journal.written.push(written);
+        }
+    }
+
+    /// Records that the current request overwrites the string of `head` with `new`, from offset `at` on.
+    #[inline]
+    pub(crate) fn journal_overwrite(&mut self, head: &Head, at: usize, new: &[u8], items: &Items) {
+        if let Some(journal) = &mut self.journal {
+            journal.written.clear();
+            let gap_bytes = long_strings::DELTA_BYTES + journal.key.len();
+            if new.len() <= gap_bytes {
+                return journal.written.push(at..at + new.len());
+            }
+            let old = items.value_of(head);
+            long_strings::push_changed_ranges(old, at, new, gap_bytes, &mut journal.written);
         }
     }
 
@@ -362,7 +377,8 @@ impl Observers {
         if let Some(journal) = &mut self.journal {
             journal.key.clear();
             journal.key.extend_from_slice(key);
-            (journal.pending, journal.written) = (Some(pending), None);
+            journal.pending = Some(pending);
+            journal.written.clear();
         }
     }
 
@@ -396,7 +412,7 @@ impl Observers {
             let key = Key { database: pending.hash.database(), bytes: key };
             match record.as_ref().and_then(|it| long_string(key, pending.hash, it)) {
                 Some(string) if self.has_deltas(&string, *is_of_leader, versions) => {
-                    let change = pending.partial_change(written.take());
+                    let change = pending.partial_change(written);
                     long_strings.put(string, change, self.is_saving(), records);
                 }
                 _ => {
@@ -458,10 +474,10 @@ pub(crate) fn repeatable<'c>(
 
 impl Pending {
     /// The request's change, if it has left the rest of an existing string as it was.
-    fn partial_change(&self, written: Option<Range<usize>>) -> Option<PartialChange> {
+    fn partial_change<'w>(&self, written: &'w [Range<usize>]) -> Option<PartialChange<'w>> {
         let Some(Some((version, Some((deadline, _))))) = self.before else { return None };
-        let written = written.or(self.keeps_elements.then_some(0..0))?;
-        Some(PartialChange { version, deadline, written })
+        let is_partial = !written.is_empty() || self.keeps_elements;
+        is_partial.then_some(PartialChange { version, deadline, written })
     }
 }
 

@@ -18,6 +18,10 @@ use ringlane_types::time::Deadline;
 pub(crate) const LONG_BYTES: usize = 4 << 10;
 /// Maximum keys whose deadline can be postponed by a delta. Others are logged whole.
 const POSTPONABLE_MAX: usize = 64 << 10;
+/// About what a further delta costs, apart from its key. Changed bytes that are closer share one.
+pub(super) const DELTA_BYTES: usize = 128;
+/// An overwritten string is compared with its new bytes in pieces of this length.
+const COMPARED_BYTES: usize = 32;
 
 /// The long strings that replay keeps whatever their deadline is.
 #[derive(Default)]
@@ -26,11 +30,11 @@ pub(super) struct LongStrings {
 }
 
 /// What a request has changed in a string that existed before it.
-pub(super) struct PartialChange {
+pub(super) struct PartialChange<'w> {
     pub(super) version: u64,
     pub(super) deadline: Deadline,
-    /// The bytes that were written; empty if only the metadata has changed.
-    pub(super) written: Range<usize>,
+    /// The bytes that were written; none if only the metadata has changed.
+    pub(super) written: &'w [Range<usize>],
 }
 
 /// A long string after a request.
@@ -59,17 +63,17 @@ impl LongStrings {
     pub(super) fn put(
         &mut self,
         LongString { key, hash, item, value }: LongString<'_>,
-        change: Option<PartialChange>,
+        change: Option<PartialChange<'_>>,
         is_saving: bool,
         out: &mut Vec<u8>,
     ) {
         let JournalItem { version: after, deadline, marks, .. } = item;
-        let put_delta = |before, call, out: &mut Vec<u8>| {
+        let put_delta = |before, call: Option<Call<'_>>, out: &mut Vec<u8>| {
             let delta = Delta { before: Some(before), after, deadline, marks, call };
             JournalRecord::Key(key, KeyState::Amended(delta)).put(out);
         };
         let change = change.filter(|it| {
-            it.written.len() <= value.len() / 2
+            it.written.iter().map(Range::len).sum::<usize>() <= value.len() / 2
                 && (deadline <= it.deadline || self.postponable.contains(&hash))
         });
         let mut keep = || {
@@ -86,9 +90,21 @@ impl LongStrings {
             if former.is_never() {
                 keep();
             }
-            let arguments = (!written.is_empty()).then(|| range_arguments(value, written));
-            let call = arguments.as_ref().map(|it| Call::new(KeyCommand::SetRange, Arguments(it)));
-            return put_delta(version, call, out);
+            let mut ranges = written.iter().filter(|range| !range.is_empty()).peekable();
+            if ranges.peek().is_none() {
+                put_delta(version, None, out);
+            }
+            let mut before = version;
+            for range in ranges {
+                let arguments = range_arguments(value, range.clone());
+                put_delta(
+                    before,
+                    Some(Call::new(KeyCommand::SetRange, Arguments(&arguments))),
+                    out,
+                );
+                before = after;
+            }
+            return;
         }
         let is_kept = keep();
         let base =
@@ -97,6 +113,34 @@ impl LongStrings {
         if is_kept {
             put_delta(after, None, out);
         }
+    }
+}
+
+/// Appends the ranges in which `new` differs from the bytes of `old` from offset `at` on, and at least an
+/// empty one. PFADD and BITFIELD change a few bytes that can be far apart.
+pub(super) fn push_changed_ranges(
+    old: Value<'_>,
+    at: usize,
+    new: &[u8],
+    gap_bytes: usize,
+    ranges: &mut Vec<Range<usize>>,
+) {
+    ranges.push(at..at);
+    let mut start = 0;
+    for part in old.parts() {
+        let within = |offset: usize| offset.saturating_sub(start).min(part.len());
+        let mut offset = start.max(at);
+        for piece in part[within(at)..within(at + new.len())].chunks(COMPARED_BYTES) {
+            let end = offset + piece.len();
+            if *piece != new[offset - at..end - at] {
+                match ranges.last_mut() {
+                    Some(last) if offset <= last.end + gap_bytes => last.end = end,
+                    _ => ranges.push(offset..end),
+                }
+            }
+            offset = end;
+        }
+        start += part.len();
     }
 }
 
@@ -139,7 +183,7 @@ mod tests {
             value: Value::Whole(&[0; LONG_BYTES]),
         };
         let change =
-            |it| PartialChange { version: 1, deadline: Deadline::from_millis(it), written: 0..0 };
+            |it| PartialChange { version: 1, deadline: Deadline::from_millis(it), written: &[] };
         strings.put(string, former.map(change), false, &mut out);
         out.len()
     }
