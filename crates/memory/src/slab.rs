@@ -69,12 +69,17 @@ const UNUSED_PAGE: Page = Page {
     draining: false,
 };
 
+/// About what the index needs for each item.
+const INDEX_BYTES_PER_ITEM: u32 = 8;
+
 /// One slab class.
 pub struct Class {
     /// The size of a chunk.
     pub chunk_bytes: u32,
     /// The chunks of one page.
     pub chunks_per_page: u32,
+    /// What a chunk takes of its page, with its part of the unused end, and about what its item takes of the index.
+    gross_bytes: u32,
     /// Pages it owns, excluding the one being drained.
     pub pages: Vec<u32>,
     open_head: u32,
@@ -91,6 +96,8 @@ impl Class {
 
 /// The memory of one shard.
 pub struct Slab {
+    /// See [`Slab::gross_bytes`].
+    gross_bytes: u64,
     memory: LendableRegion,
     /// Set if the memory outlives the process.
     pub restart_metadata: Option<Box<RestartMetadata>>,
@@ -142,6 +149,7 @@ impl Slab {
                 Class {
                     chunk_bytes,
                     chunks_per_page: page_bytes / chunk_bytes,
+                    gross_bytes: page_bytes / (page_bytes / chunk_bytes) + INDEX_BYTES_PER_ITEM,
                     pages: Vec::new(),
                     open_head: NONE,
                     used: 0,
@@ -156,6 +164,7 @@ impl Slab {
         let mut free = FreePages::default();
         free.reserve(page_count as u32);
         Self {
+            gross_bytes: 0,
             memory,
             restart_metadata: None,
             base,
@@ -238,6 +247,13 @@ impl Slab {
     #[inline]
     pub fn pages_free(&self) -> u32 {
         self.pages_max.saturating_sub(self.pages_in_use)
+    }
+
+    /// The memory that the chunks in use would need in full pages. Unlike the pages in use, it does not depend on
+    /// the holes that other items have left.
+    #[inline]
+    pub fn gross_bytes(&self) -> u64 {
+        self.gross_bytes
     }
 
     /// The smallest class whose chunks hold `bytes`.
@@ -335,6 +351,7 @@ impl Slab {
         };
         page.used += 1;
         owner.used += 1;
+        self.gross_bytes += u64::from(owner.gross_bytes);
         if page.used == owner.chunks_per_page {
             self.close(number, class);
         }
@@ -359,7 +376,9 @@ impl Slab {
         item::write_free(&mut self.memory, chunk, page.free_head);
         page.free_head = chunk.0;
         page.used -= 1;
-        self.classes[class as usize].used -= 1;
+        let owner = &mut self.classes[class as usize];
+        owner.used -= 1;
+        self.gross_bytes -= u64::from(owner.gross_bytes);
         if page.used == 0 {
             self.release(number);
             return true;
@@ -401,7 +420,9 @@ impl Slab {
         let class = self.page_class(number);
         let page = &mut self.pages[number as usize];
         assert!(page.held == 0 && !page.draining, "nothing in the page must stay");
-        self.classes[class as usize].used -= u64::from(page.used);
+        let owner = &mut self.classes[class as usize];
+        owner.used -= u64::from(page.used);
+        self.gross_bytes -= u64::from(page.used) * u64::from(owner.gross_bytes);
         page.used = 0;
         self.release(number);
     }

@@ -170,6 +170,10 @@ impl Allocator {
         now: Instant,
         keys: &mut Keyspace<'_>,
     ) -> Option<ItemRef> {
+        if !self.may_grow_by(1, keys.items) {
+            self.put_write_off();
+            return None;
+        }
         let chunk = match keys.items.slab_mut().allocate(class) {
             Some(chunk) => chunk,
             None => self.allocate_slow(class, now, &mut keys.reborrow())?,

@@ -417,7 +417,7 @@ impl Shard {
     }
 
     /// The bytes that a replica can still store of the log, its overdraft included. `None` if it can evict instead.
-    /// It counts on the [`evictable_share`](Self::evictable_share) of the node's memory.
+    /// It counts on the [`evictable_share`](Self::evictable_share) of this shard's memory.
     pub fn replica_space(&self, evictable_share: f64) -> Option<u64> {
         let pages = self.allocator.replica_space(evictable_share, &self.items)?;
         Some(pages as u64 * self.items.slab().page_bytes() as u64)

@@ -682,6 +682,21 @@ fn keys_that_a_leader_evicts_do_not_pay_for_a_write_in_another_group() {
 }
 
 #[test]
+fn holes_that_one_group_leaves_do_not_pay_for_a_write_in_another() {
+    let (mut cluster, [far, near, mixed]) =
+        form_overlapping(Cluster::shape(6, 1).with_memory(8 << 20));
+    fill(&mut cluster, far, 330, "NX");
+    fill(&mut cluster, near, 330, "NX");
+    let holes = (0..330).filter(|key| key % 3 != 0).map(|key| format!(" {{{near}}}{key}"));
+    let mut commands = vec![format!("DEL{}", String::from_iter(holes)), "MULTI".into()];
+    commands.extend((0..200).map(|key| format!("SETRANGE {{{mixed}}}{key} 19999 x")));
+    commands.push("EXEC".into());
+    let replies = format!("{:?}", cluster.try_all(0, commands));
+    assert!(replies.contains("OOM"), "{replies}");
+    assert_eq!(cluster.each(|it| it.store_failures), [0; 6]);
+}
+
+#[test]
 fn followers_that_can_evict_take_a_large_write() {
     let (mut cluster, [far, _, mixed]) = form_volatile();
     cluster.call_all(0, (0..500).map(|key| format!("SET {{{far}}}small{key} x")));

@@ -80,7 +80,7 @@ impl Writer {
 pub(crate) struct Growth {
     /// `None` if all nodes can evict any key.
     pub(crate) share: Option<u64>,
-    /// Each entry stands for at least a page.
+    /// The plain writes of a group share one entry in each turn.
     uncommitted: Vec<Uncommitted>,
     shared_bytes: u64,
     permit: Permit,
@@ -145,7 +145,6 @@ impl Growth {
         is_put_off
     }
 
-    #[cold]
     fn count(&mut self, writer: Writer, bytes: u64, topology: &Topology) {
         let Some(group) = topology.leading.at(writer.point) else { return };
         let shared_bytes = match &mut self.permit {
@@ -156,12 +155,25 @@ impl Growth {
             _ => Some(bytes),
         };
         self.shared_bytes += shared_bytes.unwrap_or(0);
-        self.uncommitted.push(Uncommitted {
-            group: group.arcs.first(),
-            point: writer.point,
-            turn: None,
-            shared_bytes,
+        let group = group.arcs.first();
+        let unlogged = self.uncommitted.iter_mut().rev().take_while(|write| write.turn.is_none());
+        // A transaction may be logged after later writes, so it joins only the writes at its own point.
+        let mut alike = unlogged.filter(|write| {
+            write.group == group
+                && write.shared_bytes.is_some() == shared_bytes.is_some()
+                && (!writer.is_transaction || write.point == writer.point)
         });
+        match alike.next() {
+            Some(write) => write.shared_bytes = write.shared_bytes.map(|earlier| earlier + bytes),
+            None => {
+                self.uncommitted.push(Uncommitted {
+                    group,
+                    point: writer.point,
+                    turn: None,
+                    shared_bytes,
+                });
+            }
+        }
     }
 
     /// Records that the writes of a `group` are logged with this `turn`. Without one they have changed nothing.

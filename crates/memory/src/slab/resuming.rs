@@ -85,6 +85,7 @@ impl Slab {
             let Some(owner) = self.classes.get_mut(class as usize) else { continue };
             (used <= fresh && fresh <= owner.chunks_per_page).then_some(())?;
             owner.used += u64::from(used);
+            self.gross_bytes += u64::from(used) * u64::from(owner.gross_bytes);
             self.pages[number as usize] = Page { used, fresh, free_head, ..UNUSED_PAGE };
             // Like a draining page, this one is in none of its class's lists.
             self.stop_drain(number);

@@ -115,7 +115,7 @@ impl Allocator {
         now: Instant,
         keys: &mut Keyspace<'_>,
     ) -> bool {
-        self.within_growth_limit(class, keys, |this, keys| {
+        self.within_growth_limit(keys, |this, keys| {
             this.free_for_chunk(class, attempt, budget, now, keys)
         })
     }

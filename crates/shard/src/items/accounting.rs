@@ -6,6 +6,7 @@
 use super::Items;
 use crate::counters::Counters;
 use ringlane_memory::item::{self, HAS_TTL, Head, Kind};
+use ringlane_types::hash::mix;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 use ringlane_types::{ValueType, counters};
@@ -31,7 +32,7 @@ pub(crate) const fn class_number(class: u8) -> u8 {
 
 /// The pages that an estimate looks at, and the chunks of each among which it looks for an item.
 const SAMPLED_PAGES: usize = 256;
-const SAMPLED_CHUNKS: usize = 8;
+const SAMPLED_CHUNKS: u64 = 8;
 
 /// Counters per class.
 #[derive(Clone, Debug, Default)]
@@ -164,7 +165,10 @@ impl Items {
         let step = (self.slab.page_count() as usize).div_ceil(SAMPLED_PAGES).max(1);
         let heads = (0..self.slab.page_count()).step_by(step).filter_map(|number| {
             let page = self.slab.page(number);
-            let chunks = (0..page.fresh).filter(|_| page.used > 0).take(SAMPLED_CHUNKS);
+            // A regular pattern of writes can put the same kind of key at the start of each page.
+            let place =
+                |attempt| (mix(u64::from(number) << 8 | attempt) % u64::from(page.fresh)) as u32;
+            let chunks = (0..SAMPLED_CHUNKS).filter(|_| page.used > 0 && page.fresh > 0).map(place);
             chunks.map(|chunk| self.slab.chunk(number, chunk)).find_map(|chunk| {
                 let first = match item::kind(memory, chunk) {
                     Kind::Piece => item::piece_head(memory, chunk),
@@ -174,7 +178,10 @@ impl Items {
             })
         });
         let volatile = heads.clone().filter(|head| !self.deadline_of(head).is_never()).count();
-        volatile as f64 / heads.count().max(1) as f64
+        let count = heads.count().max(1) as f64;
+        let share = volatile as f64 / count;
+        // Too high an estimate would cost a replica its keys, so two standard errors are taken off.
+        (share - 2.0 * (share * (1.0 - share) / count).sqrt()).max(0.0)
     }
 
     /// Accounts for a collection whose length changes in place.

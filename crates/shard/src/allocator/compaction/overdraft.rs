@@ -71,8 +71,9 @@ impl Allocator {
             return None;
         }
         let slab = items.slab();
-        let free = slab.pages_free_on_node();
-        let free = free + (evictable_share * (slab.node_pages() - free) as f64) as i64;
+        // The other cores may have no key that can be evicted.
+        let evictable = evictable_share * f64::from(slab.pages_in_use());
+        let free = slab.pages_free_on_node() + evictable as i64;
         let pages = free + slab.overdraft_pages() - slab.node_pages() / 32;
         let step = (slab.node_pages() / 64).max(1);
         Some(pages.max(0) / step * step)
@@ -86,22 +87,21 @@ impl Allocator {
     #[inline]
     pub(crate) fn limit_growth(&mut self, limit: GrowthLimit, items: &Items) {
         self.compaction.growth_limit = Some(limit);
-        self.compaction.bytes_before_write = page_bytes_in_use(items);
+        self.compaction.bytes_before_write = gross_bytes(items);
     }
 
     #[inline]
     pub(crate) fn end_growth_limit(&mut self, items: &Items) -> i64 {
         self.compaction.growth_limit = None;
         self.compaction.is_write_put_off = false;
-        page_bytes_in_use(items) - self.compaction.bytes_before_write
+        gross_bytes(items) - self.compaction.bytes_before_write
     }
 
-    /// Runs a `step` that frees memory for a chunk of `class`, within the limit on growth. What it takes from other keys
+    /// Runs a `step` that frees memory for a chunk, within the limit on growth. What it takes from other keys
     /// counts as growth, because the write's followers may not have those keys.
     #[inline]
     pub(super) fn within_growth_limit(
         &mut self,
-        class: u8,
         keys: &mut Keyspace<'_>,
         step: impl FnOnce(&mut Self, &mut Keyspace<'_>) -> bool,
     ) -> bool {
@@ -111,13 +111,9 @@ impl Allocator {
             self.put_write_off();
             return false;
         }
-        let taken_bytes = |items: &Items| {
-            let class = &items.slab().classes[usize::from(class)];
-            page_bytes_in_use(items) - class.free_chunks() as i64 * i64::from(class.chunk_bytes)
-        };
-        let before = taken_bytes(keys.items);
+        let before = gross_bytes(keys.items);
         let has_advanced = step(self, keys);
-        self.compaction.bytes_before_write -= (before - taken_bytes(keys.items)).max(0);
+        self.compaction.bytes_before_write -= (before - gross_bytes(keys.items)).max(0);
         has_advanced
     }
 
@@ -143,7 +139,7 @@ impl Allocator {
         // A transaction that drains a full queue needs a few pages.
         let pages_min = if limit.is_final { items.slab().node_pages() as u64 / 64 } else { 0 };
         let bytes_min = pages_min.max(GROWTH_PAGES_MIN) * items.slab().page_bytes() as u64;
-        let grown = page_bytes_in_use(items) - self.compaction.bytes_before_write;
+        let grown = gross_bytes(items) - self.compaction.bytes_before_write;
         let needed = limit.used_bytes + u64::from(pages) * items.slab().page_bytes() as u64;
         needed.saturating_add_signed(grown) <= limit.bytes_max.max(bytes_min) || self.is_restoring()
     }
@@ -201,7 +197,8 @@ impl Allocator {
     }
 }
 
+/// The measure of growth. A write that fills the holes of other groups needs new pages on its followers.
 #[inline]
-fn page_bytes_in_use(items: &Items) -> i64 {
-    i64::from(items.slab().pages_in_use()) * items.slab().page_bytes() as i64
+fn gross_bytes(items: &Items) -> i64 {
+    items.slab().gross_bytes() as i64
 }
