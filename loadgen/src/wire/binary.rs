@@ -9,8 +9,7 @@ use ringlane_protocol::compact::opcode::request_flags;
 use ringlane_protocol::compact::{Opcode, Status};
 
 use super::{
-    Asked, Decoded, ReplyDecoder, ReplyOutcome, ReplyStage, Trouble, WireRequest, WrongReply,
-    shrunk, unspoken,
+    Asked, Part, ReplyDecoder, ReplyOutcome, Trouble, WireRequest, WrongReply, counted, unspoken,
 };
 use crate::workload::keys::KEY_BYTES_MAX;
 use crate::workload::mix::WorkloadCommand;
@@ -59,14 +58,14 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
     }
 }
 
-/// Decodes a reply. See [`ReplyDecoder::next`].
+/// Decodes the next part of a reply. See [`ReplyDecoder::next`].
 #[inline]
-pub(crate) fn decode(
+pub(super) fn decode(
     decoder: &mut ReplyDecoder,
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
-) -> Result<Decoded, Trouble> {
+) -> Result<Part, Trouble> {
     let opcode = match asked.command {
         WorkloadCommand::Get => Opcode::Get,
         WorkloadCommand::Set => Opcode::Set,
@@ -76,67 +75,28 @@ pub(crate) fn decode(
         WorkloadCommand::Multiget => Opcode::Mget,
         other => unreachable!("{other:?} is refused before the load"),
     };
-    let mut at = 0;
-    loop {
-        let rest = &input[at..];
-        match decoder.stage {
-            ReplyStage::Line => {
-                // Checked at once: a server of another protocol may send less than a header.
-                if rest.first().is_some_and(|&byte| byte != opcode as u8) {
-                    return Err(unspoken("an answer with the request's opcode", rest));
-                }
-                let head =
-                    ResponseFrame::decode_head(rest).map_err(|_| unspoken("an answer", rest))?;
-                let Some((head, value_at, value_bytes)) = head else {
-                    return Ok(Decoded::More { consumed: at });
-                };
-                let (body, value_bytes) = (&rest[value_at..], value_bytes as usize);
-                if head.opaque != asked.keys[0].key as u32 {
-                    return Err(of_another(workload, asked, &head));
-                }
-                let is_value = head.status == Status::Ok
-                    && matches!(asked.command, WorkloadCommand::Get | WorkloadCommand::Multiget);
-                if is_value {
-                    let before = decoder.position;
-                    let wanted = decoder.at_index(workload, asked, head.index)?;
-                    match decoder.begin_value(workload, &wanted, value_bytes, body)? {
-                        Some(taken) => at += value_at + taken,
-                        None => {
-                            decoder.position = before;
-                            return Ok(Decoded::More { consumed: at });
-                        }
-                    }
-                    decoder.more = head.more;
-                    continue;
-                }
-                // All other replies are short and are decoded whole.
-                let Some(value) = body.get(..value_bytes) else {
-                    return Ok(Decoded::More { consumed: at });
-                };
-                at += value_at + value_bytes;
-                if let (WorkloadCommand::Multiget, Status::NotFound) = (asked.command, head.status)
-                {
-                    if head.more {
-                        continue;
-                    }
-                    return Ok(decoder.finish(at));
-                }
-                return Ok(decoder.done(at, outcome(workload, asked, head.status, value)?));
-            }
-            ReplyStage::Value => {
-                let Some(taken) = decoder.proceed_value(workload, asked, rest)? else {
-                    return Ok(Decoded::More { consumed: at });
-                };
-                at += taken;
-            }
-            ReplyStage::AfterValue => {
-                decoder.stage = ReplyStage::Line;
-                if !decoder.more {
-                    return Ok(decoder.finish(at));
-                }
-            }
-        }
+    // Checked at once: a server of another protocol may send less than a header.
+    if input.first().is_some_and(|&byte| byte != opcode as u8) {
+        return Err(unspoken("an answer with the request's opcode", input));
     }
+    let head = ResponseFrame::decode_head(input).map_err(|_| unspoken("an answer", input))?;
+    let Some((head, head_bytes, value_bytes)) = head else { return Ok(Part::Incomplete) };
+    let value_bytes = value_bytes as usize;
+    if head.opaque != asked.keys[0].key as u32 {
+        return Err(of_another(workload, asked, &head));
+    }
+    if head.status == Status::Ok && matches!(opcode, Opcode::Get | Opcode::Mget) {
+        decoder.at_index(workload, asked, head.index)?;
+        return Ok(Part::Value { head_bytes, value_bytes, is_last: !head.more });
+    }
+    // All other replies are short and are decoded whole.
+    let bytes = head_bytes + value_bytes;
+    let Some(value) = input.get(head_bytes..bytes) else { return Ok(Part::Incomplete) };
+    Ok(match (opcode, head.status) {
+        (Opcode::Mget, Status::NotFound) if head.more => Part::Inner(bytes),
+        (Opcode::Mget, Status::NotFound) => Part::Last(bytes, decoder.found()),
+        (_, status) => Part::Last(bytes, outcome(workload, asked, status, value)?),
+    })
 }
 
 /// Returns the outcome of a short reply.
@@ -151,10 +111,7 @@ fn outcome(
             let Ok(number) = value.try_into().map(u64::from_le_bytes) else {
                 return Err(unspoken("a number of 8 bytes", value));
             };
-            if !workload.counted(&asked.keys[0], number) {
-                return Err(shrunk(workload, &asked.keys[0], number));
-            }
-            ReplyOutcome::Hit(1)
+            counted(workload, &asked.keys[0], number)?
         }
         (_, Status::Ok) => ReplyOutcome::Hit(1),
         (_, Status::NotFound) => ReplyOutcome::Miss,
@@ -167,27 +124,25 @@ fn outcome(
 }
 
 impl ReplyDecoder {
-    /// Returns the multiget entry that a reply refers to, or the only key of a get.
+    /// Moves behind the multiget entry that a reply refers to, or the only key of a get.
     #[inline]
     fn at_index(
         &mut self,
         workload: &Workload,
         asked: &Asked<'_>,
         index: Option<u32>,
-    ) -> Result<Wanted, Trouble> {
+    ) -> Result<(), Trouble> {
         let index = index.unwrap_or(0) as usize;
-        match asked.keys.get(index) {
-            Some(wanted) if index >= self.position => {
-                self.position = index + 1;
-                Ok(*wanted)
-            }
-            _ => Err(Trouble::Wrong(WrongReply {
-                key: workload.keys.name(asked.keys[0].key),
-                what: "the answer is for an entry that was not requested, or out of order".into(),
-                expected: format!("entry {} of {}", self.position, asked.keys.len()),
-                received: format!("entry {index}"),
-            })),
+        if (self.position..asked.keys.len()).contains(&index) {
+            self.position = index + 1;
+            return Ok(());
         }
+        Err(Trouble::Wrong(WrongReply {
+            key: workload.keys.name(asked.keys[0].key),
+            what: "the answer is for an entry that was not requested, or out of order".into(),
+            expected: format!("entry {} of {}", self.position, asked.keys.len()),
+            received: format!("entry {index}"),
+        }))
     }
 }
 

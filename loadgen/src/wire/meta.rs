@@ -4,8 +4,8 @@
 //! this protocol send it.
 
 use super::{
-    Asked, Decoded, ReplyDecoder, ReplyOutcome, ReplyStage, Trouble, WireRequest, is_error_line,
-    line_bytes, read_decimal, shrunk, unspoken, write_decimal,
+    Asked, Part, ReplyDecoder, ReplyOutcome, Trouble, WireRequest, counted, is_error_line,
+    line_bytes, read_decimal, refused, unspoken, write_decimal,
 };
 use crate::workload::mix::WorkloadCommand;
 use crate::workload::{Wanted, Workload};
@@ -60,19 +60,19 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
     }
 }
 
-/// Decodes a reply. See [`ReplyDecoder::next`].
+/// Decodes the next part of a reply. See [`ReplyDecoder::next`].
 #[inline]
-pub(crate) fn decode(
+pub(super) fn decode(
     decoder: &mut ReplyDecoder,
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
-) -> Result<Decoded, Trouble> {
+) -> Result<Part, Trouble> {
     match asked.command {
         WorkloadCommand::Get | WorkloadCommand::Multiget | WorkloadCommand::Incr => {
             values(decoder, workload, asked, input)
         }
-        _ => line(decoder, asked, input),
+        _ => line(asked, input),
     }
 }
 
@@ -83,75 +83,36 @@ fn values(
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
-) -> Result<Decoded, Trouble> {
+) -> Result<Part, Trouble> {
     const WANTED: &str = "VA, EN or MN";
-    let multiget = asked.command == WorkloadCommand::Multiget;
-    let mut at = 0;
-    loop {
-        let rest = &input[at..];
-        match decoder.stage {
-            ReplyStage::Line => {
-                let Some(end) = line_bytes(rest, WANTED)? else {
-                    return Ok(Decoded::More { consumed: at });
-                };
-                let line = &rest[..end];
-                match line {
-                    line if ends_values(line, asked.command) => return Ok(decoder.finish(at + 4)),
-                    line if is_error_line(line) => {
-                        let words = String::from_utf8_lossy(line).into_owned();
-                        return Ok(decoder.done(at + end + 2, ReplyOutcome::Refused(words)));
-                    }
-                    _ => {}
-                }
-                let Some(tail) = line.strip_prefix(b"VA ") else {
-                    return Err(unspoken(WANTED, rest));
-                };
-                let split = memchr::memchr(b' ', tail).unwrap_or(tail.len());
-                let Some(value_bytes) = read_decimal(&tail[..split]) else {
-                    return Err(unspoken("VA <bytes>", rest));
-                };
-                let (value_bytes, body) = (value_bytes as usize, &rest[end + 2..]);
-                if asked.command == WorkloadCommand::Incr {
-                    if body.len() < value_bytes + 2 {
-                        return Ok(Decoded::More { consumed: at });
-                    }
-                    check_number(workload, asked, &body[..value_bytes])?;
-                    return Ok(decoder.done(at + end + 2 + value_bytes + 2, ReplyOutcome::Hit(1)));
-                }
-                let position = decoder.position;
-                let wanted = match tail[split..].strip_prefix(b" k") {
-                    Some(key) => decoder.find_key(workload, asked, key)?,
-                    None if multiget => return Err(unspoken("the key of the value", rest)),
-                    None => {
-                        decoder.position = 1;
-                        asked.keys[0]
-                    }
-                };
-                match decoder.begin_value(workload, &wanted, value_bytes, body)? {
-                    Some(taken) => at += end + 2 + taken,
-                    None => {
-                        decoder.position = position;
-                        return Ok(Decoded::More { consumed: at });
-                    }
-                }
-            }
-            ReplyStage::Value => {
-                let Some(taken) = decoder.proceed_value(workload, asked, rest)? else {
-                    return Ok(Decoded::More { consumed: at });
-                };
-                at += taken;
-            }
-            ReplyStage::AfterValue => {
-                let Some(taken) = decoder.end_value_line(rest)? else {
-                    return Ok(Decoded::More { consumed: at });
-                };
-                at += taken;
-                if !multiget {
-                    return Ok(decoder.finish(at));
-                }
-            }
+    let Some(end) = line_bytes(input, WANTED)? else { return Ok(Part::Incomplete) };
+    let head_bytes = end + 2;
+    let tail = match &input[..end] {
+        [b'V', b'A', b' ', tail @ ..] => tail,
+        line if ends_values(line, asked.command) => {
+            return Ok(Part::Last(head_bytes, decoder.found()));
         }
+        line if is_error_line(line) => return Ok(Part::Last(head_bytes, refused(line))),
+        _ => return Err(unspoken(WANTED, input)),
+    };
+    let split = memchr::memchr(b' ', tail).unwrap_or(tail.len());
+    let value_bytes = read_decimal(&tail[..split]).ok_or_else(|| unspoken("VA <bytes>", input))?;
+    let value_bytes = value_bytes as usize;
+    if asked.command == WorkloadCommand::Incr {
+        let Some(block) = input[head_bytes..].get(..value_bytes + 2) else {
+            return Ok(Part::Incomplete);
+        };
+        let digits = &block[..value_bytes];
+        let value = read_decimal(digits).ok_or_else(|| unspoken("a number", digits))?;
+        return Ok(Part::Last(head_bytes + block.len(), counted(workload, &asked.keys[0], value)?));
     }
+    let multiget = asked.command == WorkloadCommand::Multiget;
+    match tail[split..].strip_prefix(b" k") {
+        Some(key) => decoder.find_key(workload, asked, key)?,
+        None if multiget => return Err(unspoken("the key of the value", input)),
+        None => decoder.position = 1,
+    }
+    Ok(Part::Value { head_bytes, value_bytes, is_last: !multiget })
 }
 
 /// Whether no value follows.
@@ -164,28 +125,15 @@ fn ends_values(line: &[u8], command: WorkloadCommand) -> bool {
     }
 }
 
-/// Checks that the number returned by an increment is plausible.
-fn check_number(workload: &Workload, asked: &Asked<'_>, text: &[u8]) -> Result<(), Trouble> {
-    let Some(value) = read_decimal(text) else { return Err(unspoken("a number", text)) };
-    match workload.counted(&asked.keys[0], value) {
-        true => Ok(()),
-        false => Err(shrunk(workload, &asked.keys[0], value)),
-    }
-}
-
 /// One line that says it all.
-fn line(decoder: &mut ReplyDecoder, asked: &Asked<'_>, input: &[u8]) -> Result<Decoded, Trouble> {
+fn line(asked: &Asked<'_>, input: &[u8]) -> Result<Part, Trouble> {
     const WANTED: &str = "HD, NF or NS";
-    let Some(end) = line_bytes(input, WANTED)? else {
-        return Ok(Decoded::More { consumed: 0 });
-    };
+    let Some(end) = line_bytes(input, WANTED)? else { return Ok(Part::Incomplete) };
     let outcome = match (asked.command, &input[..end]) {
         (_, b"HD") => ReplyOutcome::Hit(1),
         (WorkloadCommand::Delete, b"NF") | (WorkloadCommand::Create, b"NS") => ReplyOutcome::Miss,
-        (_, line) if is_error_line(line) => {
-            ReplyOutcome::Refused(String::from_utf8_lossy(line).into_owned())
-        }
+        (_, line) if is_error_line(line) => refused(line),
         _ => return Err(unspoken(WANTED, input)),
     };
-    Ok(decoder.done(end + 2, outcome))
+    Ok(Part::Last(end + 2, outcome))
 }

@@ -128,11 +128,12 @@ pub(crate) struct ReplyDecoder {
     hits: u32,
     /// The reply's position among the keys of a multiget.
     position: usize,
-    /// Binary: whether the reply continues after the value. Redis: whether the reply's number of
-    /// values has been read.
-    more: bool,
+    /// Whether the reply ends with the current value.
+    is_last_value: bool,
+    /// Redis: whether the reply's number of values has been read.
+    has_count: bool,
     /// Redis: the first error among the replies to a transaction.
-    refusal: Option<String>,
+    refusal: Option<ReplyOutcome>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -141,6 +142,18 @@ enum ReplyStage {
     Line,
     Value,
     AfterValue,
+}
+
+/// What a protocol finds in a reply, outside the bytes of its values.
+enum Part {
+    /// Nothing has wholly arrived.
+    Incomplete,
+    /// This many bytes, after which the reply continues.
+    Inner(usize),
+    /// The head of a value. The decoder's position is just behind the value's key.
+    Value { head_bytes: usize, value_bytes: usize, is_last: bool },
+    /// This many bytes end the reply.
+    Last(usize, ReplyOutcome),
 }
 
 /// The request whose reply is being decoded.
@@ -181,6 +194,54 @@ impl ReplyDecoder {
         asked: &Asked<'_>,
         input: &[u8],
     ) -> Result<Decoded, Trouble> {
+        let mut at = 0;
+        loop {
+            let rest = &input[at..];
+            let taken = match self.stage {
+                ReplyStage::Line => {
+                    let position = self.position;
+                    match self.read_part(protocol, workload, asked, rest)? {
+                        Part::Incomplete => None,
+                        Part::Inner(bytes) => Some(bytes),
+                        Part::Last(bytes, outcome) => return Ok(self.done(at + bytes, outcome)),
+                        Part::Value { head_bytes, value_bytes, is_last } => {
+                            self.is_last_value = is_last;
+                            let wanted = &asked.keys[self.position - 1];
+                            let taken = self.begin_value(
+                                workload,
+                                wanted,
+                                value_bytes,
+                                &rest[head_bytes..],
+                            )?;
+                            if taken.is_none() {
+                                // The head is read again with more input.
+                                self.position = position;
+                            }
+                            taken.map(|taken| head_bytes + taken)
+                        }
+                    }
+                }
+                ReplyStage::Value => self.proceed_value(workload, asked, rest)?,
+                ReplyStage::AfterValue => match self.end_value(protocol, rest)? {
+                    Some(bytes) if self.is_last_value => {
+                        return Ok(self.done(at + bytes, self.found()));
+                    }
+                    taken => taken,
+                },
+            };
+            let Some(taken) = taken else { return Ok(Decoded::More { consumed: at }) };
+            at += taken;
+        }
+    }
+
+    #[inline]
+    fn read_part(
+        &mut self,
+        protocol: Protocol,
+        workload: &Workload,
+        asked: &Asked<'_>,
+        input: &[u8],
+    ) -> Result<Part, Trouble> {
         match protocol {
             Protocol::Text => text::decode(self, workload, asked, input),
             Protocol::Meta => meta::decode(self, workload, asked, input),
@@ -244,45 +305,49 @@ impl ReplyDecoder {
         Ok(Some(taken))
     }
 
-    /// Takes the line end behind a value; the number of bytes taken, or nothing if it is incomplete.
+    /// Takes the line end behind a value, if the protocol has one; the number of bytes taken, or
+    /// nothing if it is incomplete.
     #[inline]
-    fn end_value_line(&mut self, input: &[u8]) -> Result<Option<usize>, Trouble> {
-        if input.len() < 2 {
-            return Ok(None);
-        }
-        if !input.starts_with(b"\r\n") {
-            return Err(unspoken("a line end after the value", input));
-        }
+    fn end_value(&mut self, protocol: Protocol, input: &[u8]) -> Result<Option<usize>, Trouble> {
+        let taken = match input {
+            _ if protocol == Protocol::Binary => 0,
+            [b'\r', b'\n', ..] => 2,
+            [] | [_] => return Ok(None),
+            _ => return Err(unspoken("a line end after the value", input)),
+        };
         self.stage = ReplyStage::Line;
-        Ok(Some(2))
+        Ok(Some(taken))
+    }
+
+    /// The outcome of a read whose values have all arrived.
+    #[inline]
+    fn found(&self) -> ReplyOutcome {
+        if self.hits > 0 { ReplyOutcome::Hit(self.hits) } else { ReplyOutcome::Miss }
     }
 
     /// Ends the current reply and prepares for the next.
     #[inline]
-    fn finish(&mut self, consumed: usize) -> Decoded {
-        let outcome = if self.hits > 0 { ReplyOutcome::Hit(self.hits) } else { ReplyOutcome::Miss };
-        self.done(consumed, outcome)
-    }
-
-    #[inline]
     fn done(&mut self, consumed: usize, outcome: ReplyOutcome) -> Decoded {
-        (self.hits, self.position, self.stage) = (0, 0, ReplyStage::Line);
+        self.stage = ReplyStage::Line;
+        self.hits = 0;
+        self.position = 0;
+        self.has_count = false;
         Decoded::Done { consumed, outcome }
     }
 
-    /// Finds `key` among the requested keys that follow those already returned. Servers reply to a
-    /// multiget in request order and omit missing keys.
+    /// Moves behind `key`, one of the requested keys that follow those already returned. Servers
+    /// reply to a multiget in request order and omit missing keys.
     #[inline]
     fn find_key(
         &mut self,
         workload: &Workload,
         asked: &Asked<'_>,
         key: &[u8],
-    ) -> Result<Wanted, Trouble> {
+    ) -> Result<(), Trouble> {
         while let Some(wanted) = asked.keys.get(self.position) {
             self.position += 1;
             if workload.keys.is(wanted.key, key) {
-                return Ok(*wanted);
+                return Ok(());
             }
         }
         Err(Trouble::Wrong(WrongReply {
@@ -316,15 +381,21 @@ fn stale(workload: &Workload, wanted: &Wanted, what: String, received: &[u8]) ->
     })
 }
 
-/// An increment that did not grow its counter.
-#[cold]
-fn shrunk(workload: &Workload, wanted: &Wanted, value: u64) -> Trouble {
-    Trouble::Wrong(WrongReply {
+/// The outcome of an increment that has returned `value`, which must show that the counter grew.
+fn counted(workload: &Workload, wanted: &Wanted, value: u64) -> Result<ReplyOutcome, Trouble> {
+    if workload.counted(wanted, value) {
+        return Ok(ReplyOutcome::Hit(1));
+    }
+    Err(Trouble::Wrong(WrongReply {
         key: workload.keys.counter_name(wanted.key),
         what: "an increment did not grow the counter".into(),
         expected: format!("above {}", wanted.version),
         received: value.to_string(),
-    })
+    }))
+}
+
+fn refused(words: &[u8]) -> ReplyOutcome {
+    ReplyOutcome::Refused(String::from_utf8_lossy(words).into_owned())
 }
 
 #[cold]
@@ -353,17 +424,7 @@ fn is_error_line(line: &[u8]) -> bool {
 /// Appends `number` in decimal.
 #[inline]
 fn write_decimal(number: u64, out: &mut Vec<u8>) {
-    let mut digits = [0u8; 20];
-    let (mut at, mut rest) = (digits.len(), number);
-    loop {
-        at -= 1;
-        digits[at] = b'0' + (rest % 10) as u8;
-        rest /= 10;
-        if rest == 0 {
-            break;
-        }
-    }
-    out.extend_from_slice(&digits[at..]);
+    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
 /// Reads the decimal number that is all of `digits`.

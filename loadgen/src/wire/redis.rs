@@ -1,8 +1,8 @@
 //! Client side of the Redis protocol, RESP2 and RESP3.
 
 use super::{
-    Asked, Decoded, ReplyDecoder, ReplyOutcome, ReplyStage, Trouble, WireRequest, line_bytes,
-    read_decimal, shrunk, unspoken, write_decimal,
+    Asked, Part, ReplyDecoder, ReplyOutcome, Trouble, WireRequest, counted, line_bytes,
+    read_decimal, refused, unspoken, write_decimal,
 };
 use crate::workload::keys::KEY_BYTES_MAX;
 use crate::workload::mix::WorkloadCommand;
@@ -113,21 +113,20 @@ fn length(bytes: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Decodes a reply. `null` is the protocol version's encoding of nil. See [`ReplyDecoder::next`].
+/// Decodes the next part of a reply. `null` is the protocol version's encoding of nil. See
+/// [`ReplyDecoder::next`].
 #[inline]
-pub(crate) fn decode(
+pub(super) fn decode(
     decoder: &mut ReplyDecoder,
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
     null: &[u8],
-) -> Result<Decoded, Trouble> {
+) -> Result<Part, Trouble> {
     match asked.command {
-        WorkloadCommand::Get | WorkloadCommand::Multiget => {
-            values(decoder, workload, asked, input, null)
-        }
+        WorkloadCommand::Get | WorkloadCommand::Multiget => values(decoder, asked, input, null),
         WorkloadCommand::Transaction => transaction(decoder, asked.keys.len(), input),
-        _ => line(decoder, workload, asked, input),
+        _ => line(workload, asked, input),
     }
 }
 
@@ -135,134 +134,83 @@ pub(crate) fn decode(
 #[inline]
 fn values(
     decoder: &mut ReplyDecoder,
-    workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
     null: &[u8],
-) -> Result<Decoded, Trouble> {
+) -> Result<Part, Trouble> {
     const WANTED: &str = "a string or null for each key";
-    let many = asked.command == WorkloadCommand::Multiget;
-    let mut at = 0;
-    loop {
-        let rest = &input[at..];
-        match decoder.stage {
-            ReplyStage::Line if decoder.position == asked.keys.len() => {
-                decoder.more = false;
-                return Ok(decoder.finish(at));
-            }
-            ReplyStage::Line => {
-                let Some(end) = line_bytes(rest, WANTED)? else {
-                    return Ok(Decoded::More { consumed: at });
-                };
-                let begins = many && !decoder.more;
-                match (&rest[..end], begins) {
-                    ([b'-', words @ ..], _) if decoder.position == 0 => {
-                        return Ok(refused(decoder, words, at + end + 2));
-                    }
-                    ([b'*', count @ ..], true)
-                        if read_decimal(count) == Some(asked.keys.len() as u64) =>
-                    {
-                        decoder.more = true;
-                        at += end + 2;
-                    }
-                    (line, false) if line == null => {
-                        decoder.position += 1;
-                        at += end + 2;
-                    }
-                    ([b'$', digits @ ..], false) => {
-                        let Some(value_bytes) = read_decimal(digits) else {
-                            return Err(unspoken(WANTED, rest));
-                        };
-                        let wanted = asked.keys[decoder.position];
-                        let behind = &rest[end + 2..];
-                        let value_bytes = value_bytes as usize;
-                        match decoder.begin_value(workload, &wanted, value_bytes, behind)? {
-                            Some(taken) => {
-                                decoder.position += 1;
-                                at += end + 2 + taken;
-                            }
-                            None => return Ok(Decoded::More { consumed: at }),
-                        }
-                    }
-                    _ => return Err(unspoken(WANTED, rest)),
-                }
-            }
-            ReplyStage::Value => {
-                let Some(taken) = decoder.proceed_value(workload, asked, rest)? else {
-                    return Ok(Decoded::More { consumed: at });
-                };
-                at += taken;
-            }
-            ReplyStage::AfterValue => {
-                let Some(taken) = decoder.end_value_line(rest)? else {
-                    return Ok(Decoded::More { consumed: at });
-                };
-                at += taken;
-            }
+    let Some(end) = line_bytes(input, WANTED)? else { return Ok(Part::Incomplete) };
+    let head_bytes = end + 2;
+    let begins = asked.command == WorkloadCommand::Multiget && !decoder.has_count;
+    let is_last = decoder.position + 1 == asked.keys.len();
+    match (&input[..end], begins) {
+        ([b'-', words @ ..], _) if decoder.position == 0 => {
+            Ok(Part::Last(head_bytes, refused(words)))
         }
+        ([b'*', count @ ..], true) if read_decimal(count) == Some(asked.keys.len() as u64) => {
+            decoder.has_count = true;
+            Ok(Part::Inner(head_bytes))
+        }
+        (line, false) if line == null => {
+            decoder.position += 1;
+            Ok(if is_last {
+                Part::Last(head_bytes, decoder.found())
+            } else {
+                Part::Inner(head_bytes)
+            })
+        }
+        ([b'$', digits @ ..], false) => {
+            let value_bytes = read_decimal(digits).ok_or_else(|| unspoken(WANTED, input))?;
+            decoder.position += 1;
+            Ok(Part::Value { head_bytes, value_bytes: value_bytes as usize, is_last })
+        }
+        _ => Err(unspoken(WANTED, input)),
     }
-}
-
-fn refused(decoder: &mut ReplyDecoder, words: &[u8], consumed: usize) -> Decoded {
-    decoder.more = false;
-    let words = String::from_utf8_lossy(words).into_owned();
-    decoder.done(consumed, ReplyOutcome::Refused(words))
 }
 
 /// Decodes the reply lines of MULTI, `count` SETs and EXEC, followed by one result per SET. Any
 /// line may be an error; an error from EXEC is the last line.
-fn transaction(decoder: &mut ReplyDecoder, count: usize, input: &[u8]) -> Result<Decoded, Trouble> {
+fn transaction(decoder: &mut ReplyDecoder, count: usize, input: &[u8]) -> Result<Part, Trouble> {
     const WANTED: &str = "+OK, +QUEUED for each set, and an array of +OK";
-    let (exec, mut at) = (count + 1, 0);
-    while let Some(end) = line_bytes(&input[at..], WANTED)? {
-        let (line, place) = (&input[at..at + end], decoder.position);
-        let is_right = match line {
-            [b'-', words @ ..] => {
-                decoder.refusal.get_or_insert_with(|| String::from_utf8_lossy(words).into_owned());
-                true
-            }
-            [b'*', digits @ ..] => place == exec && read_decimal(digits) == Some(count as u64),
-            b"+QUEUED" => (1..exec).contains(&place),
-            b"+OK" => place == 0 || place > exec,
-            _ => false,
-        };
-        if !is_right {
-            return Err(unspoken(WANTED, line));
+    let Some(end) = line_bytes(input, WANTED)? else { return Ok(Part::Incomplete) };
+    let line = &input[..end];
+    let place = decoder.position;
+    let exec = count + 1;
+    let is_right = match line {
+        [b'-', words @ ..] => {
+            decoder.refusal.get_or_insert_with(|| refused(words));
+            true
         }
-        (at, decoder.position) = (at + end + 2, place + 1);
-        if place == exec + count || (place == exec && line[0] == b'-') {
-            let refusal = decoder.refusal.take();
-            return Ok(
-                decoder.done(at, refusal.map_or(ReplyOutcome::Hit(1), ReplyOutcome::Refused))
-            );
-        }
+        [b'*', digits @ ..] => place == exec && read_decimal(digits) == Some(count as u64),
+        b"+QUEUED" => (1..exec).contains(&place),
+        b"+OK" => place == 0 || place > exec,
+        _ => false,
+    };
+    if !is_right {
+        return Err(unspoken(WANTED, line));
     }
-    Ok(Decoded::More { consumed: at })
+    decoder.position += 1;
+    if place == exec + count || (place == exec && line[0] == b'-') {
+        return Ok(Part::Last(end + 2, decoder.refusal.take().unwrap_or(ReplyOutcome::Hit(1))));
+    }
+    Ok(Part::Inner(end + 2))
 }
 
 /// One line that says it all.
-fn line(
-    decoder: &mut ReplyDecoder,
-    workload: &Workload,
-    asked: &Asked<'_>,
-    input: &[u8],
-) -> Result<Decoded, Trouble> {
+fn line(workload: &Workload, asked: &Asked<'_>, input: &[u8]) -> Result<Part, Trouble> {
     use WorkloadCommand::{Create, Delete, Exists, Expire, Incr, Multiset, Set};
     let expected = if matches!(asked.command, Set | Multiset) { "+OK" } else { "a number" };
-    let Some(end) = line_bytes(input, expected)? else {
-        return Ok(Decoded::More { consumed: 0 });
-    };
+    let Some(end) = line_bytes(input, expected)? else { return Ok(Part::Incomplete) };
     let outcome = match (asked.command, &input[..end]) {
         (Set | Multiset, b"+OK") => ReplyOutcome::Hit(1),
         (Delete | Create | Exists | Expire, b":1") => ReplyOutcome::Hit(1),
         (Delete | Create | Exists | Expire, b":0") => ReplyOutcome::Miss,
         (Incr, [b':', digits @ ..]) => match read_decimal(digits) {
-            Some(value) if workload.counted(&asked.keys[0], value) => ReplyOutcome::Hit(1),
-            Some(value) => return Err(shrunk(workload, &asked.keys[0], value)),
+            Some(value) => counted(workload, &asked.keys[0], value)?,
             None => return Err(unspoken(expected, input)),
         },
-        (_, [b'-', words @ ..]) => return Ok(refused(decoder, words, end + 2)),
+        (_, [b'-', words @ ..]) => refused(words),
         _ => return Err(unspoken(expected, input)),
     };
-    Ok(decoder.done(end + 2, outcome))
+    Ok(Part::Last(end + 2, outcome))
 }

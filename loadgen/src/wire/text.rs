@@ -1,8 +1,8 @@
 //! Client side of memcached's classic text commands.
 
 use super::{
-    Asked, Decoded, ReplyDecoder, ReplyOutcome, ReplyStage, Trouble, WireRequest, is_error_line,
-    line_bytes, read_decimal, shrunk, unspoken, write_decimal,
+    Asked, Part, ReplyDecoder, ReplyOutcome, Trouble, WireRequest, counted, is_error_line,
+    line_bytes, read_decimal, refused, unspoken, write_decimal,
 };
 use crate::workload::mix::WorkloadCommand;
 use crate::workload::{Wanted, Workload};
@@ -52,17 +52,17 @@ pub(crate) fn encode(workload: &Workload, request: &WireRequest<'_>, out: &mut V
     out.extend_from_slice(b"\r\n");
 }
 
-/// Decodes a reply. See [`ReplyDecoder::next`].
+/// Decodes the next part of a reply. See [`ReplyDecoder::next`].
 #[inline]
-pub(crate) fn decode(
+pub(super) fn decode(
     decoder: &mut ReplyDecoder,
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
-) -> Result<Decoded, Trouble> {
+) -> Result<Part, Trouble> {
     match asked.command {
         WorkloadCommand::Get | WorkloadCommand::Multiget => values(decoder, workload, asked, input),
-        _ => line(decoder, workload, asked, input),
+        _ => line(workload, asked, input),
     }
 }
 
@@ -73,63 +73,34 @@ fn values(
     workload: &Workload,
     asked: &Asked<'_>,
     input: &[u8],
-) -> Result<Decoded, Trouble> {
+) -> Result<Part, Trouble> {
     const WANTED: &str = "VALUE or END";
-    let mut at = 0;
-    loop {
-        let rest = &input[at..];
-        match decoder.stage {
-            ReplyStage::Line if rest.starts_with(b"VALUE ") => {
-                // The key has a known length, so the line's end is looked for behind it.
-                let key_end = 6 + workload.keys.key_bytes();
-                let Some(tail) = rest.get(key_end..) else {
-                    return match memchr::memchr(b'\n', rest) {
-                        Some(_) => Err(unspoken("a key of the requested length", rest)),
-                        None => Ok(Decoded::More { consumed: at }),
-                    };
-                };
-                let Some(tail_bytes) = line_bytes(tail, WANTED)? else {
-                    return Ok(Decoded::More { consumed: at });
-                };
-                let Some(value_bytes) = value_length(&tail[..tail_bytes]) else {
-                    return Err(unspoken("VALUE <key> <flags> <bytes>", rest));
-                };
-                let position = decoder.position;
-                let wanted = decoder.find_key(workload, asked, &rest[6..key_end])?;
-                let header = key_end + tail_bytes + 2;
-                match decoder.begin_value(workload, &wanted, value_bytes, &rest[header..])? {
-                    Some(taken) => at += header + taken,
-                    None => {
-                        decoder.position = position;
-                        return Ok(Decoded::More { consumed: at });
-                    }
-                }
-            }
-            ReplyStage::Line if rest.starts_with(b"END\r\n") => return Ok(decoder.finish(at + 5)),
-            ReplyStage::Line => {
-                let Some(end) = line_bytes(rest, WANTED)? else {
-                    return Ok(Decoded::More { consumed: at });
-                };
-                if !is_error_line(&rest[..end]) {
-                    return Err(unspoken(WANTED, rest));
-                }
-                let words = String::from_utf8_lossy(&rest[..end]).into_owned();
-                return Ok(decoder.done(at + end + 2, ReplyOutcome::Refused(words)));
-            }
-            ReplyStage::Value => {
-                let Some(taken) = decoder.proceed_value(workload, asked, rest)? else {
-                    return Ok(Decoded::More { consumed: at });
-                };
-                at += taken;
-            }
-            ReplyStage::AfterValue => {
-                let Some(taken) = decoder.end_value_line(rest)? else {
-                    return Ok(Decoded::More { consumed: at });
-                };
-                at += taken;
-            }
-        }
+    if input.starts_with(b"END\r\n") {
+        return Ok(Part::Last(5, decoder.found()));
     }
+    if !input.starts_with(b"VALUE ") {
+        return match line_bytes(input, WANTED)? {
+            None => Ok(Part::Incomplete),
+            Some(end) if is_error_line(&input[..end]) => {
+                Ok(Part::Last(end + 2, refused(&input[..end])))
+            }
+            Some(_) => Err(unspoken(WANTED, input)),
+        };
+    }
+    // The key has a known length, so the line's end is looked for behind it.
+    let key_end = 6 + workload.keys.key_bytes();
+    let Some(tail) = input.get(key_end..) else {
+        return match memchr::memchr(b'\n', input) {
+            Some(_) => Err(unspoken("a key of the requested length", input)),
+            None => Ok(Part::Incomplete),
+        };
+    };
+    let Some(tail_bytes) = line_bytes(tail, WANTED)? else { return Ok(Part::Incomplete) };
+    let Some(value_bytes) = value_length(&tail[..tail_bytes]) else {
+        return Err(unspoken("VALUE <key> <flags> <bytes>", input));
+    };
+    decoder.find_key(workload, asked, &input[6..key_end])?;
+    Ok(Part::Value { head_bytes: key_end + tail_bytes + 2, value_bytes, is_last: false })
 }
 
 /// The length in ` <flags> <bytes>` or ` <flags> <bytes> <cas>`.
@@ -141,21 +112,14 @@ fn value_length(tail: &[u8]) -> Option<usize> {
 }
 
 /// One line that says it all.
-fn line(
-    decoder: &mut ReplyDecoder,
-    workload: &Workload,
-    asked: &Asked<'_>,
-    input: &[u8],
-) -> Result<Decoded, Trouble> {
+fn line(workload: &Workload, asked: &Asked<'_>, input: &[u8]) -> Result<Part, Trouble> {
     let expected = match asked.command {
         WorkloadCommand::Set => "STORED",
         WorkloadCommand::Create => "STORED or NOT_STORED",
         WorkloadCommand::Delete => "DELETED or NOT_FOUND",
         _ => "a number or NOT_FOUND",
     };
-    let Some(end) = line_bytes(input, expected)? else {
-        return Ok(Decoded::More { consumed: 0 });
-    };
+    let Some(end) = line_bytes(input, expected)? else { return Ok(Part::Incomplete) };
     let line = &input[..end];
     let outcome = match (asked.command, line) {
         (WorkloadCommand::Set | WorkloadCommand::Create, b"STORED") => ReplyOutcome::Hit(1),
@@ -163,14 +127,11 @@ fn line(
         (WorkloadCommand::Create, b"NOT_STORED") => ReplyOutcome::Miss,
         (WorkloadCommand::Delete | WorkloadCommand::Incr, b"NOT_FOUND") => ReplyOutcome::Miss,
         (WorkloadCommand::Incr, [b'0'..=b'9', ..]) => match read_decimal(line) {
-            Some(value) if workload.counted(&asked.keys[0], value) => ReplyOutcome::Hit(1),
-            Some(value) => return Err(shrunk(workload, &asked.keys[0], value)),
+            Some(value) => counted(workload, &asked.keys[0], value)?,
             None => return Err(unspoken(expected, input)),
         },
-        (_, line) if is_error_line(line) => {
-            ReplyOutcome::Refused(String::from_utf8_lossy(line).into_owned())
-        }
+        (_, line) if is_error_line(line) => refused(line),
         _ => return Err(unspoken(expected, input)),
     };
-    Ok(decoder.done(end + 2, outcome))
+    Ok(Part::Last(end + 2, outcome))
 }
