@@ -39,7 +39,7 @@ pub(crate) enum LoadCommand {
     /// Find the highest rate that meets an objective: climb, then bisect.
     Saturate(Saturate),
     /// Write every key once.
-    Populate(Whole),
+    Populate(Run),
     /// Read every key once and check its value.
     Verify(Verification),
     /// Show results saved as JSON, optionally as one HTML page.
@@ -59,7 +59,7 @@ pub(crate) struct Common {
     pub output: OutputArgs,
 }
 
-/// Flags of `run`.
+/// Flags of `run` and `populate`.
 #[derive(Debug, Args)]
 #[command(allow_negative_numbers = true)]
 pub(crate) struct Run {
@@ -88,14 +88,6 @@ pub(crate) struct Saturate {
     /// Stop when the rate is known to this precision, in percent.
     #[arg(long, default_value_t = 2.0)]
     pub precision: f64,
-    #[command(flatten)]
-    pub common: Common,
-}
-
-/// Flags of `populate`.
-#[derive(Debug, Args)]
-#[command(allow_negative_numbers = true)]
-pub(crate) struct Whole {
     #[command(flatten)]
     pub common: Common,
 }

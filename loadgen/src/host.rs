@@ -133,19 +133,10 @@ pub(crate) fn date() -> String {
     date_of(now.unwrap_or_default().as_secs())
 }
 
-/// Days are counted in eras of 400 years that begin on the first of March, so that the leap day is
-/// the last of its year.
+/// Formats a Unix time.
 fn date_of(seconds: u64) -> String {
-    let (day, second) = (seconds / 86_400 + 719_468, seconds % 86_400);
-    let (era, day) = (day / 146_097, day % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (month, turn) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-    let (hour, minute) = (second / 3_600, second / 60 % 60);
-    let year = era * 400 + year + turn;
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{:02}Z", second % 60)
+    let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+    humantime::format_rfc3339_seconds(time).to_string()
 }
 
 fn unknown() -> String {

@@ -49,7 +49,7 @@ fn main() -> ExitCode {
         args::LoadCommand::Compare(compare) => compare::run(compare),
         args::LoadCommand::Sweep(sweep) => sweep::run(sweep),
         args::LoadCommand::Saturate(saturate) => saturate::run(saturate),
-        args::LoadCommand::Populate(whole) => run::populate(&whole.common),
+        args::LoadCommand::Populate(run) => run::populate(&run.common),
         args::LoadCommand::Verify(verification) => run::verify(verification),
         args::LoadCommand::Report(report) => report::run(report),
     };

@@ -54,7 +54,7 @@ pub(crate) fn broken(run: &Summary, objectives: &[Objective]) -> Option<String> 
         return Some(format!("{} x {}", fault.count, fault.kind));
     }
     objectives.iter().find_map(|objective| {
-        let span = run.percentile(objective.percentile)?;
+        let span = run.latency.at(objective.percentile)?;
         (span > objective.micros)
             .then(|| format!("{} is {}", percentile(objective.percentile), units::span(span)))
     })

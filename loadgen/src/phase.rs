@@ -18,6 +18,7 @@ use crate::workload::Workload;
 use ringlane_client::discovery::Directory;
 
 /// The outcome of a phase.
+#[derive(Default)]
 pub(crate) struct PhaseOutcome {
     /// Latencies.
     pub recorder: Recorder,
@@ -27,10 +28,10 @@ pub(crate) struct PhaseOutcome {
     pub faults: Faults,
     /// Length of the recording.
     pub window: Duration,
-    /// CPU time of each generator thread.
-    pub generator_cpu: Vec<CpuUse>,
-    /// Fraction of the window each generator thread was busy, 0 to 1.
-    pub generator_busy: Vec<f64>,
+    /// CPU time of all generator threads.
+    pub generator_cpu: CpuUse,
+    /// Fraction of the window the busiest generator thread was busy, 0 to 1.
+    pub generator_busy: f64,
     /// Fraction of the window in which other processes used the CPU of the most affected generator
     /// thread.
     pub generator_waited: f64,
@@ -81,7 +82,7 @@ pub(crate) fn run(
     };
     let mut timeline = Timeline::new(threads);
     let directory = shared.plan.directory.clone();
-    let results = std::thread::scope(|scope| {
+    let (down, results) = std::thread::scope(|scope| {
         scope.spawn(|| directory.watch());
         // However this closure ends, the scope waits for the watching thread.
         let _end = EndWatch(&directory);
@@ -121,7 +122,6 @@ pub(crate) fn run(
             .collect();
         if up == 0 { (Some(faults), results) } else { (None, results) }
     });
-    let (down, results) = results;
     let results: Vec<ThreadResult> = results
         .into_iter()
         .collect::<Result<_, _>>()
@@ -180,27 +180,14 @@ impl Drop for EndWatch<'_> {
 }
 
 fn gather(results: Vec<ThreadResult>, timeline: Vec<Moment>) -> PhaseOutcome {
-    let mut outcome = PhaseOutcome {
-        recorder: Recorder::default(),
-        totals: Totals::default(),
-        faults: Faults::default(),
-        window: Duration::ZERO,
-        generator_cpu: Vec::new(),
-        generator_busy: Vec::new(),
-        generator_waited: 0.0,
-        server_cpu: None,
-        server_busiest: None,
-        unsent: 0,
-        gone: true,
-        timeline,
-    };
+    let mut outcome = PhaseOutcome { gone: true, timeline, ..PhaseOutcome::default() };
     for result in results {
         outcome.recorder.merge(result.recorder);
         outcome.totals.add(result.totals);
         outcome.faults.merge(result.faults);
         outcome.window = outcome.window.max(Duration::from_nanos(result.window_ns));
-        outcome.generator_cpu.push(result.cpu);
-        outcome.generator_busy.push(result.busy);
+        outcome.generator_cpu += result.cpu;
+        outcome.generator_busy = outcome.generator_busy.max(result.busy);
         outcome.generator_waited = outcome.generator_waited.max(result.waited);
         outcome.server_cpu = outcome.server_cpu.or(result.server_cpu);
         outcome.unsent += result.unsent;
@@ -212,6 +199,7 @@ fn gather(results: Vec<ThreadResult>, timeline: Vec<Moment>) -> PhaseOutcome {
 }
 
 /// Merges the threads' seconds, which they may report at different times.
+#[derive(Default)]
 struct Timeline {
     threads: usize,
     moments: Vec<Moment>,
@@ -225,14 +213,7 @@ struct Timeline {
 
 impl Timeline {
     fn new(threads: usize) -> Self {
-        Self {
-            threads,
-            moments: Vec::new(),
-            open: Vec::new(),
-            totals: Totals::default(),
-            faults: Faults::default(),
-            silent: None,
-        }
+        Self { threads, ..Self::default() }
     }
 
     fn add(&mut self, second: SecondCounts, live: &mut impl FnMut(&Moment)) {

@@ -16,50 +16,36 @@ use crate::results::comparison::{Ratios, Spread};
 use crate::wire::Protocol;
 use crate::workload::mix::Mix;
 
-/// One workload to compare servers under.
-#[derive(Clone, Debug)]
+/// One workload to compare servers under: a line of the file.
+#[derive(Clone, Debug, Parser)]
+#[command(no_binary_name = true, disable_help_flag = true)]
 pub(crate) struct Row {
     /// Its name.
     pub name: String,
+    /// The generator.
+    #[command(flatten)]
+    pub target: args::TargetArgs,
     /// The workload.
+    #[command(flatten)]
     pub workload: args::WorkloadArgs,
     /// The load.
+    #[command(flatten)]
     pub load: args::Load,
-    /// The generator.
-    pub target: args::TargetArgs,
     /// Only servers on unix sockets, instead of only those on TCP.
+    #[arg(long = "unix")]
     pub over_unix: bool,
     /// Instead of other servers: the first server against itself in this protocol.
+    #[arg(long, value_enum)]
     pub against_protocol: Option<Protocol>,
     /// Instead of other servers: the first server against itself with this mix of commands.
+    #[arg(long, conflicts_with = "against_protocol")]
     pub against_mix: Option<Mix>,
     /// The server whose peak a rate in percent refers to.
+    #[arg(long)]
     pub peak_of: Option<String>,
     /// The goals.
+    #[arg(long = "goal", value_name = "GOAL")]
     pub goals: Vec<Goal>,
-}
-
-/// A line of the file.
-#[derive(Debug, Parser)]
-#[command(no_binary_name = true, disable_help_flag = true)]
-struct Line {
-    name: String,
-    #[command(flatten)]
-    target: args::TargetArgs,
-    #[command(flatten)]
-    workload: args::WorkloadArgs,
-    #[command(flatten)]
-    load: args::Load,
-    #[arg(long)]
-    unix: bool,
-    #[arg(long, value_enum)]
-    against_protocol: Option<Protocol>,
-    #[arg(long, conflicts_with = "against_protocol")]
-    against_mix: Option<Mix>,
-    #[arg(long)]
-    peak_of: Option<String>,
-    #[arg(long)]
-    goal: Vec<Goal>,
 }
 
 /// A goal for a ratio, spelled `cpu:pogocache<=0.90`. A `*` at the end of the server's name matches
@@ -175,26 +161,15 @@ pub(crate) fn read(path: &Path, compare: &args::Compare) -> Result<Vec<Row>, Err
         let wrong =
             |words: String| Error::Setup(format!("{}:{}: {words}", path.display(), number + 1));
         let words = words(line).map_err(wrong)?;
-        let line = Line::try_parse_from(words).map_err(|error| wrong(error.to_string()))?;
-        if compare.only.as_ref().is_some_and(|only| !line.name.contains(only.as_str())) {
+        let mut row = Row::try_parse_from(words).map_err(|error| wrong(error.to_string()))?;
+        if compare.only.as_ref().is_some_and(|only| !row.name.contains(only.as_str())) {
             continue;
         }
-        let protocol = line.target.protocol;
-        rows.push(Row {
-            name: line.name,
-            workload: line.workload,
-            load: args::Load {
-                seconds: compare.common.load.seconds,
-                warmup: compare.common.load.warmup,
-                ..line.load
-            },
-            target: args::TargetArgs { protocol, ..compare.common.target.clone() },
-            over_unix: line.unix,
-            against_protocol: line.against_protocol,
-            against_mix: line.against_mix,
-            peak_of: line.peak_of,
-            goals: line.goal,
-        });
+        row.load.seconds = compare.common.load.seconds;
+        row.load.warmup = compare.common.load.warmup;
+        row.target =
+            args::TargetArgs { protocol: row.target.protocol, ..compare.common.target.clone() };
+        rows.push(row);
     }
     Ok(rows)
 }
@@ -253,7 +228,7 @@ mod tests {
             let text = std::fs::read_to_string(&path).expect(&path);
             let mut rows = 0;
             for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-                let line = Line::try_parse_from(words(line).unwrap()).expect(line);
+                let line = Row::try_parse_from(words(line).unwrap()).expect(line);
                 assert!(crate::run::workload(&line.workload).is_ok(), "{}", line.name);
                 rows += 1;
             }
@@ -264,9 +239,9 @@ mod tests {
     #[test]
     fn lines_of_a_table_are_command_lines() {
         let line = words("'get' --closed --mix get=1 -p 64 --goal p99:*<=0.8 --unix").unwrap();
-        let line = Line::try_parse_from(line).unwrap();
-        assert!(line.unix && line.load.closed && line.load.pipeline == 64);
-        assert_eq!(line.goal[0].metric, Metric::P99);
-        assert!(Line::try_parse_from(["x", "--no-such"]).is_err());
+        let line = Row::try_parse_from(line).unwrap();
+        assert!(line.over_unix && line.load.closed && line.load.pipeline == 64);
+        assert_eq!(line.goals[0].metric, Metric::P99);
+        assert!(Row::try_parse_from(["x", "--no-such"]).is_err());
     }
 }

@@ -228,9 +228,6 @@ impl Summary {
             system: cpu.system_ns / 1e3 / totals.replies as f64,
             cpus: cpu.total_ns / 1e9 / seconds,
         };
-        let mut generator = crate::process::CpuUse::default();
-        outcome.generator_cpu.iter().for_each(|&cpu| generator += cpu);
-        let generator_busy = outcome.generator_busy.iter().copied().fold(0.0, f64::max);
         Self {
             name: name.into(),
             group: String::new(),
@@ -245,11 +242,11 @@ impl Summary {
             service_time: Percentiles::of(&all.service),
             classes,
             server_cpu: outcome.server_cpu.map(cpu),
-            generator_cpu: cpu(generator),
-            generator_busy,
+            generator_cpu: cpu(outcome.generator_cpu),
+            generator_busy: outcome.generator_busy,
             generator_waited: outcome.generator_waited,
             generator_limit: generator_limit(
-                generator_busy,
+                outcome.generator_busy,
                 outcome.generator_waited,
                 outcome.server_busiest,
             ),
@@ -283,11 +280,6 @@ impl Summary {
             Some(rate) if !self.name.ends_with("/s") => format!("{} at {rate:.0}/s", self.name),
             _ => self.name.clone(),
         }
-    }
-
-    /// A latency at a percentile that [`Percentiles`] names, in microseconds.
-    pub(crate) fn percentile(&self, percentile: f64) -> Option<f64> {
-        self.latency.at(percentile)
     }
 }
 

@@ -43,18 +43,8 @@ impl WorkloadCommand {
         WorkloadCommand::Create,
     ];
 
-    /// Those a mix may name.
-    pub(crate) const MIXED: [WorkloadCommand; 9] = [
-        WorkloadCommand::Get,
-        WorkloadCommand::Set,
-        WorkloadCommand::Delete,
-        WorkloadCommand::Incr,
-        WorkloadCommand::Multiget,
-        WorkloadCommand::Exists,
-        WorkloadCommand::Expire,
-        WorkloadCommand::Multiset,
-        WorkloadCommand::Transaction,
-    ];
+    /// Those a mix may name: all but the last.
+    pub(crate) const MIXED: [WorkloadCommand; 9] = *Self::ALL.first_chunk().expect("there are ten");
 
     /// The name used in flags and reports.
     pub(crate) const fn name(self) -> &'static str {
