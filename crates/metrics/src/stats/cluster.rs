@@ -286,18 +286,13 @@ pub(super) fn health(health: Health) -> &'static str {
 /// The worst state of all cores' breakers for a node.
 pub(super) fn breaker(cores: &[CoreStats], node: NodeKey) -> Option<&'static str> {
     let states = cores.iter().filter_map(|core| core.cluster.as_deref());
-    let mut states = states.flat_map(|core| &core.breakers).filter(|(key, _)| *key == node);
-    let first = states.next()?.1;
-    let rank = |state| match state {
+    let states = states.flat_map(|core| &core.breakers).filter(|(key, _)| *key == node);
+    let worst = states.map(|(_, state)| *state).max_by_key(|state| match state {
         BreakerState::Closed => 0,
         BreakerState::HalfOpen => 1,
         BreakerState::Open => 2,
-    };
-    let worst = states.map(|(_, state)| *state).fold(first, |a, b| match rank(a) < rank(b) {
-        true => b,
-        false => a,
     });
-    Some(match worst {
+    Some(match worst? {
         BreakerState::Closed => "closed",
         BreakerState::HalfOpen => "half-open",
         BreakerState::Open => "open",

@@ -30,8 +30,8 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         version = ringlane_protocol::VERSION,
         libevent = "none",
         pointer_size = usize::BITS,
-        rusage_user = Micros(process.user),
-        rusage_system = Micros(process.system),
+        rusage_user = Seconds(process.user),
+        rusage_system = Seconds(process.system),
         max_connections = snapshot.connections_max(),
         curr_connections = curr_connections,
         total_connections = conn.total_connections,
@@ -126,9 +126,9 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
 }
 
 /// Seconds with six decimals.
-struct Micros(Duration);
+pub(super) struct Seconds(pub(super) Duration);
 
-impl fmt::Display for Micros {
+impl fmt::Display for Seconds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{:06}", self.0.as_secs(), self.0.subsec_micros())
     }

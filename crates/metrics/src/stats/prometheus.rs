@@ -7,6 +7,7 @@
 
 use std::fmt::{Display, Write};
 
+use super::general::Seconds;
 use super::kind::Kind;
 use super::status::{State, Status};
 use super::{ConnectionCounters, CoreStats, MessageCounters, Snapshot, classes, hot_keys};
@@ -48,22 +49,35 @@ struct Page {
 }
 
 impl Page {
-    /// Opens a family; its samples must follow.
-    fn family(&mut self, name: &str, kind: Kind, help: &str) {
-        let (kind, total) = match kind {
-            Kind::Counter => ("counter", "_total"),
-            Kind::Gauge => ("gauge", ""),
+    /// Opens a family, and returns the full name of its samples, which must follow.
+    fn open_family(&mut self, name: &str, kind: Kind, help: &str) -> String {
+        let (name, kind) = match kind {
+            Kind::Counter => (format!("ringlane_{name}_total"), "counter"),
+            Kind::Gauge => (format!("ringlane_{name}"), "gauge"),
         };
         let help = help.replace('\\', "\\\\").replace('\n', " ");
-        self.line(format_args!("# HELP ringlane_{name}{total} {help}"));
-        self.line(format_args!("# TYPE ringlane_{name}{total} {kind}"));
+        self.line(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}"));
+        name
     }
 
     /// A family with one sample and no labels.
     fn single(&mut self, name: &str, kind: Kind, help: &str, value: impl Display) {
-        self.family(name, kind, help);
-        let total = if kind == Kind::Counter { "_total" } else { "" };
-        self.line(format_args!("ringlane_{name}{total} {value}"));
+        let name = self.open_family(name, kind, help);
+        self.line(format_args!("{name} {value}"));
+    }
+
+    /// A family whose samples are labels and a value.
+    fn family(
+        &mut self,
+        name: &str,
+        kind: Kind,
+        help: &str,
+        samples: impl IntoIterator<Item = (String, impl Display)>,
+    ) {
+        let name = self.open_family(name, kind, help);
+        for (labels, value) in samples {
+            self.line(format_args!("{name}{{{labels}}} {value}"));
+        }
     }
 
     fn line(&mut self, line: std::fmt::Arguments<'_>) {
@@ -71,15 +85,20 @@ impl Page {
     }
 }
 
+/// One label of a sample, with its value escaped.
+fn label(name: &str, value: impl Display) -> String {
+    format!("{name}=\"{}\"", value.to_string().replace('\\', "\\\\").replace('"', "\\\""))
+}
+
 /// Facts about the whole node.
 fn node(snapshot: &Snapshot<'_>, page: &mut Page) {
     let Snapshot { process, config, .. } = snapshot;
-    page.family("info", Kind::Gauge, "Version and eviction policy.");
-    page.line(format_args!(
-        "ringlane_info{{version=\"{}\",eviction=\"{}\"}} 1",
+    let labels = format!(
+        "version=\"{}\",eviction=\"{}\"",
         env!("CARGO_PKG_VERSION"),
         config.eviction.name()
-    ));
+    );
+    page.family("info", Kind::Gauge, "Version and eviction policy.", [(labels, 1)]);
     let mut gauge = |name: &str, help, value: u64| page.single(name, Kind::Gauge, help, value);
     gauge("cores", "Cores of this node.", snapshot.cores.len() as u64);
     gauge("connections", "Open connections.", snapshot.sum(|core| core.curr_connections));
@@ -132,11 +151,13 @@ fn node(snapshot: &Snapshot<'_>, page: &mut Page) {
 
 fn state(snapshot: &Snapshot<'_>, page: &mut Page) {
     let current = Status::of(snapshot).state;
-    page.family("state", Kind::Gauge, "1 for the current state of the node or its cluster.");
-    for state in State::ALL {
-        let (name, is_current) = (state.name(), u8::from(state == current));
-        page.line(format_args!("ringlane_state{{state=\"{name}\"}} {is_current}"));
-    }
+    let states = State::ALL.map(|state| (label("state", state.name()), u8::from(state == current)));
+    page.family(
+        "state",
+        Kind::Gauge,
+        "1 for the current state of the node or its cluster.",
+        states,
+    );
 }
 
 /// Totals of all cores.
@@ -173,12 +194,10 @@ fn totals(snapshot: &Snapshot<'_>, page: &mut Page) {
     let age = snapshot.cores.iter().map(|core| core.dirty_age).max().unwrap_or_default();
     let help = "Time that the oldest write to a backed key has waited for the database.";
     page.single("dirty_age_seconds", Kind::Gauge, help, Seconds(age));
-    page.family("database_items", Kind::Gauge, "Live items of the database.");
-    for database in Database::all().take(snapshot.config.limits().databases.into()) {
-        let items = snapshot.database_keys(database).all;
-        let number = database.number();
-        page.line(format_args!("ringlane_database_items{{database=\"{number}\"}} {items}"));
-    }
+    let databases = Database::all().take(snapshot.config.limits().databases.into());
+    let items =
+        databases.map(|it| (label("database", it.number()), snapshot.database_keys(it).all));
+    page.family("database_items", Kind::Gauge, "Live items of the database.", items);
 }
 
 /// memcached's name, unless it would read badly before `_total`.
@@ -201,22 +220,16 @@ fn per_command(snapshot: &Snapshot<'_>, page: &mut Page) {
     ];
     let commands = snapshot.commands();
     let stats = commands.commands();
+    let labels = |command: &CommandTotals| {
+        format!("protocol=\"{}\",command=\"{}\"", command.protocol, command.name.to_lowercase())
+    };
     for (name, help, stat) in STATS {
-        page.family(&format!("command_{name}"), Kind::Counter, help);
-        for command in &stats {
-            let (protocol, value) = (command.protocol, stat(command));
-            let command = command.name.to_lowercase();
-            page.line(format_args!(
-                "ringlane_command_{name}_total{{protocol=\"{protocol}\",command=\"{command}\"}} \
-                 {value}"
-            ));
-        }
+        let samples = stats.iter().map(|command| (labels(command), stat(command)));
+        page.family(&format!("command_{name}"), Kind::Counter, help, samples);
     }
     commands.refusals.each(|name, help, value| page.single(name, Kind::Counter, help, value));
-    page.family("errors", Kind::Counter, "Error replies by error code.");
-    for (code, count) in commands.errors() {
-        page.line(format_args!("ringlane_errors_total{{code=\"{code}\"}} {count}"));
-    }
+    let errors = commands.errors().map(|(code, count)| (label("code", code), count));
+    page.family("errors", Kind::Counter, "Error replies by error code.", errors);
 }
 
 /// Per-core metrics.
@@ -245,30 +258,19 @@ fn per_core(snapshot: &Snapshot<'_>, page: &mut Page) {
             core.served_requests
         }),
     ];
-    for (name, kind, help, stat) in STATS {
-        core_family(snapshot, page, (name, kind, help), stat);
-    }
-    let busy = ("busy_seconds", Counter, "Time the core's thread spent working.");
-    core_family(snapshot, page, busy, |core| Seconds(core.busy));
-    let idle = ("idle_seconds", Counter, "Time the core's thread waited, polling included.");
-    core_family(snapshot, page, idle, |core| Seconds(core.idle));
-}
-
-fn core_family<V: Display>(
-    snapshot: &Snapshot<'_>,
-    page: &mut Page,
-    (name, kind, help): (&str, Kind, &str),
-    stat: impl Fn(&CoreStats) -> V,
-) {
-    page.family(&format!("core_{name}"), kind, help);
-    let total = if kind == Kind::Counter { "_total" } else { "" };
-    for (number, core) in snapshot.cores.iter().enumerate() {
+    let cores = snapshot.cores.iter().enumerate().map(|(number, core)| {
         let cpu = snapshot.config.cpus.get(number).copied().unwrap_or_default();
-        let value = stat(core);
-        page.line(format_args!(
-            "ringlane_core_{name}{total}{{core=\"{number}\",cpu=\"{cpu}\"}} {value}"
-        ));
+        (format!("core=\"{number}\",cpu=\"{cpu}\""), core)
+    });
+    for (name, kind, help, stat) in STATS {
+        let samples = cores.clone().map(|(labels, core)| (labels, stat(core)));
+        page.family(&format!("core_{name}"), kind, help, samples);
     }
+    let busy = cores.clone().map(|(labels, core)| (labels, Seconds(core.busy)));
+    page.family("core_busy_seconds", Counter, "Time the core's thread spent working.", busy);
+    let idle = cores.map(|(labels, core)| (labels, Seconds(core.idle)));
+    let help = "Time the core's thread waited, polling included.";
+    page.family("core_idle_seconds", Counter, help, idle);
 }
 
 /// Metrics for each slab class that has pages.
@@ -293,25 +295,13 @@ fn per_class(snapshot: &Snapshot<'_>, page: &mut Page) {
             class.reclaimed
         }),
     ];
-    let classes = classes::merged(snapshot);
+    let mut classes = classes::merged(snapshot);
+    classes.retain(|class| class.total_pages > 0);
+    let labels = |class: &ClassStats| {
+        format!("class=\"{}\",chunk_bytes=\"{}\"", class.class, class.chunk_size)
+    };
     for (name, kind, help, stat) in STATS {
-        page.family(&format!("class_{name}"), kind, help);
-        let total = if kind == Counter { "_total" } else { "" };
-        for class in classes.iter().filter(|class| class.total_pages > 0) {
-            let (number, chunk_bytes, value) = (class.class, class.chunk_size, stat(class));
-            page.line(format_args!(
-                "ringlane_class_{name}{total}{{class=\"{number}\",chunk_bytes=\"{chunk_bytes}\"}} \
-                 {value}"
-            ));
-        }
-    }
-}
-
-/// A duration in seconds, Prometheus' unit.
-struct Seconds(std::time::Duration);
-
-impl Display for Seconds {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}.{:06}", self.0.as_secs(), self.0.subsec_micros())
+        let samples = classes.iter().map(|class| (labels(class), stat(class)));
+        page.family(&format!("class_{name}"), kind, help, samples);
     }
 }

@@ -1,25 +1,20 @@
 //! `stats settings`: the configuration under memcached's names, followed by Ringlane's own.
 
-use std::fmt::{self, Write};
-
 use super::{Emit, Snapshot, emit};
 use ringlane_config::values::printable;
 use ringlane_protocol::prefixes::PREFIX_DELIMITER;
 use ringlane_shard::Eviction;
+
+/// What memcached shows for a setting that is not given.
+const NULL: &str = "NULL";
 
 /// Renders all settings. Those without meaning here have the value for "off".
 #[expect(clippy::too_many_lines, reason = "one row per setting")]
 pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     let config = snapshot.config;
     let knobs = snapshot.knobs;
-    let mut listen = String::new();
-    for address in &config.listen {
-        let comma = if listen.is_empty() { "" } else { "," };
-        write!(listen, "{comma}{address}").expect("a string takes everything");
-    }
-    for address in &config.further_addresses {
-        write!(listen, ",{address}").expect("a string takes everything");
-    }
+    let mut listen = Vec::from_iter(config.listen.iter().map(ToString::to_string)).join(",");
+    listen.extend(config.further_addresses.iter().map(|address| format!(",{address}")));
     let oldest = match snapshot.flushed_at.as_millis() {
         0 => 0,
         _ => snapshot
@@ -34,11 +29,11 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         maxconns = snapshot.connections_max(),
         tcpport = if config.listen.is_empty() { 0 } else { config.port },
         udpport = 0,
-        inter = Given((!listen.is_empty()).then_some(&listen)),
+        inter = if listen.is_empty() { NULL } else { &listen },
         verbosity = snapshot.verbosity,
         oldest = oldest,
         evictions = on(config.eviction != Eviction::None),
-        domain_socket = Given(config.unix_socket.as_ref().map(|socket| printable(&socket.path.to_string_lossy()))),
+        domain_socket = config.unix_socket.as_ref().map_or(NULL.into(), |socket| printable(&socket.path.to_string_lossy())),
         umask = format_args!("{umask:o}"),
         shutdown_command = yes(config.permissions.shutdown),
         growth_factor = "1.25",
@@ -58,7 +53,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         hashpower_init = 0,
         slab_reassign = "yes",
         slab_automove = knobs.automove,
-        slab_automove_ratio = Hundredths(knobs.automove_ratio_hundredths),
+        slab_automove_ratio = hundredths(knobs.automove_ratio_hundredths),
         slab_automove_window = knobs.automove_window,
         slab_chunk_max = 524_288,
         lru_crawler = yes(knobs.crawler),
@@ -72,8 +67,8 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         lru_segmented = yes(knobs.segmented),
         hot_lru_pct = knobs.hot_percent,
         warm_lru_pct = knobs.warm_percent,
-        hot_max_factor = Hundredths(knobs.hot_age_hundredths),
-        warm_max_factor = Hundredths(knobs.warm_age_hundredths),
+        hot_max_factor = hundredths(knobs.hot_age_hundredths),
+        warm_max_factor = hundredths(knobs.warm_age_hundredths),
         temp_lru = yes(knobs.temporary_ttl.is_some()),
         temporary_ttl = knobs.temporary_ttl.unwrap_or(61),
         idle_timeout = snapshot.idle_timeout_seconds(),
@@ -82,7 +77,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         read_buf_mem_limit = 0,
         track_sizes = "no",
         inline_ascii_response = "no",
-        slab_automove_freeratio = Thousandths(knobs.automove_free_ratio_myriadths / 10),
+        slab_automove_freeratio = thousandths(knobs.automove_free_ratio_myriadths / 10),
         ssl_enabled = yes(config.tls.is_some()),
         num_napi_ids = "(null)",
         memory_file = "(null)",
@@ -110,32 +105,12 @@ fn on(is: bool) -> &'static str {
     if is { "on" } else { "off" }
 }
 
-/// A value, or memcached's `NULL`.
-struct Given<T>(Option<T>);
-
-impl<T: fmt::Display> fmt::Display for Given<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
-            Some(value) => value.fmt(f),
-            None => f.write_str("NULL"),
-        }
-    }
-}
-
 /// A number with two decimals.
-struct Hundredths(u32);
-
-impl fmt::Display for Hundredths {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{:02}", self.0 / 100, self.0 % 100)
-    }
+fn hundredths(count: u32) -> String {
+    format!("{}.{:02}", count / 100, count % 100)
 }
 
 /// A number with three decimals.
-struct Thousandths(u32);
-
-impl fmt::Display for Thousandths {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{:03}", self.0 / 1000, self.0 % 1000)
-    }
+fn thousandths(count: u32) -> String {
+    format!("{}.{:03}", count / 1000, count % 1000)
 }

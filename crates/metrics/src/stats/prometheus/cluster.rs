@@ -1,7 +1,7 @@
 //! The Prometheus families of a cluster node, `ringlane_cluster_*`. Member metrics reflect this
 //! node's view.
 
-use super::{Page, Seconds};
+use super::{Page, Seconds, label};
 use crate::stats::cluster::cluster_stats::STATS;
 use crate::stats::cluster::{arriving_share, breaker, health, replication_lag, sum};
 use crate::stats::kind::Kind;
@@ -37,53 +37,39 @@ pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
 fn members(view: &ClusterView, page: &mut Page) {
     let help = "Membership changes since the cluster was bootstrapped; 0 without a cluster.";
     page.single("cluster_epoch", Kind::Gauge, help, view.epoch);
-    page.family("cluster_members", Kind::Gauge, "Cluster members by state.");
-    for state in [Health::Alive, Health::Suspect, Health::Dead] {
+    let members = [Health::Alive, Health::Suspect, Health::Dead].map(|state| {
         let count = on_roster(view).filter(|(member, _)| member.health == state).count();
-        page.line(format_args!("ringlane_cluster_members{{state=\"{}\"}} {count}", health(state)));
-    }
+        (label("state", health(state)), count)
+    });
+    page.family("cluster_members", Kind::Gauge, "Cluster members by state.", members);
     let unsettled = on_roster(view).filter(|(member, _)| member.settled < view.epoch).count();
     let help = "Members not yet in sync after the last membership change.";
     page.single("cluster_members_unsettled", Kind::Gauge, help, unsettled);
 }
 
 fn per_member(snapshot: &Snapshot<'_>, view: &ClusterView, page: &mut Page) {
-    page.family("cluster_member_share", Kind::Gauge, "Share of the keys that a member owns.");
-    for (member, share) in on_roster(view) {
-        let node = Label(&member.id);
-        page.line(format_args!("ringlane_cluster_member_share{{node=\"{node}\"}} {share:.4}"));
-    }
+    let node = |member: &MemberStatus| label("node", &member.id);
+    let shares = on_roster(view).map(|(member, share)| (node(member), format!("{share:.4}")));
+    page.family(
+        "cluster_member_share",
+        Kind::Gauge,
+        "Share of the keys that a member owns.",
+        shares,
+    );
+    let skews = on_roster(view).filter_map(|(member, _)| {
+        Some((node(member), format!("{:.3}", member.clock_skew_millis? as f64 / 1000.0)))
+    });
     let help = "How far a member's system clock is ahead of the cluster time.";
-    page.family("cluster_clock_skew_seconds", Kind::Gauge, help);
-    for (member, _) in on_roster(view) {
-        if let Some(millis) = member.clock_skew_millis {
-            let (node, skew) = (Label(&member.id), millis as f64 / 1000.0);
-            page.line(format_args!(
-                "ringlane_cluster_clock_skew_seconds{{node=\"{node}\"}} {skew:.3}"
-            ));
-        }
-    }
+    page.family("cluster_clock_skew_seconds", Kind::Gauge, help, skews);
+    let breakers = on_roster(view).filter_map(|(member, _)| {
+        Some((node(member), u8::from(breaker(snapshot.cores, member.key)? != "closed")))
+    });
     let help = "1 while a circuit breaker from this node to the peer is not closed.";
-    page.family("cluster_breaker_open", Kind::Gauge, help);
-    for (member, _) in on_roster(view) {
-        if let Some(state) = breaker(snapshot.cores, member.key) {
-            let (node, is_open) = (Label(&member.id), u8::from(state != "closed"));
-            page.line(format_args!("ringlane_cluster_breaker_open{{node=\"{node}\"}} {is_open}"));
-        }
-    }
+    page.family("cluster_breaker_open", Kind::Gauge, help, breakers);
 }
 
 /// The members on the roster with their shares.
 fn on_roster(view: &ClusterView) -> impl Iterator<Item = (&MemberStatus, f64)> {
     let members = view.members.iter().zip(view.shares.iter().copied());
     members.filter(|(member, _)| member.weight.is_some())
-}
-
-/// A label value, escaped for use between quotes.
-struct Label<'a>(&'a str);
-
-impl std::fmt::Display for Label<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0.replace('\\', "\\\\").replace('"', "\\\""))
-    }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Page, Seconds};
+use super::{Page, Seconds, label};
 use crate::latency::LatencyHistogram;
 use crate::stats::kind::Kind;
 use crate::stats::latency::{by_command, loops};
@@ -35,14 +35,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, page: &mut Page) {
     page.line(format_args!("# TYPE {NAME} histogram"));
     for ((protocol, command), times) in series {
         let labels = format!("protocol=\"{protocol}\",command=\"{command}\"");
-        for bound in BOUNDS {
-            let (seconds, calls) = (bound as f64 / 1e6, times.calls_below(bound));
-            page.line(format_args!("{NAME}_bucket{{{labels},le=\"{seconds}\"}} {calls}"));
-        }
-        let (calls, sum) = (times.calls(), Seconds(Duration::from_micros(times.sum_micros())));
-        page.line(format_args!("{NAME}_bucket{{{labels},le=\"+Inf\"}} {calls}"));
-        page.line(format_args!("{NAME}_sum{{{labels}}} {sum}"));
-        page.line(format_args!("{NAME}_count{{{labels}}} {calls}"));
+        histogram(NAME, &labels, &BOUNDS, &times, page);
     }
     let help = "Calls that were not timed because too many were in flight.";
     page.single("untimed_calls", Kind::Counter, help, snapshot.sum(|core| core.latency.untimed));
@@ -56,35 +49,41 @@ fn render_loops(cores: &[CoreStats], page: &mut Page) {
     for (name, help, times) in loops::histograms(cores) {
         let name = format!("ringlane_{name}_duration_seconds");
         page.line(format_args!("# HELP {name} {help}\n# TYPE {name} histogram"));
-        for bound in LOOP_BOUNDS {
-            let (seconds, count) = (bound as f64 / 1e6, times.calls_below(bound));
-            page.line(format_args!("{name}_bucket{{le=\"{seconds}\"}} {count}"));
-        }
-        let (count, sum) = (times.calls(), Seconds(Duration::from_micros(times.sum_micros())));
-        page.line(format_args!("{name}_bucket{{le=\"+Inf\"}} {count}"));
-        page.line(format_args!("{name}_sum {sum}\n{name}_count {count}"));
+        histogram(&name, "", &LOOP_BOUNDS, &times, page);
     }
     let helps =
         ["Time that the cores were off their CPUs.", "Time that the cores polled for work."];
     for ((name, time), help) in loops::idle_times(cores).into_iter().zip(helps) {
         page.single(&format!("{name}_seconds"), Kind::Counter, help, Seconds(time));
     }
-    page.family(
-        "stalls",
-        Kind::Counter,
-        "Event-loop stalls: times that a core served no client for 2 ms or more.",
-    );
-    for (cause, count) in loops::stalls(cores) {
-        page.line(format_args!("ringlane_stalls_total{{cause=\"{cause}\"}} {count}"));
-    }
+    let help = "Event-loop stalls: times that a core served no client for 2 ms or more.";
+    let stalls = loops::stalls(cores).map(|(cause, count)| (label("cause", cause), count));
+    page.family("stalls", Kind::Counter, help, stalls);
     if let Some((stall, _)) = loops::longest_stall(cores) {
-        page.family("longest_stall_seconds", Kind::Gauge, "The longest stall, with its cause.");
-        let (cause, time) = (stall.cause.name(), Duration::from_micros(stall.micros.into()));
-        page.line(format_args!(
-            "ringlane_longest_stall_seconds{{cause=\"{cause}\"}} {}",
-            Seconds(time)
-        ));
+        let time = Seconds(Duration::from_micros(stall.micros.into()));
+        let help = "The longest stall, with its cause.";
+        page.family(
+            "longest_stall_seconds",
+            Kind::Gauge,
+            help,
+            [(label("cause", stall.cause.name()), time)],
+        );
     }
+}
+
+/// Renders the buckets, the sum and the count of one series, whose `labels` may be empty.
+fn histogram(name: &str, labels: &str, bounds: &[u64], times: &LatencyHistogram, page: &mut Page) {
+    let comma = if labels.is_empty() { "" } else { "," };
+    for &bound in bounds {
+        let seconds = bound as f64 / 1e6;
+        let calls = times.calls_below(bound);
+        page.line(format_args!("{name}_bucket{{{labels}{comma}le=\"{seconds}\"}} {calls}"));
+    }
+    let calls = times.calls();
+    page.line(format_args!("{name}_bucket{{{labels}{comma}le=\"+Inf\"}} {calls}"));
+    let labels = if labels.is_empty() { String::new() } else { format!("{{{labels}}}") };
+    let sum = Seconds(Duration::from_micros(times.sum_micros()));
+    page.line(format_args!("{name}_sum{labels} {sum}\n{name}_count{labels} {calls}"));
 }
 
 #[cfg(test)]
