@@ -6,9 +6,9 @@
 //! request, so it cannot be altered, replayed or used with another node. Rejected alternative:
 //! sending the key itself, which an eavesdropper could read.
 
-use std::fmt::Write;
 use std::time::Duration;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ringlane_cluster_types::keys::{AuthKey, RotationRound};
 use ringlane_types::time::Instant;
 
@@ -144,16 +144,9 @@ fn name_of(round: RotationRound) -> &'static str {
 
 /// An id as a part of a path.
 fn escaped(id: &str) -> String {
-    let mut text = String::new();
-    for byte in id.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b':' => {
-                text.push(byte.into());
-            }
-            byte => write!(text, "%{byte:02X}").expect("a string takes everything"),
-        }
-    }
-    text
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b':');
+    utf8_percent_encode(id, ESCAPED).collect()
 }
 
 fn unescaped(text: &str) -> Option<String> {
