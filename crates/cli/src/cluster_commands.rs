@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use clap::{Args, Subcommand};
+use ringlane_admin::steering::SteeringCommand;
 use ringlane_cluster::manager::SKEW_WARNING_MILLIS;
 use ringlane_metrics::stats::json::is_number;
 use ringlane_ring::{Ring, RingHash, RingNode, RingParameters};
@@ -134,8 +135,8 @@ pub fn inquire(mut inquiry: Inquiry) -> Result<String, CliError> {
         Inquiry::Drain(order) => steering::drain(&order),
         Inquiry::Finalize(order) => steering::finalize(&order),
         Inquiry::Forget(order) => steering::forget(&order),
-        Inquiry::Promote(order) => steering::promote(&order),
-        Inquiry::Reweight { order, weight } => steering::reweight(&order, weight),
+        Inquiry::Promote(order) => order.give(SteeringCommand::Promote),
+        Inquiry::Reweight { order, weight } => order.give(SteeringCommand::Reweight(weight)),
         Inquiry::RotateKey(rotation) => rotation::rotate(&rotation),
         Inquiry::Ring { target, keys } => Cluster::ask(target.port())?.places(&keys, target.json),
     }

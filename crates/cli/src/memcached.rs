@@ -21,19 +21,22 @@ use super::settings::{Settings, row};
 pub struct MemcachedFlags {
     /// Accepted if it is 0: there is no UDP.
     #[arg(short = 'U', long = "udp-port", value_name = "0", hide = true)]
-    udp_port: Option<UdpOff>,
+    #[arg(value_parser = udp_off)]
+    udp_port: Option<()>,
     /// Ignored: a connection's turn serves what one receive buffer holds.
     #[arg(short = 'R', long = "max-reqs-per-event", value_name = "COUNT", hide = true)]
     requests_per_event: Option<PositiveNumber>,
     /// Ignored: slab class sizes are fixed.
     #[arg(short = 'f', long = "slab-growth-factor", value_name = "FACTOR", hide = true)]
-    growth_factor: Option<GrowthFactor>,
+    #[arg(value_parser = growth_factor)]
+    growth_factor: Option<()>,
     /// Ignored: slab class sizes are fixed.
     #[arg(short = 'n', long = "slab-min-size", value_name = "BYTES", hide = true)]
     least_chunk: Option<PositiveNumber>,
     /// Accepted if it is auto: all protocols are served.
     #[arg(short = 'B', long = "protocol", value_name = "auto", hide = true)]
-    protocol: Option<EveryProtocol>,
+    #[arg(value_parser = every_protocol)]
+    protocol: Option<()>,
     /// memcached's extended options: `idle_timeout` and `ssl_*` take effect, other known ones are ignored.
     #[arg(short = 'o', long = "extended", value_name = "LIST", value_delimiter = ',', hide = true)]
     extended: Option<Vec<ExtendedOption>>,
@@ -66,48 +69,30 @@ impl MemcachedFlags {
     }
 }
 
-/// memcached's UDP port, which must be 0.
-#[derive(Clone, Copy, Debug)]
-pub struct UdpOff;
-
-impl FromStr for UdpOff {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text.parse() {
-            Ok(0u16) => Ok(Self),
-            _ => Err("is not supported: there is no UDP; use 0 or omit the flag".into()),
-        }
+/// Checks memcached's UDP port, which must be 0.
+fn udp_off(text: &str) -> Result<(), String> {
+    match text.parse() {
+        Ok(0u16) => Ok(()),
+        _ => Err("is not supported: there is no UDP; use 0 or omit the flag".into()),
     }
 }
 
-/// memcached's slab growth factor.
-#[derive(Clone, Copy, Debug)]
-pub struct GrowthFactor;
-
-impl FromStr for GrowthFactor {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text.parse::<f64>() {
-            Ok(factor) if factor > 1.0 && factor.is_finite() => Ok(Self),
-            _ => Err("is not a growth factor: use a number above 1, such as 1.25".into()),
-        }
+/// Checks memcached's slab growth factor.
+fn growth_factor(text: &str) -> Result<(), String> {
+    match text.parse::<f64>() {
+        Ok(factor) if factor > 1.0 && factor.is_finite() => Ok(()),
+        _ => Err("is not a growth factor: use a number above 1, such as 1.25".into()),
     }
 }
 
-/// memcached's protocol selection, of which only automatic detection is supported.
-#[derive(Clone, Copy, Debug)]
-pub struct EveryProtocol;
-
-impl FromStr for EveryProtocol {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text {
-            "auto" | "auto-negotiate" => Ok(Self),
-            "ascii" | "binary" => Err("is not supported: one port serves all protocols, \
+/// Checks memcached's protocol selection, of which only automatic detection is supported.
+fn every_protocol(text: &str) -> Result<(), String> {
+    match text {
+        "auto" | "auto-negotiate" => Ok(()),
+        "ascii" | "binary" => Err("is not supported: one port serves all protocols, \
                                        detected by the first byte; use auto or omit the flag"
-                .into()),
-            _ => Err("is not a protocol: use auto or omit the flag".into()),
-        }
+            .into()),
+        _ => Err("is not a protocol: use auto or omit the flag".into()),
     }
 }
 

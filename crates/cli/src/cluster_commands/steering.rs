@@ -2,12 +2,11 @@
 //! their confirmation prompts and progress output.
 
 use std::io::{self, BufRead, IsTerminal, Write};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use clap::Args;
 use ringlane_admin::steering::{STILL_COMPARING, SteeringCommand, SteeringRequest};
 use ringlane_cluster_types::keys::AuthKey;
-use ringlane_types::time::Instant;
 
 use super::Cluster;
 use crate::CliError;
@@ -15,6 +14,7 @@ use crate::client::Port;
 use crate::dialling::Dialling;
 use crate::key_file::{KeyFile, read_key_of_node};
 use crate::local_node::PortKind;
+use crate::transfer::wall_time;
 
 /// Pause between two looks at a node that is drained. It shows for longer that it is.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -54,7 +54,7 @@ impl NodeOrder {
         self.common.port()
     }
 
-    fn give(&self, command: SteeringCommand) -> Result<String, CliError> {
+    pub(super) fn give(&self, command: SteeringCommand) -> Result<String, CliError> {
         self.common.give(command, Some(&self.node), self.force)
     }
 }
@@ -115,9 +115,7 @@ impl Order {
 pub(super) fn proof(request: &SteeringRequest, key: &AuthKey, asked: &str) -> String {
     // A node takes only proofs that are younger than the last one, by whole milliseconds.
     std::thread::sleep(Duration::from_millis(1));
-    let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let now = Instant::from_millis(since_1970.unwrap_or_default().as_millis() as u64);
-    request.authorization(key, asked, now)
+    request.authorization(key, asked, wall_time())
 }
 
 pub(super) fn forget(order: &NodeOrder) -> Result<String, CliError> {
@@ -138,14 +136,6 @@ pub(super) fn finalize(order: &Order) -> Result<String, CliError> {
             outcome => return outcome,
         }
     }
-}
-
-pub(super) fn promote(order: &NodeOrder) -> Result<String, CliError> {
-    order.give(SteeringCommand::Promote)
-}
-
-pub(super) fn reweight(order: &NodeOrder, weight: u32) -> Result<String, CliError> {
-    order.give(SteeringCommand::Reweight(weight))
 }
 
 /// Has the node drained and follows it until it has handed everything over.
