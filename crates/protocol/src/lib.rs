@@ -18,9 +18,9 @@ use std::sync::Arc;
 use bumpalo::Bump;
 
 use ringlane_types::command::CommandSpec;
-use ringlane_types::hash::HashSecret;
+use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::Database;
-use ringlane_types::request::{Consistency, ItemRef, Request, Response, Value};
+use ringlane_types::request::{Consistency, ItemRef, Operation, Request, Response, Value};
 use ringlane_types::time::Instant;
 use ringlane_types::users::User;
 
@@ -94,6 +94,14 @@ pub struct Context<'b> {
     /// Scratch memory for data that cannot be borrowed, such as decoded base64 keys. Reset once per
     /// turn, after all requests of the turn are done.
     pub scratch: &'b Bump,
+}
+
+impl<'b> Context<'b> {
+    /// Creates the request for `operation` on `key`, which is hashed here.
+    #[inline(always)]
+    pub(crate) fn request(&self, key: &'b [u8], operation: Operation<'b>) -> Request<'b> {
+        Request { key, hash: KeyHash::of(key, self.hash_secret), operation }
+    }
 }
 
 /// The next step of a connection's input. It uses up `consumed` bytes of the input.

@@ -17,9 +17,8 @@ use super::json_body::{Content, Item, Seconds, object};
 use super::{Framing, HttpForm, Place};
 use crate::numbers::digits;
 use crate::{Context, MemcachedCommand, ReplyContext, ReplyForm, Step};
-use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KEY_BYTES_MAX;
-use ringlane_types::request::{Consistency, Delete, Get, Operation, Request, Store};
+use ringlane_types::request::{Consistency, Delete, Get, Operation, Store};
 
 /// Maximum operations in a batch; a longer batch is refused.
 const OPERATIONS_MAX: usize = 1000;
@@ -113,16 +112,11 @@ impl Batch {
             }
         };
         let key = &*context.scratch.alloc_slice_copy(key.as_bytes());
-        let request = Request { key, hash: KeyHash::of(key, context.hash_secret), operation };
+        let request = context.request(key, operation);
         let form = HttpForm::new(command, self.consistency, self.framing, context.limits);
         let form = ReplyForm::Http(HttpForm { place: Some(place), ..form });
         // The key goes in `tail`, because `ReplyContext::key` is limited to 255 bytes.
-        Step::Request {
-            consumed,
-            request,
-            reply_context: ReplyContext { form, key: b"", tail: key },
-            skip: 0,
-        }
+        Step::request(consumed, request, ReplyContext { form, key: b"", tail: key })
     }
 }
 

@@ -10,7 +10,6 @@ use super::{HttpForm, Refusal};
 use crate::hosts::FOREIGN_HOST;
 use crate::numbers::{digits, sign};
 use crate::{Context, MemcachedCommand, ReplyContext, ReplyForm};
-use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{
     Arithmetic, Consistency, Delete, Get, Operation, Request, Store, StoreMode,
 };
@@ -100,7 +99,7 @@ pub(super) fn route<'b>(head: &Head<'b>, context: &Context<'b>) -> Result<Routed
     }
     let form = HttpForm::new(command, parameters.consistency, head.framing, context.limits);
     let (form, tail) = (ReplyForm::Http(form), conditions::tail(head, key, context.scratch));
-    let request = Request { key, hash: KeyHash::of(key, context.hash_secret), operation };
+    let request = context.request(key, operation);
     Ok(Routed::Item(request, ReplyContext { form, key: b"", tail }))
 }
 

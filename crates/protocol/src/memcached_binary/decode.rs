@@ -2,10 +2,9 @@
 
 use super::{Command, HEADER_BYTES, MemcachedBinaryForm, REQUEST_MAGIC, Status, opcode};
 use crate::{AdminCommand, Context, ImmediateReply, ReplyContext, ReplyForm, Step};
-use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Databases, MEMCACHED_KEY_BYTES_MAX};
 use ringlane_types::request::{
-    Arithmetic, Body, Delete, Get, Operation, Purpose, Request, Store, StoreMode,
+    Arithmetic, Body, Delete, Get, Operation, Purpose, Store, StoreMode,
 };
 use ringlane_types::time::{Deadline, Instant};
 
@@ -215,18 +214,9 @@ impl<'b> Packet<'b> {
         ReplyContext { form: ReplyForm::MemcachedBinary(self.form), key, tail: &[] }
     }
 
-    fn keyed(&self, operation: Operation<'b>, context: &Context<'b>) -> Request<'b> {
-        Request { key: self.key, hash: KeyHash::of(self.key, context.hash_secret), operation }
-    }
-
     /// A request without a value.
     fn request(&self, operation: Operation<'b>, context: &Context<'b>) -> Step<'b> {
-        Step::Request {
-            consumed: self.value_at,
-            request: self.keyed(operation, context),
-            reply_context: self.reply_context(),
-            skip: 0,
-        }
+        Step::request(self.value_at, context.request(self.key, operation), self.reply_context())
     }
 
     fn flush_all(&self, context: &Context<'b>) -> Step<'b> {
@@ -289,23 +279,19 @@ impl<'b> Packet<'b> {
         if !context.limits.item_fits(key.len(), flags, value_bytes.into()) {
             return Step::Request {
                 consumed: value_at,
-                request: self.keyed(store(Body::Refused(value_bytes.into())), context),
+                request: context.request(self.key, store(Body::Refused(value_bytes.into()))),
                 reply_context: self.reply_context(),
                 skip: value_bytes.into(),
             };
         }
         if let Some(value) = input[value_at..].get(..value_bytes as usize) {
-            return Step::Request {
-                consumed: value_at + value.len(),
-                request: self.keyed(store(Body::Bytes(value)), context),
-                reply_context: self.reply_context(),
-                skip: 0,
-            };
+            let request = context.request(self.key, store(Body::Bytes(value)));
+            return Step::request(value_at + value.len(), request, self.reply_context());
         }
         if value_bytes >= context.limits.body_bytes_streamed {
             return Step::StoreHeader {
                 consumed: value_at,
-                request: self.keyed(store(Body::Bytes(&[])), context),
+                request: context.request(self.key, store(Body::Bytes(&[]))),
                 reply_context: self.reply_context(),
                 value_bytes,
                 trailer_bytes: 0,

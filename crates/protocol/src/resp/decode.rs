@@ -30,7 +30,6 @@ use crate::resp::flags;
 use crate::{Context, ImmediateReply, ReplyContext, ReplyForm, Step};
 use ringlane_types::call::{Arguments, Call};
 use ringlane_types::command::{Access, Categories};
-use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, KEY_BYTES_MAX};
 use ringlane_types::request::{Operation, Request, Store};
 use ringlane_types::users::User;
@@ -572,6 +571,5 @@ fn with_reply<'b>(
     form: RespForm,
     context: &Context<'b>,
 ) -> (Request<'b>, ReplyContext<'b>) {
-    let request = Request { key, hash: KeyHash::of(key, context.hash_secret), operation };
-    (request, ReplyContext::plain(ReplyForm::Resp(form)))
+    (context.request(key, operation), ReplyContext::plain(ReplyForm::Resp(form)))
 }

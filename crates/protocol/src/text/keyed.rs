@@ -5,8 +5,7 @@ use super::line::{Line, Tokens};
 use super::{TextError, TextForm, checked_key, refuse, refuse_unless};
 use crate::numbers::{strict_i32, strict_u64};
 use crate::{Context, MemcachedCommand, ReplyContext, ReplyForm, Step};
-use ringlane_types::hash::KeyHash;
-use ringlane_types::request::{Arithmetic, Delete, Get, Operation, Purpose, Request};
+use ringlane_types::request::{Arithmetic, Delete, Get, Operation, Purpose};
 use ringlane_types::time::Deadline;
 
 /// `delete <key> [0] [noreply]`. Old clients send a delay of 0; any other argument is an error,
@@ -80,10 +79,6 @@ fn request<'b>(
     line: Line<'b>,
     context: &Context<'b>,
 ) -> Step<'b> {
-    Step::Request {
-        consumed: line.bytes,
-        request: Request { key, hash: KeyHash::of(key, context.hash_secret), operation },
-        reply_context: ReplyContext::plain(ReplyForm::Text(form)),
-        skip: 0,
-    }
+    let reply_context = ReplyContext::plain(ReplyForm::Text(form));
+    Step::request(line.bytes, context.request(key, operation), reply_context)
 }

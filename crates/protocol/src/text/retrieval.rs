@@ -5,9 +5,8 @@ use super::line::{Line, Tokens, first_low, leading_spaces, token_end};
 use super::{TextError, TextForm, checked_key};
 use crate::numbers::strict_i32;
 use crate::{Context, MemcachedCommand, ReplyContext, ReplyForm, Step, TakeRequest};
-use ringlane_types::hash::KeyHash;
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
-use ringlane_types::request::{Get, Operation, Purpose, Request};
+use ringlane_types::request::{Get, Operation, Purpose};
 use ringlane_types::time::Deadline;
 
 /// Fast path for a line with exactly one key, which starts at `key_at`. Returns the key and the
@@ -36,8 +35,7 @@ pub(super) fn get<'b, T>(
     context: &Context<'b>,
     take: impl TakeRequest<'b, T>,
 ) -> T {
-    let hash = KeyHash::of(key, context.hash_secret);
-    let request = Request { key, hash, operation: Operation::Get(get) };
+    let request = context.request(key, Operation::Get(get));
     take(consumed, request, ReplyContext::plain(ReplyForm::Text(form)))
 }
 

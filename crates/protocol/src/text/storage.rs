@@ -11,9 +11,8 @@ use crate::numbers::{lenient_exptime, lenient_flags, strict_i32, strict_u64};
 use crate::{
     Context, ImmediateReply, MemcachedCommand, ReplyContext, ReplyForm, Step, TakeRequest,
 };
-use ringlane_types::hash::KeyHash;
 use ringlane_types::key::MEMCACHED_KEY_BYTES_MAX;
-use ringlane_types::request::{Body, Operation, Request, Store, StoreMode};
+use ringlane_types::request::{Body, Operation, Store, StoreMode};
 use ringlane_types::time::Deadline;
 
 /// Longest data block that a line may announce, in bytes.
@@ -74,9 +73,8 @@ pub(crate) fn set<'b, T>(
         deadline: Deadline::from_exptime(set.exptime.into(), context.now),
         ..Store::set(set.value)
     };
-    let hash = KeyHash::of(set.key, context.hash_secret);
     let form = ReplyForm::Text(TextForm::line(MemcachedCommand::Set, false));
-    let request = Request { key: set.key, hash, operation: Operation::Store(store) };
+    let request = context.request(set.key, Operation::Store(store));
     take(set.consumed, request, ReplyContext::plain(form))
 }
 
@@ -181,11 +179,7 @@ pub(crate) fn with_data<'b>(
     input: &'b [u8],
     context: &Context<'b>,
 ) -> Step<'b> {
-    let request = |store| Request {
-        key,
-        hash: KeyHash::of(key, context.hash_secret),
-        operation: Operation::Store(store),
-    };
+    let request = |store| context.request(key, Operation::Store(store));
     if !context.limits.item_fits(key.len(), store.flags, value_bytes.into()) {
         let store = Store { value: Body::Refused(value_bytes.into()), ..store };
         let skip = block_bytes(value_bytes) as u64;

@@ -3,7 +3,7 @@
 use super::super::opcode::{ENTRY_HEAD_BYTES, REQUEST_FIELD_BYTES, request_flags};
 use super::super::{Agreement, CompactForm, Entry, Opcode};
 use super::Head;
-use super::operation::{Fields, reply_context, request};
+use super::operation::{Fields, reply_context};
 use crate::{Context, Step};
 use ringlane_types::key::KEY_BYTES_MAX;
 use ringlane_types::request::{Get, Operation};
@@ -65,12 +65,8 @@ pub(super) fn inner_key<'b>(
     let form = entries.form(Entry::Inner);
     entries.bytes_left -= consumed as u64;
     entries.index += 1;
-    Some(Step::Request {
-        consumed,
-        request: request(key, Operation::Get(Get::default()), context),
-        reply_context: reply_context(form),
-        skip: 0,
-    })
+    let request = context.request(key, Operation::Get(Get::default()));
+    Some(Step::request(consumed, request, reply_context(form)))
 }
 
 /// Parses an MGET entry: `key length u16 | key`. No head means incomplete, or invalid if `true`.

@@ -23,7 +23,7 @@ use entries::{Entries, inner_key, read_mget_entry, read_mset_entry};
 pub use error::FrameError;
 pub(super) use error::error_frame;
 pub(super) use operation::reply_context;
-use operation::{Fields, operation, request, store};
+use operation::{Fields, operation, store};
 
 /// Maximum bytes of a faulty frame that are dropped to keep the connection, unless they are the
 /// value of a store. A frame that claims more counts as lost synchronization.
@@ -222,16 +222,10 @@ impl CompactDecoder {
         match spec.kind {
             Kind::Store => store_step(form, head, input, context),
             Kind::Read | Kind::Write => self.key_command(form, &head, input, context),
-            Kind::Call(function) => Step::Request {
-                consumed: value_at,
-                request: request(
-                    key,
-                    Operation::Call(Call::new(function, Arguments::default())),
-                    context,
-                ),
-                reply_context: reply_context(form),
-                skip: 0,
-            },
+            Kind::Call(function) => {
+                let operation = Operation::Call(Call::new(function, Arguments::default()));
+                Step::request(value_at, context.request(key, operation), reply_context(form))
+            }
             Kind::ReadMany | Kind::StoreMany | Kind::WriteMany => {
                 let entries = Entries {
                     opcode: spec.opcode,
@@ -266,7 +260,7 @@ impl CompactDecoder {
         }
         match operation(form.opcode, &head.fields, value, context) {
             Ok(operation) => {
-                Step::request(consumed, request(head.key, operation, context), reply_context(form))
+                Step::request(consumed, context.request(head.key, operation), reply_context(form))
             }
             Err(error) => self.refuse(error, input.first_chunk().expect("read before"), context),
         }
@@ -346,12 +340,10 @@ impl CompactDecoder {
             _ => None,
         };
         let step = match operation {
-            Some(operation) => Step::Request {
-                consumed: head.value_at,
-                request: request(head.key, operation, context),
-                reply_context: reply_context(form),
-                skip: 0,
-            },
+            Some(operation) => {
+                let request = context.request(head.key, operation);
+                Step::request(head.value_at, request, reply_context(form))
+            }
             None => store_step(form, head, input, context),
         };
         match step {
@@ -420,12 +412,8 @@ fn plain_get<'b>(input: &'b [u8], agreement: Agreement, context: &Context<'b>) -
         agreement,
         entry: Entry::Only,
     };
-    Some(Step::Request {
-        consumed: HEADER_BYTES + key_bytes,
-        request: request(key, Operation::Get(Get::default()), context),
-        reply_context: reply_context(form),
-        skip: 0,
-    })
+    let request = context.request(key, Operation::Get(Get::default()));
+    Some(Step::request(HEADER_BYTES + key_bytes, request, reply_context(form)))
 }
 
 /// Validates a header against the rules of its opcode.
@@ -474,7 +462,7 @@ fn store_step<'b>(
             let operation = store(form.opcode, &fields, Body::Bytes(&[]), context);
             return Step::StoreHeader {
                 consumed: value_at,
-                request: request(key, operation, context),
+                request: context.request(key, operation),
                 reply_context: reply_context(form),
                 value_bytes,
                 trailer_bytes: 0,
@@ -485,7 +473,7 @@ fn store_step<'b>(
     let taken = if let Body::Bytes(value) = body { value.len() } else { 0 };
     Step::Request {
         consumed: value_at + taken,
-        request: request(key, store(form.opcode, &fields, body, context), context),
+        request: context.request(key, store(form.opcode, &fields, body, context)),
         reply_context: reply_context(form),
         skip,
     }

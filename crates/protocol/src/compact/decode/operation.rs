@@ -4,9 +4,8 @@ use super::super::opcode::request_flags;
 use super::super::{CompactForm, Opcode};
 use super::FrameError;
 use crate::{Context, ReplyContext, ReplyForm};
-use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{
-    Arithmetic, Body, Delete, Get, Operation, Purpose, Request, Store, StoreMode, Vivify,
+    Arithmetic, Body, Delete, Get, Operation, Purpose, Store, StoreMode, Vivify,
 };
 use ringlane_types::time::Deadline;
 
@@ -152,13 +151,4 @@ fn number(value: &[u8]) -> u64 {
 #[inline]
 pub(in crate::compact) fn reply_context<'b>(form: CompactForm) -> ReplyContext<'b> {
     ReplyContext { form: ReplyForm::Compact(form), key: &[], tail: &[] }
-}
-
-#[inline]
-pub(super) fn request<'b>(
-    key: &'b [u8],
-    operation: Operation<'b>,
-    context: &Context<'b>,
-) -> Request<'b> {
-    Request { key, hash: KeyHash::of(key, context.hash_secret), operation }
 }

@@ -2,7 +2,7 @@
 
 use super::super::{CompactForm, Opcode};
 use super::error::FrameError;
-use super::operation::{Fields, reply_context, request};
+use super::operation::{Fields, reply_context};
 use crate::{Context, Step};
 use ringlane_types::backing::{Commit, LeaseRequest, LoadedRow, WorkOutcome, WorkReport};
 use ringlane_types::call::{Arguments, Call, KeyCommand};
@@ -59,6 +59,6 @@ pub(super) fn report_step<'b>(
         KeyCommand::Report
     };
     let call = Call::new(function, Arguments(context.scratch.alloc_slice_copy(&arguments)));
-    let request = request(key, Operation::Call(call), context);
+    let request = context.request(key, Operation::Call(call));
     Ok(Step::Request { consumed, request, reply_context: reply_context(form), skip: skip.into() })
 }

@@ -7,9 +7,8 @@ use super::{MetaForm, TAIL_BYTES_MAX};
 use crate::text::line::{Line, Tokens};
 use crate::text::{TextError, refuse, reply, storage};
 use crate::{Context, MemcachedCommand, ReplyContext, ReplyForm, Step};
-use ringlane_types::hash::KeyHash;
 use ringlane_types::request::{
-    Arithmetic, Delete, Get, Operation, Purpose, ReplyLimit, Request, Store, StoreMode, Vivify,
+    Arithmetic, Delete, Get, Operation, Purpose, ReplyLimit, Store, StoreMode, Vivify,
 };
 use ringlane_types::time::Deadline;
 
@@ -31,16 +30,9 @@ pub(crate) fn decode<'b>(
     };
     match decoded {
         Err(error) => refuse(line, error),
-        Ok((operation, reply_context)) => Step::Request {
-            consumed: line.bytes,
-            request: Request {
-                key: reply_context.key,
-                hash: KeyHash::of(reply_context.key, context.hash_secret),
-                operation,
-            },
-            reply_context,
-            skip: 0,
-        },
+        Ok((operation, reply_context)) => {
+            Step::request(line.bytes, context.request(reply_context.key, operation), reply_context)
+        }
     }
 }
 
