@@ -14,6 +14,7 @@ use ringlane_types::time::Deadline;
 const BOUNDS: Refusal = "ERR LBOUND can't be greater than UBOUND";
 const OVERFLOW: Refusal = "ERR increment or decrement would overflow";
 
+#[derive(Default)]
 struct Options<'b> {
     delta: &'b [u8],
     /// Numbers may have digits after the point.
@@ -29,15 +30,7 @@ struct Options<'b> {
 
 impl<'b> Options<'b> {
     fn read(arguments: &mut Arguments<'b>) -> Result<Self, Refusal> {
-        let mut options = Self {
-            delta: b"1",
-            is_decimal: false,
-            lowest: None,
-            highest: None,
-            saturates: false,
-            deadline: None,
-            keeps_deadline: false,
-        };
+        let mut options = Self { delta: b"1", ..Self::default() };
         while let Some(option) = arguments.next() {
             match option {
                 b"SATURATE" => options.saturates = true,

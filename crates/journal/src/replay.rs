@@ -38,6 +38,7 @@ pub struct JournalReplay {
 }
 
 /// A replay under way.
+#[derive(Default)]
 struct Replaying {
     outcome: JournalReplay,
     /// Maps the database number in records to the number in the replayed changes.
@@ -72,12 +73,7 @@ impl JournalRecovery {
         let mut replaying = Replaying {
             outcome: JournalReplay { layout, marks, ..JournalReplay::default() },
             translation: base.shown,
-            awaits_layout: false,
-            marked: None,
-            edition: 0,
-            core: 0,
-            patched: Vec::new(),
-            flushes: FlushCounts::default(),
+            ..Replaying::default()
         };
         for &(opening, bytes) in &self.segments {
             if opening.is_start {

@@ -30,6 +30,7 @@ const EPOCHS: usize = 16;
 const DATABASES: usize = Database::COUNT_MAX;
 
 /// Epochs and the sweep that reclaims items of past ones.
+#[derive(Default)]
 pub struct Flush {
     /// The epoch of live items.
     pub epoch: u8,
@@ -68,24 +69,6 @@ impl FlushedVersions {
     pub fn cover(&self, head: &Head, memory: &Memory) -> bool {
         (head.epoch() != self.epoch || head.version < self.floor)
             && head.version <= self.upto[head.database(memory).index()]
-    }
-}
-
-impl Default for Flush {
-    fn default() -> Self {
-        Self {
-            epoch: 0,
-            is_versioned: false,
-            items: [[0; EPOCHS]; DATABASES],
-            condemned: [0; DATABASES],
-            condemned_at_moment: [0; DATABASES],
-            suspect: [0; DATABASES],
-            upto: [0; DATABASES],
-            floor: 0,
-            sweeps: false,
-            page: 0,
-            chunk: 0,
-        }
     }
 }
 

@@ -151,7 +151,7 @@ pub struct PubSub {
     pub counters: MessageCounters,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Subscriber {
     connection: u32,
     names: Names,
@@ -227,22 +227,8 @@ impl PubSub {
 
     /// Makes a connection a subscriber, until [`PubSub::leave`] is called.
     pub fn join(&mut self, connection: u32) -> SubscriberId {
-        SubscriberId::of(self.subscribers.insert(Subscriber {
-            connection,
-            names: Names::default(),
-            tracked: Names::default(),
-            is_tracking: false,
-            hears_of_keys: false,
-            is_per_node: false,
-            is_sentinel: false,
-            silent_for: 0,
-            redirect: 0,
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
-            behind_since: None,
-            is_due: false,
-            is_gone: false,
-        }) as u32)
+        let subscriber = Subscriber { connection, ..Subscriber::default() };
+        SubscriberId::of(self.subscribers.insert(subscriber) as u32)
     }
 
     /// Subscribes to a name. Does nothing if the subscription exists.

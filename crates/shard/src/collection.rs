@@ -59,6 +59,7 @@ const REPLY_EXCESS_BYTES: usize = 64 << 10;
 const FIRST_REPLY_BYTES: u32 = 32 << 10;
 
 /// The shard's state for collections.
+#[derive(Default)]
 pub(super) struct Collections {
     /// Reusable buffer for a packed collection.
     packed: Option<Box<Collection>>,
@@ -112,28 +113,7 @@ enum Fit {
 
 impl Collections {
     pub(super) fn new(seed: u64) -> Self {
-        Self {
-            packed: None,
-
-            seed,
-            scan_tag: 0,
-            hides_reads: false,
-            commands: 0,
-            read_bytes: Cell::new(0),
-            awaited: HashSet::new(),
-            promised: HashMap::new(),
-            fill_count: 0,
-            contested: HashMap::new(),
-            filled: Vec::new(),
-
-            lent: None,
-            group_changes: Default::default(),
-            puts_off_long: false,
-            replication: Replication::default(),
-            thresholds: Thresholds::default(),
-
-            reply_bytes_max: 0,
-        }
+        Self { seed, ..Self::default() }
     }
 }
 
