@@ -27,7 +27,6 @@ use ringlane_memory::region::PinToken;
 use ringlane_snapshot::CoreSummary;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key, KeyBuf};
-use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::EventOverride;
 use ringlane_types::request::{Get, ItemRef, Operation, Request, Span, Staged};
 use ringlane_types::time::{Deadline, Instant};
@@ -501,11 +500,6 @@ impl Shard {
     /// Overrides how clients are notified of the changes recorded after the first `from`.
     pub fn notify_changes(&mut self, from: usize, reported: EventOverride) {
         self.observers.notify_changes(from, reported);
-    }
-
-    /// Renames the changes recorded after the first `from`, which are part of a larger command.
-    pub fn name_changes(&mut self, from: usize, name: KeyEvent) {
-        self.observers.name_changes(from, name);
     }
 
     /// Sets whether writes are rejected with

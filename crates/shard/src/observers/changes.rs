@@ -263,6 +263,7 @@ impl Observers {
         }
     }
 
+    /// Renames the changes recorded after the first `from`, which are part of a larger command.
     pub(crate) fn name_changes(&mut self, from: usize, name: KeyEvent) {
         for recorded in self.feed.iter_mut().flat_map(|feed| &mut feed.recorded[from..]) {
             if let Recorded::Key { becomes: Becomes::Changed { event, .. }, .. } = recorded {
