@@ -59,9 +59,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             }
         }
         let relists = until != before && !self.collection.is_packed();
-        let listed = |deadline: Option<u64>| Some((field, deadline.filter(|_| relists)?));
-        if let Some(timed) = listed(until) {
-            self.collection.list_deadline(timed, self.memory)?;
+        if relists && let Some(deadline) = until {
+            self.collection.list_deadline(field, deadline, self.memory)?;
         }
         let hash = &mut self.collection.elements;
         let outcome = match &found {
@@ -69,8 +68,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             None => hash.insert_hashed(&self.element, seed, self.memory),
         };
         hash.is_timed |= until.is_some();
-        if let Some(timed) = listed(if outcome.is_ok() { before } else { until }) {
-            self.collection.unlist_deadline(timed, self.memory);
+        if relists && let Some(deadline) = if outcome.is_ok() { before } else { until } {
+            self.collection.unlist_deadline(field, deadline, self.memory);
         }
         outcome?;
         self.has_changed = true;
@@ -82,7 +81,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let (hash, memory) = (&mut *self.collection, &mut *self.memory);
         let timed = |element| Some((deadline(element)?, text(element).to_vec()));
         let timed: Vec<_> = hash.elements.packed_elements().filter_map(timed).collect();
-        (timed.iter().try_for_each(|(at, field)| hash.list_deadline((field, *at), memory)))
+        (timed.iter().try_for_each(|(at, field)| hash.list_deadline(field, *at, memory)))
             .and_then(|()| hash.elements.spread(memory))
             .inspect_err(|_| hash.scores.clear(memory))
     }
@@ -94,7 +93,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let element = hash.get(&found, self.memory);
         let was_live = is_live(element, self.now);
         if let Some(deadline) = deadline(element).filter(|_| !hash.is_packed()) {
-            self.collection.unlist_deadline((field, deadline), self.memory);
+            self.collection.unlist_deadline(field, deadline, self.memory);
         }
         self.collection.elements.remove(&found, self.memory);
         self.has_changed = true;

@@ -357,9 +357,10 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// ZCOUNT, ZLEXCOUNT.
     pub(crate) fn count_range(&mut self, by_name: bool) -> Outcome {
-        let ends = (self.argument()?, self.argument()?);
+        let from = self.argument()?;
+        let to = self.argument()?;
         let by = if by_name { By::Name } else { By::Score };
-        let range = between(ends, by, &self.collection.elements, self.memory)?;
+        let range = between(from, to, by, &self.collection.elements, self.memory)?;
         self.reply.integer(range.len() as i64);
         Ok(())
     }
@@ -394,13 +395,14 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX.
     pub(crate) fn remove_ranked(&mut self, function: KeyCommand) -> Outcome {
-        let ends = (self.argument()?, self.argument()?);
+        let from = self.argument()?;
+        let to = self.argument()?;
         let by = match function {
             KeyCommand::ZRemRangeByScore => By::Score,
             KeyCommand::ZRemRangeByLex => By::Name,
             _ => By::Rank,
         };
-        let range = between(ends, by, &self.collection.elements, self.memory)?;
+        let range = between(from, to, by, &self.collection.elements, self.memory)?;
         self.context.check_removed(range.len())?;
         if self.context.pace == Pace::IfShort || self.context.is_bounded {
             // Their names are copied and hashed, so they count as searched.

@@ -90,7 +90,8 @@ impl Collection {
     /// Adds a field of a large hash to the deadline index.
     pub(crate) fn list_deadline(
         &mut self,
-        (field, deadline): (&[u8], u64),
+        field: &[u8],
+        deadline: u64,
         memory: &mut impl Memory,
     ) -> Result<(), NoMemory> {
         if self.scores.is_packed() {
@@ -104,8 +105,13 @@ impl Collection {
     }
 
     /// Removes a field from the deadline index.
-    pub(crate) fn unlist_deadline(&mut self, timed: (&[u8], u64), memory: &mut impl Memory) {
-        let cursor = Bound::Member(timed.1 as f64, timed.0).locate(&self.scores, memory);
+    pub(crate) fn unlist_deadline(
+        &mut self,
+        field: &[u8],
+        deadline: u64,
+        memory: &mut impl Memory,
+    ) {
+        let cursor = Bound::Member(deadline as f64, field).locate(&self.scores, memory);
         self.scores.remove_at(cursor, memory);
     }
 }

@@ -112,7 +112,8 @@ pub(crate) struct Selection {
 
 /// Parses a range's two bounds and returns the ranks between them.
 pub(crate) fn between(
-    (from, to): (&[u8], &[u8]),
+    from: &[u8],
+    to: &[u8],
     by: By,
     set: &Sequence,
     memory: &impl Memory,
@@ -163,7 +164,8 @@ impl Selection {
         memory: &impl Memory,
     ) -> Result<Self, Refusal> {
         use KeyCommand::*;
-        let ends = (arguments.next().ok_or(SYNTAX)?, arguments.next().ok_or(SYNTAX)?);
+        let mut from = arguments.next().ok_or(SYNTAX)?;
+        let mut to = arguments.next().ok_or(SYNTAX)?;
         let mut by = match function {
             ZRangeByScore | ZRevRangeByScore => By::Score,
             ZRangeByLex | ZRevRangeByLex => By::Name,
@@ -197,9 +199,10 @@ impl Selection {
         }
         // The bounds are given in reply order, except for ranks, which count from the start of the
         // reply.
-        let is_turned = is_reversed && by != By::Rank;
-        let ends = if is_turned { (ends.1, ends.0) } else { ends };
-        let mut range = between(ends, by, set, memory)?;
+        if is_reversed && by != By::Rank {
+            std::mem::swap(&mut from, &mut to);
+        }
+        let mut range = between(from, to, by, set, memory)?;
         if is_reversed && by == By::Rank {
             range = set.count() - range.end..set.count() - range.start;
         }

@@ -132,10 +132,7 @@ impl Shard {
         let shape =
             [whole, chained].into_iter().find(|it| it.chunk_bytes() + spare <= bytes_max)?;
         let padded = Shape { key_bytes: shape.key_bytes + spare, ..shape };
-        self.items.guard(old);
-        let allocated = self.allocator.allocate_item(&padded, now, &mut keyspace!(self));
-        self.items.unguard(old);
-        let (item, chain) = allocated?;
+        let (item, chain) = self.allocate_successor(old, &padded, now)?;
         let put = Put {
             database: request.database(),
             flags: old.flags(self.items.memory()),
@@ -144,7 +141,7 @@ impl Shard {
             version: old.version,
             content: Content::Bytes(b""),
         };
-        self.write_item(item, &shape, (request.key, request.hash), &put, chain, now);
+        self.write_item(item, &shape, request, &put, chain, now);
         self.allocator.inherit_frequency(item, old, now, &mut self.items);
         self.items.copy_value(&self.items.value_list(old), item, 0);
         let entry = self.items.find_again(request.hash, old.item);

@@ -41,7 +41,7 @@ impl Shard {
         let marks = if store.binary_key { BINARY_KEY } else { 0 };
         let front = store.mode == StoreMode::Prepend;
         let reply = Response::Stored { cas: version, value_bytes: value_bytes as u32 };
-        if self.join_in_place(old, content, front, (value_bytes, version, marks), now) {
+        if self.join_in_place(old, content, front, version, marks, now) {
             return Ok(reply);
         }
         let deadline = self.items.deadline_of(old);
@@ -51,22 +51,19 @@ impl Shard {
         let extended = old.marks & EXTENDED;
         let shape =
             self.allocator.shape(key_bytes, extended, value_bytes, flags, deadline, &self.items);
-        if let Content::Staged(staged) = content
+        let (old_at, new_at) = if front { (content.len(), 0) } else { (0, old_bytes) };
+        let item = if let Content::Staged(staged) = content
             && self.items.staged_shape(&staged).0.chained
             && shape.chained
-            && let Some(item) = self.join_to_short(request, old, staged, (&shape, &put, front), now)
+            && let Some((item, chain)) = self.join_to_short(old, staged, &shape, front, now)
         {
-            self.items.link(request, item, &shape, deadline, &mut self.counters);
-            self.items.count_set(item);
-            return Ok(reply);
-        }
-        let (old_at, new_at) = if front { (content.len(), 0) } else { (0, old_bytes) };
-
-        self.items.guard(old);
-        let capacity = self.allocator.allocate_item(&shape, now, &mut keyspace!(self));
-        self.items.unguard(old);
-        let item = if let Some((item, chain)) = capacity {
-            self.write_item(item, &shape, (request.key, request.hash), &put, chain, now);
+            self.write_item(item, &shape, request, &put, chain, now);
+            self.allocator.inherit_frequency(item, old, now, &mut self.items);
+            let entry = self.items.find_again(request.hash, old.item);
+            self.items.remove_found(request.hash, entry, old, &mut self.observers);
+            item
+        } else if let Some((item, chain)) = self.allocate_successor(old, &shape, now) {
+            self.write_item(item, &shape, request, &put, chain, now);
             self.allocator.inherit_frequency(item, old, now, &mut self.items);
             let from = self.items.value_list(old);
             self.items.copy_value(&from, item, old_at);
@@ -89,7 +86,7 @@ impl Shard {
             };
             let (item, chain) =
                 self.allocator.allocate_item(&shape, now, &mut keyspace!(self)).ok_or(())?;
-            self.write_item(item, &shape, (request.key, request.hash), &put, chain, now);
+            self.write_item(item, &shape, request, &put, chain, now);
             self.allocator.inherit_frequency(item, old, now, &mut self.items);
             self.items.write_value(item, old_at, &kept);
             self.items.write_value(item, new_at, &part);
@@ -103,16 +100,29 @@ impl Shard {
         Ok(reply)
     }
 
-    /// Concatenates a long staged value with an unchained one. Returns `None`, with nothing
-    /// changed, if out of memory.
+    /// Allocates the chunks of the item that is to replace `old`, without evicting `old`.
+    pub(crate) fn allocate_successor(
+        &mut self,
+        old: &Head,
+        shape: &Shape,
+        now: Instant,
+    ) -> Option<(ItemRef, u32)> {
+        self.items.guard(old);
+        let allocated = self.allocator.allocate_item(shape, now, &mut keyspace!(self));
+        self.items.unguard(old);
+        allocated
+    }
+
+    /// Concatenates a long staged value with an unchained one. Returns the chunk for the head, and
+    /// the chain; or `None`, with nothing changed, if out of memory.
     fn join_to_short(
         &mut self,
-        request: &Request<'_>,
         old: &Head,
         staged: Staged,
-        (shape, put, front): (&Shape, &Put<'_>, bool),
+        shape: &Shape,
+        front: bool,
         now: Instant,
-    ) -> Option<ItemRef> {
+    ) -> Option<(ItemRef, u32)> {
         self.items.guard(old);
         let class = self.items.slab().class_for(shape.chunk_bytes());
         let item = self.allocator.allocate_chunk(class, now, &mut keyspace!(self));
@@ -124,19 +134,12 @@ impl Shard {
             chain
         });
         self.items.unguard(old);
-        let (item, chain) = match (item, chain) {
-            (Some(item), Some(chain)) => (item, chain),
-            (Some(item), None) => {
-                self.items.slab_mut().free(item);
-                return None;
-            }
-            (None, _) => return None,
-        };
-        self.write_item(item, shape, (request.key, request.hash), put, chain, now);
-        self.allocator.inherit_frequency(item, old, now, &mut self.items);
-        let entry = self.items.find_again(request.hash, old.item);
-        self.items.remove_found(request.hash, entry, old, &mut self.observers);
-        Some(item)
+        if let Some(item) = item
+            && chain.is_none()
+        {
+            self.items.slab_mut().free(item);
+        }
+        item.zip(chain)
     }
 
     /// Concatenates within the item's chunk, if the result fits and the item is not being read, or
@@ -146,10 +149,12 @@ impl Shard {
         old: &Head,
         content: Content<'_>,
         front: bool,
-        (value_bytes, version, marks): (usize, u64, u8),
+        version: u64,
+        marks: u8,
         now: Instant,
     ) -> bool {
         let shape = old.shape(self.items.memory());
+        let value_bytes = shape.value_bytes + content.len();
         let joined = Shape { value_bytes, ..shape };
         if shape.chained {
             if !self.allocator.concat_chained(old, content, front, now, &mut keyspace!(self)) {

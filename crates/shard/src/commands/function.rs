@@ -199,8 +199,8 @@ impl Shard {
     ) -> Response<'_> {
         self.observers.journal_range(at..at + scratch.value.len());
         let (overlap, added) = scratch.value.split_at(head.value_bytes(self.items.memory()) - at);
-        let joined = (at + scratch.value.len(), self.versions.next_version(), 0);
-        let fits = if self.join_in_place(&head, Content::Bytes(added), false, joined, now) {
+        let version = self.versions.next_version();
+        let fits = if self.join_in_place(&head, Content::Bytes(added), false, version, 0, now) {
             self.items.write_value(head.item, at, overlap);
             item::set_version(self.items.memory_mut(), head.item, self.versions.take_cas());
             true

@@ -6,7 +6,6 @@ use crate::keyspace::keyspace;
 use crate::{Absent, Shard};
 use ringlane_memory::index::Entry;
 use ringlane_memory::item::{self, BINARY_KEY, EXTENDED, HAS_TTL, Head, STALE, Shape, WON};
-use ringlane_types::hash::KeyHash;
 use ringlane_types::key::Key;
 use ringlane_types::request::{
     Body, ItemRef, Operation, Request, Response, Staged, Store, StoreMode,
@@ -312,7 +311,7 @@ impl Shard {
         now: Instant,
     ) -> Option<Head> {
         match &old {
-            Some(old) => self.put_in_place(request, old, put, may_remove, now),
+            Some((entry, old)) => self.put_in_place(request, entry, old, put, may_remove, now),
             None if self.versions.has_tombstones() => {
                 self.put_over_any(request, put, may_remove, now)
             }
@@ -330,7 +329,7 @@ impl Shard {
         now: Instant,
     ) -> Option<Head> {
         let placed = match self.items.find_any(request.key, request.hash) {
-            Some(old) => self.put_in_place(request, &old, put, may_remove, now),
+            Some((entry, old)) => self.put_in_place(request, &entry, &old, put, may_remove, now),
             None => self.put(request, None, put, now),
         }?;
         self.versions.remove_tombstone(request.hash);
@@ -341,7 +340,8 @@ impl Shard {
     fn put_in_place(
         &mut self,
         request: &Request<'_>,
-        (entry, old): &(Entry, Head),
+        entry: &Entry,
+        old: &Head,
         put: &Put<'_>,
         may_remove: bool,
         now: Instant,
@@ -443,7 +443,7 @@ impl Shard {
         if let Some(old) = old {
             self.items.guard(old);
         }
-        let placed = self.place((request.key, request.hash), put, now);
+        let placed = self.place(request, put, now);
         if let Some(old) = old {
             self.items.unguard(old);
         }
@@ -462,11 +462,11 @@ impl Shard {
     /// Allocates chunks for a new item and writes it, not linked yet.
     fn place(
         &mut self,
-        key: (&[u8], KeyHash),
+        request: &Request<'_>,
         put: &Put<'_>,
         now: Instant,
     ) -> Option<(ItemRef, Shape)> {
-        let key_bytes = key.0.len();
+        let key_bytes = request.key.len();
         let extended = item::extended_mark(put.database, key_bytes);
         let value_bytes = put.content.len();
         let mut shape = self.allocator.shape(
@@ -481,7 +481,7 @@ impl Shard {
             Content::Bytes(value) => {
                 let (item, chain) =
                     self.allocator.allocate_item(&shape, now, &mut keyspace!(self))?;
-                let at = self.write_item(item, &shape, key, put, chain, now);
+                let at = self.write_item(item, &shape, request, put, chain, now);
                 if shape.chained {
                     self.items.write_value(item, 0, value);
                 } else {
@@ -510,7 +510,7 @@ impl Shard {
                     // The value is copied once more.
                     let (item, chain) =
                         self.allocator.allocate_item(&shape, now, &mut keyspace!(self))?;
-                    self.write_item(item, &shape, key, put, chain, now);
+                    self.write_item(item, &shape, request, put, chain, now);
                     let spans = self.items.staged_list(&staged);
                     self.items.copy_value(&spans, item, 0);
                     self.items.discard(staged, &mut self.observers);
@@ -518,7 +518,7 @@ impl Shard {
                 }
             }
         };
-        self.write_item(item, &shape, key, put, chain, now);
+        self.write_item(item, &shape, request, put, chain, now);
         Some((item, shape))
     }
 
@@ -529,12 +529,13 @@ impl Shard {
         &mut self,
         item: ItemRef,
         shape: &Shape,
-        (key, hash): (&[u8], KeyHash),
+        request: &Request<'_>,
         put: &Put<'_>,
         chain: u32,
         now: Instant,
     ) -> usize {
-        let accessed = self.allocator.access_time_new(item, hash, now, &mut self.items);
+        let key = request.key;
+        let accessed = self.allocator.access_time_new(item, request.hash, now, &mut self.items);
         self.items.write_head(item, shape, put, chain, accessed, now);
         let at = item::offset(item) + shape.key_offset();
         let memory = self.items.memory_mut();

@@ -35,8 +35,8 @@ impl Area {
 
     /// Returns disjoint score ranges that cover the area, starting with the cell of its middle.
     pub(super) fn cells(&self, centre: Point) -> Vec<Range<f64>> {
-        let (middle, reach) = self.bounds(centre);
-        cells_around(middle, reach)
+        let (middle, (across, up)) = self.bounds(centre);
+        cells_around(middle, across, up)
     }
 
     /// The area's middle, and its maximum extent from there in degrees of longitude and latitude.

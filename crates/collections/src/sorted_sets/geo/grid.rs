@@ -71,7 +71,7 @@ impl Point {
 
 /// Returns disjoint score ranges that cover the points within so many degrees of longitude and
 /// latitude from `centre`, starting with the centre's cell.
-pub(super) fn cells_around(centre: Point, (across, up): (f64, f64)) -> Vec<Range<f64>> {
+pub(super) fn cells_around(centre: Point, across: f64, up: f64) -> Vec<Range<f64>> {
     const ROUNDING: f64 = 1e-9;
     let across = across + ROUNDING;
     let up = up + ROUNDING;
@@ -85,7 +85,7 @@ pub(super) fn cells_around(centre: Point, (across, up): (f64, f64)) -> Vec<Range
     let row = step_of(centre.latitude, LATITUDE_MAX, bits) as i64;
     let last = (1 << bits) - 1;
     let shift = 2 * (BITS - bits);
-    let is_reached = |step: i64, (middle, reach, max): (f64, f64, f64)| {
+    let is_reached = |step: i64, middle: f64, reach: f64, max: f64| {
         let edge = |step: i64| -max + step as f64 / f64::from(1 << bits) * (2.0 * max);
         edge(step) <= middle + reach && edge(step + 1) >= middle - reach
     };
@@ -95,8 +95,8 @@ pub(super) fn cells_around(centre: Point, (across, up): (f64, f64)) -> Vec<Range
     {
         let first = interleave(((column + east) & last) as u64, ((row + north) & last) as u64);
         let scores = (first << shift) as f64..((first + 1) << shift) as f64;
-        if is_reached(column + east, (centre.longitude, across, LONGITUDE_MAX))
-            && is_reached(row + north, (centre.latitude, up, LATITUDE_MAX))
+        if is_reached(column + east, centre.longitude, across, LONGITUDE_MAX)
+            && is_reached(row + north, centre.latitude, up, LATITUDE_MAX)
             && !cells.contains(&scores)
         {
             cells.push(scores);
