@@ -72,7 +72,7 @@ const CONFIRM: u8 = 10;
 const CONFIRMED: u8 = 11;
 const FAILED: u8 = 12;
 
-/// No log gets this long, and no arithmetic on a lower index overflows.
+/// No log gets this long or has such a term, and no arithmetic on a lower number overflows.
 const INDEX_MAX: u64 = 1 << 62;
 
 impl<'m> Message<'m> {
@@ -143,6 +143,9 @@ impl<'m> Message<'m> {
     pub fn read(bytes: &'m [u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(bytes);
         let term = reader.u64()?;
+        if term > INDEX_MAX {
+            return Err(CodecError::Unknown);
+        }
         let position = |reader: &mut Reader<'_>| read_position(term, reader);
         let optional = |reader: &mut Reader<'_>| read_optional(term, reader);
         let body = match reader.u8()? {
@@ -300,6 +303,13 @@ mod tests {
         let long = [255, 255, 255, 255, 2, 0, 0, 0, 0, 0, 0, 0, 7, 8, 9];
         assert_eq!(read_with_length(&mut Reader::new(&long)), Ok(&[7, 8][..]));
         assert_eq!(read_with_length(&mut Reader::new(&[255; 20])), Err(CodecError::Truncated));
+    }
+
+    #[test]
+    fn a_term_that_no_roster_can_reach_is_refused() {
+        let mut bytes = Vec::new();
+        Message { term: u64::MAX, body: Body::Lead }.write(&mut bytes);
+        assert_eq!(Message::read(&bytes), Err(CodecError::Unknown));
     }
 
     #[test]

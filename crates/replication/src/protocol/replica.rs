@@ -1,6 +1,8 @@
 //! One node's replica of a group: changes its role with the terms, and passes events to that role.
 
 mod source;
+#[cfg(test)]
+mod tests;
 
 use bytes::Bytes;
 
@@ -403,6 +405,10 @@ impl Replica {
         match (message.body, &mut self.role) {
             (Body::Fence(request), _) => self.on_fence(from, request, effects),
             (Body::Confirm(round), _) => self.send(from, Body::Confirmed(round), effects),
+            // Nobody can be ahead of the author. Fetching such a log would replace the keys on which it executes.
+            (Body::Promise { progress, .. }, _)
+                if self.is_author
+                    && progress.data.max(progress.fallback) > Some(self.log.end()) => {}
             (Body::Promise { request, progress }, Role::Electing(election)) => {
                 let is_current = election.on_promise(from, request, progress);
                 if is_current {
@@ -510,7 +516,8 @@ impl Replica {
             !term.nodes().contains(&self.node),
             "KeysStayWhileNeeded: no election needs the keys"
         );
-        if term.number == self.promised && self.intake.is_none() && !self.log.is_discarded() {
+        let is_in_use = self.is_author || self.intake.is_some();
+        if term.number == self.promised && !is_in_use && !self.log.is_discarded() {
             self.source = Source::default();
             self.log.discard(effects);
         }

@@ -43,7 +43,8 @@ impl Checkpoints {
             ledger.checkpoint().write_as(held, definitions.as_ref(), &mut self.encoded);
             shard.keep_recovery_metadata(&self.encoded);
         }
-        let checkpoint = || Checkpoint::decode(&self.encoded).expect("the store has encoded it");
+        // A peer can have put the log so near the highest index that it has grown beyond that since.
+        let checkpoint = || Checkpoint::decode(&self.encoded).unwrap_or_default();
         if let Some(snapshot) =
             self.snapshot.take_if(|_| !groups.iter().any(|it| it.store().is_amid_round()))
         {

@@ -48,8 +48,10 @@ impl Succession {
             }
         }
         while self.seniority.len() > SENIORITY_MAX {
-            let absent = self.seniority.iter().position(|it| !members.contains(it));
-            self.seniority.remove(absent.expect("a term has fewer members"));
+            let Some(absent) = self.seniority.iter().position(|it| !members.contains(it)) else {
+                break;
+            };
+            self.seniority.remove(absent);
         }
     }
 }

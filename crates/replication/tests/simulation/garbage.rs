@@ -121,17 +121,26 @@ fn no_message_and_no_stored_progress_breaks_a_rule() {
             Start { node: NodeId(0), term: 1, progress: chaos.progress(1), first_session: 0 };
         let limits = Limits { backlog_bytes_max: 100, uncommitted_bytes_max: 1000 };
         let mut replica = Replica::new(start, limits);
+        // Requests that have begun go on while their leader is elected again.
+        let mut is_executing = false;
         for _ in 0..300 {
             let term = replica.promised() + chaos.below(40) / 39;
             let from = NodeId(1 + chaos.below(3));
+            is_executing |= replica.may_execute();
             match chaos.below(40) {
-                0 | 1 => replica.on_term(&chaos.term(term), chaos),
-                2 => replica.on_term(&chaos.term(term + 1), chaos),
+                step @ 0..3 => {
+                    let term = chaos.term(term + step / 2);
+                    is_executing &= !replica.is_deposed_by(&term);
+                    replica.on_term(&term, chaos);
+                }
                 3 => replica.on_link(from, chaos),
                 4..8 => replica.on_stored(replica.progress(), chaos),
-                8..12 if replica.may_execute() => _ = replica.append(vec![0; 10], chaos),
-                12 if replica.may_execute() => _ = replica.confirm_reads(chaos),
-                _ => replica.on_message(from, &Message { term, body: chaos.body(term) }, chaos),
+                8..12 if is_executing => _ = replica.append(vec![0; 10], chaos),
+                12 if is_executing => _ = replica.confirm_reads(chaos),
+                _ => {
+                    is_executing &= term == replica.promised();
+                    replica.on_message(from, &Message { term, body: chaos.body(term) }, chaos);
+                }
             }
             replica.check_invariants();
         }

@@ -86,7 +86,9 @@ impl Regrouper {
             if let Some(parts) = group.succession.split(replica, is_steady) {
                 self.sources.push(group.key());
                 successors.extend(parts);
-            } else if let Some(nodes) = group.succession.merges_with(replica).filter(|_| is_steady)
+            } else if is_steady
+                && term.term.former.is_none()
+                && let Some(nodes) = group.succession.merges_with(replica)
             {
                 merges.entry(nodes).or_default().push((term, replica));
             }

@@ -263,6 +263,10 @@ impl Applier {
                 JournalRecord::Flush(..) | JournalRecord::Clear => {
                     (0..self.shards.core_count).for_each(|core| self.stage(core, encoded));
                 }
+                // No request logs this record, and the cores of a store cannot carry it out.
+                JournalRecord::Drop(_) if matches!(change, Change::Apply(_)) => {
+                    return Err(NotStored);
+                }
                 JournalRecord::Drop(_) => self.steps.push_back(Step::Drop),
                 other => has_libraries |= matches!(other, JournalRecord::Libraries { .. }),
             }
