@@ -10,7 +10,7 @@ fn main() -> ExitCode {
     let outcome = match ringlane_cli::read(std::env::args_os()) {
         Ok(Command::Serve(Resolution { config, notes }, file)) => {
             let format = config.log_format;
-            let outcome = program::serve(config, &notes, file.map(|file| file as _));
+            let outcome = program::serve(config.into(), &notes, file.map(|file| file as _));
             return program::exit_code(outcome, format);
         }
         Ok(Command::Check(it, host)) => program::check(&it.config, &it.notes, &host),

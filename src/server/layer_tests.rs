@@ -54,7 +54,7 @@ impl Server {
             listeners
         };
         let listeners = vec![open(0), open(1)];
-        let cores = start_cores(config, listeners, 7).expect("io_uring is there");
+        let cores = start_cores(config.into(), listeners, 7).expect("io_uring is there");
         Self { cores, address }
     }
 

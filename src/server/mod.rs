@@ -9,7 +9,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 
-use ringlane_config::{Config, LogFormat};
+use ringlane_config::{Config, LogFormat, NodeConfig};
 use ringlane_core::Core;
 use ringlane_engine::{LoadingState, ScriptHost};
 use ringlane_io::Inboxes;
@@ -189,8 +189,12 @@ impl std::error::Error for ServerError {}
 ///
 /// # Errors
 /// If it cannot start. Once it runs, a failing core ends the process.
-pub fn run(mut config: Config, signals: Signals, log: &LogWriter) -> Result<(), ServerError> {
-    if let Some(note) = back_end::choose(&mut config) {
+pub fn run(config: Config, signals: Signals, log: &LogWriter) -> Result<(), ServerError> {
+    run_node(config.into(), signals, log)
+}
+
+fn run_node(mut config: NodeConfig, signals: Signals, log: &LogWriter) -> Result<(), ServerError> {
+    if let Some(note) = back_end::choose(config.released_mut()) {
         log::info!(kind = "start"; "{note}");
     }
     end_process_on_panic(log.clone(), config.log_format);
@@ -262,7 +266,7 @@ struct StartedCores {
 
 /// Starts the cores, each with its listeners. A warm restart may override `hash_seed`.
 fn start_cores(
-    config: Config,
+    config: NodeConfig,
     listeners: Vec<Vec<Listener>>,
     hash_seed: u64,
 ) -> Result<StartedCores, ServerError> {

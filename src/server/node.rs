@@ -11,7 +11,7 @@ use super::stored_data::StoredData;
 use super::stored_data::recovered::Recovered;
 use super::threads::consolidation::Consolidation;
 use ringlane_cluster_types::mode::Mode;
-use ringlane_config::{Config, ShardLayout};
+use ringlane_config::{Config, NodeConfig, ShardLayout};
 use ringlane_core::{NodeParts, SharedNode};
 use ringlane_engine::Engine;
 use ringlane_io::layer::LayerAcceptor;
@@ -69,7 +69,7 @@ pub struct Node {
 impl Node {
     /// The shared state of a node that is about to start.
     pub fn new(
-        config: Config,
+        config: NodeConfig,
         doorbells: Arc<[Doorbell]>,
         tls: Option<Tls>,
         other_files: u64,

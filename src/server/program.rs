@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use ringlane_config::describe::describe;
 use ringlane_config::reload::SettingsFile;
 use ringlane_config::values::printable;
-use ringlane_config::{Config, LogFormat, LogLevel};
+use ringlane_config::{Config, LogFormat, LogLevel, NodeConfig};
 use ringlane_sys::host::HostFacts;
 use ringlane_sys::log_directory::JournalDirectory;
 use ringlane_sys::process;
@@ -38,7 +38,7 @@ pub fn exit_code(outcome: Result<(), Box<dyn Error>>, format: LogFormat) -> Exit
 /// # Errors
 /// If the node cannot start, or stops because of a fault.
 pub fn serve(
-    config: Config,
+    config: NodeConfig,
     notes: &[String],
     file: Option<Box<dyn SettingsFile>>,
 ) -> Result<(), Box<dyn Error>> {
@@ -54,7 +54,7 @@ pub fn serve(
 }
 
 fn run(
-    config: Config,
+    config: NodeConfig,
     notes: &[String],
     signals: Signals,
     log: &LogWriter,
@@ -62,7 +62,7 @@ fn run(
     let unchanged = drop_privileges(&config)?;
     fit(&config, &HostFacts::gather(), None)?;
     notes.iter().chain(&unchanged).for_each(|note| log::warn!(kind = "start"; "{note}"));
-    Ok(super::run(config, signals, log)?)
+    Ok(super::run_node(config, signals, log)?)
 }
 
 /// Prints the settings that a node would run with.

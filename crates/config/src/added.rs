@@ -1,13 +1,23 @@
-//! Stores the settings that were added after [`Config`] was released.
+//! Carries four settings inside a [`Config`], for the programs that call their released accessors.
 //!
 //! A new field, even a private one, would break the programs that build a `Config` with a struct
 //! literal. These settings are therefore entries `,NAME=VALUE` of [`Config::sentinel_names`]. No
 //! name in a comma-separated list can begin with a comma. Only this file knows that.
+//!
+//! The list is closed. A node decodes it once, into the [`NodeConfig`](crate::NodeConfig) in which
+//! every later setting is a field.
 
 use std::fmt::Display;
 use std::str::FromStr;
 
 use super::Config;
+
+const SENTINEL_PORT: &str = "sentinel-port";
+const REPLICA_PORT: &str = "replica-port";
+const FOLLOW: &str = "follow";
+const JOIN_ONLY: &str = "join-only";
+/// Separates the followed prefixes.
+const SEPARATOR: &str = "\0";
 
 fn is_added(entry: &str) -> bool {
     entry.starts_with(',')
@@ -30,11 +40,52 @@ impl Config {
         self.sentinel_names.extend(names);
     }
 
-    pub(crate) fn added<T: FromStr>(&self, name: &str) -> Option<T> {
+    /// The additional port that acts as a Redis Sentinel.
+    pub fn sentinel_port(&self) -> Option<u16> {
+        self.added(SENTINEL_PORT)
+    }
+
+    /// Sets the [Sentinel port](Self::sentinel_port).
+    pub fn set_sentinel_port(&mut self, port: Option<u16>) {
+        self.set_added(SENTINEL_PORT, port);
+    }
+
+    /// The additional port for the Redis protocol on which the node reports that it is a replica.
+    pub fn replica_port(&self) -> Option<u16> {
+        self.added(REPLICA_PORT)
+    }
+
+    /// Sets the [replica port](Self::replica_port).
+    pub fn set_replica_port(&mut self, port: Option<u16>) {
+        self.set_added(REPLICA_PORT, port);
+    }
+
+    /// The prefixes that are followed from the start. A sidecar can add others.
+    pub fn followed_prefixes(&self) -> Vec<String> {
+        let list = self.added::<String>(FOLLOW);
+        list.iter().flat_map(|list| list.split(SEPARATOR)).map(String::from).collect()
+    }
+
+    /// Sets the [followed prefixes](Self::followed_prefixes), which must not contain NUL.
+    pub fn set_followed_prefixes(&mut self, prefixes: &[String]) {
+        self.set_added(FOLLOW, (!prefixes.is_empty()).then(|| prefixes.join(SEPARATOR)));
+    }
+
+    /// Whether the node never bootstraps a new, empty cluster.
+    pub fn is_join_only(&self) -> bool {
+        self.added(JOIN_ONLY).unwrap_or(false)
+    }
+
+    /// Sets [`Self::is_join_only`].
+    pub fn set_join_only(&mut self, is_join_only: bool) {
+        self.set_added(JOIN_ONLY, is_join_only.then_some(true));
+    }
+
+    fn added<T: FromStr>(&self, name: &str) -> Option<T> {
         self.sentinel_names.iter().find_map(|entry| value_of(entry, name)?.parse().ok())
     }
 
-    pub(crate) fn set_added(&mut self, name: &str, value: Option<impl Display>) {
+    fn set_added(&mut self, name: &str, value: Option<impl Display>) {
         self.sentinel_names.retain(|entry| value_of(entry, name).is_none());
         self.sentinel_names.extend(value.map(|value| format!(",{name}={value}")));
     }

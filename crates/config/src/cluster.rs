@@ -60,16 +60,6 @@ const HOT_KEY_REPLICAS_MAX: u32 = 64;
 const TOMBSTONE_SHARE: u64 = 32;
 
 impl Config {
-    /// Whether the node never bootstraps a new, empty cluster.
-    pub fn is_join_only(&self) -> bool {
-        self.added("join-only").unwrap_or(false)
-    }
-
-    /// Sets [`Self::is_join_only`].
-    pub fn set_join_only(&mut self, is_join_only: bool) {
-        self.set_added("join-only", is_join_only.then_some(true));
-    }
-
     /// The client address that this node announces: the one at which other nodes reach it if it
     /// listens there, else the first listen address. A standalone node that listens on all
     /// addresses announces none.

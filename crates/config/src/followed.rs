@@ -4,22 +4,7 @@ use ringlane_types::backing::{PREFIX_BYTES_MAX, PREFIXES_MAX};
 
 use super::{Config, ConfigError, require};
 
-const NAME: &str = "follow";
-/// Separates the stored prefixes.
-const SEPARATOR: &str = "\0";
-
 impl Config {
-    /// The prefixes that are followed from the start. A sidecar can add others.
-    pub fn followed_prefixes(&self) -> Vec<String> {
-        let list = self.added::<String>(NAME);
-        list.iter().flat_map(|list| list.split(SEPARATOR)).map(String::from).collect()
-    }
-
-    /// Sets the [followed prefixes](Self::followed_prefixes), which must not contain NUL.
-    pub fn set_followed_prefixes(&mut self, prefixes: &[String]) {
-        self.set_added(NAME, (!prefixes.is_empty()).then(|| prefixes.join(SEPARATOR)));
-    }
-
     pub(super) fn check_followed_prefixes(&self) -> Result<(), ConfigError> {
         let followed = self.followed_prefixes();
         for prefix in &followed {

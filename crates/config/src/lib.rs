@@ -27,6 +27,7 @@ pub mod listener;
 pub mod live;
 mod logging;
 pub mod node_address;
+mod node_config;
 pub mod notifications;
 mod persistence;
 mod pinning;
@@ -50,6 +51,8 @@ pub use limits::memory::ShardLayout;
 pub use limits::redis_limits::RedisLimits;
 pub use listener::{ListenerKind, ListenerReach, TransportKind};
 pub use logging::{LogFormat, LogLevel};
+#[doc(hidden)]
+pub use node_config::NodeConfig;
 use notifications::Notifications;
 pub use persistence::journal::{Fsync, JournalConfig};
 pub use persistence::snapshots::{SnapshotConfig, SnapshotSchedule};

@@ -14,7 +14,7 @@ use crate::connection::transport::Transport;
 use crate::connection::{Connection, Life, Receive};
 use crate::node::SharedNode;
 use ready_lists::ReadyLists;
-use ringlane_config::{Config, ListenerKind};
+use ringlane_config::{Config, ListenerKind, NodeConfig};
 use ringlane_engine::{Engine, Session};
 use ringlane_io::{Host, IoQueue, IoRequest, SendBuffer, Token, loans};
 use ringlane_metrics::stats::ConnectionCounters;
@@ -332,8 +332,9 @@ pub(crate) fn assert_item_free(engine: &Engine, session: &Session) {
 }
 
 /// The role of the port that has accepted `connection`. All ports for Redis have one kind of listener.
-fn port_role(config: &Config, connection: &Connection) -> PortRole {
-    let (sentinel, replica) = (config.sentinel_port(), config.replica_port());
+fn port_role(config: &NodeConfig, connection: &Connection) -> PortRole {
+    let sentinel = config.sentinel_port();
+    let replica = config.replica_port();
     if connection.listener.protocols != Protocols::Redis || sentinel.or(replica).is_none() {
         return PortRole::Master;
     }

@@ -23,7 +23,7 @@ use quota::Quotas;
 use ringlane_cluster_types::identity::Boot;
 use ringlane_cluster_types::link;
 use ringlane_cluster_types::mode::Mode;
-use ringlane_config::{Config, ListenerKind, LogLevel, ShardLayout};
+use ringlane_config::{Config, ListenerKind, LogLevel, NodeConfig, ShardLayout};
 use ringlane_coordinator::silences::Silences;
 use ringlane_io::Host;
 use ringlane_io::layer::LayerAcceptor;
@@ -67,7 +67,7 @@ pub(crate) mod watchers;
 /// A node's shared state.
 pub struct SharedNode {
     /// The settings at the start. Those that can change are read from [`SharedNode::settings`].
-    pub config: Config,
+    pub config: NodeConfig,
     settings: Mutex<Arc<Config>>,
     pub(crate) micro_clock: Arc<ringlane_engine::MicroClock>,
     /// Counts changes of `settings`.
@@ -210,7 +210,7 @@ impl SharedNode {
     }
 
     /// The shared state of a node that is about to start.
-    pub fn new(config: Config, parts: NodeParts) -> Self {
+    pub fn new(config: NodeConfig, parts: NodeParts) -> Self {
         let NodeParts { host, layers, scripts, other_files, layout, replicated_log } = parts;
         let page_pool = page_pool(&config, &host, layout.is_pooled);
         let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());

@@ -60,7 +60,7 @@ pub fn engine(
     engine.pin_databases(node.config.databases_on_one_core());
     let followed = config.followed_prefixes();
     if !config.backed.is_empty() || !followed.is_empty() {
-        engine.back_keys(config.backed.clone(), &followed);
+        engine.back_keys(config.backed.clone(), followed);
     }
     if config.journal.is_some() {
         engine.shard_mut().expect_replay();

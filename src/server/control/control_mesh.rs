@@ -272,7 +272,7 @@ mod tests {
         let bell = || Doorbell::new(File::open("/dev/null").expect("/dev/null opens").into());
         let config = Config { cpus: vec![0], ..Config::default() };
         let node = Arc::new(Node::new(
-            config,
+            config.into(),
             [bell(), bell()].into(),
             None,
             0,

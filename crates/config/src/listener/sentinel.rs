@@ -3,30 +3,7 @@
 use crate::{Config, ConfigError, require};
 use ringlane_cluster_types::mode::Mode;
 
-const SENTINEL_PORT: &str = "sentinel-port";
-const REPLICA_PORT: &str = "replica-port";
-
 impl Config {
-    /// The additional port that acts as a Redis Sentinel.
-    pub fn sentinel_port(&self) -> Option<u16> {
-        self.added(SENTINEL_PORT)
-    }
-
-    /// Sets the [Sentinel port](Self::sentinel_port).
-    pub fn set_sentinel_port(&mut self, port: Option<u16>) {
-        self.set_added(SENTINEL_PORT, port);
-    }
-
-    /// The additional port for the Redis protocol on which the node reports that it is a replica.
-    pub fn replica_port(&self) -> Option<u16> {
-        self.added(REPLICA_PORT)
-    }
-
-    /// Sets the [replica port](Self::replica_port).
-    pub fn set_replica_port(&mut self, port: Option<u16>) {
-        self.set_added(REPLICA_PORT, port);
-    }
-
     /// Whether the replica port is for Redis Cluster clients instead of Sentinel's. A cluster with a
     /// leader shows those clients its replicas without that port.
     pub fn has_cluster_replicas(&self) -> bool {

@@ -62,7 +62,7 @@ impl MemoryNode {
             other_files: 0,
             layout: ringlane_config::ShardLayout { is_pooled: true, has_overdraft: false },
         };
-        let node = Arc::new(SharedNode::new(config, parts));
+        let node = Arc::new(SharedNode::new(config.into(), parts));
         let thread = |(number, mesh)| {
             let mut engine = setup::engine(&node, number, 7, Rc::new(HashSecret::of_seed(1)));
             engine.allow_scripts(script_host.clone());
