@@ -18,7 +18,6 @@ pub use super::back_end::MEMLOCK_BYTES_MIN;
 use super::listener::unix_socket::{Occupant, occupant};
 use super::pid_file::{self, PidFileError};
 use super::running_node::RunningNode;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_config::describe::ranges;
 pub use ringlane_config::descriptors::{files_besides_connections, files_needed};
 use ringlane_config::size::Size;
@@ -140,7 +139,7 @@ fn address_space(config: &Config) -> Option<Problem> {
     let bytes = config.memory_bytes_max.unwrap_or(config.memory_bytes);
     let flag = if config.memory_bytes_max.is_some() { "--memory-max" } else { "--memory" };
     // Every other layout can do without its overdraft.
-    let has_overdraft = config.warm.is_some() && config.mode() == Mode::Store;
+    let has_overdraft = config.warm.is_some() && config.mode().leads_all_keys();
     (!can_reserve(config, ShardLayout { is_pooled: false, has_overdraft })).then(|| {
         Problem(format!(
             "{} of memory cannot be allocated on this host: run `ulimit -v unlimited`, set \

@@ -46,7 +46,6 @@ use super::node::may_run_log;
 use super::running_node::RunningNode;
 use holder::Holder;
 use reinserting::{ReadOutcome, Reinsertion};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_config::ShardLayout;
 
 /// Startup waits for a clock that is at most this far behind the previous process's.
@@ -306,7 +305,7 @@ fn space_bytes(holder: &Holder, old: Option<&MemoryFile>) -> Option<u64> {
 
 /// The least space that the file takes when the node is full.
 fn needed_bytes(config: &Config) -> u64 {
-    terms(config, ShardLayout { is_pooled: false, has_overdraft: config.mode() == Mode::Store })
+    terms(config, ShardLayout { is_pooled: false, has_overdraft: config.mode().leads_all_keys() })
         .file_bytes()
         .expect("the memory was checked")
 }
@@ -341,14 +340,14 @@ fn adopt(
     let (file, refusal) = match divided {
         Ok(((header_space, cores), header)) => {
             let mut old = Mapped { file, header, header_space, cores };
-            if config.mode() == Mode::Store
+            if config.mode().leads_all_keys()
                 && (old.is_of_groups()
                     || old.recovery_metadata().is_some()
                     || old.header.terms.node_id.is_empty())
             {
                 return Err(format!("{}: {}", holder.name(), Checkpoint::MISSING));
             } else if config.cluster.is_some()
-                && !(config.mode() == Mode::Store || may_run_log(config) && old.is_of_groups())
+                && !(config.mode().leads_all_keys() || may_run_log(config) && old.is_of_groups())
                 && old.has_whole_replica()
             {
                 return Err(format!("{}: {}", holder.name(), Checkpoint::UNEXPECTED));
@@ -378,7 +377,7 @@ fn judge(
     let places = old.cores[0].notes().places;
     // Any shard may lack a write of a pipeline that was on its way.
     let is_torn = old.cores.iter().any(PersistentMemory::was_amid_pipeline)
-        || (config.mode() == Mode::Store || old.is_of_groups()) && !old.has_whole_replica();
+        || (config.mode().leads_all_keys() || old.is_of_groups()) && !old.has_whole_replica();
     old.cores
         .iter_mut()
         .filter(|it| is_torn || it.notes().places != places)

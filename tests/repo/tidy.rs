@@ -183,6 +183,7 @@ fn the_repository_is_tidy() {
         retired_words::retired_words(source, &mut breaches);
         seeds::unseeded_tests(source, &mut breaches);
         structure::modes(source, &mut breaches);
+        structure::mode_comparisons(source, &mut breaches);
     }
     import_cycles::circles(&sources, &mut breaches);
     unused_dependencies::unused_dependencies(root, &sources, &mut breaches);

@@ -1,5 +1,7 @@
 //! The four set-ups, and the protocol that precedes one of them in an upgrade.
 
+use crate::quorum::Replication;
+
 /// How a node stores and replicates its keys.
 ///
 /// The settings decide it, with one exception: a cluster that is configured as a sharded store is
@@ -19,6 +21,11 @@ pub enum Mode {
 }
 
 impl Mode {
+    /// The mode of a cluster whose coordinators copy the keys with these quorums.
+    pub const fn of_quorums(replication: Replication) -> Self {
+        if replication.is_strict() { Self::Legacy } else { Self::Cache }
+    }
+
     /// Whether nodes hold different keys, so that each core has a coordinator. Otherwise one node executes every
     /// command as a single node does.
     #[inline]
@@ -35,6 +42,42 @@ impl Mode {
         match self {
             Self::Store | Self::ShardedStore => true,
             Self::Single | Self::Cache | Self::Legacy => false,
+        }
+    }
+
+    /// Whether one node of the cluster leads all keys, and the others pass their commands to it through tunnels.
+    #[inline]
+    pub const fn leads_all_keys(self) -> bool {
+        match self {
+            Self::Store => true,
+            Self::Single | Self::Cache | Self::ShardedStore | Self::Legacy => false,
+        }
+    }
+
+    /// Whether the roster's groups decide which node serves a key, instead of the ring alone.
+    #[inline]
+    pub const fn routes_by_group(self) -> bool {
+        match self {
+            Self::ShardedStore => true,
+            Self::Single | Self::Cache | Self::Store | Self::Legacy => false,
+        }
+    }
+
+    /// Whether the coordinators' quorums alone have to keep every acknowledged write visible.
+    #[inline]
+    pub const fn relies_on_quorums(self) -> bool {
+        match self {
+            Self::Legacy => true,
+            Self::Single | Self::Cache | Self::Store | Self::ShardedStore => false,
+        }
+    }
+
+    /// Whether a cluster goes on without a quorum or a majority, even if it then serves old values or loses writes.
+    #[inline]
+    pub const fn prefers_availability(self) -> bool {
+        match self {
+            Self::Cache => true,
+            Self::Single | Self::Store | Self::ShardedStore | Self::Legacy => false,
         }
     }
 }

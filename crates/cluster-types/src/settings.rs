@@ -23,9 +23,6 @@ pub const FORGET_AFTER: Duration = Duration::from_secs(600);
 /// Longest lease that is granted.
 pub const LEASE_MAX: Duration = Duration::from_secs(1);
 
-/// The longest lease on a hot key of a group. With its margins, it fits into half of the leader's own lease.
-const GROUP_LEASE_MAX: Duration = Duration::from_millis(14);
-
 /// Settings of failure detection.
 #[derive(Clone, Debug)]
 pub struct MembershipSettings {
@@ -141,9 +138,7 @@ pub struct CoordinatorSettings {
     pub pinned: Databases,
     /// `Some` on a router: its zone, or empty for none.
     pub router_zone: Option<Box<str>>,
-    /// The copies and quorums of the replicated log, if that copies the keys. They replace `replication`.
-    pub log_replication: Option<Replication>,
-    /// Whether the node can run that log, at once or after a migration.
+    /// Whether the node can run the replicated log, at once or after a migration.
     pub may_have_groups: bool,
     /// Whether a reply promises that its write is on a disk.
     pub syncs_every_write: bool,
@@ -175,30 +170,9 @@ impl CoordinatorSettings {
             ring_hash: RingHash::default(),
             pinned: Databases::NONE,
             router_zone: None,
-            log_replication: None,
             may_have_groups: false,
             syncs_every_write: false,
         }
-    }
-
-    /// These settings for a cluster whose keys the replicated log copies.
-    #[must_use]
-    pub fn with_groups(self) -> Self {
-        let leases =
-            LeaseSettings { duration: self.leases.duration.min(GROUP_LEASE_MAX), ..self.leases };
-        Self { log_replication: Some(self.replication), leases, ..self }
-    }
-
-    /// The copies and quorums that clients get, whatever copies the keys.
-    #[inline]
-    pub fn quorums(&self) -> Replication {
-        self.log_replication.unwrap_or(self.replication)
-    }
-
-    /// Whether the replicated log copies the keys.
-    #[inline]
-    pub fn has_groups(&self) -> bool {
-        self.log_replication.is_some()
     }
 
     /// The hash of `key` as used by this node's shards.

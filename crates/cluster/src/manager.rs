@@ -26,6 +26,7 @@ use super::roster_consensus::{
 use super::view::View;
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::identity::{Boot, Identity, NodeKey};
+use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::node_usage::NodeUsage;
 use ringlane_cluster_types::quorum::Replication;
 use ringlane_cluster_types::settings::MembershipSettings;
@@ -102,6 +103,8 @@ pub struct ManagerSettings {
     pub join_names: Vec<String>,
     /// Parameters of the ring.
     pub ring: RingParameters,
+    /// The mode that the node is configured for.
+    pub mode: Mode,
     /// Replicas and quorums.
     pub replication: Replication,
     /// How long a member must be dead before other nodes re-replicate its keys, until it returns;
@@ -158,7 +161,7 @@ pub struct ClusterManager {
     finalizing: Option<u64>,
     migration: Option<legacy::Migration>,
     /// This process runs several groups, and cannot return to the coordinators.
-    has_groups: bool,
+    has_left_quorums: bool,
     standing: Standing,
     /// Deletions that arrived before this may be lost, on some core.
     tombstone_horizon: Instant,
@@ -217,7 +220,7 @@ impl ClusterManager {
             rank: 0,
             finalizing: None,
             migration: None,
-            has_groups: false,
+            has_left_quorums: false,
             standing: Standing::New,
             tombstone_horizon: Instant::default(),
             replicated: Reports::default(),
@@ -326,7 +329,7 @@ impl ClusterManager {
     }
 
     fn on_tombstones_lost(&mut self, before: Instant) {
-        if !self.has_groups {
+        if !self.has_left_quorums {
             self.tombstone_horizon = self.tombstone_horizon.max(before);
             self.freshness.horizon = self.freshness.horizon.max(before);
         }

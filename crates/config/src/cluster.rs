@@ -285,7 +285,7 @@ impl ClusterConfig {
     /// Whether one node executes all commands and replicates its log: the cluster is strict, and
     /// database 0 is pinned.
     pub fn has_leader(&self) -> bool {
-        self.mode() == Mode::Store
+        self.mode().leads_all_keys()
     }
 
     /// The set-up that these settings describe.
@@ -383,12 +383,12 @@ impl ClusterConfig {
     /// The settings that all nodes of the cluster must share.
     pub fn terms(&self) -> ClusterFingerprint {
         ClusterFingerprint::new(&self.name, self.ring(), self.replication)
-            .pinning(if self.mode() == Mode::Store {
+            .pinning(if self.mode().leads_all_keys() {
                 Databases::ALL
             } else {
                 self.pinned_databases
             })
-            .leading(self.mode() == Mode::Store)
+            .leading(self.mode().leads_all_keys())
             .backing(&self.backed)
     }
 

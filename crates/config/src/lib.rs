@@ -482,7 +482,7 @@ impl Config {
             let consistency = Consistency::from_code(code as u8).expect("codes count from 0");
             (replication.reads_for(consistency), replication.writes_for(consistency))
         });
-        let strict = self.cluster.as_ref().filter(|_| self.mode() == Mode::ShardedStore);
+        let strict = self.cluster.as_ref().filter(|_| self.mode().routes_by_group());
         Limits {
             quorums,
             hosts: self.hosts_at(&self.listen),
@@ -505,7 +505,7 @@ impl Config {
 
     /// Whether the node belongs to a [cluster with a leader](ClusterConfig::has_leader).
     pub fn has_leader(&self) -> bool {
-        self.mode() == Mode::Store
+        self.mode().leads_all_keys()
     }
 
     /// The set-up that these settings describe.
@@ -517,7 +517,7 @@ impl Config {
 
     /// The databases whose keys all belong to one core. A leader spreads all keys over its cores.
     pub fn databases_on_one_core(&self) -> Databases {
-        if self.mode() == Mode::Store { Databases::NONE } else { self.pinned_databases }
+        if self.mode().leads_all_keys() { Databases::NONE } else { self.pinned_databases }
     }
 
     /// Bytes of the keys for whose elements clients of a core may wait. Beyond, a wait for many is refused.

@@ -8,7 +8,6 @@ use crate::{ClientRef, Coordinator, Effects, Turn};
 use ringlane_cluster::message::NodeMessage;
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::key::Key;
@@ -101,7 +100,7 @@ impl Coordinator {
 
     /// With several groups, holds requests back for a flush of `origin`, or with `None` of this node.
     pub fn begin_flush_pause(&mut self, origin: Option<Peer>, now: Instant) {
-        if self.settings.mode() == Mode::ShardedStore {
+        if self.mode().routes_by_group() {
             self.barriers.pause(origin, now);
         }
     }
@@ -122,7 +121,7 @@ impl Coordinator {
 
     /// Lets the other nodes go on after a first barrier that no second one follows.
     pub fn cancel_flush(&mut self) {
-        if self.settings.mode() == Mode::ShardedStore {
+        if self.mode().routes_by_group() {
             self.barriers.cancel(&mut self.timers);
         }
     }

@@ -16,7 +16,6 @@ use ringlane_cluster::message::{
 };
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_ring::Point;
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
@@ -67,7 +66,7 @@ impl Coordinator {
             self.chains.enter(&mut operation.task, &mut self.operations);
         }
         // Requests from before the migration may still have a queue.
-        let needs_queue = may_be_overtaken && self.settings.mode() != Mode::ShardedStore;
+        let needs_queue = may_be_overtaken && !self.mode().routes_by_group();
         let mut may_start = self.clients.admit(requester, request.full_key(), id, needs_queue);
         if may_start && operation.task.is_batchable {
             let hash = self.settings.hash(request.full_key()).to_bits();

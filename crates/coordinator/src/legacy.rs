@@ -41,7 +41,7 @@ pub(crate) struct OptionalLegacy(Option<Box<Legacy>>);
 impl OptionalLegacy {
     pub(crate) fn new(me: NodeKey, settings: &Settings) -> Self {
         let mut legacy = Self(None);
-        if settings.mode() == Mode::Legacy {
+        if settings.mode().relies_on_quorums() {
             legacy.get_or_create(me, settings);
         }
         legacy

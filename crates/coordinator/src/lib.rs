@@ -279,7 +279,10 @@ impl Coordinator {
         assert!(settings.hints.age_max <= settings.retention.hint, "a hint outlives its tombstone");
         assert!(settings.operations_max > 0 && settings.fill_bytes_per_second > 0);
         assert!(settings.leases.duration <= LEASE_MAX, "no replica would grant it");
-        let settings = Settings::new(settings);
+        Self::with_settings(me, boot, Settings::new(settings))
+    }
+
+    fn with_settings(me: NodeKey, boot: Boot, settings: Settings) -> Self {
         let hasher = || settings.hash_secret.table_hasher();
         let peers = Peers::new(settings.breaker, hasher());
         let mut timers = Timers::default();

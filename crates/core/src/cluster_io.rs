@@ -74,7 +74,7 @@ pub(crate) struct CoreCluster {
 impl CoreCluster {
     /// The cluster I/O of core `core`; `None` if it has no coordinator.
     pub(crate) fn new(core: u16, node: &Arc<SharedNode>) -> Option<Self> {
-        let links = links_of(core, node).filter(|_| node.config.mode() != Mode::Store)?;
+        let links = links_of(core, node).filter(|_| node.config.mode().spreads_keys())?;
         let (commands, never) = (VecDeque::new(), Instant::default());
         Some(Self {
             core,
@@ -191,7 +191,7 @@ impl CoreCluster {
         }
         // With groups, only the replicator knows which keys have arrived.
         if let Some(epoch) =
-            settled.filter(|_| cx.engine.coordinator_mode() != Some(Mode::ShardedStore))
+            settled.filter(|_| !cx.engine.coordinator_mode().is_some_and(Mode::runs_log))
         {
             report(CoreEvent::Settled { core: self.core, epoch }, mesh);
         }
@@ -248,7 +248,7 @@ impl CoreCluster {
         }
         self.report_at = now.after(Duration::from_secs(1));
         let coordinator = engine.coordinator().expect("the node is in a cluster");
-        if engine.coordinator_mode() != Some(Mode::ShardedStore) {
+        if !coordinator.mode().runs_log() {
             let before = engine.shard().tombstone_horizon();
             if std::mem::replace(&mut self.horizon, before) != before {
                 report(CoreEvent::TombstonesLost(before), mesh);

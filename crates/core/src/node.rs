@@ -654,7 +654,7 @@ impl SharedNode {
         // `is_filled` also waits for the copies of other nodes.
         let has_caught_up = view.is_filled || me.weight.is_some() && me.settled >= view.epoch;
         let Some(log) = self.running_log() else { return has_caught_up };
-        let is_replica = self.config.mode() != Mode::Store || *share > 0.0;
+        let is_replica = !self.config.mode().leads_all_keys() || *share > 0.0;
         has_caught_up && is_replica && log.status().outage.is_none()
     }
 
@@ -675,7 +675,7 @@ impl SharedNode {
 
     /// The highest link version of this node.
     pub(crate) fn link_version(&self) -> u16 {
-        if self.replication.is_some() && self.config.mode() != Mode::Store {
+        if self.replication.is_some() && !self.config.mode().leads_all_keys() {
             link::GROUPS_VERSION
         } else {
             link::VERSION

@@ -19,7 +19,6 @@ use ringlane_types::hash::HashSecret;
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
 use crate::node_commands::script_facts::ScriptFacts;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::settings::MembershipSettings;
 use ringlane_engine::ScriptHost;
 use std::sync::Arc;
@@ -83,7 +82,7 @@ pub fn engine(
     if let Some(cluster) = &config.cluster {
         *engine.asked_keys_mut() = HotKeySampler::new(cluster.hot_keys.window, &hash_secret);
     }
-    if let Some(cluster) = config.cluster.as_ref().filter(|it| it.mode() != Mode::Store) {
+    if let Some(cluster) = config.cluster.as_ref().filter(|it| it.mode().spreads_keys()) {
         engine.split_transactions(cluster.split_transactions);
         let settings = CoordinatorSettings {
             transaction_bytes_max: cluster.transaction_bytes_max(config.value_bytes_max()),
@@ -113,10 +112,11 @@ pub fn manager(node: &SharedNode, advertised: SocketAddr) -> ClusterManager {
         membership: MembershipSettings { link_version: node.link_version(), ..config.membership() },
         join_names: config.join_names(),
         ring: config.ring(),
+        mode: config.mode(),
         replication: config.replication,
         replace_after: (!config.replace_after.is_zero()).then_some(config.replace_after),
         // The replicated log needs no tombstones, so stored data is never too old for it.
-        hint_age: if config.mode() == Mode::Store { Duration::MAX } else { config.hint_age_max },
+        hint_age: if config.mode().leads_all_keys() { Duration::MAX } else { config.hint_age_max },
         keeps_data: node.config.is_persistent(),
         is_join_only: node.config.is_join_only(),
         weight: config.weight,
@@ -159,7 +159,7 @@ pub fn script_host(
     hash_secret: HashSecret,
 ) -> Option<Arc<ScriptHost>> {
     let (scripts, config) = (node.scripts.clone()?, &node.config);
-    if config.mode() == Mode::Store {
+    if config.mode().leads_all_keys() {
         scripts.begin_sharing_beside_log();
     } else if config.cluster.is_some() {
         scripts.begin_sharing();

@@ -234,7 +234,7 @@ impl Core {
                     .iter_mut()
                     .for_each(|it| it.on_update(update, node, &mut self.mesh));
             });
-            if self.engine().coordinator_mode() == Some(Mode::ShardedStore) && !self.runs_log() {
+            if self.engine().coordinator_mode().is_some_and(Mode::runs_log) && !self.runs_log() {
                 self.end_migration();
             }
         }

@@ -19,7 +19,6 @@ use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{Messages, is_of_log};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::{LinkEvent, Peer};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::term::NodeId;
 use ringlane_config::Config;
 use ringlane_shard::Shard;
@@ -96,7 +95,7 @@ impl Replicator {
     pub fn new(host: &dyn Host, shared: &Arc<SharedReplication>, hash_seed: u64) -> Self {
         let cluster = host.config().cluster.as_ref().expect("only a cluster replicates");
         let me = NodeKey::of(&cluster.node_id);
-        let is_store = cluster.mode() == Mode::Store;
+        let is_store = cluster.mode().leads_all_keys();
         let grouping = if is_store { Grouping::Single } else { Grouping::ByRing };
         let shards = Shards {
             core_count: host.config().core_count(),

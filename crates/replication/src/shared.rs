@@ -18,7 +18,6 @@ use crate::protocol::Limits;
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::identity::NodeKey;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::position::Position;
 use ringlane_cluster_types::term::NodeId;
 use ringlane_config::Config;
@@ -453,7 +452,7 @@ impl SharedReplication {
         Self {
             limits,
             coordinating_cores: AtomicU32::new(cores as u32),
-            is_running: (config.mode() == Mode::Store).into(),
+            is_running: (config.mode().leads_all_keys()).into(),
             scan_tag: AtomicU16::new(0),
             reports: Mailbox::new(),
             orders: (0..cores).map(|_| Mailbox::new()).collect(),

@@ -12,7 +12,6 @@ use super::Admin;
 use crate::server::control::control_mesh::StatsRequest;
 use ringlane_admin::http::{self, HttpRequest, HttpResponse, HttpStatus};
 use ringlane_cluster::view::View;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::status::Health;
 use ringlane_config::Config;
 use ringlane_metrics::stats::health::NodeStatus;
@@ -265,7 +264,7 @@ fn shares(ring: &Ring) -> Value {
 fn place(view: &View, key: &[u8], config: &Config) -> Value {
     let ring = view.ring();
     let point = ring.point_of(Key::from(key).placed_as(config.pinned_databases));
-    let ids: Value = match view.roster().term().filter(|_| config.mode() == Mode::Store) {
+    let ids: Value = match view.roster().term().filter(|_| config.mode().leads_all_keys()) {
         Some(group) => {
             let members = group.term.members.nodes().iter();
             let mut replicas =

@@ -19,7 +19,6 @@ use super::{LOOK_EVERY, RETRIES};
 use crate::server::node::Node;
 use client::Client;
 use ringlane_cli::exact_rdb::{Contents, ExactRdb, Visitor};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_core::node::shared_backups::{BackupSource, Ending, State};
 use ringlane_core::node::shared_snapshots::NO_COPY;
 use ringlane_sys::prefault;
@@ -155,7 +154,7 @@ impl<'c> Cores<'c> {
 
     /// In a cluster with a leader, only that has all writes, and holds its replies until they are committed.
     fn check_leader(self) -> Result<(), Failure> {
-        let log = self.node.running_log().filter(|_| self.node.config.mode() == Mode::Store);
+        let log = self.node.running_log().filter(|_| self.node.config.mode().leads_all_keys());
         match log.is_none_or(|it| it.status().is_serving) {
             true => Ok(()),
             false => Err(Failure::transient("the cluster has no leader, or has changed it")),

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use crate::server::node::Node;
 use loading::Load;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_coordinator::{ListedKeys, Listers};
 use ringlane_engine::{Engine, LoadingState, SaveStart};
 use ringlane_metrics::stats::persistence::LoadTally;
@@ -237,7 +236,7 @@ impl CoreSnapshots {
         let _ = to.send(Handover::Listed(listed));
         if let Some(coordinator) = coordinator {
             coordinator.begin_flush_pause(None, now);
-            self.holds_requests = coordinator.mode() == Mode::ShardedStore;
+            self.holds_requests = coordinator.mode().routes_by_group();
             self.sole_pause = coordinator.sole_flush_pause(now);
             self.save = Some(Save { is_delayed: true, ..Save::new(to) });
         }

@@ -12,7 +12,6 @@ use std::time::Duration;
 use super::unsaved::Unsaved;
 use super::{LOOK_EVERY, SnapshotWriter};
 use crate::server::node::Node;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_config::Fsync;
 use ringlane_journal::{JournalLayout, JournalRecovery, JournalReplay};
@@ -87,7 +86,7 @@ impl SnapshotWriter {
             }
             return if has_items { Err(Checkpoint::MISSING.into()) } else { Ok(()) };
         };
-        if checkpoint.is_of_groups() && node.config.mode() == Mode::Store {
+        if checkpoint.is_of_groups() && node.config.mode().leads_all_keys() {
             return if has_items { Err(Checkpoint::MISSING.into()) } else { Ok(()) };
         }
         let used = node.loaded_databases.iter().fold(0, |all, core| all | core.load(SeqCst));

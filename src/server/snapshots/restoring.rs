@@ -10,7 +10,6 @@ use super::replicated::Loaded;
 use super::verdict::{Cause, Omission};
 use crate::server::node::Node;
 use crate::server::scripts;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_replication::checkpoint::Checkpoint;
 use ringlane_snapshot::SnapshotManifest;
@@ -70,7 +69,7 @@ impl SnapshotWriter {
             omissions.push(Omission { cause: Cause::Unwanted, text });
         }
         let is_alone =
-            config.cluster.is_none() || config.mode() == Mode::Store && self.is_adopting(loaded);
+            config.cluster.is_none() || config.mode().leads_all_keys() && self.is_adopting(loaded);
         omissions.iter().try_for_each(|omission| omission.check_as(is_alone, config))?;
         if !omissions.is_empty() {
             let texts: Vec<_> = omissions.into_iter().map(|omission| omission.text).collect();

@@ -5,7 +5,6 @@ use super::holder::Holder;
 use super::{needed_bytes, space_bytes, terms};
 use crate::server::node::may_run_log;
 use crate::server::preflight::can_reserve;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_config::{Config, ShardLayout};
 use ringlane_sys::host::{counts_addresses, physical_bytes};
 use ringlane_sys::mapping::MemoryFile;
@@ -39,7 +38,7 @@ pub(super) fn in_file(config: &Config, holder: &Holder, old: Option<&MemoryFile>
         terms(config, ShardLayout { is_pooled, has_overdraft }).file_bytes()
     };
     // A node with several groups may have the file or the file system of one with coordinators.
-    let has_overdraft = config.mode() == Mode::Store
+    let has_overdraft = config.mode().leads_all_keys()
         || may_run_log(config)
             && [false, true].iter().all(|is_pooled| old_bytes != bytes_of(*is_pooled, false))
             && space_bytes(holder, old).is_none_or(|it| Some(it) >= bytes_of(false, true));

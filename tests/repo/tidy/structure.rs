@@ -25,6 +25,16 @@ const UNNAMED: [(&str, &[&str]); 2] = [
     ("crates/coordinator/src/quorum", &["groups", "legacy"]),
 ];
 
+/// The folders in which a decision by the mode is an exhaustive `match`, in place or in a method of `Mode`.
+const MATCHING: [&str; 6] = [
+    "crates/cluster",
+    "crates/config/",
+    "crates/coordinator/",
+    "crates/core/",
+    "crates/replication/",
+    "src/",
+];
+
 /// The lines of a crate without its tests.
 const CRATE_LINES_MAX: usize = 25_000;
 /// The modules side by side in a folder, without its tests.
@@ -69,6 +79,18 @@ pub(super) fn modes(source: &Source, breaches: &mut Vec<String>) {
         let is_named = |module: &&&str| has_path(line, &format!("crate::{module}"));
         for module in modules.iter().filter(is_named) {
             breaches.push(format!("{}:{number}: names the other mode {module}", source.path));
+        }
+    }
+}
+
+pub(super) fn mode_comparisons(source: &Source, breaches: &mut Vec<String>) {
+    if source.is_test() || !MATCHING.iter().any(|folder| source.path.starts_with(folder)) {
+        return;
+    }
+    let comparisons = ["== Mode::", "!= Mode::", "== Some(Mode::", "!= Some(Mode::"];
+    for (number, line) in source.code() {
+        if comparisons.iter().any(|comparison| line.contains(comparison)) {
+            breaches.push(format!("{}:{number}: compares the mode: match it", source.path));
         }
     }
 }
@@ -123,5 +145,13 @@ fn a_mode_that_names_another_is_found() {
     let text = "use crate::legacy::Intent;\nuse crate::state::Turn; // crate::quorum".into();
     let mut breaches = Vec::new();
     modes(&Source { path: "crates/coordinator/src/groups/a.rs".into(), text }, &mut breaches);
+    assert_eq!(breaches.len(), 1);
+}
+
+#[test]
+fn a_comparison_of_the_mode_is_found() {
+    let text = "mode != Mode::Store\nlet mode = Mode::Cache;".into();
+    let mut breaches = Vec::new();
+    mode_comparisons(&Source { path: "src/a.rs".into(), text }, &mut breaches);
     assert_eq!(breaches.len(), 1);
 }

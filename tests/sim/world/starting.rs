@@ -34,6 +34,12 @@ pub(super) struct Deployment {
 }
 
 impl World {
+    /// How far the clock of a new process is off.
+    fn draw_skew(&mut self) -> i64 {
+        let most = self.options.skew_max;
+        if most == 0 { 0 } else { self.random.random_range(-most..=most) }
+    }
+
     /// Starts a process as node `at`, which is a new one or has ended.
     pub(super) fn start_node(&mut self, at: usize) {
         let number = self.deployment.hosts.get(&at).copied().unwrap_or(at as u8 + 1);
@@ -51,8 +57,7 @@ impl World {
         let is_router = at < self.deployment.routers;
         membership.role = if is_router { Role::Router } else { Role::Data };
         membership.health_checks = (self.deployment.routers > 0).then(Default::default);
-        let skew = self.options.skew_max;
-        let skew = if skew == 0 { 0 } else { self.random.random_range(-skew..=skew) };
+        let skew = self.draw_skew();
         // A restart has a later boot even on a clock that is behind: see `Boot`.
         let least = self.nodes.get(at).map_or(0, |node| node.boot.0 + 1);
         let (boot, seed) = (Boot(self.now.as_millis().max(least)), self.random.random());
@@ -70,6 +75,7 @@ impl World {
                 membership,
                 join_names: Vec::new(),
                 ring,
+                mode: ringlane_cluster_types::mode::Mode::of_quorums(replication),
                 replication,
                 replace_after: self.options.replace_after,
                 hint_age: RetentionTimes::default().hint,

@@ -161,9 +161,9 @@ impl ClusterManager {
         // Once a member's keys are re-replicated, forgetting it loses nothing.
         let is_needed = |member: &RosterMember| !(member.is_replaced() && self.is_rebalanced());
         let holders = dead.iter().filter(|member| is_needed(member)).count();
-        let copies = match replication.is_strict() {
-            true => replication.write_quorum(),
-            false => replication.replicas(),
+        let copies = match self.settings.mode.prefers_availability() {
+            true => replication.replicas(),
+            false => replication.write_quorum(),
         };
         if is_forced {
             Ok(key)

@@ -152,9 +152,9 @@ impl ClusterManager {
         let clock_behind = || self.node_with_data_ahead(now).map(Obstacle::ClockBehind);
         let clock_ahead = || self.is_ahead_of_the_others().then_some(Obstacle::ClockAhead);
         // Coordinators could not use the data of several groups.
-        let has_groups = self.has_groups
+        let needs_groups = self.has_left_quorums
             || self.heritage(now).is_some_and(|it| it.link_version >= GROUPS_VERSION);
-        let newer_data = (has_groups && self.common_link_version() < GROUPS_VERSION)
+        let newer_data = (needs_groups && self.common_link_version() < GROUPS_VERSION)
             .then_some(Obstacle::NewerData);
         bootstrap.obstacle = bootstrap
             .obstacle
@@ -191,11 +191,16 @@ impl ClusterManager {
             self.bootstrap = Some(bootstrap);
             return;
         }
-        self.create_cluster(has_groups, now, effects);
+        self.create_cluster(needs_groups, now, effects);
     }
 
     /// Creates a cluster, from the stored data of the nodes that have met if there is any.
-    fn create_cluster(&mut self, has_groups: bool, now: Instant, effects: &mut Vec<ManagerEffect>) {
+    fn create_cluster(
+        &mut self,
+        needs_groups: bool,
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
         assert!(self.consensus.roster().is_none() && !self.leaving, "a member founds no cluster");
         let (member, random) = (self.own_entry(), self.seed.random());
         log(effects, false, member.key.0, format!("bootstrapping a cluster as {}", member.id));
@@ -217,7 +222,8 @@ impl ClusterManager {
                 )
             }
         };
-        let roster = roster.at_link_version(if has_groups { GROUPS_VERSION } else { link_version });
+        let roster =
+            roster.at_link_version(if needs_groups { GROUPS_VERSION } else { link_version });
         self.agree(ConsensusEvent::FoundCluster(roster), now, effects);
     }
 
@@ -311,7 +317,8 @@ impl ClusterManager {
         let most = 2 * missing.len() < count || 2 * witnesses > count;
         // The missing nodes may have data, which a new cluster would refuse.
         let may_outdate = self.settings.keeps_data && witnesses == 0;
-        let enough = most || names_itself && !self.settings.replication.is_strict() && !may_outdate;
+        let enough =
+            most || names_itself && self.settings.mode.prefers_availability() && !may_outdate;
         let patience = if listed[0] == own { FOUND_AFTER } else { FOUND_LATE_AFTER };
         let patience = if may_outdate { patience + full_restart::PATIENCE } else { patience };
         (!enough || now.since(started) < patience).then_some(Obstacle::Missing(missing))
@@ -335,11 +342,12 @@ impl ClusterManager {
     /// or never had them, the guarantee no longer applies. Fewer nodes may have been restarted and
     /// cut off, and would reply with misses.
     fn founders_needed(&self) -> usize {
-        let replication = self.settings.replication;
-        if self.names_nobody() && self.discovery.is_none() || !replication.is_strict() {
+        if self.names_nobody() && self.discovery.is_none()
+            || self.settings.mode.prefers_availability()
+        {
             1
         } else {
-            replication.write_quorum().into()
+            self.settings.replication.write_quorum().into()
         }
     }
 }

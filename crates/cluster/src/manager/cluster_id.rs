@@ -18,7 +18,8 @@ impl ClusterManager {
             return stored.map_or(Affiliation::None, |data| Affiliation::Permanent(data.lineage));
         };
         let replication = self.settings.replication;
-        let cannot_write_alone = replication.is_strict() && replication.write_quorum() > 1;
+        let cannot_write_alone =
+            !self.settings.mode.prefers_availability() && replication.write_quorum() > 1;
         let needs_majority = self.needs_majority();
         if roster.is_initial() && (cannot_write_alone || !needs_majority && self.names_nobody()) {
             Affiliation::Provisional(roster.lineage)
@@ -32,7 +33,7 @@ impl ClusterManager {
     /// Whether the cluster is strict or persistent, so that no side of a split may be discarded.
     pub(super) fn needs_majority(&self) -> bool {
         let mut members = self.roster().into_iter().flat_map(|roster| roster.members());
-        self.settings.replication.is_strict()
+        !self.settings.mode.prefers_availability()
             || self.settings.keeps_data
             || members.any(|member| member.data != MemberData::Volatile)
     }

@@ -105,7 +105,7 @@ impl ClusterManager {
     fn syncs_on_leave(&self, roster: &Roster) -> bool {
         self.leaving
             && !self.is_router()
-            && self.settings.replication.is_strict()
+            && !self.settings.mode.prefers_availability()
             && roster.link_version() >= LEAVE_LINK_VERSION
     }
 

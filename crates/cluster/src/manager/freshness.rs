@@ -44,11 +44,11 @@ impl ClusterManager {
         // Tombstones that this process loaded or copied have aged only since its boot.
         let aged = now.before(self.settings.hint_age.saturating_add(UNNOTICED_MAX));
         let holds = self.freshness.holds_tombstones || now < self.majority.holds_horizon_until;
-        if !holds && !self.has_groups && aged.as_millis() >= self.identity().boot.0 {
+        if !holds && !self.has_left_quorums && aged.as_millis() >= self.identity().boot.0 {
             self.freshness.horizon = self.freshness.horizon.max(aged);
         }
         // Raising the horizon any earlier would outdate this node's own restored data.
-        if !self.returning.is_unconfirmed() && !self.has_groups {
+        if !self.returning.is_unconfirmed() && !self.has_left_quorums {
             self.freshness.horizon =
                 self.freshness.horizon.max(self.own_gap(roster.lineage).horizon);
         }
@@ -89,7 +89,7 @@ impl ClusterManager {
         if self.returning.is_unconfirmed() || roster.member(me)?.is_replaced() {
             return None;
         }
-        if !self.settings.replication.is_strict() {
+        if self.settings.mode.prefers_availability() {
             // A node of a non-strict cluster accepts deletions even while isolated.
             return Some(now);
         }

@@ -111,12 +111,13 @@ impl ClusterManager {
         let missing = |ids: &Vec<_>| self.missing_for_majority(ids, |key| witnesses.contains(&key));
         let mut awaited = BTreeSet::from_iter(memberships.iter().flat_map(missing));
         let replication = self.settings.replication;
-        let patience =
-            match replication.is_strict() && lacking.len() >= replication.copies_at_least() {
-                true if self.gives_up_on_holders() => self.settings.membership.forget_after,
-                true => Duration::MAX,
-                false => PATIENCE,
-            };
+        let patience = match !self.settings.mode.prefers_availability()
+            && lacking.len() >= replication.copies_at_least()
+        {
+            true if self.gives_up_on_holders() => self.settings.membership.forget_after,
+            true => Duration::MAX,
+            false => PATIENCE,
+        };
         if now.since(started) < patience {
             awaited.extend(lacking.into_iter().filter(|id| self.is_missing(NodeKey::of(id))));
         }

@@ -148,7 +148,7 @@ impl ClusterManager {
         self.migration = None;
         if roster.spreads_log() {
             // The log needs no tombstones, so stored data is never too old for it.
-            self.has_groups = true;
+            self.has_left_quorums = true;
             self.tombstone_horizon = Instant::default();
             self.freshness.horizon = Instant::default();
             self.freshness
@@ -160,7 +160,7 @@ impl ClusterManager {
 
     /// Whether this node has left the coordinators, but its cluster has restarted with them. Logs that.
     pub(super) fn is_ahead_of_cluster(&self, effects: &mut Vec<ManagerEffect>) -> bool {
-        let is_ahead = self.has_groups && self.roster().is_some_and(|it| !it.spreads_log());
+        let is_ahead = self.has_left_quorums && self.roster().is_some_and(|it| !it.spreads_log());
         if is_ahead {
             let text = if self.is_router() {
                 "not routing: the cluster has restarted with data from before `cluster finalize`; restart this router"

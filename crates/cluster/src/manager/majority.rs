@@ -180,7 +180,7 @@ impl ClusterManager {
         let Some(view) = &self.view else { return false };
         let is_dead = |member: &&RosterMember| self.is_missing(member.key);
         let (ring, quorum) = (view.ring(), replication.copies_at_least());
-        replication.is_strict()
+        !self.settings.mode.prefers_availability()
             && !self.gives_up_on_holders()
             && view.roster().members().iter().filter(is_dead).count() >= quorum
             && (0..ring.point_count()).any(|at| {

@@ -69,7 +69,7 @@ impl ClusterManager {
     /// Whether a node that is cut off can neither serve requests by itself nor hold the only copy
     /// of a write.
     fn needs_no_single_node(&self) -> bool {
-        self.settings.replication.is_strict() && self.settings.replication.replaces_dead()
+        !self.settings.mode.prefers_availability() && self.settings.replication.replaces_dead()
     }
 
     /// Whether this node may request membership, which it must not do with outdated data.

@@ -93,7 +93,7 @@ impl ClusterManager {
     pub fn restore(&mut self, recovery_metadata: RecoveryMetadata) {
         assert!(self.bootstrap.is_none() && self.view.is_none(), "data is loaded before the start");
         self.returning.own = OldData::Alone;
-        self.has_groups |= recovery_metadata.is_of_groups();
+        self.has_left_quorums |= recovery_metadata.is_of_groups();
         self.returning.brought = Some(Brought::new(recovery_metadata.clone()));
         self.freshness.recovery_metadata = Some(recovery_metadata);
         self.freshness.holds_tombstones = true;
@@ -154,7 +154,7 @@ impl ClusterManager {
             let text = format!("not joining a node: {}", GossipRefusal::ClusterId.sentence());
             return log(effects, true, lineage, text);
         }
-        if !self.has_groups {
+        if !self.has_left_quorums {
             self.freshness.horizon = self.freshness.horizon.max(horizon);
         }
         let unjudged =

@@ -68,6 +68,7 @@ impl World {
             membership,
             join_names: Vec::new(),
             ring,
+            mode: ringlane_cluster_types::mode::Mode::of_quorums(self.replication),
             replication: self.replication,
             replace_after: Some(Duration::from_secs(10)),
             hint_age: Duration::from_secs(600),

@@ -74,7 +74,7 @@ mod tests {
         assert_eq!(
             config.shard_capacity_bytes(crate::ShardLayout {
                 is_pooled: true,
-                has_overdraft: config.has_leader()
+                has_overdraft: config.mode().leads_all_keys()
             }),
             320 * MIB
         );

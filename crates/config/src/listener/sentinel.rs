@@ -1,13 +1,12 @@
 //! The Sentinel port and the replica port, for clients that look for a master and its replicas.
 
 use crate::{Config, ConfigError, require};
-use ringlane_cluster_types::mode::Mode;
 
 impl Config {
     /// Whether the replica port is for Redis Cluster clients instead of Sentinel's. A cluster with a
     /// leader shows those clients its replicas without that port.
     pub fn has_cluster_replicas(&self) -> bool {
-        self.redis_cluster && self.mode() != Mode::Store
+        self.redis_cluster && !self.mode().leads_all_keys()
     }
 
     pub(crate) fn check_sentinel_ports(&self) -> Result<(), ConfigError> {

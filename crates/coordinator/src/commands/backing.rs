@@ -36,7 +36,7 @@ impl Partings {
 impl Coordinator {
     /// Whether this core may have missed writes since the last call. A replicated log misses none.
     pub fn take_missed_writes(&mut self) -> bool {
-        std::mem::take(&mut self.partings.has_reunion) && self.settings.mode() != Mode::ShardedStore
+        std::mem::take(&mut self.partings.has_reunion) && !self.mode().runs_log()
     }
 
     /// The consistency of a write that every later read must see.
@@ -51,7 +51,7 @@ impl Coordinator {
     /// Whether a read can return this node's record of `key`. A quorum of coordinators hides a
     /// replica that has missed a write, so none of its records counts.
     pub fn serves_own_record(&self, key: Key<'_>) -> bool {
-        let needs_quorum = self.mode() == Mode::Legacy;
+        let needs_quorum = self.mode().relies_on_quorums();
         let is_me = |member: &(NodeKey, _)| member.0 == self.topology.me;
         !needs_quorum
             && self.view().is_some()
@@ -65,7 +65,7 @@ impl Coordinator {
 
     /// Whether the record of `key` with `version` can no longer be undone, and is complete.
     pub fn is_decided(&self, key: Key<'_>, version: Version) -> bool {
-        if self.settings.mode() == Mode::ShardedStore {
+        if self.mode().runs_log() {
             let point = self.point_of(key);
             let group = self.topology.leading.at(point);
             return group.is_some_and(|it| !it.has_uncommitted(point))
@@ -97,13 +97,8 @@ impl Coordinator {
         };
         match is_for_all {
             true => self.topology.linked().for_each(|(node, _)| send(node)),
-            false if self.settings.mode() == Mode::ShardedStore => self
-                .topology
-                .present_in_group(self.point_of(key))
-                .iter()
-                .for_each(|(node, _)| send(*node)),
             false => {
-                self.topology.members(self.point_of(key)).iter().for_each(|(node, _)| send(*node))
+                self.topology.holders(self.point_of(key)).iter().for_each(|(node, _)| send(*node))
             }
         }
     }

@@ -25,7 +25,6 @@ use ringlane_cluster::message::NodeMessage;
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::quorum::Replication;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::time::Instant;
@@ -243,7 +242,7 @@ impl Barriers {
         let mut next = (!self.uncommitted.is_empty()).then_some(soon);
         let Self { by_ticket, ended, failed, .. } = self;
         by_ticket.retain(|_, barrier| {
-            let lacks_leader = settings.mode() == Mode::ShardedStore
+            let lacks_leader = settings.mode().routes_by_group()
                 && (!barrier.has_all_leaders(shared.topology)
                     || barrier.version == Version::NONE
                         && !can_commit(shared.topology, settings.quorums()));

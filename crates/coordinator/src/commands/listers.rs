@@ -13,7 +13,6 @@ use crate::state::topology::Topology;
 use ringlane_cluster::roster::GroupTerm;
 use ringlane_cluster::view::View;
 use ringlane_cluster_types::identity::NodeKey;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::{KeyPoints, NodeIndex, Point};
 use ringlane_types::key::Key;
@@ -107,7 +106,7 @@ impl Coordinator {
     pub fn can_list(&self, listers: &Listers) -> bool {
         let topology = &self.topology;
         let Some(placement) = &topology.placement else { return false };
-        if self.settings.mode() == Mode::ShardedStore {
+        if self.mode().routes_by_group() {
             let is_ready = |group: &GroupTerm| {
                 let point = group.arcs.first();
                 !self.lists_at(listers, point)
@@ -128,7 +127,7 @@ impl Coordinator {
     pub fn lacks_any(&self, mut points: impl Iterator<Item = Point>) -> bool {
         let Topology { me, boot, leading, placement, .. } = &self.topology;
         let Some(placement) = placement else { return false };
-        if self.settings.mode() != Mode::ShardedStore {
+        if !self.mode().routes_by_group() {
             return !placement.transfers.is_empty()
                 && points.any(|point| self.topology.pending_transfer(point, 0).is_some());
         }

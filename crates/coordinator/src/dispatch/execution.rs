@@ -93,7 +93,7 @@ impl Coordinator {
             "a write is newer than all before"
         );
         assert!(version >= task.version, "a repeated write has a newer version");
-        let is_blind = !guarded && self.settings.mode() == Mode::Legacy;
+        let is_blind = !guarded && self.mode().relies_on_quorums();
         let is_undoable = !is_blind || self.keep_overwritten(task, turn);
         if base.is_some_and(|base| self.legacy.is_undecided(task.asked.point, base)) {
             if !self.chain_write(task, members, turn) {

@@ -27,7 +27,6 @@ use crate::store::Records;
 use crate::{CHECK_EVERY, Coordinator, Effects, Members, Turn};
 use ringlane_cluster::message::{Forward, ForwardOutcome, Message, OperationId};
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
@@ -84,7 +83,7 @@ impl Coordinator {
             }
         }
         let recipient = self.send_forward(task, members, None, turn);
-        if self.settings.mode() == Mode::ShardedStore && matches!(recipient, Recipient::Nobody) {
+        if self.mode().routes_by_group() && matches!(recipient, Recipient::Nobody) {
             // The link is about to return, or another member to lead.
             task.declined_by = None;
             return Step::Wait;
@@ -96,7 +95,7 @@ impl Coordinator {
     /// How long a node has to be stalled before `task` passes over it.
     #[inline]
     pub(crate) fn patience_of(&self, task: &Task) -> Duration {
-        let has_one_writer = task.asked.kind.may_change() && self.settings.mode() == Mode::Legacy;
+        let has_one_writer = task.asked.kind.may_change() && self.mode().relies_on_quorums();
         // A short timeout must leave time for the second coordinator.
         if has_one_writer {
             WRITER_PATIENCE.min(self.settings.retention.operation / 3)
@@ -107,7 +106,7 @@ impl Coordinator {
 
     /// Prepares to forward a write of a replicated key. A short set or delete gets its version.
     fn prepare_write(&mut self, task: &mut Task, now: Instant) {
-        if self.settings.mode() != Mode::Legacy {
+        if !self.mode().relies_on_quorums() {
             self.replica_selector.record_write(task.asked.point, now);
         }
         // Only a member has versions that no other node has, and only a short write stays in order on its link.
@@ -380,7 +379,7 @@ impl Coordinator {
         if !task.asked.kind.may_change() || version == Version::NONE {
             return;
         }
-        if task.asked.kind == Kind::Overwrite && self.settings.mode() == Mode::Legacy {
+        if task.asked.kind == Kind::Overwrite && self.mode().relies_on_quorums() {
             // The write has left a record there, which may have been read.
             task.versioning = Versioning::Repeated(version);
         } else if outcome == ForwardOutcome::NotBegun {

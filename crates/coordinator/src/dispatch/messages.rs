@@ -11,14 +11,13 @@ use ringlane_cluster::message::{
 };
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_types::channel::{ChannelKind, Publication};
 
 impl Coordinator {
     /// Whether a message would change the records behind the back of a comparison that has ended, or of the log.
     #[inline]
     pub(crate) fn is_obsolete(&self, message: &[u8]) -> bool {
-        (self.settings.mode() == Mode::ShardedStore || self.legacy.is_closed())
+        (self.mode().runs_log() || self.legacy.is_closed())
             && !Message::is_forwarding(message)
             && is_about_records(message)
     }
@@ -171,7 +170,7 @@ impl Coordinator {
         match ticket {
             Some(_) if *flushed == Flushed::NOTHING => self.begin_flush_pause(Some(from), turn.now),
             None if *flushed == Flushed::NOTHING => _ = self.end_flush_pause(Some(from), turn.now),
-            Some(ticket) if self.settings.mode() == Mode::ShardedStore => {
+            Some(ticket) if self.mode().routes_by_group() => {
                 if self.end_flush_pause(Some(from), turn.now) {
                     self.barriers.reply_after_commit(
                         PeerTicket { peer: from, ticket },

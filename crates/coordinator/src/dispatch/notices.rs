@@ -33,7 +33,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         match notice {
-            _ if self.settings.mode() == Mode::ShardedStore && is_left_to_log(&notice) => {}
+            _ if self.mode().runs_log() && is_left_to_log(&notice) => {}
             ManagerNotice::ViewChanged(view) => self.view_changed(view, turn),
             ManagerNotice::Liveness { node, boot, alive } => self.liveness(node, boot, alive, turn),
             ManagerNotice::Excluded { node, is_excluded } => {
@@ -67,10 +67,7 @@ impl Coordinator {
             ManagerNotice::Shortfall(shortfall) => {
                 self.topology.minority.update(shortfall, self.settings.quorums(), turn.now);
                 turn.store.hold_tombstones(
-                    self.topology
-                        .minority
-                        .since
-                        .filter(|_| self.settings.mode() != Mode::ShardedStore),
+                    self.topology.minority.since.filter(|_| !self.mode().runs_log()),
                 );
             }
             ManagerNotice::Redundant => {
@@ -111,7 +108,7 @@ impl Coordinator {
         }
         self.replica_selector.on_view(&view, self.settings.router_zone.as_deref());
         self.settings.agree_on(view.roster().quorums);
-        if self.settings.mode() == Mode::ShardedStore {
+        if self.settings.mode().runs_log() {
             let mut restored = view
                 .roster()
                 .members()
@@ -133,7 +130,7 @@ impl Coordinator {
         // Without strict quorums, a key that is not found may be on an unreachable node.
         let may_return =
             view.roster().members().iter().any(|member| member.data != MemberData::Volatile);
-        if may_return && self.settings.mode() == Mode::Cache {
+        if may_return && self.settings.mode().prefers_availability() {
             turn.store.bury_missing_keys();
         }
         self.read_cache.on_view();
@@ -242,7 +239,7 @@ impl Coordinator {
         if kept.is_none() {
             self.tag_lock.abandon(&mut self.operations);
         }
-        if kept.is_none() && self.settings.mode() != Mode::ShardedStore {
+        if kept.is_none() && !self.mode().runs_log() {
             turn.store.clear();
         }
         for id in self.operations.ids(|_| true) {
@@ -250,7 +247,7 @@ impl Coordinator {
         }
         assert!(self.operations.len() == 0, "nothing in progress survives");
         assert!(self.operations.held_bytes() == 0 && self.operations.forwarded_bytes() == 0);
-        let new = Self::new(self.topology.me, boot, CoordinatorSettings::clone(&self.settings));
+        let new = Self::with_settings(self.topology.me, boot, self.settings.clone());
         let former = std::mem::replace(self, new);
         self.topology = former.topology.restarted(boot);
         self.clock = former.clock;
@@ -264,8 +261,7 @@ impl Coordinator {
         self.counters = former.counters;
         self.operations = former.operations;
         assert!(self.view().is_none(), "a new boot is a member of nothing yet");
-        if let Some(recovery_metadata) = kept.filter(|_| self.settings.mode() != Mode::ShardedStore)
-        {
+        if let Some(recovery_metadata) = kept.filter(|_| !self.mode().runs_log()) {
             self.restore(recovery_metadata, turn);
         }
     }

@@ -11,7 +11,6 @@ use crate::{Coordinator, Effects, Members, Timer, Turn};
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::time::Instant;
 
@@ -217,7 +216,7 @@ impl Coordinator {
         let Operation { task, phase } = operation;
         match phase {
             Phase::Queued | Phase::Waiting => Step::Route,
-            Phase::Forwarded(forwarded) if self.settings.mode() == Mode::ShardedStore => {
+            Phase::Forwarded(forwarded) if self.mode().routes_by_group() => {
                 self.check_leader(task, forwarded, turn.now)
             }
             Phase::Forwarded(_) => self.check_forwarded(operation, turn),

@@ -17,7 +17,7 @@ impl Coordinator {
         let task = &mut operation.task;
         task.is_hot =
             self.read_cache.count_leasable(task, &self.settings, &self.topology, turn.now);
-        if task.is_hot && self.settings.mode() != Mode::ShardedStore && !self.is_migrating() {
+        if task.is_hot && !self.mode().routes_by_group() && !self.is_migrating() {
             let is_locked = self.tag_lock.holds(task.asked.point);
             let shared = &mut shared!(self);
             if self.read_cache.reply_by_lease(task, is_locked, &mut self.clients, shared, turn) {

@@ -7,7 +7,6 @@ use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::{Forward, ForwardOutcome, Message, OperationId, Route};
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::call::KeyCommand;
 use ringlane_types::codec;
@@ -24,7 +23,7 @@ impl Coordinator {
     ) {
         let asked = forward.operation;
         // A leader knows whether it serves a key, whatever the view of the sender.
-        let has_groups = self.settings.mode() == Mode::ShardedStore;
+        let has_groups = self.mode().routes_by_group();
         let term = match forward.route {
             Route::Leader { term } => Some(term),
             Route::LeaderAfter(predecessor) => self.chains.executed_in(from, predecessor),

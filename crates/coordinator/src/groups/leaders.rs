@@ -15,7 +15,6 @@ use crate::{CHECK_EVERY, Coordinator, Effects, Members, Timer, Turn};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{Forward, Route};
 use ringlane_cluster::roster::GroupTerm;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_types::key::Key;
 use ringlane_types::request::Consistency;
 use ringlane_types::time::Instant;
@@ -64,15 +63,13 @@ impl Coordinator {
     /// Whether this node is starting, and only its first view will show if the cluster has groups.
     #[inline]
     pub fn is_unsure_of_groups(&self) -> bool {
-        self.may_have_groups()
-            && self.view().is_none()
-            && self.settings.mode() != Mode::ShardedStore
+        self.may_have_groups() && self.view().is_none() && !self.mode().routes_by_group()
     }
 
     /// Whether requests have to keep the order that groups give them.
     #[inline]
     pub fn expects_groups(&self) -> bool {
-        self.settings.mode() == Mode::ShardedStore || self.is_unsure_of_groups()
+        self.mode().routes_by_group() || self.is_unsure_of_groups()
     }
 
     /// Whether the roster has this node lead the group of `key`.
@@ -289,7 +286,7 @@ impl Coordinator {
     #[inline]
     pub(crate) fn route_of(&self, task: &Task) -> Route {
         match task.chain.predecessor.and_then(|id| self.operations.get(id)) {
-            _ if self.settings.mode() != Mode::ShardedStore => {
+            _ if !self.mode().routes_by_group() => {
                 Route::Coordinator { stamp: self.topology.stamp() }
             }
             _ if task.reads_any_replica || task.asked.kind == Kind::ContinueReply => Route::Replica,

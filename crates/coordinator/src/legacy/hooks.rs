@@ -18,7 +18,6 @@ use crate::{Coordinator, Effects, Members, Shared, Timers, Turn};
 use ringlane_cluster::message::{CommitState, Entry, Message, WriteOutcome};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::Record;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::Point;
@@ -30,7 +29,7 @@ const INTENT_LINK_VERSION: u16 = 18;
 impl Topology {
     /// Whether multi-key writes become intents in this cluster.
     pub(crate) fn has_atomic_commit(&self) -> bool {
-        self.mode == Mode::Legacy
+        self.mode.relies_on_quorums()
             && self.copies.commit_quorum() > 1
             && self.has_link_version(INTENT_LINK_VERSION)
     }

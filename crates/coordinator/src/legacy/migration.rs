@@ -12,7 +12,6 @@ use crate::store::Records;
 use crate::{Coordinator, Effects, RangeTransfers, Timer, Turn};
 use ringlane_cluster::message::{MigrationMessage, MigrationStage};
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
@@ -174,7 +173,7 @@ impl Coordinator {
 
     /// Leaves the keys to the replicated log for good, and routes all requests to their leaders.
     pub fn adopt_groups<S: Records, O: Effects>(&mut self, turn: &mut Turn<'_, S, O>) {
-        assert!(self.mode() == Mode::Legacy, "only strict coordinators migrate");
+        assert!(self.mode().relies_on_quorums(), "only strict coordinators migrate");
         self.resolve_tag_lock(turn);
         self.legacy.drop_intents(&mut self.operations, turn);
         self.anti_entropy.stop(&mut shared!(self));

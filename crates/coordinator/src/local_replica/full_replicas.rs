@@ -71,11 +71,7 @@ impl FullReplicas {
         now: Instant,
     ) -> MemoryPressure {
         let notice_of = |(node, _)| self.peers.get(&topology.peer(node, key)?);
-        let point = topology.point_of(key);
-        let has_groups = topology.view().is_some_and(|it| it.roster().spreads_log());
-        let members =
-            if has_groups { topology.present_in_group(point) } else { topology.members(point) };
-        let notices = members.into_iter().filter_map(notice_of);
+        let notices = topology.holders(topology.point_of(key)).into_iter().filter_map(notice_of);
         notices
             .filter(|(_, until)| *until > now)
             .map(|(pressure, _)| *pressure)

@@ -3,7 +3,6 @@
 use crate::state::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use crate::store::Records;
 use crate::{Coordinator, Effects, Members, Turn};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 
 impl Coordinator {
@@ -79,7 +78,7 @@ impl Coordinator {
         debug_assert!(
             self.topology.pending_transfer(task.asked.point, task.fetched_epoch).is_none()
                 || self.transfers.has_fetched(task.key.get())
-                || self.settings.mode() != Mode::Legacy,
+                || !self.mode().relies_on_quorums(),
             "a key is whole before it is acted on"
         );
         let replication = self.settings.copies();
@@ -103,7 +102,7 @@ impl Coordinator {
         // Writes from one coordinator do not refuse each other. That matters for blind writes too,
         // since a strict cluster cannot repeat one that has been read.
         let has_one_coordinator =
-            kind.is_guarded(&self.settings) || self.settings.mode() == Mode::Legacy;
+            kind.is_guarded(&self.settings) || self.mode().relies_on_quorums();
         if has_one_coordinator
             && may_forward
             && self.topology.is_writer_elsewhere(members, task, self.patience_of(task), turn.now)
@@ -127,7 +126,7 @@ impl Coordinator {
             if self.topology.is_atomic(task) {
                 // A commit quorum must have the records that the transaction replaces.
                 needed = needed.max(replication.commit_quorum());
-            } else if task.version != Version::NONE && self.settings.mode() != Mode::Legacy {
+            } else if task.version != Version::NONE && !self.mode().relies_on_quorums() {
                 // The attempt before may have been refused for a record that a stand-in has written.
                 needed = needed.max(writes);
             }

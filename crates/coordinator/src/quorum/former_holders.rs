@@ -8,7 +8,6 @@
 use crate::state::operation::Task;
 use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::Content;
 
 impl Coordinator {
@@ -19,7 +18,7 @@ impl Coordinator {
         task: &Task,
         turn: &mut Turn<'_, S, O>,
     ) {
-        if self.settings.mode() == Mode::ShardedStore {
+        if self.mode().runs_log() {
             return;
         }
         let holders = self.transfers.former_holders(task.asked.point, &self.topology);

@@ -16,7 +16,6 @@ use ringlane_cluster::manager_notice::Replicated;
 use ringlane_cluster::message::Message;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::{Content, Record};
 use ringlane_cluster_types::settings::HintSettings;
 use ringlane_types::key::Key;
@@ -216,7 +215,7 @@ pub(crate) fn is_outdated_hint(
 
     topology: &Topology,
 ) -> bool {
-    let Some(view) = topology.view().filter(|_| topology.mode == Mode::Legacy) else {
+    let Some(view) = topology.view().filter(|_| topology.mode.relies_on_quorums()) else {
         return false;
     };
     let sender = view.roster().member(from.node).filter(|member| !member.is_replaced());

@@ -20,7 +20,6 @@ use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::Message;
 use ringlane_cluster::view::Source;
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
@@ -152,7 +151,7 @@ impl Coordinator {
         };
         let is_awaited =
             transfer.is_some_and(|it| it.is_exchange) && fetch.holders.iter().any(lives);
-        if !fetch.is_complete(is_awaited || self.settings.mode() == Mode::Legacy) {
+        if !fetch.is_complete(is_awaited || self.mode().relies_on_quorums()) {
             return Step::Wait;
         }
         assert!(fetch.epoch > task.fetched_epoch, "transfers are handled in their order");

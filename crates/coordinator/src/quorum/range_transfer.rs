@@ -25,7 +25,6 @@ use ringlane_cluster::roster::RosterMember;
 use ringlane_cluster::view::{RangeTransfer, Source};
 use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::Record;
 use ringlane_ring::{NodeIndex, Point};
 use ringlane_types::hash::{HashSecret, KeyHash};
@@ -262,7 +261,7 @@ impl RangeTransfers {
             return false;
         }
         let mut transfers = topology.placement.iter().flat_map(|it| &it.transfers);
-        topology.mode == Mode::Legacy
+        topology.mode.relies_on_quorums()
             || turn.held(key).is_none()
             || transfers.any(|transfer| transfer.is_exchange)
     }
@@ -363,7 +362,7 @@ impl RangeTransfers {
         }
         let Some(placement) = &mut shared.topology.placement else { return };
         let roster = placement.view.roster().clone();
-        let patience = if shared.settings.mode() == Mode::Legacy {
+        let patience = if shared.settings.mode().relies_on_quorums() {
             shared.settings.forget_after
         } else {
             Duration::ZERO

@@ -15,7 +15,6 @@ use crate::store::Records;
 use crate::{ClientRef, Effects, Turn};
 use grants::Grants;
 use leases::Leases;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::status::HotKey;
 use ringlane_types::codec;
 use ringlane_types::key::Key;
@@ -93,7 +92,7 @@ impl ReadCache {
         if !may_be_copied(task, settings) {
             return false;
         }
-        assert!(settings.mode() != Mode::Legacy, "strict clusters never use copies");
+        assert!(!settings.mode().relies_on_quorums(), "strict clusters never use copies");
         let reply_limit = task.reply_limit();
         let Some(copy) = self.hot_keys.copy(task.key.get(), turn.now) else { return false };
         if requester.core == ClientRef::FOR_BACKING && turn.store.forbids_copies(task.key.get()) {
@@ -148,13 +147,13 @@ impl ReadCache {
 fn may_be_copied(task: &Task, settings: &Settings) -> bool {
     task.asked.kind == Kind::PlainGet
         && task.asked.consistency.is_configured()
-        && settings.mode() == Mode::Cache
+        && settings.mode().prefers_availability()
 }
 
 /// Whether a lease may serve this request.
 #[inline]
 fn may_be_leased(task: &Task, settings: &Settings, topology: &Topology) -> bool {
-    settings.mode() != Mode::Cache && matches!(task.asked.kind, Kind::PlainGet | Kind::LeaseRead)
+    !settings.mode().prefers_availability() && matches!(task.asked.kind, Kind::PlainGet | Kind::LeaseRead)
         && task.asked.consistency.is_configured()
         && !settings.leases.duration.is_zero()
         // The clock of a joining node may run much slower than those of the members. A router

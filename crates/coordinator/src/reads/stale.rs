@@ -48,7 +48,7 @@ pub(crate) fn accepts_stale(task: &Task, settings: &Settings) -> bool {
     let kind = task.asked.kind;
     let consistency = task.asked.consistency;
     (consistency == Consistency::Stale
-        || consistency == Consistency::One && settings.mode() == Mode::ShardedStore)
+        || consistency == Consistency::One && settings.mode().routes_by_group())
         && !kind.may_change()
         && !matches!(kind, Kind::ContinueReply | Kind::AckCount)
 }

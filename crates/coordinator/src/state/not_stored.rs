@@ -3,7 +3,6 @@
 use super::settings::Settings;
 use crate::store::{Merged, Records, Refusal};
 use crate::{Effects, Turn};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::{Record, RecordBuf};
 use ringlane_cluster_types::version::Version;
 use ringlane_types::key::Key;
@@ -47,7 +46,7 @@ impl<S: Records, O: Effects> Turn<'_, S, O> {
         settings: &Settings,
     ) -> Merged {
         let may_lose = !self.store.evicts_any_key()
-            && settings.mode() == Mode::Legacy
+            && settings.mode().relies_on_quorums()
             && record.value_bytes() > 0
             && !self.store.has_space_for(record.value_bytes());
         let held = if may_lose { self.store.read(key, self.now) } else { None };

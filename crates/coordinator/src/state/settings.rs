@@ -1,10 +1,14 @@
 //! The settings in effect on a core, and the mode that follows from them.
 
 use std::ops::Deref;
+use std::time::Duration;
 
 use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::quorum::{AgreedQuorums, Replication};
 use ringlane_cluster_types::settings::CoordinatorSettings;
+
+/// The longest lease on a hot key of a group. With its margins, it fits into half of the leader's own lease.
+const GROUP_LEASE_MAX: Duration = Duration::from_millis(14);
 
 /// The configured settings, as changed by the roster and the operator since.
 #[derive(Clone, Debug)]
@@ -15,16 +19,8 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn new(mut values: CoordinatorSettings) -> Self {
-        values.replication = values.quorums();
-        let mode = if values.has_groups() {
-            Mode::ShardedStore
-        } else if values.replication.is_strict() {
-            Mode::Legacy
-        } else {
-            Mode::Cache
-        };
-        Self { values, mode }
+    pub(crate) fn new(values: CoordinatorSettings) -> Self {
+        Self { mode: Mode::of_quorums(values.replication), values }
     }
 
     #[inline]
@@ -47,12 +43,12 @@ impl Settings {
     /// Applies the quorums of a new roster.
     pub(crate) fn agree_on(&mut self, quorums: AgreedQuorums) {
         self.values.replication = self.values.replication.as_agreed(quorums);
-        self.values.log_replication = self.values.log_replication.and(Some(self.quorums()));
     }
 
     /// Leaves the keys to the replicated log for good.
     pub(crate) fn adopt_groups(&mut self) {
-        *self = Self::new(self.values.clone().with_groups());
+        self.mode = Mode::ShardedStore;
+        self.values.leases.duration = self.leases.duration.min(GROUP_LEASE_MAX);
     }
 }
 

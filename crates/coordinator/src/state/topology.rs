@@ -131,7 +131,7 @@ impl Topology {
         let (before, transfers) =
             self.placement.take().map(|former| (former.view, former.transfers)).unzip();
         let mut transfers = transfers.unwrap_or_default();
-        if self.mode != Mode::ShardedStore {
+        if !self.mode.runs_log() {
             let transfer = RangeTransfer::between(before, &view, (self.me, self.boot), self.copies);
             transfers.extend(transfer.map(Arc::new));
         }
@@ -182,10 +182,7 @@ impl Topology {
     #[inline]
     pub(crate) fn is_sole_replica(&self, point: Point) -> bool {
         let Some(placement) = &self.placement else { return false };
-        if self.copies.replicas() != 1
-            || !placement.transfers.is_empty()
-            || self.mode == Mode::ShardedStore
-        {
+        if self.copies.replicas() != 1 || !placement.transfers.is_empty() || self.mode.runs_log() {
             return false;
         }
         let view = &placement.view;
@@ -198,7 +195,7 @@ impl Topology {
     pub(crate) fn members(&self, point: Point) -> Members {
         let Some(placement) = &self.placement else { return Members::new() };
         let view = &placement.view;
-        if self.mode == Mode::ShardedStore {
+        if self.mode.routes_by_group() {
             let me = self.leading.serves(point).then_some((self.me, self.boot));
             return Members::from_iter(me.or_else(|| view.leader_at(point)));
         }
@@ -212,10 +209,10 @@ impl Topology {
         let here = |(node, boot): &(NodeKey, Boot)| {
             (*node, *boot) == (self.me, self.boot) || self.peers.is_alive(*node, *boot)
         };
-        if self.mode == Mode::Legacy || listed.iter().all(here) {
+        if self.mode.relies_on_quorums() || listed.iter().all(here) {
             return listed;
         }
-        assert!(self.mode == Mode::Cache, "strict clusters have no stand-ins");
+        assert!(self.mode.prefers_availability(), "strict clusters have no stand-ins");
         let standing: Members =
             view.ring().walk(point).map(named).filter(here).take(replicas.len()).collect();
         if standing.is_empty() { listed } else { standing }
@@ -236,6 +233,11 @@ impl Topology {
                 .map(|facts| (node, facts.boot)),
         };
         nodes.filter_map(present).take(ringlane_ring::REPLICAS_MAX).collect()
+    }
+
+    /// The nodes that have copies of the keys at `point`, whatever copies them.
+    pub(crate) fn holders(&self, point: Point) -> Members {
+        if self.mode.routes_by_group() { self.present_in_group(point) } else { self.members(point) }
     }
 
     /// Whether this node is among `members`.

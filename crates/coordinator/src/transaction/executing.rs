@@ -6,7 +6,6 @@ use super::{Effects, Records, StepRunner, Turn, Version};
 use crate::delta::Draft;
 use crate::local_replica::unconfirmed_writes::Held;
 use crate::state::undo::UndoRecord;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::{Record, RecordBuf};
 use ringlane_programs::Executor;
 use ringlane_types::data::EncodedResp;
@@ -280,7 +279,7 @@ impl StepRunner<'_> {
         turn.store.use_key(key);
         let known = turn.held_version(key);
         let at = transaction.discover(rank, key, known);
-        *is_trial |= self.settings.mode() != Mode::ShardedStore
+        *is_trial |= !self.settings.mode().runs_log()
             && !self.topology.is_sole_replica(self.topology.point_of(key));
         // A write under this version must be newer than all that it replaces.
         let is_overtaken = known >= work.version;

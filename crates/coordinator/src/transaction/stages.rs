@@ -16,7 +16,6 @@ use crate::state::transaction_keys::{KeyState, Transaction};
 use crate::store::{Records, SliceMark};
 use crate::{Effects, Members, Turn};
 use ringlane_cluster::message::Entry;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::Point;
 use ringlane_types::codec;
@@ -189,7 +188,7 @@ impl StepRunner<'_> {
                 return SliceEnd::Unchanged(Step::Route);
             }
             Ok(()) => {
-                if self.settings.mode() == Mode::ShardedStore {
+                if self.settings.mode().runs_log() {
                     transaction.messages.unsent = std::mem::take(&mut run.steps.messages);
                 }
                 Some(TransactionOutcome::Executed(&run.steps.replies).to_data())

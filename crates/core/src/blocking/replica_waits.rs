@@ -15,7 +15,6 @@ use crate::context::{CoreContext, encoded};
 use crate::core_message::{CensusMessage, CoreMessage, ReplyTo};
 use crate::links::LinkTable;
 use crate::mesh::Mesh;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::status::Health;
 use ringlane_coordinator::AckCount;
 use ringlane_engine::{AckCountRequester, Engine};
@@ -249,7 +248,7 @@ pub(crate) fn replica_query(
     millis: u64,
 ) -> Result<ReplicaQuery, Vec<u8>> {
     let copies = cx.node.config.cluster.as_ref().map_or(1, |it| it.replication.replicas());
-    let has_log = cx.node.config.mode() == Mode::Store;
+    let has_log = cx.node.config.mode().leads_all_keys();
     let keys = match &mut cx.clients.at(index).session.decoder {
         Decoder::Resp(decoder) if copies > 1 && !has_log => decoder.written_keys().distinct(),
         _ => Some(Vec::new()),

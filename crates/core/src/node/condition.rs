@@ -5,7 +5,6 @@ use super::core_conditions::CoreCondition;
 use crate::node::SharedNode;
 use copy_meter::{CopyMeter, Reading};
 use ringlane_cluster::manager::ClusterManager;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::node_condition::{CopyProgress, NodeCondition, Problem, RolePorts};
 use ringlane_metrics::stats::{distribution, status};
 use ringlane_replication::shared::SharedReplication;
@@ -109,7 +108,7 @@ fn bytes_of_all_keys(manager: &ClusterManager) -> Option<f64> {
 
 /// The share of all keys, from 0 to 1, that a node holds when its copy has ended.
 fn own_share(node: &SharedNode, manager: &ClusterManager) -> f64 {
-    if node.config.mode() == Mode::Store {
+    if node.config.mode().leads_all_keys() {
         return 1.0;
     }
     let me = manager.identity();

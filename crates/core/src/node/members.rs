@@ -14,7 +14,6 @@ use ringlane_cluster::manager::{ClusterManager, SteeringRefusal};
 use ringlane_cluster::roster::RosterMember;
 use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_cluster_types::link::{ClientEndpoint, PeerFacts};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::node_condition::RolePorts;
 use ringlane_cluster_types::quorum::Replication;
 use ringlane_cluster_types::status::{Health, MemberStatus};
@@ -38,7 +37,7 @@ pub fn publish(
     let mut view = view(manager, me, handshake_facts);
     if let Some((log, roster)) = node.running_log().zip(manager.roster()) {
         let mut leader = log.status().leader;
-        if node.config.mode() == Mode::Store {
+        if node.config.mode().leads_all_keys() {
             leader = roster.term().map(|it| NodeKey::from(it.term.leader));
             rank_first(leader, &mut view.ring_nodes);
             let replicas = roster.term().map_or(&[][..], |it| it.term.members.nodes());
@@ -100,7 +99,7 @@ pub fn forgettable(
     // A leader that serves proves that the live replicas have every acknowledged write.
     let is_unproven = node.running_log().is_some_and(|it| !it.status().has_serving_leader);
     // With several groups, so do live members that are all complete. At W = N no new leader can serve.
-    let is_complete = node.config.mode() != Mode::Store && manager.is_rebalanced();
+    let is_complete = !node.config.mode().leads_all_keys() && manager.is_rebalanced();
     if !is_forced
         && !is_complete
         && is_unproven
@@ -233,7 +232,7 @@ fn slot_map(
     let (alive, needed) = alive_and_needed(view, config.replication);
     let (ring, former) = (manager.view()?, node.slot_map());
     let view = if config.is_router() { &with_router(view, me) } else { view };
-    if node.config.mode() == Mode::Store {
+    if node.config.mode().leads_all_keys() {
         let leader = ring.roster().term()?.term.leader.into();
         return Some(SlotMap::of_leader(view, leader, &config.node_id, alive >= needed, former));
     }

@@ -14,7 +14,6 @@ use crate::node::shared_backups::{
     BUSY, BackupQuery, BackupRequest, BackupSource, ClientBackup, Ending, Question,
 };
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::status::Health;
 use ringlane_protocol::{AdminReply, Output};
 use ringlane_types::key::Database;
@@ -56,8 +55,8 @@ fn find_keys(cx: &CoreContext<'_>) -> Result<BackupSource, &'static str> {
     };
     let view = coordinator.view().ok_or(INCOMPLETE)?;
     let reachable = coordinator.reachable_members(cx.now).ok_or(NOT_FINALIZED)?;
-    if cx.node.mode() != Mode::ShardedStore {
-        if cluster.replication.is_strict() {
+    if !cx.node.mode().routes_by_group() {
+        if !cluster.mode().prefers_availability() {
             return Err(NOT_FINALIZED);
         }
         // Any one node may have the only copy of a write.
@@ -73,7 +72,7 @@ fn find_keys(cx: &CoreContext<'_>) -> Result<BackupSource, &'static str> {
     let holders = reachable.iter().filter(|it| view.member(it.index).weight > 0);
     let own = (None, cx.engine.config().core_count);
     let holders = holders.map(|it| it.remote.map_or(own, |(key, cores)| (Some(key), cores.into())));
-    let nodes = if cx.node.mode() == Mode::ShardedStore { route.nodes } else { holders.collect() };
+    let nodes = if cx.node.mode().routes_by_group() { route.nodes } else { holders.collect() };
     Ok(BackupSource::Shares(nodes, route.listers.ok_or(NOT_FINALIZED)?))
 }
 

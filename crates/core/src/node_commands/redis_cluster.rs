@@ -10,7 +10,6 @@ use crate::connection::Connection;
 use crate::core_message::KeySlots;
 use crate::node::SharedNode;
 use cluster_scan::ClusterScanWalk;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_metrics::stats::slot_map::{SlotMap, redis_id, redis_shard_id};
 use ringlane_protocol::admin_command::AdminReply;
 use ringlane_protocol::resp::{ClusterQuery, PortRole};
@@ -89,8 +88,8 @@ pub(super) fn scope_of_slots(
     database: Database,
 ) -> Option<Scope> {
     let KeySlots::Own(map) = slots else { return None };
-    let arcs = Some(map.own_arcs())
-        .filter(|arcs| node.mode() == Mode::ShardedStore && !arcs.is_empty())?;
+    let arcs =
+        Some(map.own_arcs()).filter(|arcs| node.mode().routes_by_group() && !arcs.is_empty())?;
     // Any other database may be pinned, and is then not placed by slot.
     Some(if database == Database::FIRST { Scope::KeysIn(arcs) } else { Scope::Keys })
 }

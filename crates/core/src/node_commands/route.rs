@@ -10,7 +10,6 @@ use std::sync::Arc;
 use crate::context::CoreContext;
 use ringlane_cluster::view::View;
 use ringlane_cluster_types::identity::NodeKey;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_coordinator::{Listers, ReachableMember};
 use ringlane_ring::Arcs;
 use ringlane_types::scan_cursor::KeyCursor;
@@ -82,7 +81,7 @@ impl Route {
             route.nodes.extend(others.map(|(key, cores)| (Some(key), cores.into())));
             return Some(route);
         }
-        let has_groups = cx.node.mode() == Mode::ShardedStore;
+        let has_groups = cx.node.mode().routes_by_group();
         let (mut members, holders, copies) = match has_groups {
             true => (
                 group_listers(view, scope, members)?,
@@ -178,7 +177,7 @@ fn listing_members(
     let statuses = cx.node.members().unwrap_or_default();
     // Without strict quorums, other nodes stand in for the dead ones.
     let dead = statuses.ring_nodes.iter().filter(|it| it.weight > 0 && it.health == Health::Dead);
-    let replaced = if replication.is_strict() { 0 } else { dead.count() };
+    let replaced = if cx.node.mode().prefers_availability() { dead.count() } else { 0 };
     let absent = (holders - members.len()).saturating_sub(replaced);
     let is_bootstrapping = |member: &ReachableMember| {
         let key = view.member(member.index).key;

@@ -18,7 +18,6 @@ use super::redis_cluster::address_for;
 use crate::context::CoreContext;
 use crate::node::members::role_ports;
 use ringlane_cluster_types::identity::NodeKey;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::status::Health;
 use ringlane_metrics::stats::health::alive_and_needed;
 use ringlane_metrics::stats::slot_map::redis_id;
@@ -135,7 +134,8 @@ fn healthy_members(cx: &CoreContext<'_>) -> Vec<Member> {
     let mut nodes: Vec<_> = view.ring_nodes.iter().collect();
     nodes.retain(|node| alive >= needed && node.health != Health::Dead && is_serving(node));
     nodes.sort_by_key(|node| (node.boot, &node.id));
-    if let Some(log) = cx.node.replication.as_ref().filter(|_| cx.node.config.mode() == Mode::Store)
+    if let Some(log) =
+        cx.node.replication.as_ref().filter(|_| cx.node.config.mode().leads_all_keys())
     {
         let status = log.status();
         let (leader, lost_leader) = (status.leader, status.lost_leader);

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use base64ct::{Base64, Encoding};
 
 use crate::node::SharedNode;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_config::notifications::Notifications;
 use ringlane_coordinator::Coordinator;
 use ringlane_pubsub::PubSub;
@@ -42,7 +41,7 @@ impl<'s> Announcer<'s> {
     pub(super) fn audience(&self, key: Key<'_>, coordinator: Option<&Coordinator>) -> Audience {
         let is_own = self.slots.as_ref().is_none_or(|slots| match coordinator {
             // The slot's owner sees no changes while it copies the group.
-            Some(coordinator) if coordinator.mode() == Mode::ShardedStore => coordinator.leads(key),
+            Some(coordinator) if coordinator.mode().routes_by_group() => coordinator.leads(key),
             _ => slots.is_own(slot_of(key.bytes)),
         });
         if is_own { Audience::All } else { Audience::ExceptPerNode }

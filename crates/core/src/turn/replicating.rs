@@ -15,7 +15,6 @@ use crate::node::SharedNode;
 use crate::outbound::{Neighbours, Outbound};
 use crate::replication::log_core::LogCore;
 use crate::replication::store::tunnel_driver::{TunnelDriver, wake_stranded};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_engine::{Engine, Leadership, LoadingState};
 use ringlane_io::IoEvent;
@@ -59,7 +58,7 @@ impl Replicating {
     /// `None` unless the node runs the replicated log, and has loaded its data.
     pub(super) fn new(engine: &mut Engine, node: &SharedNode) -> Option<Self> {
         let shared = node.replication.clone()?;
-        if node.config.mode() == Mode::Store {
+        if node.config.mode().leads_all_keys() {
             engine.set_leadership(Leadership::Following);
         }
         if engine.service() != LoadingState::Full {
@@ -69,7 +68,7 @@ impl Replicating {
         let replicator = (config.core == REPLICATOR_CORE)
             .then(|| Replicator::new(node, &shared, config.hash_seed));
         let mut tunnels = None;
-        if node.config.mode() == Mode::Store {
+        if node.config.mode().leads_all_keys() {
             tunnels = Some(TunnelLinks {
                 driver: TunnelDriver::default(),
                 links: links_of(config.core as u16, node)?,

@@ -58,7 +58,7 @@ impl ClusterManager {
     /// Returns the tombstone gap in the data that this process restored for cluster `lineage`.
     pub(crate) fn own_gap(&self, lineage: u64) -> TombstoneGap {
         let brought = self.returning.brought.as_ref().map(|it| &it.recovery_metadata);
-        let matters = !self.settings.replication.is_strict();
+        let matters = self.settings.mode.prefers_availability();
         let brought = brought.filter(|it| matters && it.lineage == lineage);
         brought.map_or_else(TombstoneGap::default, |it| TombstoneGap {
             horizon: it.horizon,

@@ -6,7 +6,6 @@ use crate::store::{Records, Scanned};
 use crate::{Effects, Shared, Turn};
 use ringlane_cluster::message::{Message, NodeMessage};
 use ringlane_cluster_types::link::Peer;
-use ringlane_cluster_types::mode::Mode;
 use ringlane_types::key::{Key, is_intent};
 use ringlane_types::time::Instant;
 
@@ -42,7 +41,7 @@ impl RangeTransfers {
             return;
         }
         let is_exchange = shared.topology.restored_with(epoch, shared.topology.me).is_some()
-            && shared.settings.mode() != Mode::Legacy;
+            && !shared.settings.mode().relies_on_quorums();
         let change = shared.topology.change_of(epoch);
         if let Some((before, after)) = change {
             assert!(before.epoch() < after.epoch() && after.epoch() == epoch);

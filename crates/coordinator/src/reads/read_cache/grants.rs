@@ -21,7 +21,6 @@ use ringlane_cluster::message::{LeaseMessage, OperationId};
 use ringlane_cluster::timescale::stretched;
 use ringlane_cluster_types::counters::CoordinatorCounters;
 use ringlane_cluster_types::link::{LONG_BYTES, Peer};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::Record;
 use ringlane_cluster_types::settings::LEASE_MAX;
 use ringlane_cluster_types::version::{Version, VersionClock};
@@ -214,7 +213,7 @@ impl ReadCache {
     ) {
         let LeaseMessage::Lease { ticket, stamp, duration, known, key } = *request else { return };
         let point = shared.topology.point_of(key);
-        let has_groups = shared.settings.mode() == Mode::ShardedStore;
+        let has_groups = shared.settings.mode().routes_by_group();
         if stamp != shared.topology.stamp()
             || has_groups && !shared.topology.leading.serves(point)
             || duration > LEASE_MAX

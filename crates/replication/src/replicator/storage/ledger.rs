@@ -11,7 +11,6 @@ use crate::protocol::Progress;
 use ringlane_journal::{JournalLane, JournalRecord};
 
 use crate::host::{Host, Journal};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_types::time::Instant;
 
 /// With several groups, the whole checkpoint is repeated after this many times its size in other records. What follows
@@ -97,7 +96,7 @@ impl Ledger {
         Self {
             checkpoint: Checkpoint {
                 write_quorum: configured.chain(checkpoint.write_quorum).min(),
-                points: (node.config().mode() != Mode::Store).then(|| key_points(node.config())),
+                points: (!node.config().mode().leads_all_keys()).then(|| key_points(node.config())),
                 ..checkpoint
             },
             revision: 0,
