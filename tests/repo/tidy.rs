@@ -9,6 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 mod import_cycles;
+mod legacy;
 mod retired_words;
 mod seeds;
 mod structure;
@@ -187,6 +188,7 @@ fn the_repository_is_tidy() {
     }
     import_cycles::circles(&sources, &mut breaches);
     unused_dependencies::unused_dependencies(root, &sources, &mut breaches);
+    legacy::fence(&sources, &mut breaches);
     structure::layers(root, &mut breaches);
     structure::sizes(&sources, &mut breaches);
     top_level(root, &mut breaches);

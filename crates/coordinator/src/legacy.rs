@@ -6,7 +6,7 @@
 //!   outcome is unknown. To keep that rare, all writes of a key are forwarded to its first replica.
 //!
 //! All its state is one [`OptionalLegacy`]. The dispatcher passes events on to it, and `hooks` has what the other modules ask in
-//! the middle of a step.
+//! the middle of a step. `tests/repo/tidy/legacy.rs` lists those calls, and admits no other.
 
 use crate::state::operations::Operations;
 use crate::state::settings::Settings;
@@ -61,6 +61,11 @@ impl OptionalLegacy {
     #[inline]
     pub(crate) fn is_present(&self) -> bool {
         self.0.is_some()
+    }
+
+    #[inline]
+    pub(crate) fn has_intents(&self) -> bool {
+        self.intents().is_some_and(|intents| !intents.is_empty())
     }
 
     #[inline]

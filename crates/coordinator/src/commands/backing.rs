@@ -65,17 +65,15 @@ impl Coordinator {
 
     /// Whether the record of `key` with `version` can no longer be undone, and is complete.
     pub fn is_decided(&self, key: Key<'_>, version: Version) -> bool {
+        let point = self.point_of(key);
         if self.mode().runs_log() {
-            let point = self.point_of(key);
             let group = self.topology.leading.at(point);
             return group.is_some_and(|it| !it.has_uncommitted(point))
                 && !self.tag_lock.holds(point);
         }
-        let is_in_transaction = (self.tag_lock.is_active() || self.legacy.has_intents()) && {
-            let point = self.point_of(key);
-            self.tag_lock.holds(point) || self.legacy.is_undecided(point, version)
-        };
-        !is_in_transaction && !self.replica.is_unconfirmed(key, version)
+        !self.tag_lock.holds(point)
+            && !self.legacy.is_undecided(point, version)
+            && !self.replica.is_unconfirmed(key, version)
     }
 
     /// Sends a report to the other replicas of `key`, or to all nodes.

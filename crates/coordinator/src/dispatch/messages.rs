@@ -2,7 +2,7 @@
 
 use crate::groups::provisional_records::is_provisional;
 use crate::quorum::range_transfer::Part;
-use crate::quorum::replica::reply_read;
+use crate::quorum::replica::{reply_read, reply_write};
 use crate::store::Records;
 use crate::{Coordinator, Effects, PeerTicket, Turn};
 use ringlane_cluster::message::{
@@ -11,6 +11,7 @@ use ringlane_cluster::message::{
 };
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::link::Peer;
+use ringlane_cluster_types::version::Version;
 use ringlane_types::channel::{ChannelKind, Publication};
 
 impl Coordinator {
@@ -76,6 +77,58 @@ impl Coordinator {
             Message::ForwardReply { operation, outcome, version, response } => {
                 self.forward_replied(from, operation, outcome, version, response, turn);
             }
+        }
+    }
+
+    /// Executes a message that had to wait until its key was complete on this core.
+    pub(crate) fn resume<S: Records, O: Effects>(
+        &mut self,
+        from: Peer,
+        bytes: &[u8],
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        let message = Message::read(bytes).expect("read before it waited");
+        let stamp = match message {
+            Message::Write { stamp, .. } | Message::Read { stamp, .. } => Some(stamp),
+            _ => None,
+        };
+        if stamp.is_none_or(|stamp| self.is_in_view(from, stamp, bytes, turn)) {
+            self.act(from, bytes, &message, turn);
+        }
+    }
+
+    /// Executes a message. The views must agree, and the key must be complete.
+    fn act<S: Records, O: Effects>(
+        &mut self,
+        from: Peer,
+        bytes: &[u8],
+        message: &Message<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        if self.legacy.has_intents() && self.meets_intent(from, bytes, message, turn) {
+            return;
+        }
+        let view = self.view().expect("without a view nothing is performed");
+        if let Message::Write { stamp, .. } | Message::Read { stamp, .. } = *message {
+            assert!(stamp == view.stamp(), "replicas act on messages of their own view only");
+        }
+        match *message {
+            Message::Write { operation, guard, key, record, .. } => {
+                let outcome = self.take_write(from, key, guard, &record, turn);
+                reply_write(from, operation, outcome, turn);
+            }
+            Message::Read { operation, known, promise, key, .. } => {
+                match self.replica.promise(key, promise, &mut self.clock, turn) {
+                    Ok(()) => self.reply_with_record(from, operation, key, known, turn),
+                    Err(outcome) => reply_read(from, operation, outcome, turn),
+                }
+            }
+            Message::Fetch { operation, epoch, key } => {
+                assert!(epoch <= view.epoch(), "whoever hands over a key has left the view before");
+                self.replica.send_promise_floor(from, &self.topology, turn.effects);
+                self.reply_with_record(from, operation, key, Version::NONE, turn);
+            }
+            _ => unreachable!("only these ask about a record"),
         }
     }
 

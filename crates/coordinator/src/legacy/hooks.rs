@@ -5,7 +5,6 @@
 
 use super::OptionalLegacy;
 use crate::local_replica::LocalReplica;
-use crate::quorum::replica::reply_not_ready;
 use crate::state::operation::{Ending, Kind, Operation, Step, Task};
 use crate::state::operations::Operations;
 use crate::state::phase::{Ack, Phase, Write};
@@ -15,7 +14,7 @@ use crate::state::topology::Topology;
 use crate::state::transaction_keys::{Clearance, Decision, Transaction};
 use crate::store::Records;
 use crate::{Coordinator, Effects, Members, Shared, Timers, Turn};
-use ringlane_cluster::message::{CommitState, Entry, Message, WriteOutcome};
+use ringlane_cluster::message::{CommitState, Entry, WriteOutcome};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::record::Record;
@@ -58,11 +57,6 @@ impl Topology {
 
 /// Which records are undecided, and what has to wait for them.
 impl OptionalLegacy {
-    #[inline]
-    pub(crate) fn has_intents(&self) -> bool {
-        self.intents().is_some_and(|intents| !intents.is_empty())
-    }
-
     #[inline]
     pub(crate) fn has_intents_on(&self, point: Point) -> bool {
         self.intents().is_some_and(|intents| intents.tag(point).is_some())
@@ -256,35 +250,6 @@ impl Coordinator {
                 Some(Step::Route)
             }
         }
-    }
-
-    /// Queues or refuses a message that depends on an undecided record.
-    #[cold]
-    pub(crate) fn meets_intent<S: Records, O: Effects>(
-        &mut self,
-        from: Peer,
-        bytes: &[u8],
-        message: &Message<'_>,
-        turn: &mut Turn<'_, S, O>,
-    ) -> bool {
-        let asked = match *message {
-            Message::Read { key, known, .. } => (key, known),
-            Message::Fetch { key, .. } => (key, Version::NONE),
-            Message::Write { key, guard: Some(base), .. }
-                if self.legacy.would_bury(from, key, base, &mut self.timers, turn) =>
-            {
-                reply_not_ready(from, bytes, turn);
-                return true;
-            }
-            // The reply to a write discloses no record.
-            Message::Write { .. } => return false,
-            _ => unreachable!("only these ask about a record"),
-        };
-        let clearance = self.legacy.clear_message(from, bytes, [asked], &self.settings, turn);
-        if clearance == Clearance::Refuse {
-            reply_not_ready(from, bytes, turn);
-        }
-        clearance != Clearance::Proceed
     }
 }
 

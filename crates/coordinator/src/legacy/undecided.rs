@@ -3,13 +3,14 @@
 use super::intents::{Intent, IntentWaiter, Intents, needs_staging};
 use super::recovery::{Recovery, send_report};
 use crate::quorum::catch_up::Requester;
+use crate::quorum::replica::reply_not_ready;
 use crate::state::operation::{Step, Task};
 use crate::state::phase::Phase;
-use crate::state::transaction_keys::{Decision, Transaction};
+use crate::state::transaction_keys::{Clearance, Decision, Transaction};
 use crate::state::undo::UndoRecord;
 use crate::store::{Records, SliceMark};
 use crate::{Coordinator, Effects, Members, Shared, Timer, Turn};
-use ringlane_cluster::message::{Entry, IntentMessage};
+use ringlane_cluster::message::{Entry, IntentMessage, Message};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::version::Version;
@@ -62,6 +63,35 @@ impl Coordinator {
         }
         task.needs_decided_keys |= !is_written;
         is_written
+    }
+
+    /// Queues or refuses a message that depends on an undecided record.
+    #[cold]
+    pub(crate) fn meets_intent<S: Records, O: Effects>(
+        &mut self,
+        from: Peer,
+        bytes: &[u8],
+        message: &Message<'_>,
+        turn: &mut Turn<'_, S, O>,
+    ) -> bool {
+        let asked = match *message {
+            Message::Read { key, known, .. } => (key, known),
+            Message::Fetch { key, .. } => (key, Version::NONE),
+            Message::Write { key, guard: Some(base), .. }
+                if self.legacy.would_bury(from, key, base, &mut self.timers, turn) =>
+            {
+                reply_not_ready(from, bytes, turn);
+                return true;
+            }
+            // The reply to a write discloses no record.
+            Message::Write { .. } => return false,
+            _ => unreachable!("only these ask about a record"),
+        };
+        let clearance = self.legacy.clear_message(from, bytes, [asked], &self.settings, turn);
+        if clearance == Clearance::Refuse {
+            reply_not_ready(from, bytes, turn);
+        }
+        clearance != Clearance::Proceed
     }
 
     /// Handles a message about intents.

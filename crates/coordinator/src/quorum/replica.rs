@@ -18,63 +18,6 @@ use ringlane_types::key::Key;
 use ringlane_types::request::Consistency;
 
 impl Coordinator {
-    /// Executes a message that had to wait until its key was complete on this core.
-    pub(crate) fn resume<S: Records, O: Effects>(
-        &mut self,
-        from: Peer,
-        bytes: &[u8],
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        let message = Message::read(bytes).expect("read before it waited");
-        let stamp = match message {
-            Message::Write { stamp, .. } | Message::Read { stamp, .. } => Some(stamp),
-            _ => None,
-        };
-        if stamp.is_none_or(|stamp| self.is_in_view(from, stamp, bytes, turn)) {
-            self.act(from, bytes, &message, turn);
-        }
-    }
-
-    /// Executes a message. The views must agree, and the key must be complete.
-    pub(crate) fn act<S: Records, O: Effects>(
-        &mut self,
-        from: Peer,
-        bytes: &[u8],
-        message: &Message<'_>,
-        turn: &mut Turn<'_, S, O>,
-    ) {
-        if self.legacy.has_intents() && self.meets_intent(from, bytes, message, turn) {
-            return;
-        }
-        let view = self.view().expect("without a view nothing is performed");
-        match *message {
-            Message::Write { stamp, .. } | Message::Read { stamp, .. } => {
-                assert!(stamp == view.stamp(), "replicas act on messages of their own view only");
-            }
-            Message::Fetch { epoch, .. } => {
-                assert!(epoch <= view.epoch(), "whoever hands over a key has left the view before");
-            }
-            _ => unreachable!("only these ask about a record"),
-        }
-        match *message {
-            Message::Write { operation, guard, key, record, .. } => {
-                let outcome = self.take_write(from, key, guard, &record, turn);
-                reply_write(from, operation, outcome, turn);
-            }
-            Message::Read { operation, known, promise, key, .. } => {
-                match self.replica.promise(key, promise, &mut self.clock, turn) {
-                    Ok(()) => self.reply_with_record(from, operation, key, known, turn),
-                    Err(outcome) => reply_read(from, operation, outcome, turn),
-                }
-            }
-            Message::Fetch { operation, key, .. } => {
-                self.replica.send_promise_floor(from, &self.topology, turn.effects);
-                self.reply_with_record(from, operation, key, Version::NONE, turn);
-            }
-            _ => unreachable!("only these ask about a record"),
-        }
-    }
-
     /// Whether this core is in the view that a message is stamped with. If not, reports the
     /// mismatch to the sender.
     pub(crate) fn is_in_view<S: Records, O: Effects>(
@@ -126,7 +69,7 @@ impl Coordinator {
         true
     }
 
-    fn take_write<S: Records, O: Effects>(
+    pub(crate) fn take_write<S: Records, O: Effects>(
         &mut self,
         from: Peer,
         key: Key<'_>,
@@ -150,7 +93,7 @@ impl Coordinator {
     }
 
     /// Replies with this node's record of a key; `known` is the version known to the requester.
-    fn reply_with_record<S: Records, O: Effects>(
+    pub(crate) fn reply_with_record<S: Records, O: Effects>(
         &mut self,
         to: Peer,
         asked: OperationId,

@@ -72,10 +72,7 @@ impl Coordinator {
             return false;
         }
         let key = task.key.get();
-        if turn.store.is_busy(key)
-            || self.legacy.has_intents_on(point)
-                && self.legacy.is_undecided(point, turn.held_version(key))
-        {
+        if turn.store.is_busy(key) || self.legacy.is_undecided(point, turn.held_version(key)) {
             return false;
         }
         let mut request = codec::decode_request(&task.request).expect("checked at first");

@@ -224,7 +224,8 @@ impl StepRunner<'_> {
 
     fn has_read_undecided(&self, point: Point, transaction: &Transaction) -> bool {
         let mut read = transaction.keys.iter().map(|state| state.known);
-        self.legacy.has_intents() && read.any(|version| self.legacy.is_undecided(point, version))
+        self.legacy.has_intents_on(point)
+            && read.any(|version| self.legacy.is_undecided(point, version))
     }
 
     /// Whether the transaction may become an intent, and so has to keep the records that it replaces.
