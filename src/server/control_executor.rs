@@ -40,7 +40,7 @@ pub(super) fn start(
     let admin = admin.map(|socket| TcpListener::new(socket.into())).transpose()?;
     let etcd = Etcd::start(&node.config)?;
     let run = move || {
-        tasks::run(run(node, (lanes, bell), admin, others, etcd.clone(), hash_seed));
+        tasks::run(run(node, lanes, bell, admin, others, etcd.clone(), hash_seed));
         etcd.inspect(Etcd::stop);
     };
     thread::Builder::new().name("control".into()).spawn(run)
@@ -48,7 +48,8 @@ pub(super) fn start(
 
 async fn run(
     node: Arc<Node>,
-    (lanes, mut bell): (Vec<MessageLane>, Async<File>),
+    lanes: Vec<MessageLane>,
+    mut bell: Async<File>,
     admin: Option<TcpListener>,
     others: Option<ClusterSockets>,
     etcd: Option<Etcd>,

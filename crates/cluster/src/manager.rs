@@ -560,15 +560,15 @@ impl ClusterManager {
                 if epoch > 0 {
                     self.member_heard(from, effects);
                 }
-                self.request_rosters(from, (stamp, epoch), now, effects);
+                self.request_rosters(from, stamp, epoch, now, effects);
                 self.announce_rebalanced(effects);
                 // This status may be the last one that the bootstrap was waiting for.
                 self.bootstrap_cluster(now, effects);
             }
-            NodeMessage::Brings(brought) => self.record_received(from, *brought),
+            NodeMessage::Brings(brought) => self.record_received(from, brought.0, brought.1),
             NodeMessage::Horizon { lineage, before, gap } => {
-                self.gap_reported((lineage, gap), now, effects);
-                self.horizon_reported((lineage, before), now, effects)
+                self.gap_reported(lineage, gap, now, effects);
+                self.horizon_reported(lineage, before, now, effects)
             }
             NodeMessage::Clock { time, system } => self.clock_received(from, time, system, effects),
             NodeMessage::SystemClock(system) => self.system_clock_received(from, system),
@@ -591,7 +591,8 @@ impl ClusterManager {
     fn request_rosters(
         &mut self,
         from: NodeKey,
-        (stamp, epoch): (u64, u64),
+        stamp: u64,
+        epoch: u64,
         now: Instant,
         effects: &mut Vec<ManagerEffect>,
     ) {

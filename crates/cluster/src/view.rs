@@ -169,7 +169,8 @@ impl RangeTransfer {
     pub fn between(
         before: Option<Arc<View>>,
         after: &Arc<View>,
-        (me, boot): (NodeKey, Boot),
+        me: NodeKey,
+        boot: Boot,
         replication: Replication,
     ) -> Option<Self> {
         let former = before.as_ref().map(|before| &**before.roster());

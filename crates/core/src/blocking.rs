@@ -176,7 +176,7 @@ impl BlockedPops {
         match message {
             WaitMessage::Pop { waiter, function, key, allowance: reply_limit } => {
                 if !cx.engine.is_free(key.get()) {
-                    return self.queue_pop(cx, waiter, (function, &key), reply_limit, mesh);
+                    return self.queue_pop(cx, waiter, function, &key, reply_limit, mesh);
                 }
                 let outcome =
                     self.queues.pop(cx.engine, cx.now, waiter, &key, function, reply_limit);

@@ -354,7 +354,7 @@ impl SharedNode {
         source: impl Hash,
         line: fmt::Arguments<'_>,
     ) {
-        self.log_fields(level, (kind, source), &[], line);
+        self.log_fields(level, kind, source, &[], line);
     }
 
     /// Like `log`, with structured fields, whose names are stable. No field may contain a cache key
@@ -362,7 +362,8 @@ impl SharedNode {
     pub fn log_fields(
         &self,
         level: log::Level,
-        (kind, source): (LogKind, impl Hash),
+        kind: LogKind,
+        source: impl Hash,
         fields: &[(&str, &dyn fmt::Display)],
         line: fmt::Arguments<'_>,
     ) {
@@ -464,7 +465,7 @@ impl SharedNode {
         self.audit().record(AuditEvent::of_command("auth", "AUTH", name), 1, self.clock.now());
         let whence = source.map_or("the unix socket".to_owned(), |source| source.to_string());
         let line = format_args!("refused a login from {whence}: {}", why.sentence());
-        self.log_fields(log::Level::Warn, (LogKind::Login, source), &[("client", &whence)], line);
+        self.log_fields(log::Level::Warn, LogKind::Login, source, &[("client", &whence)], line);
     }
 
     /// The snapshot status, if snapshots are enabled.

@@ -210,7 +210,7 @@ impl NodeCommands {
             Job::Backup => self.await_backup(cx, to),
             Job::UsersFile(job) => self.await_users_file(cx.clients, to, job),
             Job::Shared(text) => self.deliver_shared(cx, to, text),
-            Job::Walk(walk, scope) => self.begin_walk(cx, to, (walk, scope), mesh),
+            Job::Walk(walk, scope) => self.begin_walk(cx, to, walk, scope, mesh),
             Job::Sync(sync) => self.await_sync(cx.clients, to, sync),
             Job::ListItems(query, left) => {
                 cx.clients.at(to.token.index).out.bytes(query.dump.opening());

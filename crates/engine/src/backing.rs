@@ -208,9 +208,9 @@ impl Engine {
     /// Sends or asks for the conditions of this turn's records, so that they leave with those records.
     fn send_conditions(&mut self, now: Instant, links: &mut (impl PeerOutbox + ?Sized)) {
         while let Some(notice) = self.storage.shard.next_condition_notice() {
-            let report = (Key::from(&notice.key[..]), &notice.report[..]);
+            let key = Key::from(&notice.key[..]);
             self.storage.coordinate(now, links, |coordinator, turn| {
-                coordinator.spread_report(report, notice.is_for_all, turn.effects);
+                coordinator.spread_report(key, &notice.report, notice.is_for_all, turn.effects);
             });
         }
     }
@@ -328,11 +328,7 @@ impl Engine {
                 for report in std::iter::once(*report).chain(rejection) {
                     let mut bytes = Vec::new();
                     report.write(&mut bytes);
-                    coordinator.spread_report(
-                        (request.full_key(), &bytes),
-                        is_for_all,
-                        turn.effects,
-                    );
+                    coordinator.spread_report(request.full_key(), &bytes, is_for_all, turn.effects);
                 }
             });
         }

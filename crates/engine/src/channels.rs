@@ -290,7 +290,7 @@ impl Engine {
         let client = outbox.requester(0);
         let requesters = sequences.map(|sequence| ClientRef { sequence, ..client });
         self.storage.coordinate(now, outbox, |coordinator, turn| {
-            coordinator.publish((kind, channel, message), requesters, now, turn.effects);
+            coordinator.publish(kind, channel, message, requesters, now, turn.effects);
         });
     }
 

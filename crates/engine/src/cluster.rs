@@ -520,7 +520,7 @@ impl Engine {
     ) {
         let requester =
             ClientRef { core: FOR_QUERY, connection: number, generation: owner, sequence: 0 };
-        self.coordinate(now, links, |it, turn| it.query((requester, to), body, now, turn.effects));
+        self.coordinate(now, links, |it, turn| it.query(requester, to, body, now, turn.effects));
     }
 
     /// Takes the queries of other nodes, and the replies to the queries of this core.

@@ -101,7 +101,7 @@ impl Admin {
         let line = format_args!("refused {command} of user {name} on the admin port");
         let fields: [(_, &dyn std::fmt::Display); 3] =
             [("user", &name), ("command", &command), ("reason", &denial.name())];
-        self.node.log_fields(Level::Warn, (LogKind::Denial, &user.name), &fields, line);
+        self.node.log_fields(Level::Warn, LogKind::Denial, &user.name, &fields, line);
         let why = format!("user {name} lacks a right: this needs the rule {rule}");
         HttpResponse::text(HttpStatus::Forbidden, &why)
     }

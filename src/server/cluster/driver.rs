@@ -11,6 +11,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +32,7 @@ use crate::server::control::tasks::take_turns;
 use crate::server::core_message::{CoreCommand, CoreEvent, CoreMessage};
 use crate::server::node::Node;
 use ringlane_cluster::dialler::{Dial, Dialler, LinkId};
-use ringlane_cluster::handshake::{Caller, HandshakeError, HandshakeRefusal, Party};
+use ringlane_cluster::handshake::{Caller, HandshakeError, HandshakeRefusal, LinkSession, Party};
 use ringlane_cluster::manager::{ClusterManager, LogLine, ManagerEffect, ManagerEvent};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster_types::identity::NodeKey;
@@ -369,7 +370,7 @@ impl ClusterDriver {
             entry => drop(entry.and_modify(|count| *count -= 1)),
         }
         match outcome {
-            Ok(met) if self.is_current(&party) => self.met(met, 0),
+            Ok((socket, session)) if self.is_current(&party) => self.met(socket, session, 0),
             Ok(_) => {}
             Err(error) => {
                 // Ports change with each attempt; the problem concerns the host.
@@ -464,7 +465,7 @@ impl ClusterDriver {
                 let core_count = session.facts.core_count;
                 let wanted = self.state.borrow_mut().dialler.succeeded(dial, core_count, now);
                 if wanted {
-                    self.met((socket, session), dial.serial);
+                    self.met(socket, session, dial.serial);
                 }
             }
             Err(error) => {
@@ -481,7 +482,7 @@ impl ClusterDriver {
     }
 
     /// Passes an established connection to its core or node link.
-    fn met(self: &Rc<Self>, (socket, session): Established, serial: u64) {
+    fn met(self: &Rc<Self>, socket: OwnedFd, session: Box<LinkSession>, serial: u64) {
         let (peer, core) = (session.peer, session.core);
         log::debug!(kind = "link"; "linked with node {}: core {core} with core {}", session.id, peer.core);
         if core != NODE_CORE {

@@ -121,10 +121,11 @@ impl ClusterManager {
     pub(super) fn record_received(
         &mut self,
         from: NodeKey,
-        brought: (RosterMember, RecoveryMetadata),
+        member: RosterMember,
+        data: RecoveryMetadata,
     ) {
-        if brought.0.key == from && !brought.0.is_replaced() {
-            self.returning.others.insert(from, brought);
+        if member.key == from && !member.is_replaced() {
+            self.returning.others.insert(from, (member, data));
             self.returning.reporter = Some(from);
         }
     }
@@ -141,7 +142,8 @@ impl ClusterManager {
     /// Handles a member's report that cluster `lineage` may lack tombstones before `horizon`.
     pub(super) fn horizon_reported(
         &mut self,
-        (lineage, horizon): (u64, Instant),
+        lineage: u64,
+        horizon: Instant,
         now: Instant,
         effects: &mut Vec<ManagerEffect>,
     ) {

@@ -42,7 +42,19 @@ impl Membership {
             }
             Opened::Accepted { kind, head, body } => {
                 let asked_with = bytes.len();
-                self.accepted(from, kind, head, (&body, asked_with), now, effects);
+                let mut reader = Reader::new(&body);
+                let understood = match kind {
+                    Kind::Gossip => self.on_gossip(head, &body, asked_with, now, effects),
+                    Kind::JoinProbe => {
+                        self.on_join_probe(from, head, &mut reader, asked_with, now, effects)
+                    }
+                    Kind::JoinAck => self.on_join_ack(from, head, &mut reader, now, effects),
+                    Kind::Cookie => self.on_cookie(head, &mut reader, now, effects),
+                    Kind::Refused => Ok(()),
+                };
+                if understood.is_err() {
+                    self.malformed += 1;
+                }
             }
         }
     }
@@ -77,30 +89,6 @@ impl Membership {
     fn supersede(&mut self, by: SocketAddr, effects: &mut Vec<MembershipEffect>) {
         if !std::mem::replace(&mut self.superseded, true) {
             effects.push(MembershipEffect::Superseded { by });
-        }
-    }
-
-    fn accepted(
-        &mut self,
-        from: SocketAddr,
-        kind: Kind,
-        head: Head,
-        (body, asked_with): (&[u8], usize),
-        now: Instant,
-        effects: &mut Vec<MembershipEffect>,
-    ) {
-        let mut reader = Reader::new(body);
-        let understood = match kind {
-            Kind::Gossip => self.on_gossip(head, body, asked_with, now, effects),
-            Kind::JoinProbe => {
-                self.on_join_probe(from, head, &mut reader, asked_with, now, effects)
-            }
-            Kind::JoinAck => self.on_join_ack(from, head, &mut reader, now, effects),
-            Kind::Cookie => self.on_cookie(head, &mut reader, now, effects),
-            Kind::Refused => Ok(()),
-        };
-        if understood.is_err() {
-            self.malformed += 1;
         }
     }
 

@@ -79,7 +79,8 @@ impl Coordinator {
     /// Sends a report to the other replicas of `key`, or to all nodes.
     pub fn spread_report(
         &self,
-        (key, report): (Key<'_>, &[u8]),
+        key: Key<'_>,
+        report: &[u8],
         is_for_all: bool,
         effects: &mut impl Effects,
     ) {

@@ -108,7 +108,8 @@ impl Coordinator {
     /// Sends a query to a core of a [reachable member](Self::reachable_members).
     pub fn query(
         &mut self,
-        (requester, to): (ClientRef, Peer),
+        requester: ClientRef,
+        to: Peer,
         body: &[u8],
         now: Instant,
         effects: &mut impl Effects,
@@ -138,7 +139,9 @@ impl Coordinator {
     /// message.
     pub fn publish(
         &mut self,
-        (kind, channel, message): (ChannelKind, &[u8], &[u8]),
+        kind: ChannelKind,
+        channel: &[u8],
+        message: &[u8],
         mut requesters: impl Iterator<Item = ClientRef>,
         now: Instant,
         effects: &mut impl Effects,

@@ -106,7 +106,7 @@ mod tests {
     use ringlane_cluster_types::record::{Content, Form};
     use ringlane_types::time::Deadline;
 
-    fn add(history: &mut DeltaLog, key: &[u8], (base, version): (u64, u64), bytes_max: usize) {
+    fn add(history: &mut DeltaLog, key: &[u8], base: u64, version: u64, bytes_max: usize) {
         let mut large = Record::live(Version(version), b"", Deadline::NEVER);
         if let Content::Live(live) = &mut large.content {
             live.form = Form::Large;
@@ -122,19 +122,21 @@ mod tests {
     #[test]
     fn only_an_unbroken_chain_up_to_what_is_held_is_shown() {
         let mut history = DeltaLog::new(ahash::RandomState::new());
-        [(1, 3), (3, 4), (4, 9)].into_iter().for_each(|it| add(&mut history, b"k", it, 1 << 20));
+        for (base, version) in [(1, 3), (3, 4), (4, 9)] {
+            add(&mut history, b"k", base, version, 1 << 20);
+        }
         assert_eq!(versions(&history, 3, 9), Some(vec![4, 9]));
         assert_eq!(versions(&history, 2, 9), None, "a version of another line");
         assert_eq!(versions(&history, 3, 10), None, "something else has come since");
-        add(&mut history, b"k", (10, 11), 1 << 20);
+        add(&mut history, b"k", 10, 11, 1 << 20);
         assert_eq!((versions(&history, 4, 11), versions(&history, 10, 11)), (None, Some(vec![11])));
     }
 
     #[test]
     fn the_oldest_go_whatever_their_key() {
         let mut history = DeltaLog::new(ahash::RandomState::new());
-        add(&mut history, b"other", (1, 2), 1000);
-        (1..100).for_each(|base| add(&mut history, b"k", (base, base + 1), 1000));
+        add(&mut history, b"other", 1, 2, 1000);
+        (1..100).for_each(|base| add(&mut history, b"k", base, base + 1, 1000));
         assert!(history.bytes < 1200 && history.chains.len() == 1);
         assert_eq!(versions(&history, 98, 100), Some(vec![99, 100]));
         assert_eq!(versions(&history, 50, 100), None);

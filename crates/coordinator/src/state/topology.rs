@@ -132,7 +132,7 @@ impl Topology {
             self.placement.take().map(|former| (former.view, former.transfers)).unzip();
         let mut transfers = transfers.unwrap_or_default();
         if !self.mode.runs_log() {
-            let transfer = RangeTransfer::between(before, &view, (self.me, self.boot), self.copies);
+            let transfer = RangeTransfer::between(before, &view, self.me, self.boot, self.copies);
             transfers.extend(transfer.map(Arc::new));
         }
         assert!(transfers.is_sorted_by_key(|transfer| transfer.epoch()), "the oldest comes first");

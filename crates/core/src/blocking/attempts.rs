@@ -79,7 +79,8 @@ impl BlockedPops {
         &self,
         cx: &mut CoreContext<'_>,
         waiter: Waiter,
-        (function, key): (KeyCommand, &KeyBuf),
+        function: KeyCommand,
+        key: &KeyBuf,
         reply_limit: ReplyLimit,
         mesh: &mut Mesh,
     ) {

@@ -193,7 +193,8 @@ impl CoreState {
         let client = source.as_ref().map(|source| ("client", source as &dyn std::fmt::Display));
         self.view.node().log_fields(
             Level::Warn,
-            (LogKind::Handshake, source),
+            LogKind::Handshake,
+            source,
             client.as_slice(),
             line,
         );

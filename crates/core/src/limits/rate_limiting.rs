@@ -280,7 +280,7 @@ fn record_over_quota(
     clients.counters.quota_refusals += 1;
     if let Some(source) = source {
         let line = format_args!("closed a connection from {source}, which is above {flag}");
-        node.log_fields(Level::Warn, (LogKind::Quota, source), &[("client", &source)], line);
+        node.log_fields(Level::Warn, LogKind::Quota, source, &[("client", &source)], line);
     }
     OverQuota
 }

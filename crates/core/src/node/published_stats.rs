@@ -46,7 +46,8 @@ impl PublishedStats {
     /// Calls `render` with the statistics of all `count` cores, once they are there.
     pub(crate) fn read<T>(
         &self,
-        (count, now): (usize, Instant),
+        count: usize,
+        now: Instant,
         render: impl FnOnce(&[CoreStats]) -> T,
     ) -> Poll<T> {
         let mut cores = self.cores();

@@ -153,7 +153,7 @@ fn record_user_changed(node: &SharedNode, name: &[u8]) {
     let line = format_args!(
         "a client changed user {shown}; the change lasts until a restart or a reload of --auth-file"
     );
-    node.log_fields(Level::Warn, (LogKind::Users, name), &[("user", &shown)], line);
+    node.log_fields(Level::Warn, LogKind::Users, name, &[("user", &shown)], line);
     let is_default_open = node.logins().users().open_default().is_some();
     node.record_users_changed(is_default_open);
 }
@@ -181,7 +181,7 @@ pub(crate) fn audit_denials(cx: &mut CoreContext<'_>) {
         let line = format_args!("refused {command} of user {name}: no permission for the {reason}");
         let fields: [(_, &dyn Display); 3] =
             [("user", &name), ("command", &command), ("reason", &reason)];
-        cx.node.log_fields(Level::Warn, (LogKind::Denial, &user.name), &fields, line);
+        cx.node.log_fields(Level::Warn, LogKind::Denial, &user.name, &fields, line);
         let object =
             if refused.is_empty() { command.to_lowercase().as_bytes().into() } else { refused };
         let event = AuditEvent { reason, context, object, user: user.name.clone() };

@@ -31,7 +31,7 @@ impl ScriptFacts {
         now: Instant,
         write: impl FnOnce(&Snapshot<'_>, &mut DataWriter<'_>),
     ) -> Poll<Vec<u8>> {
-        self.node.script_stats.read((self.node.config.core_count(), now), |cores| {
+        self.node.script_stats.read(self.node.config.core_count(), now, |cores| {
             encoded(|data| with_snapshot(&self.node, now, cores, |it| write(it, data)))
         })
     }

@@ -131,7 +131,8 @@ impl NodeCommands {
         &mut self,
         cx: &mut CoreContext<'_>,
         to: ReplyTo,
-        (walk, scope): (Box<dyn Walk>, Scope),
+        walk: Box<dyn Walk>,
+        scope: Scope,
         mesh: &mut Mesh,
     ) {
         cx.clients.at(to.token.index).input.await_node();

@@ -50,9 +50,14 @@ impl<'c> Client<'c> {
     }
 
     /// Has the client's core ask a core of any node.
-    pub(super) fn ask(&self, to: (Option<NodeKey>, u32), question: Question) -> Receiver<Vec<u8>> {
+    pub(super) fn ask(
+        &self,
+        node: Option<NodeKey>,
+        core: u32,
+        question: Question,
+    ) -> Receiver<Vec<u8>> {
         let (reply, replied) = mpsc::channel();
-        self.change(|it| it.queries.push(BackupQuery { to, question, reply }));
+        self.change(|it| it.queries.push(BackupQuery { to: (node, core), question, reply }));
         replied
     }
 

@@ -128,7 +128,8 @@ impl Gathering<'_> {
     /// Checks that no keys have moved, and that each leader has committed all that its snapshot holds.
     fn confirm(&self) -> Result<(), Failure> {
         let cores = self.holders.iter().flat_map(|it| (0..it.cores).map(|core| (it.node, core)));
-        let ask = |to| self.client.ask(to, Question::Confirm(self.listers.clone()));
+        let ask =
+            |(node, core)| self.client.ask(node, core, Question::Confirm(self.listers.clone()));
         for reply in cores.map(ask).collect::<Vec<_>>() {
             if receive(&reply, self.node)?.is_none() {
                 return Err(Failure::transient(
@@ -143,7 +144,7 @@ impl Gathering<'_> {
         let query = step.encode(self.id, self.period, &self.listers);
         let ask = |holder: &Holder| {
             if holder.node.is_some() {
-                return self.client.ask((holder.node, 0), Question::Step(query.clone()));
+                return self.client.ask(holder.node, 0, Question::Step(query.clone()));
             }
             let (sender, receiver) = mpsc::channel();
             let reply = self.node.backups.serve(&query, self.node.clock.now());

@@ -69,7 +69,8 @@ impl ClusterManager {
     /// Handles a report that a member of cluster `lineage` restored data with this tombstone gap.
     pub(crate) fn gap_reported(
         &mut self,
-        (lineage, gap): (u64, TombstoneGap),
+        lineage: u64,
+        gap: TombstoneGap,
         now: Instant,
         effects: &mut Vec<ManagerEffect>,
     ) {
