@@ -86,9 +86,7 @@ impl Coordinator {
         turn: &mut Turn<'_, S, O>,
     ) {
         for peer in self.topology.linked_cores() {
-            if let Some(out) = turn.effects.buffer_for(peer) {
-                NodeMessage::Flush { flushed }.write(out);
-            }
+            turn.effects.send(peer, |out| NodeMessage::Flush { flushed }.write(out));
         }
     }
 

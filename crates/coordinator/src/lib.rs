@@ -136,6 +136,14 @@ pub trait Effects {
     /// regardless of the queue's length: the buffer is for replies, which a peer is waiting for.
     fn buffer_for(&mut self, to: Peer) -> Option<&mut Vec<u8>>;
 
+    /// Lets `write` append to [that buffer](Self::buffer_for). Without a link, the message is lost.
+    #[inline]
+    fn send(&mut self, to: Peer, write: impl FnOnce(&mut Vec<u8>)) {
+        if let Some(out) = self.buffer_for(to) {
+            write(out);
+        }
+    }
+
     /// Returns the outgoing buffer for a request of about `bytes` to `to`. If the request does not
     /// fit, [`Coordinator::on_buffer_available`] is called as soon as the link has capacity.
     fn request_buffer(&mut self, to: Peer, _bytes: usize) -> PeerBuffer<'_> {

@@ -97,7 +97,7 @@ impl Barrier {
                 && (self.version == Version::NONE || has_committed_flushes(topology))
                 || self.asked.contains(&node) && self.awaited.iter().all(|peer| peer.node != node)
         };
-        let groups = topology.view().map_or(&[][..], |view| view.roster().groups());
+        let groups = topology.groups();
         !groups.is_empty() && groups.iter().all(|group| has_replied(group.term.leader.into()))
     }
 
@@ -115,16 +115,14 @@ impl Barrier {
 
 /// Whether this node reaches a write quorum of every group.
 fn can_commit(topology: &Topology, quorums: Replication) -> bool {
-    let groups = topology.view().map_or(&[][..], |view| view.roster().groups());
-    groups.iter().all(|group| {
+    topology.groups().iter().all(|group| {
         topology.present_in_group(group.arcs.first()).len() >= quorums.write_quorum().into()
     })
 }
 
 /// Whether each group that the roster has this node lead has committed this core's flushes.
 fn has_committed_flushes(topology: &Topology) -> bool {
-    let groups = topology.view().map_or(&[][..], |view| view.roster().groups());
-    let mut own = groups.iter().filter(|group| group.term.leader == topology.me.into());
+    let mut own = topology.groups().iter().filter(|group| group.term.leader == topology.me.into());
     own.all(|group| {
         topology.leading.at(group.arcs.first()).is_some_and(|led| led.has_committed_flushes())
     })
@@ -174,14 +172,11 @@ impl Barriers {
 
     /// Sends the cancellations, and the replies whose flush is committed.
     fn send_held(&mut self, shared: &Shared<'_>, now: Instant, effects: &mut impl Effects) {
-        let mut send = |to, message: NodeMessage<'_>| {
-            effects.buffer_for(to).into_iter().for_each(|out| message.write(out))
-        };
+        let mut send = |to, message: NodeMessage<'_>| effects.send(to, |out| message.write(out));
         for _ in 0..std::mem::take(&mut self.cancelled) {
-            shared
-                .topology
-                .linked_cores()
-                .for_each(|to| send(to, NodeMessage::Flush { flushed: Flushed::NOTHING }));
+            for to in shared.topology.linked_cores() {
+                send(to, NodeMessage::Flush { flushed: Flushed::NOTHING });
+            }
         }
         self.uncommitted.retain(|reply| now < reply.until);
         if !self.uncommitted.is_empty() && has_committed_flushes(shared.topology) {
@@ -299,9 +294,7 @@ impl Barriers {
         let mut awaited = Vec::new();
         for &(node, core_count) in &asked {
             for peer in (0..core_count).map(|core| Peer { node, core }) {
-                if let Some(out) = effects.buffer_for(peer) {
-                    NodeMessage::FlushRequest { ticket, flushed }.write(out);
-                }
+                effects.send(peer, |out| NodeMessage::FlushRequest { ticket, flushed }.write(out));
                 awaited.push(peer);
             }
         }

@@ -198,11 +198,9 @@ impl Coordinator {
                 let meeting = self.topology.meet(peer.node, facts);
                 self.partings.link_up(peer.node, meeting == Meeting::Known);
                 if meeting == Meeting::Restarted {
-                    self.legacy.drop_messages_of(peer.node);
-                    self.tag_lock.forget(peer.node);
                     self.scheduler
                         .on_links_gone(|linked| linked.node == peer.node, &mut self.operations);
-                    self.topology.peers.link(peer.node, false, turn.now);
+                    self.last_link_closed(peer.node, turn.now);
                     self.node_went(peer.node, turn);
                     self.begin_queued(turn);
                 }
@@ -217,14 +215,19 @@ impl Coordinator {
                 }
                 self.scheduler.on_links_gone(|linked| linked == peer, &mut self.operations);
                 if left == 0 {
-                    self.legacy.drop_messages_of(peer.node);
-                    self.tag_lock.forget(peer.node);
-                    self.topology.peers.link(peer.node, false, turn.now);
+                    self.last_link_closed(peer.node, turn.now);
                 }
                 self.node_went(peer.node, turn);
                 self.begin_queued(turn);
             }
         }
+    }
+
+    /// Drops what the process of `node` has asked for, so that its successor gets no replies to that.
+    fn last_link_closed(&mut self, node: NodeKey, now: Instant) {
+        self.legacy.drop_messages_of(node);
+        self.tag_lock.forget(node);
+        self.topology.peers.link(node, false, now);
     }
 
     /// Begins a new boot, without membership or operations, and with data only if it is `kept`.

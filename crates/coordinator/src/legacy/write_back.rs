@@ -63,14 +63,12 @@ impl Coordinator {
         };
         task.begin_round();
         task.transaction.iter_mut().for_each(|it| it.begin_read(stamp, turn));
-        let state =
-            |node| if node == self.topology.me { State::Replied(known) } else { State::Unasked };
         operation.phase = Phase::Reading(Read {
             stamp,
             needed,
             known,
             promise: Version::NONE,
-            replicas: Replicas::new(members, state),
+            replicas: Replicas::new(&members, self.topology.me, known),
             searches_since: None,
             repaired,
             is_write_back: true,
@@ -121,9 +119,7 @@ impl Coordinator {
         entries: &[u8],
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let Operation { task, phase: Phase::Reading(read) } = operation else {
-            unreachable!("the caller has seen its phase");
-        };
+        let (task, read) = operation.reading();
         let bit = read.replicas.bit_of(node);
         let was_repaired = read.repaired & bit != 0;
         let mut is_behind = false;

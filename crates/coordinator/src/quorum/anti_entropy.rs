@@ -478,9 +478,7 @@ fn reconcile<S: Records, O: Effects>(
                 keys.put_key(key);
             }
         }
-        if let Some(out) = turn.effects.buffer_for(scope.with) {
-            NodeMessage::Want { round, keys: &keys }.write(out);
-        }
+        turn.effects.send(scope.with, |out| NodeMessage::Want { round, keys: &keys }.write(out));
     }
     next
 }

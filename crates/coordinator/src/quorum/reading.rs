@@ -71,9 +71,7 @@ impl Coordinator {
         }
         let known = turn.held_version(task.key.get());
         assert!(promise == Version::NONE || promise > known, "what is promised is yet to come");
-        let state =
-            |node| if node == self.topology.me { State::Replied(known) } else { State::Unasked };
-        let replicas = Replicas::new(members.iter().copied(), state);
+        let replicas = Replicas::new(members, self.topology.me, known);
         let present = self.topology.present(members);
         if present < needed as usize {
             return Step::End(Ending::Short { needed, reached: present as u8 });
@@ -98,9 +96,7 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let Phase::Reading(read) = &operation.phase else {
-            unreachable!("only a read is repeated")
-        };
+        let (_, read) = operation.reading();
         let members = read.replicas.members().collect();
         let needed = read.needed;
         self.begin_read(operation, &members, needed, turn)
@@ -114,9 +110,7 @@ impl Coordinator {
         more: usize,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let Operation { task, phase: Phase::Reading(read) } = operation else {
-            unreachable!("the caller has seen its phase");
-        };
+        let (task, read) = operation.reading();
         let wanted = read.needed as usize + more;
         let mut under_way = read.replicas.replied() + read.replicas.asked();
         for stalled in [false, true] {
@@ -163,9 +157,7 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let Operation { task, phase: Phase::Reading(read) } = operation else {
-            unreachable!("the caller has seen its phase");
-        };
+        let (task, read) = operation.reading();
         assert!(read.is_complete(), "a read ends with a quorum");
         if read.is_write_back {
             return self.end_write_back(task, turn);
@@ -373,9 +365,7 @@ impl Coordinator {
         held: Version,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let Operation { task, phase: Phase::Reading(read) } = operation else {
-            unreachable!("the caller has seen its phase");
-        };
+        let (task, read) = operation.reading();
         let Some(since) = read.searches_since else {
             read.searches_since = Some(turn.now);
             return self.read(operation, REPLICAS_MAX, turn);

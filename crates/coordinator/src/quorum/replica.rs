@@ -115,9 +115,7 @@ impl Coordinator {
                 outcome = ReadOutcome::Nothing;
             }
         }
-        if let Some(out) = turn.effects.buffer_for(to) {
-            Message::ReadReply { operation: asked, outcome }.write(out);
-        }
+        turn.effects.send(to, |out| Message::ReadReply { operation: asked, outcome }.write(out));
     }
 
     /// Replies that this core is in another view than the sender of `message`.
@@ -254,9 +252,7 @@ pub(crate) fn reply_read<S: Records, O: Effects>(
     outcome: ReadOutcome<'_>,
     turn: &mut Turn<'_, S, O>,
 ) {
-    if let Some(out) = turn.effects.buffer_for(to) {
-        Message::ReadReply { operation, outcome }.write(out);
-    }
+    turn.effects.send(to, |out| Message::ReadReply { operation, outcome }.write(out));
 }
 
 pub(crate) fn reply_write<S: Records, O: Effects>(
@@ -265,9 +261,7 @@ pub(crate) fn reply_write<S: Records, O: Effects>(
     outcome: WriteOutcome,
     turn: &mut Turn<'_, S, O>,
 ) {
-    if let Some(out) = turn.effects.buffer_for(to) {
-        Message::WriteReply { operation, outcome }.write(out);
-    }
+    turn.effects.send(to, |out| Message::WriteReply { operation, outcome }.write(out));
 }
 
 /// Replies to a read or write that is not executed.

@@ -54,14 +54,12 @@ impl Coordinator {
         let version = task.version;
         let is_guarded = task.asked.kind.is_guarded(&self.settings);
         assert!(version != Version::NONE && base.is_some() == is_guarded);
-        let here = State::Replied(Ack::Applied);
-        let state = |node| if node == self.topology.me { here } else { State::Unasked };
         operation.phase = Phase::Writing(Write {
             stamp: self.topology.stamp(),
             version,
             base,
             needed: self.settings.copies().writes_for(task.asked.consistency),
-            replicas: Replicas::new(members.iter().copied(), state),
+            replicas: Replicas::new(members, self.topology.me, Ack::Applied),
             sent_again: false,
         });
         assert!(operation.reached() == 1, "it is applied here, and nowhere else yet");
@@ -77,9 +75,7 @@ impl Coordinator {
         if let Some(step) = self.apply_decision(operation) {
             return step;
         }
-        let Operation { task, phase: Phase::Writing(write) } = operation else {
-            unreachable!("the caller has seen its phase");
-        };
+        let (task, write) = operation.writing();
         let mut unreached = ArrayVec::<NodeKey, REPLICAS_MAX>::new();
         let Turn { now, store, effects } = turn;
         let record = self.replica.attempts().replicate(task.key.get(), *store, *now);
@@ -193,9 +189,7 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let Operation { task, phase: Phase::Writing(write) } = operation else {
-            unreachable!("the caller has seen its phase");
-        };
+        let (task, write) = operation.writing();
         assert!(write.needed >= 1 && write.version == task.version);
         match task.decision() {
             Decision::Pending
@@ -324,9 +318,7 @@ impl Coordinator {
         if let Some(step) = self.apply_decision(operation) {
             return step;
         }
-        let Operation { task, phase: Phase::Writing(write) } = operation else {
-            unreachable!("the caller has seen its phase");
-        };
+        let (task, write) = operation.writing();
         if write.stamp != self.topology.stamp() {
             return self.write_under_new_view(operation, turn);
         }
@@ -343,9 +335,7 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let Operation { task, phase: Phase::Writing(write) } = operation else {
-            unreachable!("the caller has seen its phase");
-        };
+        let (task, write) = operation.writing();
         let members = self.topology.members(task.asked.point);
         let here = self.topology.is_among(&members);
         if !here || self.must_fetch(task, turn) {
@@ -366,9 +356,7 @@ impl Coordinator {
         task.begin_round();
         write.sent_again = true;
         assert!(self.topology.is_among(&members), "this node still holds the key");
-        let here = State::Replied(Ack::Applied);
-        let state = |node| if node == self.topology.me { here } else { State::Unasked };
-        write.replicas = Replicas::new(members, state);
+        write.replicas = Replicas::new(&members, self.topology.me, Ack::Applied);
         self.write(operation, turn)
     }
 
@@ -378,9 +366,7 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let Operation { task, phase: Phase::Writing(write) } = operation else {
-            unreachable!("the caller has seen its phase");
-        };
+        let (task, write) = operation.writing();
         if task.decision() == Decision::Pending {
             _ = self.legacy.await_recovery(task, write, &mut self.timers);
         }

@@ -4,7 +4,7 @@
 //! The [`Task`] stays the same from start to end. A reply, a lost link or a new view yields a
 //! [`Step`], which the coordinator executes (`Coordinator::run`).
 
-use super::phase::Phase;
+use super::phase::{Phase, Read, Write};
 use super::settings::Settings;
 use super::transaction_keys::{Decision, Transaction};
 use crate::ClientRef;
@@ -479,6 +479,20 @@ impl Operation {
     /// Creates an operation with new buffers.
     pub(crate) fn new(id: OperationId, asked: RequestInfo) -> Self {
         Self { task: Task::new(id, asked, Buffers::default()), phase: Phase::Waiting }
+    }
+
+    /// The parts of an operation that is known to be reading.
+    #[inline]
+    pub(crate) fn reading(&mut self) -> (&mut Task, &mut Read) {
+        let Phase::Reading(read) = &mut self.phase else { unreachable!("it is not reading") };
+        (&mut self.task, read)
+    }
+
+    /// The parts of an operation that is known to be writing.
+    #[inline]
+    pub(crate) fn writing(&mut self) -> (&mut Task, &mut Write) {
+        let Phase::Writing(write) = &mut self.phase else { unreachable!("it is not writing") };
+        (&mut self.task, write)
     }
 
     /// Reuses this operation's memory for a new one, keeping only its buffers' capacity. The two

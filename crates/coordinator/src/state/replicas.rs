@@ -2,6 +2,7 @@
 
 use arrayvec::ArrayVec;
 
+use crate::Members;
 use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_ring::REPLICAS_MAX;
 use ringlane_types::time::Instant;
@@ -51,12 +52,10 @@ impl<A> FromIterator<Replica<A>> for Replicas<A> {
 }
 
 impl<A: Copy> Replicas<A> {
-    /// Creates the list of `members`, each in the state that `state` returns.
-    pub(crate) fn new(
-        members: impl IntoIterator<Item = (NodeKey, Boot)>,
-        state: impl Fn(NodeKey) -> State<A>,
-    ) -> Self {
-        members.into_iter().map(|(node, boot)| Replica { node, boot, state: state(node) }).collect()
+    /// The `members`, of which only `me` has replied so far, with `reply`.
+    pub(crate) fn new(members: &Members, me: NodeKey, reply: A) -> Self {
+        let state = |node| if node == me { State::Replied(reply) } else { State::Unasked };
+        members.iter().map(|&(node, boot)| Replica { node, boot, state: state(node) }).collect()
     }
 
     /// Returns the nodes without their states.

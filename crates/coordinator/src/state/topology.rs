@@ -11,7 +11,7 @@ use super::operation::Task;
 use super::peers::Peers;
 use super::settings::Settings;
 use crate::{HISTORY_MAX, Members};
-use ringlane_cluster::roster::MemberData;
+use ringlane_cluster::roster::{GroupTerm, MemberData};
 use ringlane_cluster::view::{Placement, RangeTransfer, View};
 use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_cluster_types::link::{Peer, PeerFacts};
@@ -110,6 +110,11 @@ impl Topology {
     #[inline]
     pub(crate) fn view(&self) -> Option<&Arc<View>> {
         self.placement.as_ref().map(|placement| &placement.view)
+    }
+
+    /// The groups of the view in effect, if there is one.
+    pub(crate) fn groups(&self) -> &[GroupTerm] {
+        self.view().map_or(&[], |view| view.roster().groups())
     }
 
     /// Digest of the view in effect, which requests carry; 0 without one.

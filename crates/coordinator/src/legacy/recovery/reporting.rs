@@ -43,9 +43,7 @@ pub(crate) fn send_report<S: Records, O: Effects>(
         let base = bases.get(&key.into()).filter(|_| shared.legacy.is_undecided(point, stored));
         report.keys.push(KeyReport { stored, decided: base.copied().unwrap_or(stored) });
     }
-    if let Some(out) = turn.effects.buffer_for(to) {
-        IntentMessage::Report { ticket, key: first, report }.write(out);
-    }
+    turn.effects.send(to, |out| IntentMessage::Report { ticket, key: first, report }.write(out));
 }
 
 /// Adds the former holders from which this core still has to copy the keys at `point`.

@@ -223,7 +223,5 @@ fn can_sync(topology: &Topology) -> bool {
 }
 
 fn send(to: Peer, message: LeaveMessage<'_>, effects: &mut impl Effects) {
-    if let Some(out) = effects.buffer_for(to) {
-        NodeMessage::Leave(message).write(out);
-    }
+    effects.send(to, |out| NodeMessage::Leave(message).write(out));
 }

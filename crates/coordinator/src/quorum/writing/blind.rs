@@ -78,9 +78,7 @@ impl Coordinator {
         operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
     ) -> Step {
-        let Operation { task, phase: Phase::Writing(write) } = operation else {
-            unreachable!("the caller has seen its phase");
-        };
+        let (task, write) = operation.writing();
         let mut is_repeatable = !matches!(task.versioning, Versioning::Repeated(_));
         if task.is_blind_write {
             let hash = self.settings.hash(task.key.get()).to_bits();

@@ -193,9 +193,7 @@ impl ReadCache {
             }
             LeaseMessage::Revoke { ticket, key } => {
                 self.leases.end(key, turn.now);
-                if let Some(out) = turn.effects.buffer_for(from) {
-                    LeaseMessage::Released { ticket, key }.write(out);
-                }
+                turn.effects.send(from, |out| LeaseMessage::Released { ticket, key }.write(out));
             }
             LeaseMessage::Released { ticket, key } => {
                 return self.released(from, ticket, key, turn.now);
@@ -265,9 +263,7 @@ impl ReadCache {
         grant.revocation = Some(ticket);
         counters.leases_revoked += 1;
         for (holder, _) in &grant.holders {
-            if let Some(out) = turn.effects.buffer_for(*holder) {
-                LeaseMessage::Revoke { ticket, key }.write(out);
-            }
+            turn.effects.send(*holder, |out| LeaseMessage::Revoke { ticket, key }.write(out));
         }
     }
 
