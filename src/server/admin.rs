@@ -379,24 +379,8 @@ impl Admin {
         let (node, reported) = (&self.node, self.collect(request).await?);
         let (cores, connections): (Vec<_>, Vec<_>) =
             reported.into_iter().map(|reported| (*reported.stats, reported.connections)).unzip();
-        let knobs = *node.knobs();
-        Ok(render(&Snapshot {
-            cluster: node.members().as_deref(),
-            now: node.clock.now(),
-            process: &node.process_stats(),
-            config: &node.settings(),
-            knobs: &knobs,
-            slow_log: &node.slow_log(),
-            verbosity: node.verbosity(),
-            flushed_at: node.flushed_at(),
-            boot: node.boot,
-            certificate_expiry: node.certificate_expiry(),
-            persistence: node.snapshot_status().as_ref(),
-            cores: &cores,
-            connections: &connections.concat(),
-            scripts: node.script_counts(),
-            redis_cluster: false,
-        }))
+        let connections = connections.concat();
+        Ok(node.with_stats(node.clock.now(), &node.process_stats(), &cores, &connections, render))
     }
 }
 

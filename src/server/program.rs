@@ -157,14 +157,7 @@ fn start_log(level: LogLevel, format: LogFormat) -> Result<LogWriter, String> {
              the systemd unit"
         )
     })?;
-    let filter = match level {
-        LogLevel::Off => log::LevelFilter::Off,
-        LogLevel::Error => log::LevelFilter::Error,
-        LogLevel::Warn => log::LevelFilter::Warn,
-        LogLevel::Info => log::LevelFilter::Info,
-        LogLevel::Debug => log::LevelFilter::Debug,
-        LogLevel::Trace => log::LevelFilter::Trace,
-    };
+    let filter = ringlane_core::node::level_filter(level);
     // The logger would detect this if it wrote to the terminal itself.
     let coloured = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let style =

@@ -13,7 +13,7 @@ use std::path::Path;
 
 use socket2::{Domain, SockAddr, Socket, Type};
 
-use ringlane_config::{Config, MemoryPlace};
+use ringlane_config::Config;
 
 /// The state of a listening socket in `/proc/net/tcp`.
 const LISTENING: &str = "0A";
@@ -76,13 +76,7 @@ impl RunningNode {
     }
 
     fn count_held(&self, config: &Config) -> usize {
-        let memory = config.warm.as_ref().and_then(|warm| match &warm.place {
-            MemoryPlace::Directory(path) => Some(path),
-            MemoryPlace::FdStore => None,
-        });
-        let snapshots = config.snapshots.as_ref().map(|it| &it.directory);
-        let journal = config.journal.as_ref().map(|it| &it.directory);
-        let paths = [memory, snapshots, journal, config.pid_file.as_ref()].into_iter().flatten();
+        let paths = super::stored_data::directories(config).chain(&config.pid_file);
         let has_socket = config.unix_socket.as_ref().is_some_and(|it| self.holds_socket(&it.path));
         self.addresses.len() + paths.filter(|it| self.holds_path(it)).count() + has_socket as usize
     }

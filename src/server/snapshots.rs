@@ -276,15 +276,7 @@ impl SnapshotWriter {
         state.status.saving_since = None;
         state.is_outdated = is_outdated && outcome.is_ok();
         match outcome {
-            Ok(_) if is_outdated => {
-                state.ended = state.begun;
-                state.status.failure = None;
-                if was_wanted {
-                    log::warn!(kind = "snapshot"; "{OUTDATED}");
-                }
-                Ok(())
-            }
-            Ok(manifest) => {
+            Ok(manifest) if !is_outdated => {
                 (state.ended, state.succeeded) = (state.begun, state.begun);
                 let (status, now) = (&mut state.status, node.clock.now());
                 (status.saves, status.failure) = (status.saves + 1, None);
@@ -294,11 +286,12 @@ impl SnapshotWriter {
                 Ok(())
             }
             Err(Unsaved::Overtaken) => Ok(()),
-            Err(Unsaved::NoCopy) => {
+            Ok(_) | Err(Unsaved::NoCopy) => {
                 state.ended = state.begun;
                 state.status.failure = None;
                 if was_wanted {
-                    log::warn!(kind = "snapshot"; "{NO_COPY}");
+                    let why = if state.is_outdated { OUTDATED } else { NO_COPY };
+                    log::warn!(kind = "snapshot"; "{why}");
                 }
                 Ok(())
             }

@@ -18,6 +18,16 @@ pub(crate) mod standalone_data;
 pub(super) const OVERRIDE: &str =
     "or start with --allow-partial-load to set the files aside and continue without that data";
 
+/// The directories in which a node keeps data.
+pub(super) fn directories(config: &Config) -> impl Iterator<Item = &PathBuf> {
+    let memory = config.warm.iter().filter_map(|warm| match &warm.place {
+        MemoryPlace::Directory(path) => Some(path),
+        MemoryPlace::FdStore => None,
+    });
+    let snapshots = config.snapshots.iter().map(|it| &it.directory);
+    snapshots.chain(config.journal.iter().map(|it| &it.directory)).chain(memory)
+}
+
 /// Sets `paths` in `directory` aside and logs where they are. See [`set_aside::preserve`].
 ///
 /// # Errors
@@ -62,14 +72,7 @@ impl StoredData {
 
     /// Scans the data directories for files that were set aside.
     pub(super) fn scan(&self, config: &Config) {
-        let memory = config.warm.iter().filter_map(|warm| match &warm.place {
-            MemoryPlace::Directory(path) => Some(path),
-            MemoryPlace::FdStore => None,
-        });
-        let snapshots = config.snapshots.iter().map(|it| &it.directory);
-        let directories = snapshots.chain(config.journal.iter().map(|it| &it.directory));
-        let mut sets: Vec<_> =
-            directories.chain(memory).flat_map(|it| set_aside::list(it)).collect();
+        let mut sets = Vec::from_iter(directories(config).flat_map(|it| set_aside::list(it)));
         sets.sort();
         sets.dedup();
         *self.sets.lock().expect(POISON) = sets;

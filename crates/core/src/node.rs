@@ -29,9 +29,9 @@ use ringlane_io::Host;
 use ringlane_io::layer::LayerAcceptor;
 use ringlane_metrics::faults::{Fault, Faults};
 use ringlane_metrics::latency::{SlowLog, StallHistory};
-use ringlane_metrics::stats::ClusterView;
 use ringlane_metrics::stats::persistence::SnapshotStatus;
 use ringlane_metrics::stats::slot_map::SlotMap;
+use ringlane_metrics::stats::{ClusterView, ConnectionStats, CoreStats, ProcessStats, Snapshot};
 use ringlane_protocol::Protocols;
 use ringlane_protocol::admin_command::MemcachedKnobs;
 use ringlane_pubsub::SoftLimit;
@@ -468,6 +468,35 @@ impl SharedNode {
         self.log_fields(log::Level::Warn, LogKind::Login, source, &[("client", &whence)], line);
     }
 
+    /// Calls `look` with the node's statistics, given those that the caller has collected.
+    pub fn with_stats<T>(
+        &self,
+        now: Instant,
+        process: &ProcessStats,
+        cores: &[CoreStats],
+        connections: &[ConnectionStats],
+        look: impl FnOnce(&Snapshot<'_>) -> T,
+    ) -> T {
+        let knobs = *self.knobs();
+        look(&Snapshot {
+            cluster: self.members().as_deref(),
+            now,
+            process,
+            config: &self.settings(),
+            knobs: &knobs,
+            slow_log: &self.slow_log(),
+            verbosity: self.verbosity(),
+            flushed_at: self.flushed_at(),
+            boot: self.boot,
+            certificate_expiry: self.certificate_expiry(),
+            persistence: self.snapshot_status().as_ref(),
+            cores,
+            connections,
+            scripts: self.script_counts(),
+            redis_cluster: false,
+        })
+    }
+
     /// The snapshot status, if snapshots are enabled.
     pub fn snapshot_status(&self) -> Option<SnapshotStatus> {
         let journal = self.journal.as_deref().map(SharedJournal::status);
@@ -739,7 +768,8 @@ fn counts(count: &AtomicU32, max: u32) -> bool {
     is_free
 }
 
-fn level_filter(level: LogLevel) -> log::LevelFilter {
+/// The filter of the `log` crate for this `level`.
+pub fn level_filter(level: LogLevel) -> log::LevelFilter {
     match level {
         LogLevel::Off => log::LevelFilter::Off,
         LogLevel::Error => log::LevelFilter::Error,

@@ -420,25 +420,7 @@ fn with_snapshot(
     cores: &[CoreStats],
     look: impl FnOnce(&Snapshot<'_>),
 ) {
-    let knobs = *node.knobs();
-    look(&Snapshot {
-        cluster: node.members().as_deref(),
-        now,
-        process: &ProcessStats {
-            settings_file: node.settings_file.get().cloned(),
-            ..node.host.process_stats()
-        },
-        config: &node.settings(),
-        knobs: &knobs,
-        slow_log: &node.slow_log(),
-        verbosity: node.verbosity(),
-        flushed_at: node.flushed_at(),
-        boot: node.boot,
-        certificate_expiry: node.certificate_expiry(),
-        persistence: node.snapshot_status().as_ref(),
-        cores,
-        connections: &[],
-        scripts: node.script_counts(),
-        redis_cluster: false,
-    });
+    let settings_file = node.settings_file.get().cloned();
+    let process = ProcessStats { settings_file, ..node.host.process_stats() };
+    node.with_stats(now, &process, cores, &[], look);
 }

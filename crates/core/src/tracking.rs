@@ -170,9 +170,8 @@ pub(crate) fn track_other_nodes(
 ) {
     engine.ask_for_changes(now, links);
     let Some(invalidated) = engine.take_invalidated() else { return };
-    let (here, tracks) = (engine.config().core, engine.pubsub().trackers() > 0);
     for core in 0..engine.config().core_count {
-        if !(core == here && tracks || mesh.wants_changes(core, false)) {
+        if !has_trackers(core, engine, mesh) {
             continue;
         }
         if invalidated.are_all {
@@ -184,12 +183,17 @@ pub(crate) fn track_other_nodes(
     }
 }
 
+/// Whether `core` may have tracking clients.
+fn has_trackers(core: u32, engine: &Engine, mesh: &Mesh) -> bool {
+    core == engine.config().core && engine.pubsub().trackers() > 0
+        || mesh.wants_changes(core, false)
+}
+
 /// Invalidates all keys for the tracking clients of all cores.
 #[cold]
 pub(crate) fn invalidate_all(engine: &Engine, mesh: &mut Mesh) {
-    let (here, tracks) = (engine.config().core, engine.pubsub().trackers() > 0);
     for core in 0..engine.config().core_count {
-        if core == here && tracks || mesh.wants_changes(core, false) {
+        if has_trackers(core, engine, mesh) {
             mesh.send(core, CoreMessage::Flushed(Databases::NONE));
         }
     }
