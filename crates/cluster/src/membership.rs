@@ -126,8 +126,6 @@ pub struct Membership {
     declared_dead: bool,
     superseded: bool,
     left: bool,
-    /// Datagrams that foca rejected.
-    malformed: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -163,7 +161,6 @@ impl Membership {
             declared_dead: false,
             superseded: false,
             left: false,
-            malformed: 0,
         }
     }
 
@@ -234,11 +231,6 @@ impl Membership {
             .collect();
         members.sort_by(|a, b| a.0.id.cmp(&b.0.id));
         members
-    }
-
-    /// Malformed datagrams of this cluster.
-    pub fn malformed(&self) -> u64 {
-        self.malformed
     }
 
     fn tick(&mut self, now: Instant, effects: &mut Vec<MembershipEffect>) {
@@ -429,9 +421,8 @@ impl Membership {
     ) {
         let mut runtime = foca::AccumulatingRuntime::new();
         let before = self.identity().life();
-        if act(&mut self.foca, &mut runtime).is_err() {
-            self.malformed += 1;
-        }
+        // What foca rejects is dropped.
+        _ = act(&mut self.foca, &mut runtime);
         assert!(self.identity().life() >= before, "nobody returns as who it was before");
         let is_suspect = |member: &foca::Member<Identity>| member.state() == foca::State::Suspect;
         if self.may_be_refused() && self.foca.iter_members().any(is_suspect) {

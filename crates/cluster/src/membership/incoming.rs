@@ -43,7 +43,8 @@ impl Membership {
             Opened::Accepted { kind, head, body } => {
                 let asked_with = bytes.len();
                 let mut reader = Reader::new(&body);
-                let understood = match kind {
+                // A malformed datagram is dropped.
+                _ = match kind {
                     Kind::Gossip => self.on_gossip(head, &body, asked_with, now, effects),
                     Kind::JoinProbe => {
                         self.on_join_probe(from, head, &mut reader, asked_with, now, effects)
@@ -52,9 +53,6 @@ impl Membership {
                     Kind::Cookie => self.on_cookie(head, &mut reader, now, effects),
                     Kind::Refused => Ok(()),
                 };
-                if understood.is_err() {
-                    self.malformed += 1;
-                }
             }
         }
     }
