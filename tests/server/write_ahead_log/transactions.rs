@@ -27,11 +27,11 @@ fn a_transaction_that_finds_an_expired_collection_on_its_way_up_ends() {
 
 #[test]
 fn transactions_and_requests_of_other_cores_wait_for_a_queue_that_is_overrun() {
-    // A change at both ends of a value logs all of it.
-    let writes = vec!["BITFIELD long INCRBY u8 #0 1 INCRBY u8 #899999 1"; 250];
+    // A new value is logged whole, however short its command is.
+    let writes = ["DEL long", "SETRANGE long 899999 x"].repeat(250);
     let transaction = [&["MULTI"][..], &writes, &["EXEC"]].concat();
     // Connections go to the cores in turn, so one of two is not at that of the key.
-    for (commands, connections) in [(transaction, 1), (writes[..150].to_vec(), 4)] {
+    for (commands, connections) in [(transaction, 1), (writes[..300].to_vec(), 4)] {
         let (scene, admin) = (Scene::new("log-overrun"), free_port());
         let flags = ["--log-rewrite-size", "1GiB", "--admin", &format!("127.0.0.1:{admin}")];
         let server = scene.start("always", &flags);
