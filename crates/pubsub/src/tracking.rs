@@ -135,7 +135,9 @@ impl PubSub {
     /// Notifies the clients that have read a key. Returns their number.
     fn invalidate_key(&mut self, key: &[u8], author: u64) -> u32 {
         let Some(channel) = self.tracked.find(ChannelKind::Channel, key) else { return 0 };
-        let clients = self.tracked.subscribers(channel).to_vec();
+        let mut clients = self.tracked.subscribers(channel).to_vec();
+        // Changes are reported at the end of a turn, so their author may have read the key again since.
+        clients.retain(|id| author == 0 || self.subscribers[*id as usize].silent_for != author);
         for &id in &clients {
             self.tracked.remove_at((id, &mut self.subscribers[id as usize].tracked), channel);
         }
@@ -185,6 +187,7 @@ mod tests {
         assert!(reported(&mut pubsub, three).is_empty(), "it does not want to hear of any");
         pubsub.invalidate(b"a", 0);
         assert!(reported(&mut pubsub, one).is_empty());
+        assert_eq!(reported(&mut pubsub, two), ["*1 $1 a "], "it may have read its own change");
         assert_eq!(pubsub.tracked_keys(), 0);
     }
 
