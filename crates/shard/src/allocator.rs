@@ -468,14 +468,27 @@ impl Allocator {
         items: &mut Items,
     ) -> bool {
         let slab = items.slab();
-        // A block that is split may be as long as the collection.
-        let pages = 2 * (bytes + own_bytes) / slab.page_bytes() + chunks.min(slab.classes.len());
         let held_bytes = (items.pins().value_bytes() + items.staged_bytes()) as usize;
-        let pages = pages as u32 + slab.reserve_pages() + 1;
         self.evicts_any_key
             && items.keys_in_use.is_empty()
             && 4 * (own_bytes + bytes + held_bytes) < slab.pages_max() as usize * slab.page_bytes()
-            || self.may_grow_by(pages, items) && items.slab_mut().secure_pages(pages)
+            // A block that is split may be as long as the collection.
+            || self.secure_space(bytes + own_bytes, chunks, items)
+    }
+
+    /// Takes the free pages for `bytes` in `chunks` chunks from the node's pool. False if they are too few.
+    fn secure_space(&self, bytes: usize, chunks: usize, items: &mut Items) -> bool {
+        let slab = items.slab();
+        let pages = 2 * bytes / slab.page_bytes() + chunks.min(slab.classes.len());
+        let pages = pages as u32 + slab.reserve_pages() + 1;
+        self.may_grow_by(pages, items) && items.slab_mut().secure_pages(pages)
+    }
+
+    /// Like `secure_space`, for writes that may also add an item each.
+    pub(super) fn secure_writes(&self, bytes: usize, chunks: usize, items: &mut Items) -> bool {
+        items.index().len() + (chunks as u64) < self.items_max
+            // The index may need a page.
+            && self.secure_space(bytes, chunks + 1, items)
     }
 
     /// Links a removed but still pinned item to its key again. Returns false if the index is full.

@@ -55,6 +55,7 @@ pub use allocator::pages::ReassignOutcome;
 pub use allocator::staging::{StageRefusal, Staging};
 pub use backing::ConditionNotice;
 pub use collection::{AmendError, CollectionEffect};
+pub use commands::all_or_nothing::WriteBound;
 pub use continuation::Continuation;
 pub use items::accounting::{Usage, UsageByType};
 pub use items::sizes::SizedItem;

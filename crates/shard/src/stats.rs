@@ -176,6 +176,11 @@ impl Shard {
         std::array::from_fn(|_| databases.next().map_or(0, |one| self.items.flush().live_in(one)))
     }
 
+    /// One of the [`Shard::database_items`].
+    pub fn items_in(&self, database: Database) -> u64 {
+        self.items.flush().live_in(database)
+    }
+
     /// Items with a deadline of each database, including flushed ones whose memory is still to be reclaimed.
     pub fn expiring_items(&self) -> [u64; Database::COUNT_MAX] {
         self.items.wheel().by_database()

@@ -31,10 +31,15 @@ mod tests;
 const LIMIT_BYTES_MIN: usize = 64 << 20;
 /// The bookkeeping for one key.
 const ENTRY_BYTES: usize = 256;
+/// The bookkeeping for one range of a string.
+const RANGE_BYTES: usize = 32;
 /// Ranges of a string that are saved one by one. A further write copies the string.
 const RANGES_MAX: usize = 256;
 /// Log records that cost as much of a budget as one key.
 const LOGGED_BYTES_PER_KEY: usize = 512;
+/// The closed entries that are kept for their buffers, and the capacity of each.
+const SPARE_ENTRIES_MAX: usize = 32;
+const SPARE_BYTES_MAX: usize = 8 << 10;
 
 /// The keys of one shard that a transaction has used and written. It must end in `Shard::commit` or
 /// `Shard::roll_back`.
@@ -59,6 +64,9 @@ impl UndoLog {
 #[derive(Default)]
 pub(crate) struct Undo {
     entries: BTreeMap<u64, Box<Entry>>,
+    /// Closed entries, so that a short transaction allocates nothing.
+    #[allow(clippy::vec_box, reason = "they come from the tree in their boxes, and return to it")]
+    spare: Vec<Box<Entry>>,
     /// The old items of entries that have been [renamed](crate::commands::renaming) since, with the keys of those entries.
     renamed: BTreeMap<u32, KeyHash>,
     bytes: usize,
@@ -66,11 +74,15 @@ pub(crate) struct Undo {
     pub(super) bytes_max: Option<usize>,
 }
 
+#[derive(Default)]
 struct Entry {
-    key: Box<[u8]>,
+    key: Vec<u8>,
     previous: Option<KeyHash>,
     /// `None` if the key did not exist.
     old: Option<OldItem>,
+    /// The bytes of the old value that have changed in place, and for a string their places, oldest first.
+    copied: Vec<u8>,
+    ranges: Vec<Range<usize>>,
     /// An item on its way from this key to another, and its deadline. It has a pin of its own.
     leaving: Option<(ItemRef, Deadline)>,
     /// A commit has paused at this key.
@@ -85,14 +97,27 @@ struct OldItem {
 }
 
 enum OldValue {
-    /// Overwritten ranges with their offsets, oldest first.
-    String(Vec<(usize, Vec<u8>)>),
-    Packed(Vec<u8>),
+    String,
+    Packed,
     /// A large collection.
     Blocks,
 }
 
 impl Entry {
+    /// The bytes of its buffers.
+    fn capacity(&self) -> usize {
+        self.key.capacity() + self.copied.capacity() + RANGE_BYTES * self.ranges.capacity()
+    }
+
+    /// Prepares the entry for another key.
+    fn clear(&mut self) {
+        self.key.clear();
+        self.copied.clear();
+        self.ranges.clear();
+        self.leaving = None;
+        self.is_committing = false;
+    }
+
     fn is_old(&self, item: ItemRef) -> bool {
         self.old.as_ref().is_some_and(|old| old.head.item == item)
     }
@@ -132,21 +157,13 @@ impl Undo {
         head: Option<Head>,
         keys: &mut Keyspace<'_>,
     ) {
-        let old = head.map(|head| save_item(request, head, keys));
-        let copied = match &old {
-            Some(OldItem { value: OldValue::Packed(packed), .. }) => packed.len(),
-            _ => 0,
-        };
-        let entry = Entry {
-            key: request.key.into(),
-            previous: log.last.replace(request.hash),
-            old,
-            leaving: None,
-            is_committing: false,
-            bytes: ENTRY_BYTES + request.key.len() + copied,
-        };
+        let mut entry = self.spare.pop().unwrap_or_default();
+        entry.key.extend_from_slice(request.key);
+        entry.previous = log.last.replace(request.hash);
+        entry.old = head.map(|head| save_item(request, head, &mut entry.copied, keys));
+        entry.bytes = ENTRY_BYTES + request.key.len() + entry.copied.len();
         self.bytes += entry.bytes;
-        self.entries.insert(request.hash.to_bits(), Box::new(entry));
+        self.entries.insert(request.hash.to_bits(), entry);
     }
 
     /// The key of the entry that has pinned `item`, which is now stored under the key `hash`.
@@ -208,28 +225,22 @@ impl Undo {
         range: Range<usize>,
         items: &Items,
     ) -> bool {
-        if !self.contains(hash) || !items.pins().is_pinned_once(item) {
+        let entry = self.entries.get_mut(&hash.to_bits());
+        let Some(entry) = entry.filter(|entry| entry.is_old(item)) else { return false };
+        if !items.pins().is_pinned_once(item) || entry.ranges.len() == RANGES_MAX {
             return false;
         }
-        let (mut copy, mut start) = (Vec::new(), 0);
+        let mut start = 0;
         for part in items.value_of(&Head::read(items.memory(), item)).parts() {
             let within = |offset: usize| offset.saturating_sub(start).min(part.len());
-            copy.extend_from_slice(&part[within(range.start)..within(range.end)]);
+            entry.copied.extend_from_slice(&part[within(range.start)..within(range.end)]);
             start += part.len();
         }
-        let entry = self.entries.get_mut(&hash.to_bits()).expect("checked above");
-        match &mut entry.old {
-            Some(OldItem { head, value: OldValue::String(ranges), .. })
-                if head.item == item && ranges.len() < RANGES_MAX =>
-            {
-                let bytes = size_of::<(usize, Vec<u8>)>() + copy.len();
-                entry.bytes += bytes;
-                self.bytes += bytes;
-                ranges.push((range.start, copy));
-                true
-            }
-            _ => false,
-        }
+        let bytes = RANGE_BYTES + range.len();
+        entry.bytes += bytes;
+        self.bytes += bytes;
+        entry.ranges.push(range);
+        true
     }
 
     pub(crate) fn is_undo_full(&self, items: &Items, observers: &Observers) -> bool {
@@ -259,7 +270,7 @@ impl Undo {
                 budget.spend((logged / LOGGED_BYTES_PER_KEY) as u32);
             }
             budget.spend(1);
-            log.last = self.close_entry(&entry, keys.items, keys.observers);
+            log.last = self.close_entry(entry, keys.items, keys.observers);
         }
         if let Some(next) = log.last.and_then(|hash| self.entries.get_mut(&hash.to_bits())) {
             next.is_committing = true;
@@ -293,7 +304,7 @@ impl Undo {
             });
             let logged = keys.observers.journal_position(keys.items, keys.versions) - before;
             budget.spend(2 + (logged / LOGGED_BYTES_PER_KEY) as u32);
-            log.last = self.close_entry(&entry, keys.items, keys.observers);
+            log.last = self.close_entry(entry, keys.items, keys.observers);
         }
         log.last.is_none() && keys.items.keys_in_use.release(&mut log.last_used, budget)
     }
@@ -339,7 +350,7 @@ impl Undo {
     /// Releases what an entry holds, and returns the previous key of its log.
     fn close_entry(
         &mut self,
-        entry: &Entry,
+        mut entry: Box<Entry>,
         items: &mut Items,
         observers: &mut Observers,
     ) -> Option<KeyHash> {
@@ -354,14 +365,25 @@ impl Undo {
         if self.entries.is_empty() {
             items.shrink_pins();
         }
-        entry.previous
+        let previous = entry.previous;
+        if self.spare.len() < SPARE_ENTRIES_MAX && entry.capacity() <= SPARE_BYTES_MAX {
+            entry.clear();
+            self.spare.push(entry);
+        }
+        previous
     }
 }
 
-fn save_item(request: &Request<'_>, head: Head, keys: &mut Keyspace<'_>) -> OldItem {
+/// Pins an item. The value of a packed collection is appended to `copied`.
+fn save_item(
+    request: &Request<'_>,
+    head: Head,
+    copied: &mut Vec<u8>,
+    keys: &mut Keyspace<'_>,
+) -> OldItem {
     keys.items.pin_exempt(head.item);
     let value = if keys.items.type_of(&head) == ValueType::String {
-        OldValue::String(Vec::new())
+        OldValue::String
     } else if keys.observers.save_blocks(&head, keys.items) {
         keys.observers.withhold_records(
             request.hash,
@@ -371,7 +393,8 @@ fn save_item(request: &Request<'_>, head: Head, keys: &mut Keyspace<'_>) -> OldI
         );
         OldValue::Blocks
     } else {
-        OldValue::Packed(keys.items.value_of(&head).to_vec())
+        keys.items.value_of(&head).parts().for_each(|part| copied.extend_from_slice(part));
+        OldValue::Packed
     };
     OldItem { head, deadline: keys.items.deadline_of(&head), value }
 }
@@ -412,7 +435,7 @@ fn restore_key(
     let is_exact = entry
         .old
         .as_ref()
-        .is_none_or(|old| restore_item(&request, old, now, allocator, expiry, keys));
+        .is_none_or(|old| restore_item(&request, entry, old, now, allocator, expiry, keys));
     keys.track_backed(request.key, hash, true, now);
     if is_log_current && is_exact {
         keys.observers.journal_later();
@@ -423,6 +446,7 @@ fn restore_key(
 /// full.
 fn restore_item(
     request: &Request<'_>,
+    Entry { copied, ranges, .. }: &Entry,
     old: &OldItem,
     now: Instant,
     allocator: &mut Allocator,
@@ -432,17 +456,19 @@ fn restore_item(
     let head = &old.head;
     assert!(keys.items.pins().is_dead(head.item), "its key was dropped");
     match &old.value {
-        OldValue::String(ranges) => {
-            ranges
-                .iter()
-                .rev()
-                .for_each(|(at, bytes)| keys.items.write_value(head.item, *at, bytes));
+        OldValue::String => {
+            let mut rest = &copied[..];
+            for range in ranges.iter().rev() {
+                let (earlier, bytes) = rest.split_at(rest.len() - range.len());
+                keys.items.write_value(head.item, range.start, bytes);
+                rest = earlier;
+            }
         }
-        OldValue::Packed(packed) => {
+        OldValue::Packed => {
             let memory = keys.items.memory_mut();
             let at = head.value_offset(memory);
-            memory[at..at + packed.len()].copy_from_slice(packed);
-            item::set_value_bytes(memory, head.item, packed.len());
+            memory[at..at + copied.len()].copy_from_slice(copied);
+            item::set_value_bytes(memory, head.item, copied.len());
         }
         OldValue::Blocks => {
             let bytes = keys.observers.restore_blocks(head, keys.items).min(u32::MAX as usize);

@@ -201,6 +201,12 @@ impl KeyCommand {
         matches!(self, Self::IncrBy | Self::Expire | Self::Persist)
     }
 
+    /// Whether this is a read whose reply is a number or one element.
+    pub const fn is_short_read(self) -> bool {
+        use KeyCommand::*;
+        matches!(self, LLen | HLen | HExists | HGet | SCard | SIsMember | ZCard | ZScore | XLen)
+    }
+
     /// Whether this is XGROUP or a related command, whose first argument is the current time.
     pub const fn is_about_groups(self) -> bool {
         matches!(self as u16, 238..=250)

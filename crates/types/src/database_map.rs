@@ -16,14 +16,23 @@ pub struct DatabaseMap {
 
 impl Default for DatabaseMap {
     /// Returns the identity mapping.
+    #[inline]
     fn default() -> Self {
-        let mut databases = Database::all();
-        let stored = std::array::from_fn(|_| databases.next().expect("as many as there can be"));
-        Self { stored, is_identity: true }
+        Self::IDENTITY
     }
 }
 
 impl DatabaseMap {
+    const IDENTITY: Self = {
+        let mut stored = [Database::FIRST; Database::COUNT_MAX];
+        let mut number = 0;
+        while number < Database::COUNT_MAX {
+            stored[number] = Database::from_bits(number as u8);
+            number += 1;
+        }
+        Self { stored, is_identity: true }
+    };
+
     /// Whether every database maps to itself.
     #[inline]
     pub fn is_identity(&self) -> bool {

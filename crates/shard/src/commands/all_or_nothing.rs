@@ -4,6 +4,8 @@
 //! place, so its command gets an undo log. That costs a copy of each changed block, and is left out
 //! while memory is ample. Transactions and long commands bring their own undo log. A replica
 //! uses a [checkpoint](crate::collection::checkpoint) instead, which also restores the version.
+//!
+//! A short transaction needs no undo log either, if its [`WriteBound`] fits into the free memory.
 
 use crate::Shard;
 use crate::collection::checkpoint::Checkpoints;
@@ -12,16 +14,61 @@ use crate::keyspace::keyspace;
 use crate::undo::UndoLog;
 use ringlane_memory::item::Head;
 use ringlane_types::Budget;
-use ringlane_types::call::Call;
+use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::data::EncodedResp;
-use ringlane_types::request::{Operation, Request, Response};
+use ringlane_types::request::{Body, Operation, Request, Response, Store, StoreMode};
 use ringlane_types::time::Instant;
 
 /// The chunks that one argument can need, and their size apart from the argument itself.
 const CHUNKS_PER_ARGUMENT: usize = 2;
 const CHUNK_BYTES: usize = 4 << 10;
 
+/// The most memory that some writes can need.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WriteBound {
+    bytes: usize,
+    chunks: usize,
+}
+
 impl Shard {
+    /// Adds a request to `bound`. Returns false if it could meet another limit than that of the memory.
+    #[inline]
+    pub fn bound_write(&self, bound: &mut WriteBound, request: &Request<'_>) -> bool {
+        let (own_bytes, may_move_item) = match &request.operation {
+            Operation::Get(get) => return get.touch.is_none() && get.vivify.is_none(),
+            Operation::Delete(_) => return true,
+            Operation::Store(Store { mode, value: Body::Bytes(value), .. })
+                if !matches!(mode, StoreMode::Append | StoreMode::Prepend) =>
+            {
+                (value.len(), false)
+            }
+            Operation::Call(call) if call.is_short_write() => {
+                (call.arguments.0.len(), call.function != KeyCommand::IncrBy)
+            }
+            Operation::Call(call) => return call.function.is_short_read(),
+            Operation::Store(_) | Operation::Arithmetic(_) => return false,
+        };
+        let own_bytes = request.key.len() + own_bytes;
+        bound.bytes += 3 * own_bytes;
+        bound.chunks += 1;
+        if let (true, Operation::Call(call)) = (may_move_item, &request.operation) {
+            let found = self.items.find_any(request.key, request.hash);
+            let held_bytes = found.map_or(0, |(_, head)| head.value_bytes(self.items.memory()));
+            let chunks = CHUNKS_PER_ARGUMENT * call.arguments.count();
+            bound.bytes +=
+                held_bytes.min(self.items.item_bytes_max() as usize) + chunks * CHUNK_BYTES;
+            bound.chunks += chunks;
+        }
+        self.items.has_chunk_for(2 * own_bytes)
+            && 2 * own_bytes <= self.items.item_bytes_max() as usize
+    }
+
+    /// Takes free memory for the writes of `bound`, so that none of them can fail. False if there is too little.
+    pub fn secure_writes(&mut self, bound: WriteBound) -> bool {
+        bound.chunks == 0
+            || self.allocator.secure_writes(bound.bytes, bound.chunks, &mut self.items)
+    }
+
     /// Whether nothing would take back a command on a large collection that fails midway. A key that
     /// cannot be loaded is removed, and so is one on which a replica cannot repeat a command.
     fn lacks_undo(&self, request: &Request<'_>, call: &Call<'_>, head: &Head) -> bool {

@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use ahash::RandomState;
+
 use crate::ValueType;
 use crate::call::{Call, KeyCommand, integer};
 use crate::command::Access;
@@ -20,14 +22,21 @@ pub const ESTIMATE_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, Default)]
 pub struct ReplySizeEstimate {
     /// By how many bytes earlier requests may have grown the values that later requests read.
-    growth: HashMap<KeyHash, usize>,
+    growth: HashMap<KeyHash, usize, RandomState>,
     /// The most that programs may have added to keys.
-    gained: HashMap<KeyHash, usize>,
+    gained: HashMap<KeyHash, usize, RandomState>,
     /// The most working memory that any program needs.
     work_bytes_max: usize,
 }
 
 impl ReplySizeEstimate {
+    /// Prepares for another transaction, and keeps the memory.
+    pub fn clear(&mut self) {
+        self.growth.clear();
+        self.gained.clear();
+        self.work_bytes_max = 0;
+    }
+
     /// Returns the maximum reply size of the next program. `keys` are the program's keys, with the
     /// lengths of their values before the transaction. Working memory is counted
     /// [separately](Self::work_bytes_max).
@@ -39,7 +48,8 @@ impl ReplySizeEstimate {
     ) -> usize {
         let (mut read, mut target, most) = (0, None, most.min(ESTIMATE_BYTES_MAX));
         for (number, (hash, held)) in keys.enumerate() {
-            let of = |map: &HashMap<KeyHash, usize>| map.get(&hash).copied().unwrap_or(0);
+            let of =
+                |map: &HashMap<KeyHash, usize, RandomState>| map.get(&hash).copied().unwrap_or(0);
             match needs.target {
                 Some((at, times)) if at == number => target = Some((hash, times)),
                 _ => read += held + of(&self.growth) + of(&self.gained),
@@ -74,7 +84,9 @@ impl ReplySizeEstimate {
         let mut expected = if is_list { bytes } else { 0 };
         let capped = most.min(ESTIMATE_BYTES_MAX);
         if is_read {
-            let of = |map: &HashMap<KeyHash, usize>| map.get(&request.hash).copied().unwrap_or(0);
+            let of = |map: &HashMap<KeyHash, usize, RandomState>| {
+                map.get(&request.hash).copied().unwrap_or(0)
+            };
             let grown = of(&self.growth) + of(&self.gained);
             expected += part_bytes(&request.operation, (held() + grown).min(most), capped);
         }
