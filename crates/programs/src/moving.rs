@@ -17,6 +17,7 @@ pub(crate) struct ListMove {
     target: Vec<u8>,
     from_left: bool,
     to_left: bool,
+    /// The element, encoded as a reply, which is also its encoding as an argument.
     element: Option<Vec<u8>>,
     is_added: bool,
 }
@@ -35,24 +36,26 @@ impl ListMove {
 
 impl Work for ListMove {
     fn step(&mut self, requester: &mut Requester) -> Step {
-        let Some(element) = &self.element else {
+        let Some(element) = &mut self.element else {
             let index: &[u8] = if self.from_left { b"0" } else { b"-1" };
             let found = requester.call(&self.source, KeyCommand::LIndex, &[index])?.data()?;
-            let Some(DataItem::Bytes(element)) = EncodedResp(&found).next() else {
+            let Some(DataItem::Bytes(_)) = EncodedResp(&found).next() else {
                 return Err(Stop::Reply(found));
             };
-            self.element = Some(element.to_vec());
+            self.element = Some(found);
             return Ok(());
         };
         requester.has_changed = true;
         if !self.is_added {
             let push = if self.to_left { KeyCommand::LPush } else { KeyCommand::RPush };
-            requester.call(&self.target, push, &[element])?.count()?;
+            requester
+                .call_with(&self.target, push, |words| words.push_encoded(element))?
+                .count()?;
             (self.is_added, requester.completes_change) = (true, true);
         }
         let pop = if self.from_left { KeyCommand::LPop } else { KeyCommand::RPop };
         requester.call(&self.source, pop, &[])?;
-        Err(Stop::reply(|reply| reply.bytes(element)))
+        Err(Stop::Reply(std::mem::take(element)))
     }
 }
 

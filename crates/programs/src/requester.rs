@@ -10,7 +10,7 @@ use std::fmt::Debug;
 
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
-use ringlane_types::data::{DataItem, DataWriter, EncodedResp};
+use ringlane_types::data::{DataItem, DataWriter};
 use ringlane_types::limit_errors;
 use ringlane_types::program::{Ask, EventOverride, ProgramContext};
 use ringlane_types::request::{Delete, Get, Operation, ReplyLimit, Response, Store};
@@ -21,6 +21,9 @@ const NO_SPACE: Stop = Stop::refused(
 pub(crate) const LONG_REPLY: Stop = Stop::refused(limit_errors::LONG_RESULT);
 /// The error for a reply that no shard would give. Another node may send anything.
 pub(crate) const MALFORMED: Stop = Stop::refused("ERR a key has been answered for in a wrong form");
+
+/// The first capacity of a buffer, which few keys, arguments and replies outgrow.
+const FIRST_BYTES: usize = 128;
 
 /// Elements that are read, looked up or stored by one request.
 pub(crate) const BATCH: usize = 128;
@@ -70,7 +73,7 @@ impl Stop {
     }
 
     pub(crate) fn reply(write: impl FnOnce(&mut DataWriter<'_>)) -> Self {
-        let mut reply = Vec::new();
+        let mut reply = Vec::with_capacity(FIRST_BYTES);
         write(&mut DataWriter(&mut reply));
         Self::Reply(reply)
     }
@@ -85,6 +88,8 @@ impl Stop {
 pub(crate) enum Reply {
     /// The reply of a key command, or a value.
     Bytes(Vec<u8>),
+    /// The reply of a key command that is a count.
+    Count(usize),
     Missing,
     WrongType,
     TooLarge,
@@ -95,6 +100,7 @@ impl Reply {
     pub(crate) fn data(self) -> Step<Vec<u8>> {
         match self {
             Self::Bytes(data) => Ok(data),
+            Self::Count(count) => Ok(format!(":{count}\r\n").into_bytes()),
             Self::WrongType => Err(Stop::failed(&Response::WrongType)),
             Self::TooLarge => Err(Stop::NeedsCapacity),
             Self::Missing => Err(MALFORMED),
@@ -103,9 +109,9 @@ impl Reply {
 
     /// Returns the reply of a key command as a count.
     pub(crate) fn count(self) -> Step<usize> {
-        match EncodedResp(&self.data()?).next() {
-            Some(DataItem::Integer(count @ 0..)) => Ok(count as usize),
-            _ => Err(MALFORMED),
+        match self {
+            Self::Count(count) => Ok(count),
+            other => other.data().and(Err(MALFORMED)),
         }
     }
 }
@@ -146,6 +152,11 @@ impl Words<'_> {
         self
     }
 
+    /// Appends words that are encoded already.
+    pub(crate) fn push_encoded(&mut self, words: &[u8]) {
+        self.0.extend_from_slice(words);
+    }
+
     pub(crate) fn number(&mut self, number: usize) -> &mut Self {
         self.push(itoa::Buffer::new().format(number))
     }
@@ -155,9 +166,9 @@ impl Requester {
     pub(crate) fn new(context: ProgramContext) -> Self {
         Self {
             context,
-            key: Vec::new(),
+            key: Vec::with_capacity(FIRST_BYTES),
             wish: Wish::Delete,
-            arguments: Vec::new(),
+            arguments: Vec::with_capacity(FIRST_BYTES),
             reported: EventOverride::AsUsual,
             reply: None,
             has_changed: false,
@@ -298,7 +309,10 @@ impl Requester {
     /// Stores the response to the pending request.
     pub(crate) fn take(&mut self, response: &Response<'_>) {
         self.reply = Some(match response {
-            Response::Data(data) if !data.is_error() => Ok(Reply::Bytes(data.0.to_vec())),
+            Response::Data(data) if !data.is_error() => Ok(match { *data }.next() {
+                Some(DataItem::Integer(count @ 0..)) => Reply::Count(count as usize),
+                _ => Reply::Bytes(data.0.to_vec()),
+            }),
             Response::Hit(hit) => Ok(Reply::Bytes(hit.value.to_vec())),
             Response::Miss | Response::NotFound | Response::Deleted | Response::Stored { .. } => {
                 Ok(Reply::Missing)
