@@ -63,6 +63,27 @@ fn who_waits_longest_is_served_first_and_whoever_has_left_loses_nothing() {
 }
 
 #[test]
+fn of_two_clients_that_find_one_long_element_the_other_waits() {
+    let server = Server::start(&["-t", "1", "-m", "64"]);
+    let mut producer = server.connect();
+    for bytes in [1000, 20_000, 40_000, 400_000] {
+        let long = "x".repeat(bytes);
+        ask(&mut producer, &["RPUSH", "list", &long]);
+        let mut clients = [server.connect(), server.connect()];
+        clients.iter_mut().for_each(|client| assert_eq!(ask(client, &["PING"]), ["+PONG"]));
+        // Both commands arrive in one turn.
+        server.signal("STOP");
+        clients.iter_mut().for_each(|client| client.send(b"BLPOP list 0\r\n"));
+        server.signal("CONT");
+        server.wait_for("one to wait", |server| blocked_clients(server) == 1);
+        ask(&mut producer, &["RPUSH", "list", "short"]);
+        let mut lengths = clients.map(|mut client| reply(&mut client)[1].len());
+        lengths.sort_unstable();
+        assert_eq!(lengths, ["short".len(), bytes]);
+    }
+}
+
+#[test]
 fn a_wait_ends_in_time() {
     let server = Server::start(&["-t", "2", "-m", "64", "--idle-timeout", "1"]);
     let mut client = server.connect();

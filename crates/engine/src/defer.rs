@@ -292,7 +292,7 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> Awaited {
-        if !self.resume_transaction(session, now, outbox) {
+        if !self.resume_transaction(session, outbox) {
             return Awaited::Capacity;
         }
         let awaited = self.issue_deferred(&mut session.pipeline, now, out, outbox);

@@ -176,7 +176,7 @@ impl Engine {
                     timing::report_single_call(None, &reply_context, &session.pipeline, outbox);
                     self.begin_transaction(session, command, &reply_context, context, out, outbox);
                 }
-                Some(Step::Admin { consumed, command, reply_context }) => {
+                Some(ref step @ Step::Admin { consumed, command, reply_context }) => {
                     if !session.pipeline.is_empty() {
                         return session.stop_before(at, Stop::HeldBack);
                     }
@@ -204,6 +204,9 @@ impl Engine {
                         continue;
                     }
                     self.commands.call(&reply_context.form);
+                    if self.begins_query_inline(session, step, context, out, outbox) {
+                        continue;
+                    }
                     if let AdminCommand::SetConsistency(consistency) = command {
                         session.pipeline.consistency = consistency;
                     }

@@ -91,8 +91,8 @@ pub use serve::{CoreRequest, Served};
 pub use storage::Outcome;
 use storage::Storage;
 use streaming::StreamingBody;
-use transaction::execution::Execution;
 pub use transaction::execution::{Convoy, NodeFacts, ScriptHost};
+use transaction::execution::{Execution, QueueBuffers};
 pub use transaction::{
     EventLists, PartialReply, SaveStart, Subscriptions, Transaction, WaitAttempt,
 };
@@ -322,6 +322,7 @@ pub struct Engine {
     scripts: Option<Arc<ScriptHost>>,
     /// The executor of programs that run without a transaction, kept for its buffers.
     inline_executor: Executor,
+    queue_buffers: Option<Box<QueueBuffers>>,
     /// The source of the replies to TIME, which the cores of a node share.
     pub micro_clock: Arc<MicroClock>,
     pubsub: PubSub,
@@ -348,6 +349,7 @@ impl Engine {
             transaction_rules: TransactionRules::default(),
             scripts: None,
             inline_executor: Executor::default(),
+            queue_buffers: None,
             micro_clock: Arc::default(),
             pubsub: PubSub::default(),
             tunnels: Default::default(),

@@ -124,6 +124,9 @@ impl BlockedPops {
             (Response::WrongType, Taking::Function(_)) => {
                 self.take_element(cx, id, Some(WRONG_TYPE), mesh);
             }
+            (Response::WrongType, Taking::Program(..)) => {
+                self.end_wait(cx, id, Some(WRONG_TYPE), mesh)
+            }
             (Response::Data(data), Taking::Program(kind, _, arguments)) => match { data }.next() {
                 Some(DataItem::Null) => self.take_element(cx, id, None, mesh),
                 Some(DataItem::Bytes(settled)) if *kind == ProgramKind::XAwait => {

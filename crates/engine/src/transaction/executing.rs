@@ -176,7 +176,7 @@ impl Participant<'_> {
         let mut undo = mem::take(&mut transaction.parts[due].undo);
         let mut continuation = transaction.unfinished.take();
         let access = match transaction.is_watch {
-            true => Access::Watch { can_pause: !is_short },
+            true => Access::Inspect { can_pause: !is_short },
             false => Access::Part {
                 undo: transaction.keeps_undo().then_some(&mut undo),
                 continuation: &mut continuation,

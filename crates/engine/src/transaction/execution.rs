@@ -1,14 +1,15 @@
 //! Client side of MULTI/EXEC and other transactions: plans the commands, dispatches them and
 //! encodes the replies.
 //!
-//! The commands are decoded twice, once for planning and once for writing the replies, so that no
-//! state has to be kept per command. For locking and execution, see the [parent](super).
+//! A short transaction on the keys of this thread runs [`inline`]. The commands of any other are decoded once
+//! for planning and once for writing the replies, so that no state has to be kept per command. For locking and execution, see the [parent](super).
 
 use std::mem;
 
 mod convoy;
 mod dependent;
 mod inline;
+mod inline_queue;
 mod inline_script;
 mod multi_key;
 mod planning;
@@ -19,6 +20,7 @@ mod split_read;
 mod tour;
 
 pub use convoy::Convoy;
+pub(crate) use inline_queue::QueueBuffers;
 use scripting::ScriptCall;
 pub use scripting::{NodeFacts, ScriptHost};
 
@@ -27,12 +29,11 @@ use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::pipeline::Claim;
 use ringlane_protocol::resp::{RespCommand, RespDecoder, RespForm, TransactionCommand, Watched};
 use ringlane_protocol::{Context, Decoder, Output, ReplyContext, ReplyForm};
-use ringlane_types::Budget;
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
-use ringlane_types::program::ProgramNeeds;
+use ringlane_types::program::{ProgramCall, ProgramKind, ProgramNeeds};
 use ringlane_types::request::{Get, ItemRef, Operation, Request, Response, Value};
 use ringlane_types::time::Instant;
 
@@ -92,6 +93,8 @@ enum Purpose {
     Program,
     /// EVAL and other scripting commands.
     Script,
+    /// An EXEC that has run inline, and has its reply in place of the commands.
+    Reply,
 }
 
 #[derive(Debug)]
@@ -292,18 +295,36 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) {
         let database = session.decoder.database();
-        if let TransactionCommand::Program(call) = command {
-            self.planner().record_keys_of(session, call, form);
-            if self.begins_command_inline(session, (call, form, database), context, out, outbox) {
-                return resp(&mut session.decoder).record_replied(form.command);
+        let mut collected = None;
+        let has_begun = match command {
+            TransactionCommand::Program(call) => {
+                self.planner().record_keys_of(session, call, form);
+                self.begins_command_inline(session, (call, form, database), context, out, outbox)
             }
+            TransactionCommand::StoreIfNone(arguments) if self.backing.is_none() => {
+                let call = ProgramCall { kind: ProgramKind::MSetNx, arguments };
+                self.begins_command_inline(session, (call, form, database), context, out, outbox)
+            }
+            TransactionCommand::Watch(keys) => {
+                self.watches_inline(session, keys, form, context, out, outbox)
+            }
+            TransactionCommand::Execute => {
+                let collected = collected.insert(resp(&mut session.decoder).take_collected());
+                self.executes_inline(session, collected, form, context, out, outbox)
+            }
+            _ => false,
+        };
+        if has_begun {
+            let decoder = resp(&mut session.decoder);
+            collected.into_iter().for_each(|collected| decoder.reuse_collected(collected));
+            return decoder.record_replied(form.command);
         }
         let decoder = resp(&mut session.decoder);
         let mut transaction = Transaction::new(outbox.requester(0));
         let (mut count, mut watched) = (0, Vec::new());
         let (purpose, commands) = match command {
             TransactionCommand::Execute => {
-                let collected = *decoder.take_collected();
+                let collected = *collected.expect("it has been taken");
                 (count, watched) = (collected.count, collected.watched);
                 (Purpose::Execute, collected.commands)
             }
@@ -378,7 +399,7 @@ impl Engine {
             session.execution()?;
             return self.go_on_with_transaction(session, context, out, outbox);
         }
-        let (present, context) = (context.now, &Context { now: execution.now, ..*context });
+        let context = &Context { now: execution.now, ..*context };
         let stop = loop {
             match &execution.stage {
                 ExecStage::Planning(_) => {
@@ -395,10 +416,10 @@ impl Engine {
                     let is_reserved = outbox.reserve(CAPACITY_BYTES, Claim::Usual);
                     execution.reserved = if is_reserved { CAPACITY_BYTES } else { 0 };
                     let capacity = execution.reserved.max(CAPACITY_BYTES_MIN);
-                    self.send_off(&mut execution, capacity, present, outbox);
+                    self.send_off(&mut execution, capacity, outbox);
                 }
                 ExecStage::AwaitingCapacity(..) => {
-                    if !self.grant_capacity(&mut execution, present, outbox) {
+                    if !self.grant_capacity(&mut execution, outbox) {
                         break Stop::HeldBack;
                     }
                 }
@@ -436,11 +457,10 @@ impl Engine {
     pub(crate) fn resume_transaction(
         &mut self,
         session: &mut Session,
-        now: Instant,
         outbox: &mut impl Outbox,
     ) -> bool {
         match &mut session.upcoming {
-            InputState::Transaction(execution) => self.grant_capacity(execution, now, outbox),
+            InputState::Transaction(execution) => self.grant_capacity(execution, outbox),
             _ => true,
         }
     }
@@ -451,31 +471,19 @@ impl Engine {
         self.transactions.are_none() && !self.storage.shard.has_promises()
     }
 
-    fn grant_capacity(
-        &mut self,
-        execution: &mut Execution,
-        now: Instant,
-        outbox: &mut impl Outbox,
-    ) -> bool {
-        // A transaction that executes at once can need more again.
-        while let ExecStage::AwaitingCapacity(_, bytes) = execution.stage {
+    fn grant_capacity(&mut self, execution: &mut Execution, outbox: &mut impl Outbox) -> bool {
+        if let ExecStage::AwaitingCapacity(_, bytes) = execution.stage {
             if !outbox.reserve(bytes, Claim::Known) {
                 return false;
             }
             execution.reserved = bytes;
-            self.send_off(execution, bytes, now, outbox);
+            self.send_off(execution, bytes, outbox);
         }
         true
     }
 
-    /// Dispatches a transaction, or executes it immediately on this core.
-    fn send_off(
-        &mut self,
-        execution: &mut Execution,
-        capacity: usize,
-        now: Instant,
-        outbox: &mut impl Outbox,
-    ) {
+    /// Dispatches a transaction to its first core.
+    fn send_off(&mut self, execution: &mut Execution, capacity: usize, outbox: &mut impl Outbox) {
         let mut transaction = match mem::replace(&mut execution.stage, ExecStage::Away) {
             ExecStage::Planning(transaction) | ExecStage::AwaitingCapacity(transaction, _) => {
                 transaction
@@ -487,7 +495,6 @@ impl Engine {
             return execution.on_complete(transaction);
         }
         transaction.start(capacity);
-        let here = self.router.core();
         let Some(core) = transaction.first_core() else {
             return execution.on_complete(transaction);
         };
@@ -506,19 +513,6 @@ impl Engine {
             // Each request may log a long string.
             let part = &mut transaction.parts[0];
             part.may_take_long |= part.requests.count() > crate::BATCH;
-        }
-        let is_free = self.storage.cluster.is_none() && self.is_free_for_transaction();
-        if core == here && transaction.is_short() && is_free {
-            // Watchers are notified when the replies are written, as for a dispatched transaction.
-            let client = self.storage.hooks.monitor().and_then(|monitor| monitor.current.take());
-            let home = self.participate(|it| {
-                it.advance_in_journal(&mut transaction, now, &mut { Budget::UNLIMITED })
-            });
-            self.attribute_to(client);
-            assert_eq!(home, Ok(here), "nothing is in its way");
-            if transaction.is_done() {
-                return execution.on_complete(transaction);
-            }
         }
         outbox.transact(core, transaction);
     }

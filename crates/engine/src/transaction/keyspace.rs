@@ -1,10 +1,8 @@
 //! The [`Keyspace`] of a standalone node: executes the requests of MULTI/EXEC, multi-key commands
 //! and scripts on this core's shard.
 //!
-//! Each of these runs as a *program*, a state machine that issues single-key requests. A program
-//! either holds the locks of its keys, or runs *inline*: without locks, alone on its core, and only
-//! until its work budget is spent. An inline program that has not finished by then takes the lock
-//! and continues where it stopped.
+//! Each of these runs as a *program*, a state machine that issues single-key requests, and holds the
+//! locks of its keys. For those that need none, see [`inline`](super::execution).
 
 use super::step::{Step, StepContext};
 use super::{Part, Participant, place_of};
@@ -19,7 +17,6 @@ use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::limit_errors::UNDECLARED_KEY;
 use ringlane_types::program::{CoreView, EventOverride, ProgramContext, StandaloneCore, Visit};
 use ringlane_types::request::{Operation, Request, Response};
-use ringlane_types::transaction::absence;
 use ringlane_types::{Budget, DatabaseMap, ValueType, codec};
 
 /// The cost of one argument of a request, in requests: each may be looked up or stored.
@@ -40,8 +37,6 @@ pub(super) enum Halt {
 
 /// How a program's access to its keys is protected.
 pub(super) enum Access<'k> {
-    /// No other request runs on this core before the program stops.
-    Inline(&'k mut UndoLog),
     /// The program's transaction has locked keys on the cores of `parts`.
     Locked { parts: &'k mut [Part], continuation: &'k mut Option<Continuation> },
     /// The requests are the transaction's own part for this core, whose keys are locked or free.
@@ -52,13 +47,13 @@ pub(super) enum Access<'k> {
         begin: fn() -> Continuation,
         can_pause: bool,
     },
-    /// Like `Part`, for WATCH, whose requests only inspect keys.
-    Watch { can_pause: bool },
+    /// The program only inspects keys, as WATCH does.
+    Inspect { can_pause: bool },
 }
 
 impl Access<'_> {
     fn can_pause(&self) -> bool {
-        !matches!(self, Self::Part { can_pause: false, .. } | Self::Watch { can_pause: false })
+        !matches!(self, Self::Part { can_pause: false, .. } | Self::Inspect { can_pause: false })
     }
 
     /// Whether a full undo log or a full entry aborts the transaction.
@@ -69,7 +64,7 @@ impl Access<'_> {
     /// The cost of a request in requests, apart from its bytes and the shard's work.
     fn cost_of(&self, operation: &Operation<'_>) -> u32 {
         match (self, operation) {
-            (Self::Part { .. } | Self::Watch { .. }, _) => 1,
+            (Self::Part { .. } | Self::Inspect { .. }, _) => 1,
             (Self::Locked { .. }, Operation::Call(call)) if operation.is_on_collection() => {
                 2 + ARGUMENT_REQUESTS * call.arguments.count() as u32
             }
@@ -95,13 +90,12 @@ impl CoreKeys<'_, '_> {
     /// # Errors
     /// The key is locked on another core.
     fn holds(&self, request: &Request<'_>, hash: KeyHash) -> Result<bool, Halt> {
-        if matches!(self.access, Access::Part { .. } | Access::Watch { .. }) {
+        if matches!(self.access, Access::Part { .. } | Access::Inspect { .. }) {
             return Ok(true);
         }
         let owner = self.participant.router.owner(request);
         let is_here = owner == self.participant.router.core();
         match &self.access {
-            Access::Inline(_) => Ok(is_here),
             _ if is_here => Ok(self.participant.transactions.locks.belongs_to(hash, self.client)),
             Access::Locked { parts, .. } if parts.iter().any(|part| part.core == owner) => {
                 Err(Halt::Core(owner))
@@ -112,47 +106,33 @@ impl CoreKeys<'_, '_> {
 
     /// Appends the state of a watched key to `response`.
     fn inspect(&mut self, request: &Request<'_>, response: &mut Vec<u8>) -> Step {
-        let (shard, now) = (&mut self.participant.storage.shard, self.context.now);
-        let found = match shard.execute(request, now) {
-            Response::Backing(backing) => backing.uncommitted().unwrap_or(Response::Miss),
-            found => found,
-        };
-        match found {
-            Response::Miss => {
-                let state = absence(shard.watch_absence(request.hash, now));
-                codec::append_response(&Response::Data(EncodedResp(&state)), response)
-            }
-            found => codec::append_response(&found, response),
-        };
+        let reply = |found: &Response<'_>| _ = codec::append_response(found, response);
+        self.participant.storage.inspect_to_watch(request, self.context.now, reply);
         Step::Done { work: 0 }
     }
 
     /// Executes a request for a key that the program holds, or a slice of that request.
     fn execute_held(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Step {
-        let (undo, slices) = match &mut self.access {
-            Access::Watch { .. } => return self.inspect(&asked.request, response),
-            Access::Inline(undo) => {
-                self.participant.storage.shard.use_key(undo, asked.request.hash);
-                (Some(&mut **undo), None)
-            }
+        let (undo, saved, begin) = match &mut self.access {
+            Access::Inspect { .. } => return self.inspect(&asked.request, response),
             Access::Locked { parts, continuation } => {
                 let here = place_of(parts, self.participant.router.core());
                 parts[here].undo.overdraft = parts.iter().find_map(|part| part.undo.overdraft);
                 self.participant.storage.shard.use_key(&mut parts[here].undo, asked.request.hash);
-                (Some(&mut parts[here].undo), Some((continuation, Continuation::sliced as _)))
+                (Some(&mut parts[here].undo), continuation, Continuation::sliced as fn() -> _)
             }
             Access::Part { undo, continuation, begin, .. } => {
-                (undo.as_deref_mut(), Some((continuation, *begin)))
+                (undo.as_deref_mut(), continuation, *begin)
             }
         };
-        let slices = slices.filter(|_| asked.request.operation.is_on_collection());
-        let continuation = slices.map(|(saved, begin): (_, fn() -> Continuation)| {
+        let continuation = asked.request.operation.is_on_collection().then(|| {
             saved.get_or_insert_with(begin);
             &mut **saved
         });
         let context =
             StepContext { client: self.client, undo, continuation, now: self.context.now };
-        self.participant.storage.execute_step(asked, context, response)
+        let reply = |found: &Response<'_>| _ = codec::append_response(found, response);
+        self.participant.storage.execute_step(asked, context, reply)
     }
 }
 
@@ -190,7 +170,7 @@ impl Keyspace for CoreKeys<'_, '_> {
         let request = Request { hash, ..asked.request };
         let step = self.execute_held(&ProgramRequest { request, ..*asked }, response);
         let core = &mut *self.participant;
-        let is_program = matches!(self.access, Access::Inline(_) | Access::Locked { .. });
+        let is_program = matches!(self.access, Access::Locked { .. });
         if is_program && (asked.event != EventOverride::AsUsual || response.is_empty()) {
             core.transactions.locks.record_piece(&request, self.client);
         }
@@ -258,7 +238,7 @@ impl CoreView for CoreKeys<'_, '_> {
 
 impl StandaloneCore for CoreKeys<'_, '_> {
     fn key_count(&self, database: Database) -> u64 {
-        self.participant.storage.shard.database_items()[self.stored(database).index()]
+        self.participant.storage.shard.items_in(self.stored(database))
     }
 
     fn scan_position(&self, share: u32) -> u64 {

@@ -11,7 +11,7 @@ use crate::channels::MESSAGES_PER_REQUEST;
 use crate::message_order::{MESSAGES_KEY, Place, Publisher};
 use ringlane_pubsub::{PubSub, slot_of};
 use ringlane_types::Budget;
-use ringlane_types::channel::Publication;
+use ringlane_types::channel::{ChannelKind, Publication};
 
 /// With more messages, a core is visited without a check of its subscriptions.
 const CHECKED_MAX: usize = 64;
@@ -137,8 +137,13 @@ impl Transaction {
 }
 
 /// Queues a message for a core's subscribers. Returns their number, and the cost in requests.
-pub(super) fn deliver(pubsub: &mut PubSub, message: &Publication) -> (u32, u32) {
-    let receivers = pubsub.publish(message.kind, message.channel(), message.message());
+pub(super) fn deliver(
+    pubsub: &mut PubSub,
+    kind: ChannelKind,
+    channel: &[u8],
+    message: &[u8],
+) -> (u32, u32) {
+    let receivers = pubsub.publish(kind, channel, message);
     (receivers, 1 + receivers / MESSAGES_PER_REQUEST + pubsub.pattern_requests())
 }
 
@@ -169,7 +174,9 @@ impl Participant<'_> {
                 if budget.is_spent() {
                     return Err(Pause);
                 }
-                let (receivers, cost) = deliver(self.pubsub, &message.publication);
+                let sent = &message.publication;
+                let (receivers, cost) =
+                    deliver(self.pubsub, sent.kind, sent.channel(), sent.message());
                 message.receivers += receivers;
                 budget.spend(cost);
                 *delivered += 1;

@@ -76,13 +76,13 @@ impl Storage {
     /// Commits or rolls back a few writes at once.
     pub(super) fn commit_or_roll_back_now(
         &mut self,
-        mut undo: UndoLog,
+        undo: &mut UndoLog,
         has_failed: bool,
         now: Instant,
     ) {
         let is_settled = match has_failed {
-            true => self.shard.roll_back(&mut undo, &mut { Budget::UNLIMITED }, now),
-            false => self.shard.commit(&mut undo, &mut { Budget::UNLIMITED }),
+            true => self.shard.roll_back(undo, &mut { Budget::UNLIMITED }, now),
+            false => self.shard.commit(undo, &mut { Budget::UNLIMITED }),
         };
         assert!(is_settled, "the budget has no limit");
     }

@@ -5,7 +5,6 @@ use crate::storage::Storage;
 use ringlane_coordinator::ClientRef;
 use ringlane_programs::ProgramRequest;
 use ringlane_shard::{Continuation, Overdraft, UndoLog};
-use ringlane_types::codec;
 use ringlane_types::limit_errors::allows_long_reply;
 use ringlane_types::request::{NEEDS_SLICES, Operation, Request, Response};
 use ringlane_types::time::Instant;
@@ -23,20 +22,20 @@ pub(super) struct StepContext<'c> {
 
 /// How far a request has come.
 pub(super) enum Step {
-    /// The response has been appended. The shard has moved or evicted `work` items for it.
+    /// The response has been passed on. The shard has moved or evicted `work` items for it.
     Done { work: u32 },
     /// The command is long. It has paused in its continuation, or has not begun.
     Yield,
 }
 
 impl Storage {
-    /// Executes a request or its next slice, and appends the response to the empty `response`.
+    /// Executes a request or its next slice, and passes the response to `reply`.
     #[inline]
     pub(super) fn execute_step(
         &mut self,
         asked: &ProgramRequest<'_>,
         StepContext { client, undo, mut continuation, now }: StepContext<'_>,
-        response: &mut Vec<u8>,
+        reply: impl FnOnce(&Response<'_>),
     ) -> Step {
         let (recorded, work) = (self.shard.changes_recorded(), self.shard.work());
         let changes = asked.completes_change.then(|| self.shard.change_count());
@@ -47,9 +46,10 @@ impl Storage {
             self.prepare_undo(undo, &asked.request, now);
         }
         self.shard.count_reads(asked.counts_reads);
-        self.execute_standalone(&asked.request, now, |it| match it {
-            Response::ReplyTooLarge { value_bytes: NEEDS_SLICES.., .. } => {}
-            _ => _ = codec::append_response(it, response),
+        let mut yields = false;
+        self.execute_standalone(&asked.request, now, |response| match response {
+            Response::ReplyTooLarge { value_bytes: NEEDS_SLICES.., .. } => yields = true,
+            _ => reply(response),
         });
         self.shard.count_reads(true);
         self.shard.raise_reply_limit(0);
@@ -64,7 +64,7 @@ impl Storage {
         if let Some(continuation) = continuation {
             *continuation = self.shard.take_unfinished_call();
         }
-        match response.is_empty() {
+        match yields {
             true => Step::Yield,
             false => Step::Done { work: self.shard.work().wrapping_sub(work) },
         }

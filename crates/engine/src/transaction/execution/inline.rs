@@ -1,27 +1,42 @@
-//! Runs a program, such as a script or LMOVE, in its connection's turn, without a transaction or a
-//! lock.
+//! Runs a transaction, a script or a command such as LMOVE *inline*: in its connection's turn, without a
+//! lock or a message.
 //!
-//! Most programs finish within microseconds. A program starts at once if this thread runs all cores
-//! of its keys and none of them has a transaction. Only a program that turns out to be long becomes
-//! a transaction and takes the locks, which no other transaction can have taken in the meantime.
+//! Most of them finish within microseconds. One starts at once if this thread runs all cores of its keys
+//! and none of them has a transaction. Only a program that turns out to be long becomes a transaction
+//! and takes the locks, which no other transaction can have taken in the meantime.
 
 use arrayvec::ArrayVec;
 
-use super::{CAPACITY_BYTES, ExecStage, Execution, Purpose, program_transaction, reply_bytes_max};
+use super::tour::Tour;
+use super::{
+    CAPACITY_BYTES, ExecStage, Execution, Purpose, inspection, program_transaction,
+    reply_bytes_max, resp,
+};
 use crate::transaction::keyspace::{Access, CoreKeys, Halt};
+use crate::transaction::publishing::deliver;
 use crate::transaction::rollback::reason_for_abort;
+use crate::transaction::step::{self, StepContext};
 use crate::transaction::{Phase, Transaction, place_of};
-use crate::{BoundedOutput, Engine, Outbox, Session};
+use crate::{BoundedOutput, Engine, Outbox, Session, quantum};
 use ringlane_coordinator::ClientRef;
 use ringlane_programs::{Executor, Finish, Keyspace, ProgramRequest};
-use ringlane_protocol::Context;
-use ringlane_protocol::resp::RespForm;
+use ringlane_protocol::resp::{RespForm, RespQuery};
+use ringlane_protocol::{AdminCommand, Context, ReplyForm, Step};
+use ringlane_pubsub::slot_of;
 use ringlane_shard::UndoLog;
+use ringlane_types::channel::ChannelKind;
+use ringlane_types::command::Categories;
+use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
-use ringlane_types::program::{CoreView, LockScope, ProgramCall, ProgramContext, Visit};
+use ringlane_types::limit_errors::UNDECLARED_KEY;
+use ringlane_types::program::{
+    CoreView, EventOverride, LockScope, ProgramCall, ProgramContext, ProgramKind, Visit,
+};
+use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
-use ringlane_types::{Budget, DatabaseMap};
+use ringlane_types::transaction::WatchedState;
+use ringlane_types::{Budget, DatabaseMap, codec};
 
 /// Maximum cores of a program that starts inline.
 const CORES_MAX: usize = 8;
@@ -80,25 +95,31 @@ impl<O: Outbox> Keyspace for InlineKeys<'_, O> {
     }
 
     fn execute(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Result<(), Halt> {
-        let mut place = 0;
-        if self.cores.len() > 1 {
-            // Any core refuses a key that it does not own.
-            let owner = self.engine.router.owner(&asked.request);
-            place = self.cores.iter().position(|(core, _)| *core == owner).unwrap_or(0);
-            self.cores[place].1.overdraft = self.cores.iter().find_map(|(_, undo)| undo.overdraft);
+        let owner = self.engine.router.owner(&asked.request);
+        let Some(place) = self.cores.iter().position(|(core, _)| *core == owner) else {
+            codec::append_response(&Response::Data(EncodedResp(UNDECLARED_KEY)), response);
+            self.spend(1);
+            return Ok(());
+        };
+        self.admit_step(None)?;
+        let asked =
+            &ProgramRequest { request: self.engine.router.mapped(&asked.request), ..*asked };
+        let overdraft = self.cores.iter().find_map(|(_, undo)| undo.overdraft);
+        let undo = &mut self.cores[place].1;
+        undo.overdraft = overdraft;
+        let engine = self.engine.or_neighbour(owner, self.outbox);
+        engine.storage.shard.use_key(undo, asked.request.hash);
+        let reply = |found: &Response<'_>| _ = codec::append_response(found, response);
+        let work = engine.execute_inline(asked, self.client, Some(undo), self.context.now, reply);
+        if asked.event != EventOverride::AsUsual || work.is_none() {
+            engine.transactions.locks.record_piece(&asked.request, self.client);
         }
-        let (core, undo) = &mut self.cores[place];
-        let (client, context, budget) = (self.client, self.context, &mut self.budget);
-        self.engine.or_neighbour(*core, self.outbox).participate(|participant| {
-            let (databases, access) = (&DatabaseMap::default(), Access::Inline(undo));
-            let keys = &mut CoreKeys { participant, client, context, databases, access, budget };
-            let outcome = keys.execute(asked, response);
-            // Only a transaction can wait for the blocked clients.
-            if keys.participant.storage.shard.has_promises() {
-                keys.budget.spend(u32::MAX);
-            }
-            outcome
-        })
+        // Only a transaction can run a command in slices, or wait for the blocked clients.
+        let work =
+            if engine.storage.shard.has_promises() { work.and(Some(u32::MAX)) } else { work };
+        let bytes = codec::encoded_request_bytes(&asked.request) + response.len();
+        self.spend(work.ok_or(Halt::Turn)?.saturating_add(2 + quantum::of_input(bytes)));
+        Ok(())
     }
 
     fn visit(
@@ -116,8 +137,8 @@ impl<O: Outbox> Keyspace for InlineKeys<'_, O> {
         }
         let (client, context, budget) = (self.client, self.context, &mut self.budget);
         engine.participate(|participant| {
-            let (databases, access) =
-                (&DatabaseMap::default(), Access::Inline(&mut self.cores[0].1));
+            let databases = &DatabaseMap::default();
+            let access = Access::Inspect { can_pause: true };
             CoreKeys { participant, client, context, databases, access, budget }.visit(visit, look)
         })
     }
@@ -135,6 +156,26 @@ impl Engine {
             true => self,
             false => outbox.neighbour(core, true).expect("no core leaves within a turn"),
         }
+    }
+
+    /// Executes a request of a transaction, script or command on this core's shard, and passes the response
+    /// to `reply`. Returns the cost of the shard's work in requests, or `None` if the request is long and
+    /// has not begun.
+    #[inline]
+    pub(super) fn execute_inline(
+        &mut self,
+        asked: &ProgramRequest<'_>,
+        client: ClientRef,
+        undo: Option<&mut UndoLog>,
+        now: Instant,
+        reply: impl FnOnce(&Response<'_>),
+    ) -> Option<u32> {
+        let context = StepContext { client, undo, continuation: None, now };
+        let step::Step::Done { work } = self.storage.execute_step(asked, context, reply) else {
+            return None;
+        };
+        self.traffic.count(client.core == self.router.core(), 1);
+        Some(quantum::WORK_WEIGHT * work)
     }
 
     /// Checks that a program could begin on these cores now.
@@ -158,22 +199,51 @@ impl Engine {
         if is_free { Ok(()) } else { Err(Obstacle::Busy) }
     }
 
-    /// Begins a program on its cores. Its `keys` are not evicted, even before it has used them.
-    pub(super) fn begin_inline<'k>(
-        &mut self,
-        cores: &mut InlineCores,
-        keys: impl Iterator<Item = Key<'k>>,
-        outbox: &mut impl Outbox,
-    ) {
-        for (core, _) in &*cores {
+    /// Begins a program on its cores, as one change of each.
+    pub(super) fn begin_inline(&mut self, cores: &InlineCores, outbox: &mut impl Outbox) {
+        for (core, _) in cores {
             self.or_neighbour(*core, outbox).storage.shard.hold_change(true);
         }
-        for key in keys {
-            let (core, hash) = (self.router.core_of(key), self.router.stored_hash(key));
-            if let Some((_, undo)) = cores.iter_mut().find(|(other, _)| *other == core) {
-                self.or_neighbour(core, outbox).storage.shard.use_key(undo, hash);
-            }
+    }
+
+    /// Keeps a key of `core` from being evicted until the program ends, even before it has used the key.
+    #[inline]
+    pub(super) fn use_inline(
+        &mut self,
+        cores: &mut InlineCores,
+        core: u32,
+        hash: KeyHash,
+        outbox: &mut impl Outbox,
+    ) {
+        if let Some((_, undo)) = cores.iter_mut().find(|(other, _)| *other == core) {
+            self.or_neighbour(core, outbox).storage.shard.use_key(undo, hash);
         }
+    }
+
+    /// Queues a message for its subscribers, all of which are on this thread. Returns their number.
+    pub(super) fn publish_inline(
+        &mut self,
+        session: &mut Session,
+        kind: ChannelKind,
+        channel: &[u8],
+        message: &[u8],
+        outbox: &mut impl Outbox,
+    ) -> u32 {
+        self.pubsub.counters.messages_published += 1;
+        let slot = slot_of(channel);
+        let mut all_receivers = 0;
+        for core in 0..self.router.config().core_count {
+            let engine = match core == self.router.core() {
+                true => Some(&mut *self),
+                false if outbox.may_subscribe(core, slot) => outbox.neighbour(core, true),
+                false => None,
+            };
+            let Some(engine) = engine else { continue };
+            let (receivers, cost) = deliver(&mut engine.pubsub, kind, channel, message);
+            all_receivers += receivers;
+            session.spend(cost);
+        }
+        all_receivers
     }
 
     /// A number that grows whenever one of the cores logs a change.
@@ -185,6 +255,12 @@ impl Engine {
         cores.iter().map(|(core, _)| *core).map(position).sum()
     }
 
+    /// A number that grows whenever a key of one of the cores changes.
+    fn changes_of(&mut self, cores: &InlineCores, outbox: &mut impl Outbox) -> u64 {
+        let count = |core| self.or_neighbour(core, outbox).storage.shard.change_count();
+        cores.iter().map(|(core, _)| *core).map(count).sum()
+    }
+
     /// Commits or rolls back a program that has ended inline.
     pub(super) fn end_inline(
         &mut self,
@@ -193,8 +269,8 @@ impl Engine {
         now: Instant,
         outbox: &mut impl Outbox,
     ) {
-        while let Some((core, undo)) = cores.pop() {
-            let engine = self.or_neighbour(core, outbox);
+        for (core, undo) in cores.iter_mut().rev() {
+            let engine = self.or_neighbour(*core, outbox);
             engine.transactions.locks.record_all_whole();
             engine.storage.commit_or_roll_back_now(undo, is_aborted, now);
             engine.storage.shard.hold_change(engine.has_locks());
@@ -247,11 +323,15 @@ impl Engine {
             .then_some(())?;
         let (mut cores, mut used) = (InlineCores::new(), ArrayVec::<_, COMMAND_KEYS_MAX>::new());
         for key in keys {
-            add_core(&mut cores, self.router.core_of(key))?;
-            used.try_push(key).ok()?;
+            let core = self.router.core_of(key);
+            add_core(&mut cores, core)?;
+            used.try_push((core, self.router.stored_hash(key))).ok()?;
         }
         (!cores.is_empty() && self.admit_inline(&cores, outbox).is_ok()).then_some(())?;
-        self.begin_inline(&mut cores, used.into_iter(), outbox);
+        for (core, hash) in used {
+            self.use_inline(&mut cores, core, hash, outbox);
+        }
+        self.begin_inline(&cores, outbox);
         Some(cores)
     }
 
@@ -270,6 +350,8 @@ impl Engine {
             || call.keys_in(database).chain(staging.iter().map(|bytes| Key { database, bytes }));
         let Some(mut cores) = self.cores_of_command(call, keys(), outbox) else { return false };
         let logged = self.logged_by(&cores, outbox);
+        let is_blocking = form.command.spec().command.categories.contain(Categories::BLOCKING);
+        let changes = is_blocking.then(|| self.changes_of(&cores, outbox));
         let mut program = ringlane_programs::start(call, database);
         let mut executor = std::mem::take(&mut self.inline_executor);
         executor.reset(database);
@@ -285,8 +367,10 @@ impl Engine {
         };
         let outcome = executor.run(&mut *program, &mut keyspace);
         session.spend(COMMAND_REQUESTS - keyspace.budget.left());
-        if let Ok(finish) = outcome {
-            self.end_inline(&mut cores, finish == Finish::Aborted, now, outbox);
+        // A transaction may start again until its first change, and could then miss the elements and not wait.
+        let gives_up = outcome.is_err() && changes == Some(self.changes_of(&cores, outbox));
+        if outcome.is_ok() || gives_up {
+            self.end_inline(&mut cores, outcome == Ok(Finish::Aborted), now, outbox);
         }
         self.attribute_to(watched);
         match outcome {
@@ -295,6 +379,7 @@ impl Engine {
                 self.reply_with(form, &reason_for_abort(&executor.reply()), now, out);
             }
             Ok(Finish::NeedsCapacity(_)) => return false,
+            Err(_) if gives_up => return false,
             Err(_) => {
                 let mut transaction = program_transaction(context, outbox);
                 let planned = (program, ringlane_programs::needs(call));
@@ -311,6 +396,121 @@ impl Engine {
         executor.reset(database);
         self.inline_executor = executor;
         true
+    }
+
+    /// Begins a command of the node at once, if it is a SCAN or a blocking command that need not wait.
+    /// Returns false, without any effect, if the node has to execute it.
+    #[inline(never)]
+    pub(crate) fn begins_query_inline(
+        &mut self,
+        session: &mut Session,
+        step: &Step<'_>,
+        context: &Context<'_>,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) -> bool {
+        let Step::Admin { command, reply_context, .. } = step else { return false };
+        let (ReplyForm::Resp(form), None) = (reply_context.form, &self.storage.cluster) else {
+            return false;
+        };
+        let database = resp(&mut session.decoder).database();
+        match step.nested_program() {
+            Some(call) => {
+                self.finds_elements(call, database, context, outbox)
+                    && self.begins_command_inline(
+                        session,
+                        (call, form, database),
+                        context,
+                        out,
+                        outbox,
+                    )
+            }
+            None => {
+                matches!(command, AdminCommand::Resp(RespQuery::Scan(_, scan)) if scan.count <= COMMAND_REQUESTS)
+                    && self.scans_inline(session, command, form, context, out, outbox)
+            }
+        }
+    }
+
+    /// Whether a blocking pop finds a key that no other client waits for, and so need not wait itself.
+    fn finds_elements(
+        &mut self,
+        call: ProgramCall<'_>,
+        database: Database,
+        context: &Context<'_>,
+        outbox: &mut impl Outbox,
+    ) -> bool {
+        // A stream may exist without new entries.
+        if matches!(call.kind, ProgramKind::XRead | ProgramKind::XReadGroup) {
+            return false;
+        }
+        for key in call.sources().take(COMMAND_KEYS_MAX) {
+            let request = inspection(key, database, context);
+            if self.awaited_keys().is_some_and(|awaited| awaited.may_contain(request.hash)) {
+                return false;
+            }
+            let owner = self.router.owner(&request);
+            let request = self.router.mapped(&request);
+            let Some(engine) = self.at_hand(owner, outbox) else { return false };
+            if engine.storage.look_at(&request, context.now).0 != WatchedState::Nothing {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// The engine of `core`, if it is on this thread and a read could execute there now.
+    #[inline]
+    pub(super) fn at_hand<'e>(
+        &'e mut self,
+        core: u32,
+        outbox: &'e mut impl Outbox,
+    ) -> Option<&'e mut Self> {
+        let engine = match core == self.router.core() {
+            true => self,
+            false => outbox
+                .neighbour(core, false)
+                .filter(|neighbour| neighbour.allows_shortcut() && self.allows_shortcut())?,
+        };
+        engine.is_free_for_transaction().then_some(engine)
+    }
+
+    /// Replies to a SCAN that ends within the budget of a command.
+    fn scans_inline(
+        &mut self,
+        session: &mut Session,
+        command: &AdminCommand<'_>,
+        form: RespForm,
+        context: &Context<'_>,
+        out: &mut impl BoundedOutput,
+        outbox: &mut impl Outbox,
+    ) -> bool {
+        let core_count = self.router.config().core_count;
+        if self.transaction_rules.forbids_listings
+            || outbox.pressure_level() > 0
+            || !(0..core_count).all(|core| self.at_hand(core, outbox).is_some())
+        {
+            return false;
+        }
+        let scan_tag = self.storage.shard.scan_tag();
+        let mut tour = Tour::of(command, core_count, scan_tag, 0).expect("a scan is a tour");
+        let mut executor = std::mem::take(&mut self.inline_executor);
+        let mut keyspace = InlineKeys {
+            context: self.router.program_context(context.now, CAPACITY_BYTES, usize::MAX),
+            client: outbox.requester(0),
+            budget: Budget::new(COMMAND_REQUESTS),
+            cores: &mut InlineCores::new(),
+            engine: self,
+            outbox,
+        };
+        let has_replied = executor.run(&mut tour, &mut keyspace) == Ok(Finish::Replied);
+        session.spend(COMMAND_REQUESTS - keyspace.budget.left());
+        if has_replied {
+            self.reply_with(form, &executor.reply(), context.now, out);
+        }
+        executor.reset(Database::FIRST);
+        self.inline_executor = executor;
+        has_replied
     }
 }
 

@@ -9,16 +9,13 @@ use super::scripting::{
 };
 use super::{CAPACITY_BYTES_MIN, ExecStage, await_script, needs_of, program_transaction};
 use crate::transaction::program::CLAIMS_AT_ONCE;
-use crate::transaction::publishing::deliver;
 use crate::{BoundedOutput, Engine, Outbox, Session};
 use ringlane_programs::Executor;
 use ringlane_protocol::Context;
 use ringlane_protocol::resp::{RespCommand, RespForm, TransactionCommand};
-use ringlane_pubsub::slot_of;
 use ringlane_shard::UndoLog;
 use ringlane_types::Budget;
 use ringlane_types::call::Arguments;
-use ringlane_types::channel::Publication;
 use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 
@@ -139,8 +136,11 @@ impl Engine {
         // A script's only key is in use from its first command on.
         let declared = call.command.script_keys(call.arguments);
         let count = if declared.clone().nth(1).is_some() { CLAIMS_AT_ONCE } else { 0 };
-        let keys = declared.take(count).map(|bytes| Key { database: call.database, bytes });
-        self.begin_inline(cores, keys, outbox);
+        for bytes in declared.take(count) {
+            let key = Key { database: call.database, bytes };
+            self.use_inline(cores, self.router.core_of(key), self.router.stored_hash(key), outbox);
+        }
+        self.begin_inline(cores, outbox);
         let mut executor = std::mem::take(&mut self.inline_executor);
         executor.reset(call.database);
         let capacity = super::reply_bytes_max(context);
@@ -166,7 +166,12 @@ impl Engine {
                 );
             }
             self.end_inline(cores, runner.is_aborted(), context.now, outbox);
-            self.publish_inline(session, &runner.take_publications(), out, outbox);
+            // The script has counted the receivers, so it would have become a transaction if another
+            // thread had any, or if an earlier message were on its way to them.
+            for sent in runner.take_publications() {
+                self.publish_inline(session, sent.kind, sent.channel(), sent.message(), outbox);
+                self.deliver(session, out);
+            }
             host.end(home, runner);
             executor.reset(call.database);
             self.inline_executor = executor;
@@ -184,32 +189,5 @@ impl Engine {
         self.take_over(transaction, Started { executor, cores, capacity, now, has_logged }, outbox);
         await_script(session, (form, call.command, call.arguments), context.now, ExecStage::Away);
         Ok(())
-    }
-
-    /// Delivers the messages of a script that has finished inline. It has counted their receivers,
-    /// so it would have become a transaction if another thread had any, or if an earlier message were on
-    /// its way to them.
-    #[inline]
-    fn publish_inline(
-        &mut self,
-        session: &mut Session,
-        messages: &[Publication],
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) {
-        for message in messages {
-            self.pubsub.counters.messages_published += 1;
-            session.spend(deliver(&mut self.pubsub, message).1);
-            let others =
-                (0..self.router.config().core_count).filter(|it| *it != self.router.core());
-            for core in others {
-                if outbox.may_subscribe(core, slot_of(message.channel()))
-                    && let Some(neighbour) = outbox.neighbour(core, true)
-                {
-                    session.spend(deliver(&mut neighbour.pubsub, message).1);
-                }
-            }
-            self.deliver(session, out);
-        }
     }
 }

@@ -61,7 +61,7 @@ impl Planner<'_> {
             Purpose::Watch | Purpose::MultiKey | Purpose::Program | Purpose::Script => {
                 return false;
             }
-            Purpose::StoreAll | Purpose::DeleteAll => return false,
+            Purpose::StoreAll | Purpose::DeleteAll | Purpose::Reply => return false,
             Purpose::Execute => {
                 let Some(Watched { key, hash, seen }) = watched.pop() else { return false };
                 let request = Request { key: &key, hash, operation: Operation::Get(Get::INSPECT) };
@@ -132,7 +132,7 @@ impl Planner<'_> {
         let decoder = resp(&mut session.decoder);
         if transaction.verdict == Verdict::Failed {
             // Planning may have stopped in the middle of a multi-key command.
-            decoder.forget_keys();
+            decoder.forget_command();
         }
         let chosen = decoder.database();
         let rest = &commands[*position..];

@@ -39,7 +39,7 @@ impl Engine {
         now: Instant,
         out: &mut impl BoundedOutput,
     ) -> bool {
-        let Execution { purpose, form, count, is_begun, stage, .. } = execution;
+        let Execution { purpose, form, commands, count, is_begun, stage, .. } = execution;
         let ExecStage::Replying(transaction) = stage else { unreachable!("it is done") };
         let is_changed = transaction.verdict == Verdict::Changed;
         match transaction.verdict {
@@ -63,6 +63,7 @@ impl Engine {
             Purpose::Program => {
                 self.reply_with(*form, &transaction.next_program_reply(), now, out);
             }
+            Purpose::Reply => out.bytes(commands),
             Purpose::Execute if !*is_begun => {
                 encode_list_of(*count, out);
                 *is_begun = true;

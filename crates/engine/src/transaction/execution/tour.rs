@@ -4,6 +4,7 @@
 use ringlane_types::program::StandaloneCore;
 use std::collections::BTreeSet;
 
+use crate::quantum;
 use ringlane_protocol::AdminCommand;
 use ringlane_protocol::resp::{ChannelQuery, RespQuery};
 use ringlane_types::ValueType;
@@ -18,7 +19,9 @@ use ringlane_types::request::Response;
 use ringlane_types::scan_cursor::KeyCursor;
 
 /// Records that one visit examines.
-const VISIT_RECORDS: usize = 128;
+const VISIT_RECORDS: usize = 32;
+/// The first capacity for the keys that a tour finds, which is enough for the usual SCAN.
+const FIRST_BYTES: usize = 768;
 
 /// What a tour does at each core.
 #[derive(Debug)]
@@ -67,7 +70,7 @@ impl Tour {
             position: 0,
             node: 0,
             count: 0,
-            bytes: Vec::new(),
+            bytes: Vec::with_capacity(FIRST_BYTES),
             dropped_bytes: 0,
         }
     }
@@ -140,7 +143,7 @@ impl Tour {
     }
 
     fn write_reply(&mut self) {
-        let found = std::mem::take(&mut self.bytes);
+        let found_bytes = self.bytes.len();
         let mut reply = DataWriter(&mut self.bytes);
         match &self.task {
             Task::Count(_) | Task::Receivers(..) => reply.integer(self.count as i64),
@@ -170,7 +173,8 @@ impl Tour {
                 names.iter().for_each(|name| reply.bytes(name));
             }
         }
-        self.bytes.extend(found);
+        // The head of the reply precedes what was found.
+        self.bytes.rotate_left(found_bytes);
     }
 }
 
@@ -212,6 +216,7 @@ impl Program for Tour {
         let pattern = self.pattern.as_deref().and_then(Pattern::new);
         let matches = |name: &[u8]| pattern.as_ref().is_none_or(|pattern| pattern.matches(name));
         let mut next = None;
+        let mut key_bytes = 0;
         match task {
             Task::Count(database) => *count += standalone(core).key_count(*database) as usize,
             Task::Keys(database, wanted, left) => {
@@ -220,6 +225,7 @@ impl Program for Tour {
                 let mut left = left.as_mut().filter(|left| held.is_none_or(|held| held > **left));
                 let records = left.as_ref().map_or(VISIT_RECORDS, |left| VISIT_RECORDS.min(**left));
                 next = core.scan_keys(*database, (*position, records), &mut |key, value_type| {
+                    key_bytes += key.len();
                     if wanted.is_none_or(|wanted| wanted == value_type) && matches(key) {
                         DataWriter(bytes).bytes(key);
                         *count += 1;
@@ -252,10 +258,10 @@ impl Program for Tour {
         }
         *position = next.unwrap_or(0);
         if next.is_some() {
-            return VISIT_RECORDS as u32 / 2;
+            return VISIT_RECORDS as u32 / 2 + quantum::of_input(key_bytes);
         }
         self.cores.pop();
-        4
+        4 + quantum::of_input(key_bytes)
     }
 }
 

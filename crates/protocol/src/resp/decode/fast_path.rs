@@ -7,6 +7,7 @@
 //! with the general path.
 
 use super::arrival::{Arrival, Words};
+use super::invocation::error;
 use super::{Facts, Mode, RespDecoder, is_key, request, stored, with_reply};
 use crate::resp::{RESP_COMMANDS, RespCommand, RespForm};
 use crate::{Context, Step, TakeRequest};
@@ -247,7 +248,32 @@ impl RespDecoder {
                 return request(key, operation, self.begin(command), consumed, context);
             }
         }
+        if self.mode == Mode::Collecting
+            && let Some(step) = self.next_to_collect(input, context)
+        {
+            return step;
+        }
         self.next_slow(input, context)
+    }
+
+    /// Queues a usual command between MULTI and EXEC.
+    #[inline(never)]
+    fn next_to_collect<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
+        if self.limited_rights().is_some()
+            || self.facts.has(Facts::CLIENT_FLAGS | Facts::PAUSES | Facts::WORDS_BEHIND)
+        {
+            return None;
+        }
+        let Recognised { row, words, consumed, .. } = recognise(input)?;
+        if consumed > context.limits.value_bytes_max() {
+            return None;
+        }
+        self.save_for_undo();
+        self.begin(row.command);
+        let all = Arguments(&input[b"*2\r\n".len()..consumed]);
+        Some(self.collect(row.command, (words, all), consumed, context).unwrap_or_else(|refusal| {
+            Step::Reply { consumed, reply: error(&refusal, context), skip: 0 }
+        }))
     }
 
     /// Records that a command has been accepted, and returns the form of its reply.
@@ -290,7 +316,11 @@ mod tests {
                 "{}",
                 input.escape_ascii()
             );
-            let Step::Request { consumed, skip: 0, .. } = step else { return };
+            let consumed = match step {
+                Step::Request { consumed, skip: 0, .. } => consumed,
+                Step::Reply { consumed, .. } if short.mode == Mode::Collecting => consumed,
+                _ => return,
+            };
             input = &input[consumed..];
         }
     }
@@ -316,6 +346,16 @@ mod tests {
         {
             for name in [spec.command.name.to_string(), spec.command.name.to_lowercase()] {
                 assert_both_ways_agree(&command(name.as_bytes(), words).repeat(2));
+            }
+        }
+    }
+
+    #[test]
+    fn every_command_is_queued_in_the_same_way_on_either_way() {
+        for spec in RESP_COMMANDS.iter() {
+            for words in 1..5 {
+                let queued = command(spec.command.name.as_bytes(), &vec![&b"1"[..]; words]);
+                assert_both_ways_agree(&[command(b"MULTI", &[]), queued].concat());
             }
         }
     }

@@ -23,8 +23,8 @@ impl RespDecoder {
     }
 
     /// Forgets the remaining steps of the current command.
-    pub(crate) fn forget_command(&mut self) {
-        self.forget_keys();
+    pub fn forget_command(&mut self) {
+        self.keys = None;
         self.facts.set(Facts::PAUSES, false);
     }
 

@@ -80,7 +80,10 @@ impl<'b> Invocation<'b, '_> {
     }
 
     pub(super) fn word(&self, word: &str) -> Step<'b> {
-        self.data(|reply| reply.word(word))
+        let line = self.context.scratch.alloc_slice_fill_copy(word.len() + 3, b'+');
+        line[1..=word.len()].copy_from_slice(word.as_bytes());
+        line[word.len() + 1..].copy_from_slice(b"\r\n");
+        Step::Reply { consumed: self.consumed, reply: ImmediateReply::Bytes(line), skip: 0 }
     }
 
     /// Returns the only argument as the reply. The argument is already encoded as RESP.

@@ -19,6 +19,8 @@ use ringlane_types::transaction::WatchedState;
 
 /// The first capacity of the queue of commands: enough for most transactions.
 const FIRST_BYTES: usize = 256;
+/// The buffers that a connection keeps between its transactions, without being charged for them.
+const KEPT_BYTES: usize = 512;
 
 /// A connection's transaction state: the queued commands and the watched keys.
 #[derive(Debug, Default)]
@@ -91,7 +93,10 @@ impl RespCommand {
 impl RespDecoder {
     /// Bytes held for the transaction's commands and watched keys.
     pub fn collected_bytes(&self) -> usize {
-        let bytes = |collected: &Collected| collected.commands.capacity() + collected.watched_bytes;
+        let bytes = |collected: &Collected| match collected.commands.is_empty() {
+            true => collected.watched_bytes,
+            false => collected.commands.capacity() + collected.watched_bytes,
+        };
         self.transaction.as_deref().map_or(0, bytes)
     }
 
@@ -143,17 +148,32 @@ impl RespDecoder {
         self.end_transaction().expect("begun by MULTI")
     }
 
-    /// Takes the next step from a transaction's commands. Separate from
-    /// [`Decoder::next`](crate::Decoder::next), so that the hot path keeps a single caller.
+    /// Keeps the buffers of a transaction that has ended for the next one, if they are small.
+    pub fn reuse_collected(&mut self, mut collected: Box<Collected>) {
+        let mut commands = std::mem::take(&mut collected.commands);
+        let mut watched = std::mem::take(&mut collected.watched);
+        if commands.capacity() + size_of::<Watched>() * watched.capacity() <= KEPT_BYTES {
+            commands.clear();
+            watched.clear();
+            *collected = Collected { commands, watched, ..Collected::default() };
+            self.transaction = Some(collected);
+        }
+    }
+
+    /// Takes the next step from a transaction's commands.
     pub fn next_collected<'b>(&mut self, commands: &'b [u8], context: &Context<'b>) -> Step<'b> {
         if commands.is_empty() {
             return Step::Incomplete;
         }
         let database = self.database;
         self.facts.set(Facts::NESTED, true);
-        let step = self.next_slow(commands, context).in_database(database);
+        // The fast path leaves the permissions to its caller.
+        let step = match self.limited_rights() {
+            None => self.next(commands, context),
+            Some(_) => self.next_slow(commands, context),
+        };
         self.facts.set(Facts::NESTED, false);
-        step
+        step.in_database(database)
     }
 
     /// The variant of `next_collected` for planning, before the transaction is known to execute.
@@ -176,11 +196,6 @@ impl RespDecoder {
     /// Records that `command` has its reply; nested commands may have been decoded in the meantime.
     pub fn record_replied(&mut self, command: RespCommand) {
         self.command = Some(command);
-    }
-
-    /// Discards the remaining keys of a multi-key command whose transaction is refused.
-    pub fn forget_keys(&mut self) {
-        self.keys = None;
     }
 
     /// Watches a key: EXEC aborts if the key changes.
@@ -225,7 +240,7 @@ impl RespDecoder {
         self.transaction = match (self.end_transaction(), watches) {
             (_, Watches::Here) => None,
             (Some(mut collected), Watches::Remote) => {
-                collected.commands.clear();
+                collected.commands = Vec::new();
                 (collected.count, collected.may_grow, collected.may_write) = (0, false, false);
                 Some(collected)
             }
