@@ -66,11 +66,10 @@ struct Scenario {
 }
 
 const HIT: usize = "VALUE  0 32\r\n\r\nEND\r\n".len() + 16 + VALUE_BYTES;
-const MULTI_REPLY: usize =
-    "+OK\r\n*3\r\n+OK\r\n:1\r\n$32\r\n\r\n".len() + 3 * "+QUEUED\r\n".len() + VALUE_BYTES;
+const MULTI_REPLY: usize = multi_reply(3, OK + NUMBER + VALUE);
 
 #[rustfmt::skip]
-const SCENARIOS: [Scenario; 32] = [
+const SCENARIOS: [Scenario; 39] = [
     scenario("text get, 1 request", support::text_get, 1, HIT),
     scenario("text set, 1 request", support::text_set, 1, "STORED\r\n".len()),
     scenario("text get, 64 requests", support::text_get, 64, HIT),
@@ -112,7 +111,23 @@ const SCENARIOS: [Scenario; 32] = [
     scenario("redis rename and back", redis_rename, 1, 2 * "+OK\r\n".len()),
     Scenario { cores: 2, ..scenario("two cores: redis rename and back", redis_rename, 1, 2 * "+OK\r\n".len()) },
     scenario("redis eval of one call", redis_eval, 1, "$32\r\n\r\n".len() + VALUE_BYTES),
+    scenario("redis multi of five counters", five_counters, 1, multi_reply(5, 5 * NUMBER)),
+    scenario("redis multi of a counter with a TTL", counter_with_ttl, 1, multi_reply(2, 2 * NUMBER)),
+    scenario("redis multi that finishes a job", finish_job, 1, multi_reply(4, 4 * NUMBER)),
+    scenario("redis watch, get and multi", optimistic_set, 1, OK + VALUE + multi_reply(1, OK)),
+    scenario("redis eval of a rate limit", rate_limit, 1, NUMBER),
+    scenario("redis lpush, rpoplpush and brpop", pass_job, 1, NUMBER + "$1\r\nx\r\n*2\r\n$1\r\nb\r\n$1\r\nx\r\n".len()),
+    scenario("redis sadd, smove and back", move_member, 1, 3 * NUMBER),
 ];
+
+const OK: usize = "+OK\r\n".len();
+const NUMBER: usize = ":1\r\n".len();
+const VALUE: usize = "$32\r\n\r\n".len() + VALUE_BYTES;
+
+/// The length of all replies to a transaction whose `commands` have `results` of this length.
+const fn multi_reply(commands: usize, results: usize) -> usize {
+    OK + commands * "+QUEUED\r\n".len() + "*1\r\n".len() + results
+}
 
 const fn scenario(name: &'static str, write: Write, depth: usize, reply_bytes: usize) -> Scenario {
     let eviction = Eviction::Adaptive;
@@ -168,6 +183,50 @@ fn redis_rename(number: u64, input: &mut Vec<u8>) {
 
 fn redis_eval(number: u64, input: &mut Vec<u8>) {
     support::redis(&[b"EVAL", b"return redis.call('GET', KEYS[1])", b"1", &key(number)], input);
+}
+
+/// Appends commands that are separated by semicolons.
+fn unit(commands: &str, input: &mut Vec<u8>) {
+    for command in commands.split(';') {
+        support::redis(&Vec::from_iter(command.split_whitespace().map(str::as_bytes)), input);
+    }
+}
+
+/// The counters stay at 0, so that all replies have one length.
+fn five_counters(number: u64, input: &mut Vec<u8>) {
+    let counters = (0..5).map(|step| format!("INCRBY c{} 0;", (number + step) % 500));
+    unit(&format!("MULTI; {} EXEC", String::from_iter(counters)), input);
+}
+
+fn counter_with_ttl(number: u64, input: &mut Vec<u8>) {
+    unit(&format!("MULTI; INCRBY c{0} 0; EXPIRE c{0} 60; EXEC", number % 500), input);
+}
+
+fn finish_job(number: u64, input: &mut Vec<u8>) {
+    let job = format!("j{}", number % 500);
+    let commands = format!("HSET {job} state done; ZADD done {number} {job}; SREM busy {job}");
+    unit(&format!("MULTI; {commands}; PUBLISH ended {job}; EXEC"), input);
+}
+
+fn optimistic_set(number: u64, input: &mut Vec<u8>) {
+    support::redis(&[b"WATCH", &key(number)], input);
+    support::redis_get(number, input);
+    support::redis(&[b"MULTI"], input);
+    support::redis_set(number, input);
+    support::redis(&[b"EXEC"], input);
+}
+
+fn rate_limit(number: u64, input: &mut Vec<u8>) {
+    let script = b"local n = redis.call('incrby', KEYS[1], 0) redis.call('pexpire', KEYS[1], ARGV[1]) return n";
+    support::redis(&[b"EVAL", script, b"1", &key(KEYS + number % 500), b"60000"], input);
+}
+
+fn pass_job(_: u64, input: &mut Vec<u8>) {
+    unit("LPUSH a x; RPOPLPUSH a b; BRPOP b 1", input);
+}
+
+fn move_member(number: u64, input: &mut Vec<u8>) {
+    unit(&format!("SADD a e{0}; SMOVE a b e{0}; SMOVE b a e{0}", number % 100), input);
 }
 
 impl Scenario {
