@@ -65,8 +65,12 @@ fn reads_through_a_node_without_a_copy_are_spread_over_the_replicas() {
 /// Reads `key` a thousand times in one go, and demands `value`.
 fn read_often(client: &mut Client, key: &str, value: u32) {
     client.send(format!("get {key}\r\n").repeat(1000).as_bytes());
-    let replies = format!("VALUE {key} 0 4\r\n{value:04}\r\nEND\r\n").repeat(1000);
-    assert!(client.take(replies.len()) == replies.as_bytes(), "not all show {value}");
+    let expected = format!("VALUE {key} 0 4\r\n{value:04}\r\nEND\r\n");
+    let replies = client.take(1000 * expected.len());
+    let right =
+        replies.chunks(expected.len()).take_while(|reply| *reply == expected.as_bytes()).count();
+    let rest = replies[right * expected.len()..].escape_ascii().to_string();
+    assert!(right == 1000, "read {right} does not show {value}: {rest:.200}");
 }
 
 #[test]
