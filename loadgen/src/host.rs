@@ -4,6 +4,9 @@ use std::fs;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) mod listener;
+pub(crate) mod process;
+
 /// Facts about the machine. Unavailable ones are "unknown".
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Host {

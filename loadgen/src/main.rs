@@ -9,18 +9,14 @@
 mod args;
 mod compare;
 mod connection;
-mod connections;
 mod error;
 mod errors;
 mod histogram;
 mod host;
-mod listener;
 mod net;
 mod objective;
 mod phase;
-mod phase_state;
 mod plan;
-mod process;
 mod random;
 mod report;
 mod results;
@@ -33,7 +29,6 @@ mod sweep;
 mod tls;
 mod units;
 mod wire;
-mod worker;
 mod workload;
 
 use std::process::ExitCode;

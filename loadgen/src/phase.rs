@@ -10,12 +10,15 @@ use hdrhistogram::Histogram;
 use crate::error::Error;
 use crate::errors::Faults;
 use crate::histogram::{self, Recorder};
-use crate::phase_state::{Note, SecondCounts, Shared, ThreadResult, Totals};
+use crate::host::process::CpuUse;
 use crate::plan::Plan;
-use crate::process::CpuUse;
-use crate::worker;
 use crate::workload::Workload;
 use ringlane_client::discovery::Directory;
+use state::{Note, SecondCounts, Shared, ThreadResult, Totals};
+
+mod connections;
+mod state;
+mod worker;
 
 /// The outcome of a phase.
 #[derive(Default)]

@@ -9,10 +9,10 @@ use ringlane_ring::RingParameters;
 
 use crate::args::{self, Populate, Rate};
 use crate::error::Error;
-use crate::listener;
+use crate::host::listener;
+use crate::host::process::CpuTime;
 use crate::phase::{self, Moment, PhaseOutcome};
 use crate::plan::{LoadMode, Plan, Refill};
-use crate::process::CpuTime;
 use crate::report::live::LiveView;
 use crate::report::{self, text};
 use crate::results::document::Document;

@@ -33,7 +33,6 @@ pub mod log_writer;
 pub mod mesh;
 mod node;
 mod owned_path;
-mod pid_file;
 pub mod preflight;
 #[doc(hidden)]
 pub mod program;
@@ -82,7 +81,7 @@ use listener::Listener;
 use log_writer::LogWriter;
 use mesh::{Mesh, MessageLane};
 use node::Node;
-use pid_file::PidFileError;
+use owned_path::pid_file::{self, PidFileError};
 use signals::Signals;
 use snapshots::{Backups, CoreSnapshots, SnapshotWriter};
 use threads::executor::CoreThread;

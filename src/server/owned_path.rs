@@ -8,6 +8,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+pub(super) mod pid_file;
+
 /// A path and the file that this process created there. Removed when dropped, unless the path names
 /// another file by then.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use socket2::{Domain, Socket, Type};
 use super::back_end;
 pub use super::back_end::MEMLOCK_BYTES_MIN;
 use super::listener::unix_socket::{Occupant, occupant};
-use super::pid_file::{self, PidFileError};
+use super::owned_path::pid_file::{self, PidFileError};
 use super::running_node::RunningNode;
 use ringlane_config::describe::ranges;
 pub use ringlane_config::descriptors::{files_besides_connections, files_needed};

@@ -6,6 +6,9 @@ use crate::{Context, Decoder, Protocols, Step, TakeRequest, login, memcached_bin
 use ringlane_types::key::Database;
 use ringlane_types::request::Request;
 
+pub(crate) mod command_names;
+pub(crate) mod key_peek;
+
 /// Inline commands that people type first in lower case, and that memcached lacks.
 const LOWER_CASE_GREETINGS: [&[u8]; 4] = [b"ping", b"info", b"auth", b"hello"];
 

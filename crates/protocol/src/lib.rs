@@ -26,7 +26,6 @@ use ringlane_types::users::User;
 
 pub mod admin_command;
 mod categories;
-mod command_names;
 pub mod command_stats;
 pub mod compact;
 mod decoding;
@@ -34,7 +33,6 @@ mod forwarding;
 mod gather;
 pub mod hosts;
 pub mod http;
-mod key_peek;
 mod limits;
 mod line_buffer;
 pub mod listener;
@@ -61,8 +59,8 @@ use resp::{ChannelCommand, TransactionCommand};
 use text::meta;
 
 pub use admin_command::{AdminCommand, AdminReply};
-pub use command_names::is_command;
-pub use key_peek::probable_key;
+pub use decoding::command_names::is_command;
+pub use decoding::key_peek::probable_key;
 pub use limits::Limits;
 pub use login::LoginDecoder;
 pub use memcached_command::{MEMCACHED_COMMANDS, MemcachedCommand};

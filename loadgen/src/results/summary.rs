@@ -222,7 +222,7 @@ impl Summary {
                 });
             }
         }
-        let cpu = |cpu: crate::process::CpuUse| CpuSummary {
+        let cpu = |cpu: crate::host::process::CpuUse| CpuSummary {
             micros_per_request: cpu.total_ns / 1e3 / totals.replies as f64,
             user: cpu.user_ns / 1e3 / totals.replies as f64,
             system: cpu.system_ns / 1e3 / totals.replies as f64,

@@ -9,8 +9,8 @@ use hdrhistogram::Histogram;
 
 use crate::errors::Faults;
 use crate::histogram::Recorder;
+use crate::host::process::CpuUse;
 use crate::plan::Plan;
-use crate::process::CpuUse;
 use crate::wire::WrongReply;
 use crate::workload::Workload;
 use crate::workload::mix::WorkloadCommand;

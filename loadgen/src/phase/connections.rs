@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::state::{Shared, Totals};
 use crate::connection::{ClientConnection, PendingRequest};
 use crate::errors::{Fault, Faults};
 use crate::histogram::{LatencyClass, Recorder};
 use crate::net::{Net, SocketEvent};
-use crate::phase_state::{Shared, Totals};
 use crate::plan::{LoadMode, Refill};
 use crate::schedule::Schedule;
 use crate::source::{Draft, RequestSource, endpoint_of};

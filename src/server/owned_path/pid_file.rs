@@ -11,7 +11,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use super::owned_path::{OwnedPath, names};
+use super::{OwnedPath, names};
 
 /// Longest contents in bytes that may be a process id: its digits, a newline, some spaces.
 const PID_BYTES_MAX: u64 = 32;
@@ -68,7 +68,7 @@ impl std::error::Error for PidFileError {}
 ///
 /// # Errors
 /// The reason why not.
-pub(super) fn check(path: &Path) -> Result<(), PidFileError> {
+pub(crate) fn check(path: &Path) -> Result<(), PidFileError> {
     former(path).map(|_| ())
 }
 
@@ -76,7 +76,7 @@ pub(super) fn check(path: &Path) -> Result<(), PidFileError> {
 ///
 /// # Errors
 /// If something else is there, or the file system returns an error.
-pub(super) fn write(path: &Path) -> Result<OwnedPath, PidFileError> {
+pub(crate) fn write(path: &Path) -> Result<OwnedPath, PidFileError> {
     let failed = |error| PidFileError::Io(path.into(), error);
     for _ in 0..ATTEMPTS {
         let former = former(path)?;

@@ -12,12 +12,12 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use crate::connections::{BACKOFF_FIRST, Connections, State};
+use super::connections::{BACKOFF_FIRST, Connections, State};
+use super::state::{Note, SecondCounts, Shared, ThreadResult};
 use crate::errors::{Fault, Faults};
+use crate::host::process::CpuTime;
 use crate::net::{Net, PollWait};
-use crate::phase_state::{Note, SecondCounts, Shared, ThreadResult};
 use crate::plan::Plan;
-use crate::process::CpuTime;
 
 /// Interval between checks for overdue replies.
 const CHECK_NS: u64 = 100_000_000;
