@@ -101,9 +101,9 @@ pub(super) fn sizes(sources: &[Source], breaches: &mut Vec<String>) {
     for source in sources.iter().filter(|source| source.is_product() && !source.is_test()) {
         let Some((package, _)) = source.path.split_once("src/") else { continue };
         *lines.entry(package).or_default() += source.without_tests().lines().count();
-        let (folder, file) = source.path.rsplit_once('/').expect("it lies in src");
-        *modules.entry(folder).or_default() +=
-            usize::from(!["lib.rs", "main.rs", "mod.rs"].contains(&file));
+        let module = source.path.strip_suffix("/mod.rs").unwrap_or(&source.path);
+        let (folder, name) = module.rsplit_once('/').expect("it lies in src");
+        *modules.entry(folder).or_default() += usize::from(!["lib.rs", "main.rs"].contains(&name));
     }
     for (package, count) in lines.into_iter().filter(|(_, count)| *count > CRATE_LINES_MAX) {
         breaches.push(format!("{package}src:0: {count} lines: split the crate"));
@@ -138,6 +138,14 @@ fn a_crowded_folder_and_a_long_crate_are_found() {
     assert_eq!(breaches(25, "\n".repeat(1000) + "#[cfg(test)]\nmod tests {\n}"), 0);
     assert_eq!(breaches(25, "\n".repeat(1001)), 1);
     assert_eq!(breaches(26, String::new()), 1);
+}
+
+#[test]
+fn a_mod_file_counts_for_the_parent_of_its_folder() {
+    let source = |number| Source { path: format!("src/m{number}/mod.rs"), text: String::new() };
+    let mut breaches = Vec::new();
+    sizes(&Vec::from_iter((0..26).map(source)), &mut breaches);
+    assert_eq!(breaches, ["src:0: 26 modules side by side: group them"]);
 }
 
 #[test]
