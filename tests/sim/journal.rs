@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use ringlane_cluster_types::record::{Content, RecordBuf};
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster_types::version::Version;
-use ringlane_coordinator::store::Records;
+use ringlane_coordinator::records::Records;
 use ringlane_types::key::{Databases, KeyBuf};
 use ringlane_types::time::Instant;
 

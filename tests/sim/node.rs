@@ -16,7 +16,7 @@ use ringlane_cluster::view::View;
 use ringlane_cluster_types::identity::{Boot, Identity, NodeKey};
 use ringlane_cluster_types::link::{LinkEvent, NODE_CORE, Peer, PeerBuffer, PeerFacts};
 use ringlane_cluster_types::settings::CoordinatorSettings;
-use ringlane_coordinator::store::Records;
+use ringlane_coordinator::records::Records;
 use ringlane_coordinator::{ClientRef, Coordinator, Effects, Turn};
 use ringlane_shard::ShardConfig;
 use ringlane_types::call::Arguments;

@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ringlane_coordinator::store::SliceMark;
+use ringlane_coordinator::records::SliceMark;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::{HashSecret, KeyHash};

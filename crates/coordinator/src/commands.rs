@@ -1,9 +1,9 @@
 //! Entry points for the commands that involve other nodes without being a request for one key:
 //! WAIT, BLPOP, PUBLISH, FLUSHALL and CLIENT TRACKING.
 
+use crate::records::Records;
 use crate::state::ack_count::AckCount;
 use crate::state::leading::Waiter;
-use crate::store::Records;
 use crate::{ClientRef, Coordinator, Effects, Turn};
 use ringlane_cluster::message::NodeMessage;
 use ringlane_cluster_types::flushed::Flushed;

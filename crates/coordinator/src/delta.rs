@@ -8,7 +8,7 @@
 //! delta  base u64 | is fresh u8 | command u16 | length u32 | arguments | command u16 | ...
 //! ```
 
-use crate::store::Records;
+use crate::records::Records;
 use ringlane_cluster_types::record::{Content, Form, Live, Record};
 use ringlane_cluster_types::version::Version;
 use ringlane_types::call::{Arguments, Call, KeyCommand};

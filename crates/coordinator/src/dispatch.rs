@@ -3,12 +3,12 @@
 //! This module has the entry points. `routing` hands an operation to the protocol of the mode, `execution` runs it on the
 //! local store, and `completion` replies. `progress` is the loop that executes each step between them.
 
+use crate::records::Records;
 use crate::state::client_ref::ClientRef;
 use crate::state::congested::Sent;
 use crate::state::operation::{Kind, Operation, Origin, Progress, RequestInfo};
 use crate::state::phase::Phase;
 use crate::state::transaction_keys::Transaction;
-use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::{
     CollectionMessage, IntentMessage, LeaseMessage, Message, NodeMessage, OperationId,

@@ -8,9 +8,9 @@
 //! All its state is one [`OptionalLegacy`]. The dispatcher passes events on to it, and `hooks` has what the other modules ask in
 //! the middle of a step. `tests/repo/tidy/legacy.rs` lists those calls, and admits no other.
 
+use crate::records::Records;
 use crate::state::operations::Operations;
 use crate::state::settings::Settings;
-use crate::store::Records;
 use crate::{Coordinator, Timers, Turn};
 use intents::{Intent, Intents};
 use migration::Migration;

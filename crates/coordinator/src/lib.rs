@@ -22,7 +22,7 @@
 //! | `reads` | Hot keys, leases and stale reads. |
 //! | `local_replica` | What a replica knows beside its records. |
 //! | `state` | Settings, topology, operations and timers. |
-//! | [`store`] | The interface to the core's shard. |
+//! | [`records`] | The interface to the core's shard. |
 //!
 //! A module imports only those below it, and `groups` imports neither `legacy` nor `quorum`. All of
 //! them add methods to [`Coordinator`], which owns the state of each. That of `legacy` is one
@@ -103,9 +103,9 @@ mod local_replica;
 pub mod map_store;
 mod quorum;
 mod reads;
+pub mod records;
 mod report;
 mod state;
-pub mod store;
 #[cfg(test)]
 mod tests;
 mod transaction;

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
+use crate::records::Records;
 use crate::state::operation::Task;
 use crate::state::settings::Settings;
 use crate::state::topology::Topology;
-use crate::store::Records;
 use crate::{Effects, Timers, Turn};
 use delta_log::DeltaLog;
 use full_replicas::FullReplicas;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::store::{Merged, Records, Refusal, Scanned};
+use crate::records::{Merged, Records, Refusal, Scanned};
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::record::{Record, RecordBuf};
 use ringlane_cluster_types::version::Version;

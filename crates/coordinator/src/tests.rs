@@ -3,7 +3,7 @@
 use super::state::congested::SILENT_AFTER;
 use super::*;
 use crate::map_store::MapStore;
-use crate::store::Records;
+use crate::records::Records;
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{
     Forward, ForwardOutcome, Message, Messages, NodeMessage, OperationId, ReadOutcome, WriteOutcome,

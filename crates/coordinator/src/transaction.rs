@@ -16,6 +16,7 @@ use crate::legacy::OptionalLegacy;
 use crate::local_replica::LocalReplica;
 use crate::quorum::catch_up::CatchUpTarget;
 use crate::reads::read_cache::ReadCache;
+use crate::records::{Merged, Records, SliceMark};
 use crate::state::operation::{Ending, Operation, Step};
 use crate::state::operations::Operations;
 use crate::state::phase::Phase;
@@ -23,7 +24,6 @@ use crate::state::replicas::State;
 use crate::state::settings::Settings;
 use crate::state::topology::Topology;
 use crate::state::transaction_keys::{Clearance, Transaction};
-use crate::store::{Merged, Records, SliceMark};
 use crate::{Coordinator, Effects, Members, Turn};
 use replica::{Participant, Pass, work_of};
 use ringlane_cluster::message::{

@@ -28,7 +28,7 @@ use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster_types::link::{LinkEvent, Peer};
 use ringlane_cluster_types::mode::Mode;
 use ringlane_coordinator::peers::BreakerChange;
-use ringlane_coordinator::store::Refusal;
+use ringlane_coordinator::records::Refusal;
 use ringlane_coordinator::{ClientRef, NotStored};
 use ringlane_engine::cluster::NoPeers;
 use ringlane_engine::{Engine, LoadingState};

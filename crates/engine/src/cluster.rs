@@ -15,6 +15,7 @@ use ringlane_types::data::{DataWriter, EncodedResp};
 
 use super::{BATCH, Engine, Session};
 use crate::observers::tracking::Invalidated;
+use records::{ShardRecords, enable_tombstones};
 use ringlane_cluster::message::{Messages, WaitNote};
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
@@ -31,9 +32,8 @@ use ringlane_types::key::{Database, Databases, Key, KeyBuf};
 use ringlane_types::program::{Program, ProgramCall};
 use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
-use store::{ShardRecords, enable_tombstones};
 
-pub mod store;
+pub mod records;
 
 /// Capacity that the response buffer may retain between uses.
 const REPLY_BYTES_KEPT: usize = 256 << 10;

@@ -9,7 +9,7 @@
 use arrayvec::ArrayVec;
 
 use crate::ResponseHooks;
-use crate::cluster::store::ShardRecords;
+use crate::cluster::records::ShardRecords;
 use crate::cluster::{ClusterPart, PeerOutbox, ReplicaRequest, TurnEffects};
 use crate::observers::response_hooks::count_prefix;
 use ringlane_coordinator::{ClientRef, Coordinator, Turn};

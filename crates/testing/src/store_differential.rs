@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use ringlane_cluster_types::record::{Content, Form, Live, Record, RecordBuf, RetentionTimes};
 use ringlane_cluster_types::version::Version;
-use ringlane_coordinator::store::Records;
-use ringlane_engine::cluster::store::{ShardRecords, enable_tombstones};
+use ringlane_coordinator::records::Records;
+use ringlane_engine::cluster::records::{ShardRecords, enable_tombstones};
 use ringlane_shard::{Eviction, Shard, ShardConfig};
 use ringlane_types::codec;
 use ringlane_types::key::{Database, Databases, Key, KeyBuf};

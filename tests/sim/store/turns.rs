@@ -5,7 +5,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use ringlane_coordinator::store::Records;
+use ringlane_coordinator::records::Records;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::codec;
 use ringlane_types::data::NextPart;

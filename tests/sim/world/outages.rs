@@ -7,7 +7,7 @@ use rand::RngExt;
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster_types::quorum::Replication;
 use ringlane_cluster_types::record::RetentionTimes;
-use ringlane_coordinator::store::Records;
+use ringlane_coordinator::records::Records;
 use ringlane_types::request::Consistency;
 use ringlane_types::time::Instant;
 

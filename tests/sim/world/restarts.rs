@@ -11,7 +11,7 @@ use ringlane_cluster_types::quorum::Replication;
 use ringlane_cluster_types::record::RetentionTimes;
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster_types::version::Version;
-use ringlane_coordinator::store::Records;
+use ringlane_coordinator::records::Records;
 use ringlane_types::key::Databases;
 
 use super::World;

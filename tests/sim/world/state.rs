@@ -2,7 +2,7 @@
 //! differ, and its statistics.
 
 use ringlane_cluster_types::status::Health;
-use ringlane_coordinator::store::Records;
+use ringlane_coordinator::records::Records;
 use ringlane_types::key::KeyBuf;
 
 use super::World;

@@ -3,10 +3,10 @@
 
 use super::serving::reply_forward;
 use crate::quorum::replica::reply_not_ready;
+use crate::records::Records;
 use crate::state::congested::silent_after;
 use crate::state::operation::{Ending, Operation, Origin, Step, Task, Versioning};
 use crate::state::phase::{Commit, Congested, Phase};
-use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::ForwardOutcome;
 use ringlane_cluster_types::version::Version;

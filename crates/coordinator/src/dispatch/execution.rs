@@ -1,10 +1,10 @@
 //! Executes a request on the local store, in every mode, and hands the result to the protocol that copies it.
 
 use crate::groups::growth::Writer;
+use crate::records::Records;
 use crate::state::congested::reply_must_wait;
 use crate::state::operation::{Ending, Kind, Operation, Origin, Step};
 use crate::state::phase::Phase;
-use crate::store::Records;
 use crate::{Coordinator, Effects, Members, Turn};
 use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;

@@ -18,12 +18,12 @@ use std::time::Duration;
 
 use super::long_calls::holder_of;
 use crate::reads::stale::looks_further;
+use crate::records::Records;
 use crate::state::operation::{
     Ending, Kind, Operation, Origin, Step, Task, Versioning, is_plain_delete,
 };
 use crate::state::phase::{Forwarded, Phase};
 use crate::state::scheduler::hedging::may_be_hedged;
-use crate::store::Records;
 use crate::{CHECK_EVERY, Coordinator, Effects, Members, Turn};
 use ringlane_cluster::message::{Forward, ForwardOutcome, Message, OperationId};
 use ringlane_cluster_types::link::{Peer, PeerBuffer};

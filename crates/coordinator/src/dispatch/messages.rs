@@ -3,7 +3,7 @@
 use crate::groups::provisional_records::is_provisional;
 use crate::quorum::range_transfer::Part;
 use crate::quorum::replica::{reply_read, reply_write};
-use crate::store::Records;
+use crate::records::Records;
 use crate::{Coordinator, Effects, PeerTicket, Turn};
 use ringlane_cluster::message::{
     CollectionMessage, IntentMessage, Message, NodeMessage, ReadOutcome, TransactionMessage,

@@ -3,10 +3,10 @@
 
 use crate::quorum::silent_replicas::check_replicas;
 use crate::reads::stale::is_impatient;
+use crate::records::Records;
 use crate::state::operation::{Ending, Operation, Origin, Progress, Step};
 use crate::state::phase::{Commit, Congested, Phase};
 use crate::state::scheduler::hedging::may_be_hedged;
-use crate::store::Records;
 use crate::{Coordinator, Effects, Members, Timer, Turn};
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::NodeKey;

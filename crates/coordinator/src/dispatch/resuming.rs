@@ -1,11 +1,11 @@
 //! Resumes the operations (requests in progress) whose wait has ended: for a late reply, link
 //! capacity, a busy key, a lease, a locked hash tag or an undecided transaction.
 
+use crate::records::Records;
 use crate::state::operation::{Operation, Origin, Progress, Step};
 use crate::state::phase::{Congested, Forwarded, Phase};
 use crate::state::replicas::State;
 use crate::state::scheduler::hedging::{has_late_replica, is_early, is_late};
-use crate::store::Records;
 use crate::transaction::Pace;
 use crate::transaction::tag_lock::Job;
 use crate::{Coordinator, Effects, Timer, Turn};

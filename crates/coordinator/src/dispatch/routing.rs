@@ -1,8 +1,8 @@
 //! Routes a request: decides whether this core executes it or forwards it to another node.
 
+use crate::records::Records;
 use crate::state::operation::{Ending, Kind, Operation, Origin, Step};
 use crate::state::phase::Phase;
-use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster_types::mode::Mode;
 

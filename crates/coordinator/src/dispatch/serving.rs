@@ -1,9 +1,9 @@
 //! Serves the requests that other nodes forward for this core to coordinate.
 
+use crate::records::Records;
 use crate::state::congested::reply_must_wait;
 use crate::state::operation::{Dispatch, Ending, Kind, Origin, RequestInfo, Step, Versioning};
 use crate::state::transaction_keys::Transaction;
-use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::{Forward, ForwardOutcome, Message, OperationId, Route};
 use ringlane_cluster_types::link::Peer;

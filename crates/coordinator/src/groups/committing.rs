@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::growth::PermitReport;
+use crate::records::Records;
 use crate::state::leading::{GroupQuorums, ListingOutcome, Waiter};
 use crate::state::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use crate::state::phase::{Commit, Phase};
 use crate::state::repeating::ServiceStart;
-use crate::store::Records;
 use crate::{AckCount, CHECK_EVERY, Coordinator, Effects, Turn};
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::NodeKey;

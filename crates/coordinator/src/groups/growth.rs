@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::records::Records;
 use crate::state::operation::Task;
 use crate::state::topology::Topology;
-use crate::store::Records;
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_ring::Point;

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use crate::reads::stale::accepts_stale;
+use crate::records::Records;
 use crate::state::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use crate::state::phase::{Forwarded, Phase};
-use crate::store::Records;
 use crate::{CHECK_EVERY, Coordinator, Effects, Members, Turn};
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::NodeKey;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use super::chains::may_go;
 use crate::reads::stale::{accepts_stale, is_impatient, looks_further};
+use crate::records::Records;
 use crate::state::leading::{GroupQuorums, LedGroup};
 use crate::state::operation::{Dispatch, Ending, Kind, Operation, Origin, Step, Task, Versioning};
 use crate::state::phase::{Forwarded, Phase};
-use crate::store::Records;
 use crate::{CHECK_EVERY, Coordinator, Effects, Members, Timer, Turn};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{Forward, Route};

@@ -2,8 +2,8 @@
 //!
 //! The replica serves it as it would [without a leader](super::leaderless). If it cannot do so at once, the read goes to the leader.
 
+use crate::records::Records;
 use crate::state::operation::{Kind, Nearby, Operation, Origin, Step};
-use crate::store::Records;
 use crate::{Coordinator, Effects, Members, Turn};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_types::request::Consistency;

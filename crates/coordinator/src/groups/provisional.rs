@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use super::provisional_records::is_provisional;
 use crate::reads::stale::accepts_stale;
+use crate::records::Records;
 use crate::state::leading::Waiter;
 use crate::state::operation::{Ending, Kind, Operation, Origin, Step, Task, is_plain_delete};
-use crate::store::Records;
 use crate::{CHECK_EVERY, Coordinator, Effects, Members, NotStored, Timer, Turn};
 use ringlane_cluster::message::{Message, OperationId};
 use ringlane_cluster_types::link::Peer;

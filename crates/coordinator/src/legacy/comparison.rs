@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::store::Records;
+use crate::records::Records;
 use crate::{Effects, Shared, Turn};
 use ringlane_cluster::message::{MigrationMessage, NodeMessage};
 use ringlane_cluster_types::link::Peer;

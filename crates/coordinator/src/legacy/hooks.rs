@@ -5,6 +5,7 @@
 
 use super::OptionalLegacy;
 use crate::local_replica::LocalReplica;
+use crate::records::Records;
 use crate::state::operation::{Ending, Kind, Operation, Step, Task};
 use crate::state::operations::Operations;
 use crate::state::phase::{Ack, Phase, Write};
@@ -12,7 +13,6 @@ use crate::state::replicas::State;
 use crate::state::settings::Settings;
 use crate::state::topology::Topology;
 use crate::state::transaction_keys::{Clearance, Decision, Transaction};
-use crate::store::Records;
 use crate::{Coordinator, Effects, Members, Shared, Timers, Turn};
 use ringlane_cluster::message::{CommitState, Entry, WriteOutcome};
 use ringlane_cluster_types::identity::NodeKey;

@@ -7,11 +7,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::records::Records;
 use crate::state::operations::Operations;
 use crate::state::settings::Settings;
 use crate::state::transaction_keys::Decision;
 use crate::state::undo::UndoRecord;
-use crate::store::Records;
 use crate::{Members, Timers};
 use evidence::Evidence;
 use ringlane_cluster::message::OperationId;

@@ -13,11 +13,11 @@
 //! need nodes that its client has chosen not to wait for. A replica that lacks memory counts without
 //! the record, or else one dead node would make acknowledged writes unreadable.
 
+use crate::records::Records;
 use crate::state::congested::is_long_here;
 use crate::state::operation::{Ending, Kind, Operation, Step, Task};
 use crate::state::phase::{Phase, Read};
 use crate::state::replicas::{Replicas, State};
-use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::{Entry, ReadOutcome};
 use ringlane_cluster_types::identity::NodeKey;

@@ -3,11 +3,11 @@
 
 use super::LocalReplica;
 use crate::delta::Draft;
+use crate::records::Records;
 use crate::state::operation::{Ending, Origin, Task, Versioning};
 use crate::state::phase::Write;
 use crate::state::settings::Settings;
 use crate::state::topology::Topology;
-use crate::store::Records;
 use crate::{Effects, Turn};
 use ringlane_cluster_types::record::Record;
 use ringlane_cluster_types::version::{Version, VersionClock};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::LocalReplica;
 use crate::Turn;
-use crate::store::{Records, Scanned};
+use crate::records::{Records, Scanned};
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster_types::version::{Version, VersionClock};

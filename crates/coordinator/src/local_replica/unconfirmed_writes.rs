@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::blind_writes::BlindWrites;
 use crate::Turn;
-use crate::store::Records;
+use crate::records::Records;
 use ringlane_cluster_types::record::{Content, Record};
 use ringlane_cluster_types::version::Version;
 use ringlane_types::hash::{HashSecret, KeyHash};

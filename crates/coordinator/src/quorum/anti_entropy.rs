@@ -17,9 +17,9 @@
 use std::time::Duration;
 
 use crate::local_replica::digest;
+use crate::records::{Records, Scanned};
 use crate::state::key_map::KeyMap;
 use crate::state::topology::Topology;
-use crate::store::{Records, Scanned};
 use crate::{Effects, Shared, Timer, Turn};
 use ringlane_cluster::message::NodeMessage;
 use ringlane_cluster_types::identity::Boot;

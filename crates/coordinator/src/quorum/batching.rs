@@ -16,9 +16,9 @@
 //! Rejected alternative: a standing promise for the first replica, as in Multi-Paxos. It would save
 //! a round trip per batch, but a write's version would no longer show when the write began.
 
+use crate::records::Records;
 use crate::state::clients::batches::{Member, Members};
 use crate::state::operation::{Ending, Origin, Progress, RequestInfo, Step, Task};
-use crate::store::Records;
 use crate::{ClientRef, Coordinator, Effects, Turn};
 use ringlane_cluster::message::OperationId;
 use ringlane_types::call::{Arguments, Call, KeyCommand};

@@ -22,9 +22,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use crate::records::{Merged, Records};
 use crate::state::key_map::KeyMap;
 use crate::state::replicas::{Replicas, State};
-use crate::store::{Merged, Records};
 use crate::{Effects, Shared, Timer, Timers, Turn};
 use exports::Export;
 use ringlane_cluster::message::WriteOutcome;

@@ -1,7 +1,7 @@
 //! Decides which replica coordinates a request, and whether that has to fetch or read the key before it executes.
 
+use crate::records::Records;
 use crate::state::operation::{Ending, Kind, Operation, Origin, Step, Task, Versioning};
-use crate::store::Records;
 use crate::{Coordinator, Effects, Members, Turn};
 use ringlane_cluster_types::version::Version;
 

@@ -5,8 +5,8 @@
 //! deleted, or replaced by one that has expired. So the former holder applies such writes too. It
 //! counts for no quorum.
 
+use crate::records::Records;
 use crate::state::operation::Task;
-use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster_types::record::Content;
 

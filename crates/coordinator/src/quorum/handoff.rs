@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use super::hints::Hints;
+use crate::records::Records;
 use crate::state::operation::Task;
 use crate::state::phase::{Ack, Write};
 use crate::state::replicas::State;
 use crate::state::topology::Topology;
 use crate::state::transaction_keys::Decision;
-use crate::store::Records;
 use crate::{Effects, Shared, Timer, Timers, Turn};
 use arrayvec::ArrayVec;
 use ringlane_cluster::manager_notice::Replicated;

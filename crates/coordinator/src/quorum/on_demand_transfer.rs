@@ -11,11 +11,11 @@
 //! unreachable former holders, and serves local records without a fetch, unless nodes are
 //! exchanging data persisted before a restart.
 
+use crate::records::Records;
 use crate::state::congested::Sent;
 use crate::state::operation::{Operation, Origin, Step, Task};
 use crate::state::phase::{Fetch, Phase};
 use crate::state::replicas::{Replica, State};
-use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster::message::Message;
 use ringlane_cluster::view::Source;

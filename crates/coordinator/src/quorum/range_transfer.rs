@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::catch_up::{ASK_AGAIN_AFTER, CatchUpTarget, CatchUps};
+use crate::records::{Merged, Records, Refusal, Scanned};
 use crate::state::topology::Topology;
-use crate::store::{Merged, Records, Refusal, Scanned};
 use crate::{Effects, NotStored, Shared, Timer, Turn};
 use leaving::Leaving;
 use newest::Divisions;

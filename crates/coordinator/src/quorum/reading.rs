@@ -21,12 +21,12 @@ use std::time::Duration;
 
 use super::catch_up::CatchUpTarget;
 use crate::reads::read_cache::with_repaired_mark;
+use crate::records::{Merged, Records};
 use crate::state::ack_count::AckCount;
 use crate::state::congested::Sent;
 use crate::state::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use crate::state::phase::{Phase, Read};
 use crate::state::replicas::{Replica, Replicas, State};
-use crate::store::{Merged, Records};
 use crate::{Coordinator, Effects, Members, Turn};
 use ringlane_cluster::message::{Message, OperationId, ReadOutcome};
 use ringlane_cluster_types::breaker::BreakerState;

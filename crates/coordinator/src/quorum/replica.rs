@@ -3,11 +3,11 @@
 use super::catch_up::CatchUpTarget;
 use super::handoff::is_outdated_hint;
 use super::range_transfer::Arrival;
+use crate::records::{Merged, Records};
 use crate::state::congested::is_long_here;
 use crate::state::not_stored::may_drop;
 use crate::state::operation::{Kind, Operation, Origin, RequestInfo, Step};
 use crate::state::phase::Phase;
-use crate::store::{Merged, Records};
 use crate::{Coordinator, Effects, Shared, Timer, Turn};
 use ringlane_cluster::message::{Message, OperationId, ReadOutcome, WriteOutcome};
 use ringlane_cluster_types::identity::NodeKey;

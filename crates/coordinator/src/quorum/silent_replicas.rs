@@ -1,10 +1,10 @@
 //! Checks the replicas that a quorum read or write waits for, and gives up on those that are gone.
 
 use super::handoff::HintedHandoff;
+use crate::records::Records;
 use crate::state::congested::{is_long_here, silent_after};
 use crate::state::operation::Task;
 use crate::state::replicas::{Replica, Replicas, State};
-use crate::store::Records;
 use crate::{Effects, Shared, Turn};
 use ringlane_types::time::Instant;
 

@@ -6,8 +6,8 @@
 //! begins once the cluster has been fully replicated for a whole tombstone lifetime.
 
 use super::anti_entropy::AntiEntropy;
+use crate::records::Records;
 use crate::state::settings::Settings;
-use crate::store::Records;
 use crate::{Effects, Turn};
 use ringlane_cluster::manager_notice::Replicated;
 use ringlane_cluster_types::version::Version;

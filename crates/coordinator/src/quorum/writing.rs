@@ -14,12 +14,12 @@
 //! a round trip ago, so in that case the outcome is unknown.
 
 use super::silent_replicas::check_replicas;
+use crate::records::Records;
 use crate::state::congested::Sent;
 use crate::state::operation::{Ending, Operation, Step, Task, Versioning};
 use crate::state::phase::{Ack, Phase, Verdict, Write};
 use crate::state::replicas::{Replica, Replicas, State};
 use crate::state::transaction_keys::{Decision, Transaction};
-use crate::store::Records;
 use crate::{Coordinator, Effects, Members, Turn};
 use arrayvec::ArrayVec;
 use ringlane_cluster::message::{Message, OperationId, WriteOutcome};

@@ -5,13 +5,13 @@
 //! invalidates the copies in client-side caches.
 
 use super::hot_keys::HotKeys;
+use crate::records::Records;
 use crate::state::clients::Clients;
 use crate::state::operation::{Kind, Task};
 use crate::state::operations::Operations;
 use crate::state::phase::Forwarded;
 use crate::state::settings::Settings;
 use crate::state::topology::Topology;
-use crate::store::Records;
 use crate::{ClientRef, Effects, Turn};
 use grants::Grants;
 use leases::Leases;

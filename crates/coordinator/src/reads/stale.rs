@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use crate::records::Records;
 use crate::state::congested::reply_must_wait;
 use crate::state::operation::{Kind, Origin, Task};
 use crate::state::phase::Forwarded;
 use crate::state::settings::Settings;
 use crate::state::topology::Topology;
-use crate::store::Records;
 use crate::{CHECK_EVERY, Coordinator, Effects, Turn};
 use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;

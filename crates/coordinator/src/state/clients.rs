@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::ack_count::LatestWrites;
 use super::operation::Task;
 use super::settings::Settings;
-use crate::store::Records;
+use crate::records::Records;
 use crate::{ClientRef, Effects, Turn};
 use batches::Batches;
 use key_queue::KeyQueues;

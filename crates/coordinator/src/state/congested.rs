@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use super::settings::Settings;
-use crate::store::Records;
+use crate::records::Records;
 use crate::{Effects, Turn};
 use ringlane_cluster_types::link::Peer;
 use ringlane_types::key::Key;

@@ -1,7 +1,7 @@
 //! Reports records from other nodes, and restored records, that this core could not store.
 
 use super::settings::Settings;
-use crate::store::{Merged, Records, Refusal};
+use crate::records::{Merged, Records, Refusal};
 use crate::{Effects, Turn};
 use ringlane_cluster_types::record::{Record, RecordBuf};
 use ringlane_cluster_types::version::Version;

@@ -9,7 +9,7 @@ use super::hedge_delay::HEDGE_AFTER_MIN;
 use super::operation::{Kind, Operation};
 use super::operations::Operations;
 use super::phase::{Congested, Phase};
-use crate::store::Records;
+use crate::records::Records;
 use crate::{CHECK_EVERY, Effects, Timer, Timers, Turn};
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::link::Peer;

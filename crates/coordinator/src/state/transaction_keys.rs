@@ -4,7 +4,7 @@
 use super::phase::Write;
 use super::undo::UndoRecord;
 use crate::delta::Draft;
-use crate::store::Records;
+use crate::records::Records;
 use crate::{Effects, Turn};
 use ringlane_cluster::message::{CommitState, Entry, OperationId, TransactionMessage};
 use ringlane_cluster_types::record::{Record, RecordBuf};

@@ -4,7 +4,7 @@
 //! A small record is copied. A large collection is kept as a copy-on-write export, which a rollback
 //! imports again in slices. A transaction thus pays only for the blocks that it changes.
 
-use crate::store::{Merged, Records};
+use crate::records::{Merged, Records};
 use ringlane_cluster_types::record::{Record, RecordBuf};
 use ringlane_cluster_types::version::Version;
 use ringlane_types::key::Key;

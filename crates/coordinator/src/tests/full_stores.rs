@@ -1,7 +1,7 @@
 //! Tests of range transfers and reads that meet a record which this node cannot store.
 
 use super::*;
-use crate::store::Refusal;
+use crate::records::Refusal;
 use ringlane_cluster::message::{CollectionMessage, NodeMessage};
 use ringlane_cluster_types::record::{Form, Live};
 

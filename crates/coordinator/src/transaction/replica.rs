@@ -10,9 +10,9 @@ use super::work::{
 use crate::delta::SentDelta;
 use crate::quorum::catch_up::{CatchUpTarget, CatchUps};
 use crate::quorum::replica::{reply_read, reply_write};
+use crate::records::{Merged, Records, SliceMark};
 use crate::state::operations::Operations;
 use crate::state::transaction_keys::Clearance;
-use crate::store::{Merged, Records, SliceMark};
 use crate::{Effects, Shared, Turn};
 use ringlane_cluster::message::{
     CommitState, Entry, OperationId, ReadOutcome, TransactionMessage, WriteOutcome,

@@ -17,12 +17,12 @@
 
 use std::collections::VecDeque;
 
+use crate::records::Records;
 use crate::state::operation::{Operation, Step, Task};
 use crate::state::operations::Operations;
 use crate::state::phase::Phase;
 use crate::state::settings::Settings;
 use crate::state::topology::Topology;
-use crate::store::Records;
 use crate::transaction::{ReplicaWork, Run};
 use crate::{Timer, Timers, Turn};
 use ringlane_cluster::message::{

@@ -17,10 +17,10 @@ use crate::state::operation::{Kind, Task};
 use crate::state::operations::Operations;
 use crate::state::phase::{Ack, Write};
 
+use crate::records::Records;
 use crate::state::settings::Settings;
 use crate::state::topology::Topology;
 use crate::state::transaction_keys::{Clearance, Decision, Transaction};
-use crate::store::Records;
 use crate::{Effects, Members, NotStored, Timers, Turn};
 use ringlane_cluster::message::{Entry, IntentMessage, WriteOutcome};
 use ringlane_cluster_types::identity::NodeKey;

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use super::{Intent, Intents, TagIntents};
+use crate::records::Records;
 use crate::state::operations::Operations;
 use crate::state::topology::Topology;
 use crate::state::transaction_keys::Decision;
-use crate::store::Records;
 use crate::{Timer, Timers, Turn};
 use ringlane_cluster::message::{Entry, ReplicaReport, Sighting};
 use ringlane_cluster_types::identity::{Boot, NodeKey};

@@ -12,8 +12,8 @@
 use std::collections::BTreeMap;
 
 use super::Intent;
+use crate::records::{Records, Refusal, Scanned};
 use crate::state::undo::UndoRecord;
-use crate::store::{Records, Refusal, Scanned};
 use ringlane_cluster::message::{CollectionMessage, put_rows, read_record, read_rows};
 use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_cluster_types::record::Record;

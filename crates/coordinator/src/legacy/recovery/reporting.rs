@@ -4,7 +4,7 @@
 use crate::Shared;
 use crate::quorum::range_transfer::RangeTransfers;
 
-use crate::store::Records;
+use crate::records::Records;
 use crate::{Effects, Turn};
 use ringlane_cluster::message::{Entry, IntentMessage, KeyReport, ReplicaReport};
 use ringlane_cluster::view::Source;

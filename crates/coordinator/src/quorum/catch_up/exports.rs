@@ -2,8 +2,8 @@
 //! the replica has missed (deltas), or else a full copy in pieces.
 
 use super::{CatchUps, PATIENCE};
+use crate::records::Records;
 use crate::state::transaction_keys::Clearance;
-use crate::store::Records;
 use crate::{Effects, Shared, Timer, Turn};
 use ringlane_cluster::message::CollectionMessage;
 use ringlane_cluster_types::link::Peer;

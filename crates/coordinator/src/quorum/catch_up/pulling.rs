@@ -7,8 +7,8 @@ use super::exports::Requester;
 use super::{
     ASK_AGAIN_AFTER, CatchUp, CatchUpTarget, CatchUps, PATIENCE, RUNNING_MAX, Staging, URGENT_MAX,
 };
+use crate::records::{Merged, Records, Refusal};
 use crate::state::not_stored::may_drop;
-use crate::store::{Merged, Records, Refusal};
 use crate::{CHECK_EVERY, Effects, Shared, Timer, Turn};
 use ringlane_cluster::message::{CollectionMessage, IntentMessage, Message};
 use ringlane_cluster_types::link::Peer;

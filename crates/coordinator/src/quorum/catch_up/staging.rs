@@ -5,9 +5,9 @@
 //! transaction's other keys. A rollback stages the records that it restores in the same way.
 
 use super::{CatchUp, CatchUpTarget, CatchUps, PATIENCE, StagedCopy, Staging};
+use crate::records::{Merged, Records};
 use crate::state::settings::Settings;
 use crate::state::topology::Topology;
-use crate::store::{Merged, Records};
 use crate::{Effects, Timers, Turn};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;

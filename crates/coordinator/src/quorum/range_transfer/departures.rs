@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use super::RangeTransfers;
+use crate::records::Records;
 use crate::state::topology::Topology;
-use crate::store::Records;
 use crate::{Effects, Shared, Turn};
 use ringlane_cluster::message::ForgottenNode;
 use ringlane_cluster::roster::RosterMember;

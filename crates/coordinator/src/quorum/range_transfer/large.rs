@@ -5,7 +5,7 @@
 
 use super::{Pull, RangeTransfers};
 use crate::quorum::catch_up::{CatchUpTarget, CatchUps};
-use crate::store::{Records, Refusal};
+use crate::records::{Records, Refusal};
 use crate::{Effects, NotStored, Shared, Turn};
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::version::Version;

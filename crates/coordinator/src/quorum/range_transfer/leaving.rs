@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::RangeTransfers;
+use crate::records::Records;
 use crate::state::topology::Topology;
-use crate::store::Records;
 use crate::{Effects, Shared, Timer, Timers, Turn};
 use ringlane_cluster::message::{LeaveMessage, NodeMessage};
 use ringlane_cluster_types::link::Peer;

@@ -2,7 +2,7 @@
 //! range.
 
 use super::{PASS_SHIFT, PULL_BYTES, RangeTransfers};
-use crate::store::{Records, Scanned};
+use crate::records::{Records, Scanned};
 use crate::{Effects, Shared, Turn};
 use ringlane_cluster::message::{Message, NodeMessage};
 use ringlane_cluster_types::link::Peer;

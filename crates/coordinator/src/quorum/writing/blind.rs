@@ -6,11 +6,11 @@
 //! clusters make no such promise, and always repeat the write.
 
 use crate::local_replica::blind_writes::Standing;
+use crate::records::Records;
 use crate::state::operation::{Ending, Operation, Origin, Step, Task, Versioning};
 use crate::state::phase::{Ack, Phase, Write};
 use crate::state::replicas::State;
 use crate::state::transaction_keys::Decision;
-use crate::store::Records;
 use crate::{Coordinator, Effects, Turn};
 use ringlane_cluster_types::version::Version;
 

@@ -12,10 +12,10 @@
 use std::time::Duration;
 
 use super::ReadCache;
+use crate::records::Records;
 use crate::state::key_map::KeyMap;
 use crate::state::leading::{HeldGrant, Waiter};
 use crate::state::operation::Task;
-use crate::store::Records;
 use crate::{Effects, Shared, Turn};
 use ringlane_cluster::message::{LeaseMessage, OperationId};
 use ringlane_cluster::timescale::stretched;

@@ -21,12 +21,12 @@
 use super::grants::{LEASED_BYTES_MAX, fits_a_lease};
 use super::{ReadCache, may_be_leased};
 use crate::reads::hot_keys::COUNTED_MAX;
+use crate::records::Records;
 use crate::state::clients::Clients;
 use crate::state::key_map::KeyMap;
 use crate::state::operation::{Kind, Origin, Task};
 use crate::state::settings::Settings;
 use crate::state::topology::Topology;
-use crate::store::Records;
 use crate::{ClientRef, Effects, Shared, Turn};
 use arrayvec::ArrayVec;
 use ringlane_cluster::message::LeaseMessage;

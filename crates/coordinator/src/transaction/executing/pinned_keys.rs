@@ -1,6 +1,6 @@
 //! Lets a script of a pinned database call KEYS and SCAN, which list the coordinator's own records.
 
-use crate::store::{Records, Scanned};
+use crate::records::{Records, Scanned};
 use ringlane_types::ValueType;
 use ringlane_types::key::{Database, is_intent};
 use ringlane_types::program::{CoreView, is_staging};

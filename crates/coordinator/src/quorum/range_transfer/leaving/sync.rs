@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use super::RETRY_AFTER;
 use crate::local_replica::unconfirmed_writes::UnconfirmedWrites;
+use crate::records::Records;
 use crate::state::not_stored::SYNC_TICKET;
 use crate::state::topology::Topology;
-use crate::store::Records;
 use crate::{Effects, Shared, Timer, Turn};
 use ringlane_cluster::message::{LeaveMessage, Message, NodeMessage};
 use ringlane_cluster::roster::RosterMember;

@@ -4,7 +4,7 @@
 use ringlane_cluster_types::record::{Content, Form, Live, Record, RecordBuf, RetentionTimes};
 use ringlane_cluster_types::version::Version;
 use ringlane_coordinator::delta::SentDelta;
-use ringlane_coordinator::store::{Merged, Records, Refusal, Scanned, SliceMark};
+use ringlane_coordinator::records::{Merged, Records, Refusal, Scanned, SliceMark};
 use ringlane_shard::{
     AmendError, CollectionEffect, LiveRecord, Overdraft, PutRecordError, Shard, StoredRecord,
     TombstonePolicy,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{ShardRecords, enable_tombstones};
 use ringlane_cluster_types::record::{Content, Form, Live, Record, RecordBuf, RetentionTimes};
 use ringlane_cluster_types::version::Version;
-use ringlane_coordinator::store::{Merged, Records};
+use ringlane_coordinator::records::{Merged, Records};
 use ringlane_shard::{Eviction, Shard, ShardConfig};
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::{
