@@ -173,7 +173,7 @@ impl Drop for Pause<'_> {
 
 /// Another node that leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leader {
+pub struct RemoteLeader {
     /// The node.
     pub node: NodeKey,
     /// The number of its term.
@@ -207,7 +207,7 @@ pub enum Order {
     /// Execute the writes that have waited for the permit. Each node can store these bytes of them.
     Permit(BTreeMap<NodeKey, u64>),
     /// Forward commands to this leader. Without one they wait.
-    ForwardTo(Option<Leader>),
+    ForwardTo(Option<RemoteLeader>),
     /// Execute the reads that accept a replica's value.
     BeginReads,
     /// Begin no more of those. [`Report::ReadsEnded`] follows when they have ended. Clients that are

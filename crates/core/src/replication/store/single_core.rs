@@ -18,8 +18,8 @@ use ringlane_protocol::resp::PortRole;
 use ringlane_replication::commits::Commits;
 use ringlane_replication::cores::Cores;
 use ringlane_replication::shared::{
-    Confirmed, GroupKey, KEPT_BYTES, Leader, LeaderOrder, LeaderReport, LogStart, Order, Report,
-    SharedReplication, TIME_EVERY,
+    Confirmed, GroupKey, KEPT_BYTES, LeaderOrder, LeaderReport, LogStart, Order, RemoteLeader,
+    Report, SharedReplication, TIME_EVERY,
 };
 use ringlane_ring::Point;
 use ringlane_types::key::Databases;
@@ -47,7 +47,7 @@ enum Role {
 pub(crate) struct SingleCore {
     core: u32,
     role: Role,
-    leader: Option<Leader>,
+    leader: Option<RemoteLeader>,
     commits: Commits,
     demands: Demands,
     /// The last turn with changes, until it is committed.
@@ -70,7 +70,7 @@ impl SingleCore {
     }
 
     /// The node to which this core forwards.
-    pub(crate) fn leader(&self) -> Option<Leader> {
+    pub(crate) fn leader(&self) -> Option<RemoteLeader> {
         self.leader
     }
 

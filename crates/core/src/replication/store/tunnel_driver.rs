@@ -16,7 +16,7 @@ use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::{LinkEvent, Peer, PeerBuffer};
 use ringlane_engine::tunnel::{ClientFacts, Route, TUNNEL, ToLeader, TunnelMessage, Verdict};
 use ringlane_io::IoQueue;
-use ringlane_replication::shared::Leader;
+use ringlane_replication::shared::RemoteLeader;
 use ringlane_types::wire::CodecError;
 
 const _: () = assert!(TUNNEL == ringlane_replication::shared::TUNNEL);
@@ -50,7 +50,7 @@ impl TunnelDriver {
     }
 
     /// Routes the next commands to `leader`, if this core has a link to it.
-    pub(crate) fn route_to(&self, leader: Option<Leader>, cx: &mut CoreContext<'_>) {
+    pub(crate) fn route_to(&self, leader: Option<RemoteLeader>, cx: &mut CoreContext<'_>) {
         let route =
             leader.and_then(|it| Some(Route { peer: *self.peers.get(&it.node)?, term: it.term }));
         if cx.engine.tunnels().set_route(route) {

@@ -7,7 +7,7 @@ use super::replica_reads::ReplicaReads;
 use crate::host::Host;
 use crate::replicator::group::{Group, GroupContext, grace_of};
 use crate::replicator::transport::post::Topic;
-use crate::shared::{Leader, Order};
+use crate::shared::{Order, RemoteLeader};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::term::NodeId;
 use ringlane_coordinator::GroupQuorums;
@@ -15,7 +15,7 @@ use ringlane_coordinator::GroupQuorums;
 /// The state of a node whose keys all form one group.
 pub(crate) struct SingleGroup {
     /// Where the cores forward to.
-    leader: Option<Leader>,
+    leader: Option<RemoteLeader>,
     /// The leader of the latest term, whether reachable or not.
     elected: Option<NodeId>,
     /// What the cores require of a command.
@@ -114,7 +114,7 @@ impl SingleGroup {
         status.position = cx.ledger.group(group.key()).progress.data;
         drop(status);
         let term = group.succession.reachable_term().filter(|_| !group.is_executing());
-        let leader = term.map(|term| Leader { node: term.leader.into(), term: term.number });
+        let leader = term.map(|term| RemoteLeader { node: term.leader.into(), term: term.number });
         let former = std::mem::replace(&mut self.leader, leader);
         if former != leader {
             cx.cores.order_all(&Order::ForwardTo(leader));
