@@ -4,8 +4,9 @@
 //! literal. These settings are therefore entries `,NAME=VALUE` of [`Config::sentinel_names`]. No
 //! name in a comma-separated list can begin with a comma. Only this file knows that.
 //!
-//! The list is closed. A node decodes it once, into the [`NodeConfig`](crate::NodeConfig) in which
-//! every later setting is a field.
+//! The list is closed. A node decodes it at its start, into the [`NodeConfig`](crate::NodeConfig)
+//! in which every later setting is a field. Code that has only a `Config`, such as the released
+//! `stats::Snapshot`, parses an entry at each use.
 
 use std::fmt::Display;
 use std::str::FromStr;
