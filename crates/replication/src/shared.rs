@@ -500,7 +500,10 @@ impl SharedReplication {
     /// Records that a core has left its keys to the log at this time, and writes no more to the journal.
     pub fn count_migrated(&self, now: Instant) {
         self.log_millis.fetch_max(now.as_millis(), SeqCst);
-        assert!(self.coordinating_cores.fetch_sub(1, SeqCst) > 0, "a core migrates once");
+        assert!(
+            self.coordinating_cores.fetch_sub(1, SeqCst) > 0,
+            "MigrateOnce: a core migrates once"
+        );
     }
 
     /// Records where the loaded keys stand, and what else the journal has restored.

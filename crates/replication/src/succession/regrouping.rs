@@ -141,8 +141,14 @@ pub fn split_group(group: &GroupTerm, parts: impl Iterator<Item = Arcs>) -> Vec<
 pub fn merge_groups(sources: &[(&GroupTerm, &Replica)]) -> GroupTerm {
     let (GroupTerm { term, leader_boot, .. }, _) = sources[0];
     let end = |source: &GroupTerm, replica: &Replica| {
-        assert!(source.term.members == term.members && source.term.former.is_none());
-        assert!(term.members.nodes().iter().all(|node| replica.is_matched_by(*node)));
+        assert!(
+            source.term.members == term.members && source.term.former.is_none(),
+            "MergeEqualReplicas: the sources have the same settled members"
+        );
+        assert!(
+            term.members.nodes().iter().all(|node| replica.is_matched_by(*node)),
+            "MergeEqualReplicas: each member has the whole log"
+        );
         let position = replica.progress().data.expect("a leader has the whole log");
         SourceEnd { first: source.arcs.first(), position }
     };

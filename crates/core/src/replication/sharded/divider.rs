@@ -34,7 +34,7 @@ impl Divider {
 
     pub(crate) fn remove(&mut self, group: GroupKey) {
         let log = self.logs.remove(self.index.find(group).expect("the group has been added"));
-        assert!(log.records.is_empty(), "its last changes have been reported");
+        assert!(log.records.is_empty(), "RecordsReachLog: its last changes have been reported");
         self.index = ArcIndex::new(self.logs.iter().map(|log| &log.arcs));
     }
 
@@ -61,7 +61,7 @@ impl Divider {
                         // A shard also evicts and expires the keys that it follows, and takes a sidecar's reports about them.
                         debug_assert!(
                             matches!(state, KeyState::Gone(_) | KeyState::Amended(_)),
-                            "only a leader writes"
+                            "OnlyLeadersAppend: only a leader writes"
                         );
                     }
                 }

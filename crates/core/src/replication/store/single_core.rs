@@ -161,7 +161,7 @@ impl SingleCore {
         cx: &mut CoreContext<'_>,
         shared: &SharedReplication,
     ) {
-        assert_eq!(self.role, Role::Following, "a leader applies no records");
+        assert_eq!(self.role, Role::Following, "OneSource: a leader applies no records");
         if mem::replace(&mut self.time, shared.log_time()) > self.time {
             let time = cx.engine.shard().expiry_time(cx.now);
             cx.engine.shard_mut().rewind(time, time);
@@ -174,7 +174,11 @@ impl SingleCore {
         cx: &mut CoreContext<'_>,
         cores: &mut Cores<'_>,
     ) {
-        assert_eq!(mem::replace(&mut self.role, Role::Leading), Role::Following);
+        assert_eq!(
+            mem::replace(&mut self.role, Role::Leading),
+            Role::Following,
+            "PhasesInOrder: only a following core prepares"
+        );
         cx.engine.take_replayed_layout(&JournalReplay { layout, ..JournalReplay::default() });
         cx.engine.begin_journal(true, Databases::NONE);
         cores.report(self.core, Report::Led(GROUP, LeaderReport::Done));
@@ -192,7 +196,11 @@ impl SingleCore {
 
     /// Closes the connections of subscribers and tracking clients, who would wait in vain.
     fn follow(&mut self, confirmed: Confirmed, cx: &mut CoreContext<'_>, sending: &mut Sending) {
-        assert_eq!(mem::replace(&mut self.role, Role::Following), Role::Sealed);
+        assert_eq!(
+            mem::replace(&mut self.role, Role::Following),
+            Role::Sealed,
+            "PhasesInOrder: only a sealed core follows again"
+        );
         match confirmed {
             Confirmed::All => {}
             Confirmed::Reported => cx.clients.abort_where(|it| it.has_output()),
@@ -223,7 +231,7 @@ impl SingleCore {
             next_version = version;
         });
         cx.engine.end_journal_turn(cx.now, |turn| {
-            assert!(turn.records.is_empty(), "the records have been taken");
+            assert!(turn.records.is_empty(), "RecordsReachLog: the records have been taken");
             turn.layout.into_iter().for_each(|it| JournalRecord::Layout(*it).put(&mut records));
             opened = Some(turn.opened);
         });

@@ -155,7 +155,7 @@ impl SpaceReports {
             PermitReport::Returned => {
                 assert!(
                     self.claim == Claim::Lent && self.cores[0] == core,
-                    "the core had the permit"
+                    "OnePermit: the core had the permit"
                 );
                 let ends = groups.iter().filter_map(|group| {
                     let leader = group.replica().filter(|replica| replica.is_serving())?;

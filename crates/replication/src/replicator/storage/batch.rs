@@ -99,7 +99,10 @@ impl Batch {
         }
         self.next_version = self.next_version.max(next_version);
         self.open += opened;
-        assert!(self.open >= 0, "a transaction is reported before it goes on to another core");
+        assert!(
+            self.open >= 0,
+            "WholeTransactions: a transaction is reported before it goes on to another core"
+        );
         self.end_report();
     }
 
