@@ -17,7 +17,6 @@ use crate::cluster::{PeerOutbox, ReplicaRequest};
 use crate::observers::response_hooks::count_prefix;
 use crate::storage::{CLUSTERED, STANDALONE};
 use crate::{Engine, Outbox, ParsedRequest, Session};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::version::Version;
 use ringlane_coordinator::{ClientRef, Coordinator};
 use ringlane_protocol::compact::work::{RESPONSE_BYTES, WorkQuery, read_followed, write_entry};
@@ -167,7 +166,7 @@ impl Engine {
         let has_paused = last.is_some_and(|last| now.since(last) > PAUSE_MAX);
         if let Some(coordinator) = self.coordinator_mut()
             && (coordinator.take_missed_writes()
-                || has_paused && coordinator.mode() != Mode::ShardedStore)
+                || has_paused && !coordinator.mode().routes_by_group())
         {
             self.storage.shard.drop_backed(now);
         }
@@ -324,7 +323,7 @@ impl Engine {
             });
             self.storage.coordinate(now, links, |coordinator, turn| {
                 // Without groups, a former replica keeps a dirty record until it has the report.
-                let is_for_all = is_awaited || coordinator.mode() != Mode::ShardedStore;
+                let is_for_all = is_awaited || !coordinator.mode().routes_by_group();
                 for report in std::iter::once(*report).chain(rejection) {
                     let mut bytes = Vec::new();
                     report.write(&mut bytes);

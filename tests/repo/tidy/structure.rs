@@ -26,11 +26,13 @@ const UNNAMED: [(&str, &[&str]); 2] = [
 ];
 
 /// The folders in which a decision by the mode is an exhaustive `match`, in place or in a method of `Mode`.
-const MATCHING: [&str; 6] = [
+const MATCHING: [&str; 8] = [
     "crates/cluster",
     "crates/config/",
     "crates/coordinator/",
     "crates/core/",
+    "crates/engine/",
+    "crates/metrics/",
     "crates/replication/",
     "src/",
 ];

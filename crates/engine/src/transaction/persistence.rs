@@ -230,7 +230,7 @@ impl Engine {
     pub fn keep_recovery_metadata(&mut self) {
         if self.storage.shard.is_persistent()
             && self.storage.cluster.is_some()
-            && self.coordinator_mode() != Some(Mode::ShardedStore)
+            && !self.coordinator_mode().is_some_and(Mode::routes_by_group)
         {
             self.storage.shard.keep_recovery_metadata(&self.storage.recovery_metadata());
         }

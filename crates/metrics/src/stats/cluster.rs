@@ -10,7 +10,6 @@ use cluster_stats::{CoreClusterStats, STATS};
 use ringlane_cluster_types::breaker::BreakerState;
 use ringlane_cluster_types::identity::{Boot, NodeKey, Role};
 use ringlane_cluster_types::link::{self, ClientEndpoint, PeerFacts};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::node_usage::NodeUsage;
 use ringlane_cluster_types::quorum::Replication;
 use ringlane_cluster_types::status::{Departure, Health, KeyRates, MemberStatus};
@@ -138,7 +137,7 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     }
     render_status(snapshot, emit);
     if let Some(leader) =
-        view.ring_nodes.iter().find(|it| it.rank > 0 && config.mode() == Mode::Store)
+        view.ring_nodes.iter().find(|it| it.rank > 0 && config.mode().leads_all_keys())
     {
         emit(format_args!("leader"), format_args!("{}", leader.id));
     }

@@ -9,7 +9,6 @@ use super::dependent::{Dependent, check_write};
 use super::{ExecStage, Execution, Purpose, inspection, resp, take_word};
 use crate::transaction::Planner;
 use crate::{Session, quantum};
-use ringlane_cluster_types::mode::Mode;
 use ringlane_protocol::resp::{ChannelCommand, RespDecoder, RespForm, TransactionCommand, Watched};
 use ringlane_protocol::{Context, ImmediateReply, ReplyContext, ReplyForm, Step};
 use ringlane_types::DatabaseMap;
@@ -230,7 +229,7 @@ impl Planner<'_> {
                 return Err("TRYAGAIN this node has yet to join its cluster, not performed");
             }
             _ if *has_subscribed
-                || self.coordinator.is_some_and(|it| it.mode() != Mode::ShardedStore) => {}
+                || self.coordinator.is_some_and(|it| !it.mode().routes_by_group()) => {}
             ChannelCommand::Publish { kind, channel, message } => {
                 let publication = Publication::new(kind, channel, message);
                 let receivers =
